@@ -17,7 +17,7 @@
 
 pub mod embedded;
 
-// Its macros serve the three modules below.
+// This comes before the modules that use its macros.
 #[macro_use]
 mod tools;
 

@@ -88,7 +88,7 @@ const CONTROL_THREADS: usize = 3;
 /// With a second thread, one bulky request does not delay all others. Each thread adds to the peak
 /// of memory.
 const BULK_THREADS: RangeInclusive<usize> = 2..=4;
-/// These threads do work that may hang in a file. `disk_gate.rs` takes up to 16 for each stalled disk.
+/// The threads of the blocking pool do file I/O that may hang. Each stalled disk can hold up to 16 of them.
 const BLOCKING_THREADS_MAX: usize = 128;
 /// A thread of the blocking pool ends after this long without a job. The pool gives jobs to its idle threads
 /// in turn, so with a longer time a few jobs a second would keep all threads of a burst alive, with their
@@ -143,10 +143,12 @@ impl NodeEnvironment {
 
 /// Runs a formatted node until a signal stops it or it fails.
 pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
-    run_observed(config, Vec::new(), false, Arc::default())
+    let (observers, measures_requests) = (Vec::new(), false);
+    run_observed(config, observers, measures_requests, Arc::default())
 }
 
-/// Like [`run`]. Measuring requests costs time, so `measures_requests` is only for a console's graphs.
+/// Like [`run`], but gives each of `observers`, such as the console, a view of the node once it serves.
+/// Measuring requests costs time, so `measures_requests` is only for a console's graphs.
 pub(crate) fn run_observed(
     config: KafkaConfig,
     observers: Vec<Observer>,
@@ -157,7 +159,7 @@ pub(crate) fn run_observed(
     run_on_own_threads(config, async |mut environment| {
         environment.progress = progress;
         environment.jmx_agents = monitoring::agents_of_process();
-        // This comes first, because a signal during the start must not be lost.
+        // The signals are caught before the node is built, so that one during the start is not lost.
         let mut signals =
             signals::StopSignals::listen().map_err(ServerError::system("listen for signals"))?;
         let stop = async {
@@ -167,7 +169,7 @@ pub(crate) fn run_observed(
         let node = Node::build(environment)?;
         let view = (!observers.is_empty())
             .then(|| Arc::new(node.observation(measures_requests)) as Arc<dyn NodeView>);
-        let started = |_| {
+        let started = |_metadata| {
             if let Some(view) = view {
                 observers.into_iter().for_each(|observer| observer(view.clone()));
             }
@@ -194,11 +196,12 @@ fn run_on_own_threads(
 ) -> Result<(), ServerError> {
     let mut limit = descriptors::raise_soft_limit();
     if config.original("kavka.schema.registry.listener").is_some() {
+        // The schema registry runs in this process, so the node leaves it descriptors for its connections.
         limit = limit.map(|all| all - http::program_connections_max(limit) as u64);
     }
     let descriptors = DescriptorBudget::of(limit);
     let uses_calm_queue = config.get("kavka.calm.queue.enable")?;
-    let runtime = |name, threads| runtime(name, threads, uses_calm_queue);
+    let runtime = |name, threads| build_runtime(name, threads, uses_calm_queue);
     let control = runtime("control", CONTROL_THREADS)?;
     let data = runtime("data", data_threads())?;
     let bulk = runtime(
@@ -245,7 +248,7 @@ fn millis(setting: impl Into<i64>) -> Duration {
     Duration::from_millis(setting.into().unsigned_abs())
 }
 
-fn runtime(name: &'static str, threads: usize, uses_calm_queue: bool) -> Result<Runtime, ServerError> {
+fn build_runtime(name: &'static str, threads: usize, uses_calm_queue: bool) -> Result<Runtime, ServerError> {
     let mut builder = Builder::new_multi_thread();
     builder
         .max_blocking_threads(BLOCKING_THREADS_MAX)
@@ -258,7 +261,7 @@ fn runtime(name: &'static str, threads: usize, uses_calm_queue: bool) -> Result<
         .map_err(ServerError::system("start its threads"))
 }
 
-/// There is one worker for each processor, and one more that never waits for a disk (`disk_gate.rs`).
+/// At most one worker for each processor may wait for a disk, so one more is always free for the network.
 fn data_threads() -> usize {
     processors() + 1
 }

@@ -15,7 +15,8 @@ type Entries<'a, K, V> = Iter<'a, K, V, DefaultSharedPtr>;
 
 pub struct SharedMap<K, V> {
     tree: OrdMap<K, V>,
-    /// `OrdMap::iter` needs `K: Ord`, which comparing and printing a map do not ask of their callers.
+    /// This is always `OrdMap::iter`, which needs `K: Ord`. Through the pointer, `PartialEq` and `Debug` can
+    /// walk the entries without that bound.
     entries_of: for<'a> fn(&'a OrdMap<K, V>) -> Entries<'a, K, V>,
 }
 
@@ -75,6 +76,7 @@ where
         K: Borrow<Q>,
         Q: Ord + Hash + ?Sized,
     {
+        // As in `get_mut`, an absent key must copy nothing.
         self.get(key)?;
         self.tree.remove(key)
     }
@@ -110,7 +112,10 @@ where
     {
         before.tree.diff(&self.tree).map(|change| match change {
             DiffItem::Add(key, new) => (key, None, Some(new)),
-            DiffItem::Update { old, new } => (new.0, Some(old.1), Some(new.1)),
+            DiffItem::Update {
+                old: (_, old),
+                new: (key, new),
+            } => (key, Some(old), Some(new)),
             DiffItem::Remove(key, old) => (key, Some(old), None),
         })
     }
@@ -152,7 +157,8 @@ impl<K, V> SharedMap<K, V> {
 impl<K: PartialEq, V: PartialEq> PartialEq for SharedMap<K, V> {
     fn eq(&self, other: &Self) -> bool {
         let (own, other) = (&self.tree, &other.tree);
-        own.ptr_eq(other) || own.len() == other.len() && (self.entries_of)(own).eq((self.entries_of)(other))
+        let entries_of = self.entries_of;
+        own.ptr_eq(other) || (own.len() == other.len() && entries_of(own).eq(entries_of(other)))
     }
 }
 

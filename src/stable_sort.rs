@@ -53,7 +53,9 @@ fn sorted_indexes(count: usize, compare: &mut dyn FnMut(usize, usize) -> Orderin
 #[inline(never)]
 fn rearrange(mut sources: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
     for first in 0..sources.len() {
-        // Each swap settles one place of a cycle, and carries the first item on towards its own place.
+        // The sources form cycles. Each swap gives `place` its item, and moves the item that began at `first`
+        // on along the cycle, until that is at the place whose source is `first`. With the sources
+        // `[1, 2, 0]`, `abc` becomes `bac` and then `bca`.
         let mut place = first;
         while sources[place] != first {
             let source = std::mem::replace(&mut sources[place], place);

@@ -55,12 +55,14 @@ impl LogLevels {
             .split(',')
             .map(str::trim);
         for directive in directives.filter(|directive| !directive.is_empty()) {
+            // A directive without `=` is a level for the root, or else a bare module name.
             let (target, level) = directive.rsplit_once('=').unwrap_or((ROOT, directive));
-            let (target, logger) = (target.trim(), target.trim().replace("::", "."));
-            match level_of(level.trim()) {
+            let target = target.trim();
+            let logger = target.replace("::", ".");
+            match tracing_name(level.trim()) {
                 Some(level) if is_logger(&logger) => levels.set(&logger, Some(&level.to_uppercase())),
                 Some(level) => levels.others.push(format!("{target}={level}")),
-                // A bare module name asks for all lines of that module.
+                // For a bare module name, `level` holds that name. It asks for all lines of the module.
                 None if level.starts_with("kavka") => levels.others.push(directive.to_owned()),
                 None => levels.unknown.push(directive.to_owned()),
             }
@@ -80,6 +82,7 @@ impl LogLevels {
     }
 
     /// Every logger with the level in force, `root` last.
+    /// A logger without a level of its own shows that of the first module that it governs.
     pub fn all(&self) -> Vec<(String, String)> {
         let levels = loggers::all().map(|(name, modules)| {
             let own = self.by_logger.get(&name).map(String::as_str);
@@ -103,7 +106,8 @@ impl LogLevels {
     }
 
     fn level_of_module(&self, module: &str) -> &str {
-        self.level_among(module, true)
+        let with_kafkas_loggers = true;
+        self.level_among(module, with_kafkas_loggers)
     }
 
     /// Returns the level of the module's own loggers, of which the one that shows the most counts. If none is
@@ -118,8 +122,8 @@ impl LogLevels {
         if let Some(level) = own {
             return level;
         }
-        // Kafka's default file gives some modules their own level, which its loggers above them do not
-        // change.
+        // Some modules have their own level in Kafka's default file, so they do not inherit from Kafka's
+        // loggers. For example, `kafka=debug` does not reach the controller, but `kavka=debug` does.
         let with_kafkas_loggers = with_kafkas_loggers && !loggers::WITH_OWN_LEVEL.contains(&module);
         let inherited = match module.rsplit_once("::") {
             Some((parent, _)) => self.level_among(parent, with_kafkas_loggers),
@@ -137,33 +141,30 @@ impl LogLevels {
     /// The filter for tracing. Operators may name a module without its folder, or the console by its former
     /// path, so `targets` adds copies of such directives under the real paths.
     fn directives(&self) -> String {
-        let root = level_of(&self.root).unwrap_or("info").to_owned();
         let directive = |module: &str| {
-            let level = level_of(self.level_of_module(module)).unwrap_or("info");
+            let level = tracing_name(self.level_of_module(module)).unwrap_or("info");
             format!("{module}={level}")
         };
-        // These are the modules of all loggers that have a level of their own.
-        let set: BTreeSet<&str> = loggers::all()
+        // Of two directives for one module, the later one counts.
+        let mut directives = vec![tracing_name(&self.root).unwrap_or("info").to_owned()];
+        directives.extend(INHERITED_LEVELS_MAX.map(|(module, _)| directive(module)));
+        if self.by_logger.keys().any(|name| loggers::is_of_kafka(name)) {
+            // Without a directive of their own, these modules would get that of a parent module, which one of
+            // Kafka's loggers may have set.
+            directives.extend(loggers::WITH_OWN_LEVEL.map(directive));
+        }
+        for other in &self.others {
+            directives.extend(targets::in_all_folders(other));
+        }
+        directives.extend(self.modules_of_set_loggers().into_iter().map(directive));
+        Vec::from_iter(directives.into_iter().flat_map(targets::with_console)).join(",")
+    }
+
+    fn modules_of_set_loggers(&self) -> BTreeSet<&'static str> {
+        loggers::all()
             .filter(|(name, _)| self.by_logger.contains_key(name))
             .flat_map(|(_, modules)| modules.iter().copied())
-            .collect_by_insert();
-        let is_kafkas_set = self.by_logger.keys().any(|name| loggers::is_of_kafka(name));
-        // These modules need a directive of their own, or tracing would apply that of one of Kafka's loggers
-        // above them.
-        let shielded = loggers::WITH_OWN_LEVEL.into_iter().filter(|_| is_kafkas_set);
-        // Of two directives for one module, the later one counts.
-        let directives: Vec<String> = std::iter::once(root)
-            .chain(INHERITED_LEVELS_MAX.map(|(module, _)| directive(module)))
-            .chain(shielded.map(directive))
-            .chain(
-                self.others
-                    .iter()
-                    .flat_map(|other| targets::in_all_folders(other)),
-            )
-            .chain(set.into_iter().map(directive))
-            .flat_map(targets::with_console)
-            .collect();
-        directives.join(",")
+            .collect_by_insert()
     }
 }
 
@@ -185,11 +186,11 @@ pub(crate) fn nearest_logger<'a>(name: &str, known: &[&'a str]) -> &'a str {
 }
 
 fn verbosity(level: &str) -> Option<LevelFilter> {
-    level_of(level)?.parse().ok()
+    tracing_name(level)?.parse().ok()
 }
 
 /// Translates a level to tracing's name for it.
-fn level_of(text: &str) -> Option<&'static str> {
+fn tracing_name(text: &str) -> Option<&'static str> {
     Some(match text.to_uppercase().as_str() {
         "OFF" | "0" => "off",
         "FATAL" | "ERROR" | "1" => "error",

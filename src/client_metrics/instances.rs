@@ -1,7 +1,7 @@
 //! The client instances that this broker knows, and which of their requests it accepts. Pure.
 //!
 //! An instance ends with the connection that made it, or when it has been silent for too long. No timer runs
-//! for that: an instance that has ended counts as absent, and later requests and pages remove it.
+//! for that: an instance that has ended counts as absent until a request or the metrics page removes it.
 //!
 //! A client *subscribes* (GetTelemetrySubscriptions) to learn its *terms*: which metrics to push, and how
 //! often. Each push then replaces its *series*, which are its lines on the metrics page (KIP-714).
@@ -59,13 +59,16 @@ struct Instance {
     expires_ms: i64,
     subscribed_ms: i64,
     pushed_ms: i64,
+    /// The last push said that the client is shutting down.
     is_terminating: bool,
-    /// The last error told the client to ask for its subscription again, so it need not wait for that.
+    /// The last push failed with an error that tells the client to subscribe again. That request is then
+    /// accepted before the interval has passed.
     must_subscribe: bool,
     series: Option<Arc<ClientSeries>>,
 }
 
 impl Instance {
+    /// `Instances::instance_of` sets `last_request` and `expires_ms`.
     fn new(caller: &Caller<'_>, subscriptions: &Subscriptions) -> Self {
         Self {
             terms: Arc::new(subscriptions.terms_for(&caller.client)),
@@ -90,9 +93,15 @@ impl Instance {
         self.series.as_ref().map_or(0, |series| series.count())
     }
 
-    /// Refuses a client that asks again within an interval of its last subscription or push.
+    fn has_interval_passed(&self, since_ms: i64, now_ms: i64) -> bool {
+        now_ms - since_ms >= i64::from(self.terms.interval_ms)
+    }
+
+    /// Refuses a client that asks again within an interval of its last subscription or push, unless
+    /// `must_subscribe` is set. An early request that is accepted for that reason begins no new interval.
     fn subscribe(&mut self, now_ms: i64) -> Result<Arc<Terms>, ErrorCode> {
-        if now_ms - self.subscribed_ms.max(self.pushed_ms) >= i64::from(self.terms.interval_ms) {
+        let last_accepted_ms = self.subscribed_ms.max(self.pushed_ms);
+        if self.has_interval_passed(last_accepted_ms, now_ms) {
             self.subscribed_ms = now_ms;
         } else if !self.must_subscribe {
             return Err(ErrorCode::ThrottlingQuotaExceeded);
@@ -103,13 +112,14 @@ impl Instance {
 
     /// The order of the checks is Kafka's, so a push that a later check refuses has used up its interval.
     fn admit(&mut self, push: &Push<'_>, bytes_max: usize, now_ms: i64) -> Result<Compression, ErrorCode> {
-        // The push that follows a terminating one is refused. Each push leaves its own flag for the next.
-        if std::mem::replace(&mut self.is_terminating, push.is_terminating) {
+        let follows_terminating_push = self.is_terminating;
+        self.is_terminating = push.is_terminating;
+        if follows_terminating_push {
             return Err(ErrorCode::InvalidRequest);
         }
-        // Clients spread their first pushes, so that one may come at any time.
+        // The first push after a subscription may come at any time, because clients spread those out.
         let is_first = self.subscribed_ms > self.pushed_ms;
-        if is_first || now_ms - self.pushed_ms >= i64::from(self.terms.interval_ms) {
+        if is_first || self.has_interval_passed(self.pushed_ms, now_ms) {
             self.pushed_ms = now_ms;
         } else if !push.is_terminating {
             return Err(ErrorCode::ThrottlingQuotaExceeded);
@@ -133,6 +143,7 @@ pub(super) struct Instances {
     by_last_request: BTreeMap<u64, Uuid>,
     /// Numbers the requests, so that `by_last_request` begins with the instance that is silent for longest.
     requests: u64,
+    /// The sum over all instances. It never exceeds `SERIES_MAX`.
     series_count: usize,
     next_sweep_ms: i64,
     pub counts: Counts,
@@ -147,11 +158,14 @@ impl Instances {
     pub(super) fn subscribe(&mut self, caller: &Caller<'_>, now_ms: i64) -> Result<Arc<Terms>, ErrorCode> {
         self.check_owner(&caller.client, now_ms)?;
         let terms = self.instance_of(caller, now_ms).subscribe(now_ms);
-        self.counts.throttled += u64::from(terms.is_err());
+        if terms.is_err() {
+            self.counts.throttled += 1;
+        }
         terms
     }
 
-    /// Decides whether a push is accepted. If it has a payload, [`Self::store`] must follow.
+    /// Decides whether a push is accepted. If an accepted push has a payload, the caller decodes that with
+    /// the returned codec and passes the result to [`Self::store`].
     pub(super) fn admit(
         &mut self,
         caller: &Caller<'_>,
@@ -189,7 +203,9 @@ impl Instances {
         // The instance may have ended while its push was read.
         if let Some(instance) = self.by_id.get_mut(&client.instance_id) {
             let of_others = self.series_count - instance.series_count();
-            let (before, room) = (instance.series.as_deref(), SERIES_MAX - of_others);
+            let room = SERIES_MAX - of_others;
+            // A point may be a change since the last push, so the new series build on the ones before.
+            let before = instance.series.as_deref();
             let series = ClientSeries::new(client, points, before, room, &mut self.counts.dropped);
             self.series_count = of_others + series.count();
             instance.series = Some(Arc::new(series));
@@ -220,7 +236,8 @@ impl Instances {
         }
     }
 
-    /// The ids stand on the metrics page, so knowing one must not be enough to speak for its client.
+    /// Refuses a client that uses the instance id of another principal. The ids stand on the metrics page, so
+    /// knowing one must not be enough to speak for its client.
     fn check_owner(&self, client: &Client<'_>, now_ms: i64) -> Result<(), ErrorCode> {
         match self.by_id.get(&client.instance_id) {
             Some(known) if !known.has_ended(now_ms) && known.principal != client.principal => {
@@ -239,30 +256,43 @@ impl Instances {
         Some(instance)
     }
 
-    /// Finds or makes the caller's instance. As in Kafka, it starts afresh when any subscription has changed.
+    /// Takes the caller's instance out of the maps, or makes a new one. As in Kafka, an instance starts
+    /// afresh when any subscription has changed.
+    fn take_or_create(&mut self, caller: &Caller<'_>, now_ms: i64) -> Instance {
+        let known = self.remove(caller.client.instance_id);
+        let Some(known) = known.filter(|known| !known.has_ended(now_ms)) else {
+            return Instance::new(caller, &self.subscriptions);
+        };
+        if known.subscriptions_version == self.subscriptions.version {
+            return known;
+        }
+        let mut renewed = Instance::new(caller, &self.subscriptions);
+        // The series are kept only under the same terms. Under others the client may never push again, and
+        // they would go stale.
+        if renewed.terms == known.terms {
+            renewed.series = known.series;
+        }
+        renewed
+    }
+
+    fn evict_one_if_full(&mut self) {
+        if self.by_id.len() >= INSTANCES_MAX
+            && let Some((_, longest_silent)) = self.by_last_request.pop_first()
+        {
+            self.remove(longest_silent);
+            self.counts.evicted += 1;
+        }
+    }
+
+    /// Finds or makes the caller's instance, and stores it as the one that was heard from last. To make room,
+    /// it first removes the ended instances if a sweep is due, and evicts one if the maps are still full.
     fn instance_of(&mut self, caller: &Caller<'_>, now_ms: i64) -> &mut Instance {
         if now_ms >= self.next_sweep_ms {
             self.remove_ended(now_ms);
         }
         let id = caller.client.instance_id;
-        let mut instance = match self.remove(id).filter(|known| !known.has_ended(now_ms)) {
-            Some(known) if known.subscriptions_version == self.subscriptions.version => known,
-            Some(known) => {
-                let mut renewed = Instance::new(caller, &self.subscriptions);
-                // Under other terms the client may never push again, and its series would go stale.
-                if renewed.terms == known.terms {
-                    renewed.series = known.series;
-                }
-                renewed
-            }
-            None => Instance::new(caller, &self.subscriptions),
-        };
-        if self.by_id.len() >= INSTANCES_MAX
-            && let Some((_, silent)) = self.by_last_request.pop_first()
-        {
-            self.remove(silent);
-            self.counts.evicted += 1;
-        }
+        let mut instance = self.take_or_create(caller, now_ms);
+        self.evict_one_if_full();
         self.requests += 1;
         instance.last_request = self.requests;
         instance.expires_ms = now_ms + SILENCE_MIN_MS.max(3 * i64::from(instance.terms.interval_ms));

@@ -30,6 +30,8 @@ use crate::metrics::Page;
 use crate::protocol::ErrorCode;
 use crate::record::{Compression, compression};
 
+const NO_LABELS: &[(&str, &str)] = &[];
+
 pub(crate) struct ClientMetrics {
     metadata: MetadataCache,
     clock: Arc<dyn Clock>,
@@ -74,6 +76,7 @@ impl ClientMetrics {
         self.instances.lock().store(&caller.client, points)
     }
 
+    /// Returns `None` if the payload is malformed or inflates too far.
     fn read(&self, payload: &[u8], codec: Compression, terms: &Terms) -> Option<Points> {
         let inflated = compression::decompress(codec, payload, self.push_bytes_max).ok()?;
         Points::read(&inflated, |name| terms.requests(name))
@@ -85,27 +88,28 @@ impl ClientMetrics {
             instances.remove_ended(self.clock.monotonic_ms());
             (instances.count(), instances.counts, instances.pushed())
         };
+        // A metric is named as an MBean: by its domain, its type and its name.
         let of_kafka = |name| ("kafka.server", "client-metrics", name);
         let of_kavka = |name| ("kavka.server", "client-metrics", name);
-        page.gauge(of_kafka("instance-count"), [(&[][..], instance_count as f64)]);
+        page.gauge(of_kafka("instance-count"), [(NO_LABELS, instance_count as f64)]);
         for (name, count) in [
             ("unknown-subscription-request", counts.unknown_subscriptions),
             ("throttle", counts.throttled),
             ("plugin-export", counts.stored_pushes),
             ("plugin-error", counts.unreadable_pushes),
         ] {
-            page.counter(of_kafka(name), [(&[][..], count as f64)]);
+            page.counter(of_kafka(name), [(NO_LABELS, count as f64)]);
         }
         let series_count: usize = clients.iter().map(|client| client.count()).sum();
-        page.gauge(of_kavka("series"), [(&[][..], series_count as f64)]);
-        page.counter(of_kavka("EvictionsPerSec"), [(&[][..], counts.evicted as f64)]);
+        page.gauge(of_kavka("series"), [(NO_LABELS, series_count as f64)]);
+        page.counter(of_kavka("EvictionsPerSec"), [(NO_LABELS, counts.evicted as f64)]);
         let reasons = DropReason::NAMES.map(|name| [("reason", name)]);
         let dropped = reasons.iter().zip(counts.dropped);
         page.counter(
             of_kavka("DroppedPointsPerSec"),
             dropped.map(|(labels, count)| (&labels[..], count as f64)),
         );
-        // The pushed series are left off a page that is made for the rules of a JMX agent.
+        // The page has kavka's own format, or imitates a JMX agent. Only the former shows the pushed series.
         if page.is_own() {
             series::write_lines(&clients, page.text_mut());
         }

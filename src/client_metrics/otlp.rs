@@ -1,11 +1,17 @@
 //! Reads OpenTelemetry's `MetricsData`, the Protocol Buffers message that clients push. Pure.
 //!
-//! It does not recurse, and its time and memory are linear in the payload. `None` means a malformed message.
-//! The fuzz target includes this file, so it uses only the standard library.
+//! ```text
+//! MetricsData > ResourceMetrics > Resource > attributes
+//!                               > ScopeMetrics > Metric > Gauge, Sum or Histogram > data points
+//! ```
+//!
+//! Nothing recurses, and time and memory are linear in the payload. The fuzz target includes this file, so it
+//! uses only the standard library.
 
 use std::borrow::Cow;
 
-/// The numbers of the fields, from `metrics.proto`, `resource.proto` and `common.proto`.
+/// The numbers of the fields, from `metrics.proto`, `resource.proto` and `common.proto`. Each message
+/// numbers its own fields, so the numbers repeat.
 mod field {
     pub const RESOURCE_METRICS: u64 = 1;
     pub const RESOURCE: u64 = 1;
@@ -37,7 +43,29 @@ mod field {
     pub const DOUBLE_VALUE: u64 = 4;
 }
 
+/// How the content of a field is encoded.
+mod wire_type {
+    pub const VARINT: u64 = 0;
+    pub const FIXED64: u64 = 1;
+    pub const LENGTH_PREFIXED: u64 = 2;
+    pub const FIXED32: u64 = 5;
+}
+
 const DELTA_TEMPORALITY: u64 = 1;
+
+/// The payload is not a valid `MetricsData`.
+struct MalformedOtlp;
+
+type OtlpResult<T> = Result<T, MalformedOtlp>;
+
+/// The content of a field, by its wire type. No field of 32 bits is needed, so its value is not kept.
+#[derive(Clone, Copy)]
+enum Content<'a> {
+    Varint(u64),
+    Fixed64(u64),
+    Bytes(&'a [u8]),
+    Fixed32,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
@@ -62,7 +90,7 @@ pub(super) struct Buckets {
     pub sum: f64,
 }
 
-/// A value that is no text, number or truth value is empty.
+/// A key, and its value as text. The text is empty unless the value is a string, a number or a boolean.
 pub(super) type Attribute<'a> = (&'a str, Cow<'a, str>);
 
 #[derive(Debug)]
@@ -71,12 +99,14 @@ pub(super) struct Point<'a> {
     pub kind: Kind,
     /// The value is the change since the last push.
     pub is_delta: bool,
+    /// The attributes that the point shares with all others of its resource.
     pub resource: &'a [Attribute<'a>],
     pub attributes: Vec<Attribute<'a>>,
     /// `None` for a summary, an exponential histogram, and a point without a value.
     pub value: Option<Value>,
 }
 
+/// Calls `visit` for each data point. Stops and returns `None` where the payload is malformed.
 pub(super) fn read(payload: &[u8], visit: &mut dyn FnMut(Point<'_>)) -> Option<()> {
     each_message(payload, field::RESOURCE_METRICS, |of_resource| {
         let mut resource = Vec::new();
@@ -89,39 +119,59 @@ pub(super) fn read(payload: &[u8], visit: &mut dyn FnMut(Point<'_>)) -> Option<(
             })
         })
     })
+    .ok()
 }
 
-fn read_metric(metric: &[u8], resource: &[Attribute<'_>], visit: &mut dyn FnMut(Point<'_>)) -> Option<()> {
-    // One field holds the metric's data, and its number (`shape`) tells the type of the metric.
-    let (mut name, mut shape, mut data) = ("", 0, &[][..]);
-    each_field(metric, |number, content| {
+/// A metric whose points are still encoded.
+#[derive(Default)]
+struct RawMetric<'a> {
+    name: &'a str,
+    /// The number of the field that held `data`, such as `field::GAUGE`. It tells the type of the metric.
+    data_field: u64,
+    data: &'a [u8],
+    is_delta: bool,
+    is_monotonic: bool,
+}
+
+fn read_raw_metric(message: &[u8]) -> OtlpResult<RawMetric<'_>> {
+    let mut metric = RawMetric::default();
+    each_field(message, |number, content| {
         match (number, content) {
-            (field::NAME, Content::Bytes(bytes)) => name = std::str::from_utf8(bytes).ok()?,
+            (field::NAME, Content::Bytes(bytes)) => metric.name = utf8(bytes)?,
             (
                 field::GAUGE | field::SUM | field::HISTOGRAM | field::EXPONENTIAL_HISTOGRAM | field::SUMMARY,
                 Content::Bytes(bytes),
-            ) => (shape, data) = (number, bytes),
+            ) => (metric.data_field, metric.data) = (number, bytes),
             _ => {}
         }
-        Some(())
+        Ok(())
     })?;
-    let (mut is_delta, mut is_monotonic) = (false, false);
+    let data = metric.data;
     each_field(data, |number, content| {
         match (number, content) {
-            (field::TEMPORALITY, Content::Varint(value)) => is_delta = value == DELTA_TEMPORALITY,
-            (field::IS_MONOTONIC, Content::Varint(value)) => is_monotonic = value != 0,
+            (field::TEMPORALITY, Content::Varint(value)) => metric.is_delta = value == DELTA_TEMPORALITY,
+            (field::IS_MONOTONIC, Content::Varint(value)) => metric.is_monotonic = value != 0,
             _ => {}
         }
-        Some(())
+        Ok(())
     })?;
-    let kind = match shape {
-        field::SUM if is_monotonic => Kind::Counter,
+    Ok(metric)
+}
+
+fn read_metric(
+    message: &[u8],
+    resource: &[Attribute<'_>],
+    visit: &mut dyn FnMut(Point<'_>),
+) -> OtlpResult<()> {
+    let metric = read_raw_metric(message)?;
+    let kind = match metric.data_field {
+        field::SUM if metric.is_monotonic => Kind::Counter,
         field::HISTOGRAM => Kind::Histogram,
         _ => Kind::Gauge,
     };
-    each_message(data, field::DATA_POINTS, |point| {
+    each_message(metric.data, field::DATA_POINTS, |point| {
         let mut attributes = Vec::new();
-        let value = match shape {
+        let value = match metric.data_field {
             field::GAUGE | field::SUM => {
                 read_attributes(point, field::NUMBER_ATTRIBUTES, &mut attributes)?;
                 read_number(point)?.map(Value::Number)
@@ -133,18 +183,20 @@ fn read_metric(metric: &[u8], resource: &[Attribute<'_>], visit: &mut dyn FnMut(
             _ => None,
         };
         visit(Point {
-            name,
+            name: metric.name,
             kind,
-            is_delta: is_delta && shape != field::GAUGE,
+            // A gauge has no temporality, so a field with that number means nothing in a gauge.
+            is_delta: metric.is_delta && metric.data_field != field::GAUGE,
             resource,
             attributes,
             value,
         });
-        Some(())
+        Ok(())
     })
 }
 
-fn read_number(point: &[u8]) -> Option<Option<f64>> {
+/// Returns `None` for a point that has no value.
+fn read_number(point: &[u8]) -> OtlpResult<Option<f64>> {
     let mut value = None;
     each_field(point, |number, content| {
         match (number, content) {
@@ -152,12 +204,12 @@ fn read_number(point: &[u8]) -> Option<Option<f64>> {
             (field::AS_INT, Content::Fixed64(bits)) => value = Some(bits as i64 as f64),
             _ => {}
         }
-        Some(())
+        Ok(())
     })?;
-    Some(value)
+    Ok(value)
 }
 
-fn read_buckets(point: &[u8]) -> Option<Buckets> {
+fn read_buckets(point: &[u8]) -> OtlpResult<Buckets> {
     let (mut buckets, mut bounds) = (Buckets::default(), Vec::new());
     each_field(point, |number, content| {
         match (number, content) {
@@ -167,14 +219,14 @@ fn read_buckets(point: &[u8]) -> Option<Buckets> {
             (field::EXPLICIT_BOUNDS, _) => read_repeated(content, &mut bounds)?,
             _ => {}
         }
-        Some(())
+        Ok(())
     })?;
     buckets.bounds = bounds.into_iter().map(f64::from_bits).collect();
-    Some(buckets)
+    Ok(buckets)
 }
 
 /// A repeated number may come packed or singly.
-fn read_repeated(content: Content<'_>, numbers: &mut Vec<u64>) -> Option<()> {
+fn read_repeated(content: Content<'_>, numbers: &mut Vec<u64>) -> OtlpResult<()> {
     match content {
         Content::Fixed64(number) => numbers.push(number),
         Content::Bytes(mut packed) => {
@@ -184,99 +236,112 @@ fn read_repeated(content: Content<'_>, numbers: &mut Vec<u64>) -> Option<()> {
         }
         _ => {}
     }
-    Some(())
+    Ok(())
 }
 
-fn read_attributes<'a>(message: &'a [u8], number: u64, attributes: &mut Vec<Attribute<'a>>) -> Option<()> {
+/// Appends to `attributes` the pairs in the fields with this `number`.
+fn read_attributes<'a>(
+    message: &'a [u8],
+    number: u64,
+    attributes: &mut Vec<Attribute<'a>>,
+) -> OtlpResult<()> {
     each_message(message, number, |pair| {
         let (mut key, mut value) = ("", Cow::Borrowed(""));
         each_field(pair, |number, content| {
             match (number, content) {
-                (field::KEY, Content::Bytes(bytes)) => key = std::str::from_utf8(bytes).ok()?,
+                (field::KEY, Content::Bytes(bytes)) => key = utf8(bytes)?,
                 (field::VALUE, Content::Bytes(bytes)) => value = read_any_value(bytes)?,
                 _ => {}
             }
-            Some(())
+            Ok(())
         })?;
         attributes.push((key, value));
-        Some(())
+        Ok(())
     })
 }
 
-fn read_any_value(message: &[u8]) -> Option<Cow<'_, str>> {
+fn read_any_value(message: &[u8]) -> OtlpResult<Cow<'_, str>> {
     let mut text = Cow::Borrowed("");
     each_field(message, |number, content| {
         text = match (number, content) {
-            (field::STRING_VALUE, Content::Bytes(bytes)) => Cow::Borrowed(std::str::from_utf8(bytes).ok()?),
+            (field::STRING_VALUE, Content::Bytes(bytes)) => Cow::Borrowed(utf8(bytes)?),
             (field::BOOL_VALUE, Content::Varint(value)) => Cow::Owned((value != 0).to_string()),
             (field::INT_VALUE, Content::Varint(value)) => Cow::Owned((value as i64).to_string()),
             (field::DOUBLE_VALUE, Content::Fixed64(bits)) => {
                 Cow::Owned(format!("{:?}", f64::from_bits(bits)))
             }
-            _ => return Some(()),
+            _ => return Ok(()),
         };
-        Some(())
+        Ok(())
     })?;
-    Some(text)
+    Ok(text)
 }
 
-#[derive(Clone, Copy)]
-enum Content<'a> {
-    Varint(u64),
-    Fixed64(u64),
-    Bytes(&'a [u8]),
-    Fixed32,
-}
-
+/// Visits the nested messages in the fields with the number `wanted`.
 fn each_message<'a>(
     message: &'a [u8],
     wanted: u64,
-    mut visit: impl FnMut(&'a [u8]) -> Option<()>,
-) -> Option<()> {
+    mut visit: impl FnMut(&'a [u8]) -> OtlpResult<()>,
+) -> OtlpResult<()> {
     each_field(message, |number, content| match content {
         Content::Bytes(bytes) if number == wanted => visit(bytes),
-        _ => Some(()),
+        _ => Ok(()),
     })
 }
 
-fn each_field<'a>(mut rest: &'a [u8], mut visit: impl FnMut(u64, Content<'a>) -> Option<()>) -> Option<()> {
+fn each_field<'a>(
+    mut rest: &'a [u8],
+    mut visit: impl FnMut(u64, Content<'a>) -> OtlpResult<()>,
+) -> OtlpResult<()> {
     while !rest.is_empty() {
         let tag = take_varint(&mut rest)?;
         // The low three bits of a tag are the wire type. The others are the field's number, which is never 0.
-        let content = match tag & 7 {
-            _ if tag >> 3 == 0 => return None,
-            0 => Content::Varint(take_varint(&mut rest)?),
-            1 => Content::Fixed64(take_fixed64(&mut rest)?),
-            2 => {
-                let length = usize::try_from(take_varint(&mut rest)?).ok()?;
+        let (number, encoding) = (tag >> 3, tag & 0b111);
+        if number == 0 {
+            return Err(MalformedOtlp);
+        }
+        let content = match encoding {
+            wire_type::VARINT => Content::Varint(take_varint(&mut rest)?),
+            wire_type::FIXED64 => Content::Fixed64(take_fixed64(&mut rest)?),
+            wire_type::LENGTH_PREFIXED => {
+                let length = usize::try_from(take_varint(&mut rest)?).map_err(|_| MalformedOtlp)?;
                 Content::Bytes(take(&mut rest, length)?)
             }
-            5 => take(&mut rest, 4).map(|_| Content::Fixed32)?,
-            _ => return None,
+            wire_type::FIXED32 => {
+                take(&mut rest, 4)?;
+                Content::Fixed32
+            }
+            _ => return Err(MalformedOtlp),
         };
-        visit(tag >> 3, content)?;
+        visit(number, content)?;
     }
-    Some(())
+    Ok(())
 }
 
-fn take<'a>(rest: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
-    let (taken, after) = rest.split_at_checked(length)?;
+fn take<'a>(rest: &mut &'a [u8], length: usize) -> OtlpResult<&'a [u8]> {
+    let (taken, after) = rest.split_at_checked(length).ok_or(MalformedOtlp)?;
     *rest = after;
-    Some(taken)
+    Ok(taken)
 }
 
-fn take_fixed64(rest: &mut &[u8]) -> Option<u64> {
-    Some(u64::from_le_bytes(take(rest, 8)?.try_into().ok()?))
+fn take_fixed64(rest: &mut &[u8]) -> OtlpResult<u64> {
+    let bytes: [u8; 8] = take(rest, 8)?.try_into().map_err(|_| MalformedOtlp)?;
+    Ok(u64::from_le_bytes(bytes))
 }
 
-fn take_varint(rest: &mut &[u8]) -> Option<u64> {
+fn utf8(bytes: &[u8]) -> OtlpResult<&str> {
+    std::str::from_utf8(bytes).map_err(|_| MalformedOtlp)
+}
+
+/// Each byte holds seven bits, the lowest first. Its high bit says that another byte follows.
+fn take_varint(rest: &mut &[u8]) -> OtlpResult<u64> {
     let mut value = 0_u64;
     for shift in (0..64).step_by(7) {
-        let byte = *take(rest, 1)?.first()?;
+        let byte = *take(rest, 1)?.first().ok_or(MalformedOtlp)?;
         value |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
-            return Some(value);
+            return Ok(value);
         }
     }
-    None
+    Err(MalformedOtlp)
 }

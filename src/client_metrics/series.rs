@@ -3,6 +3,9 @@
 //! Nothing that a client sends can break the page or pass for another's metric. Each name begins with
 //! `kafka_client_`, as none of the broker's does. The end of a name tells its type, so no two clients can
 //! disagree about it. Each series has its client's instance id, in a label that the client cannot set.
+//!
+//! A push is first read into `Points`, within the limits for one client. These then become the client's
+//! `ClientSeries`, within the room that the other clients have left on the page.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -72,16 +75,23 @@ pub(super) type DropCounts = [u64; DropReason::NAMES.len()];
 struct SeriesKey {
     name: String,
     kind: Kind,
-    /// As they stand on the page, each after a comma.
+    /// The client's own labels as they stand on the page, each after a comma: `,a="1",b="2"`.
     labels: String,
 }
 
-/// The points of one push, and for each whether it is a change since the last push.
+#[derive(Debug)]
+struct PushedValue {
+    value: Value,
+    /// The value is the change since the last push.
+    is_delta: bool,
+}
+
+/// The points of one push.
 #[derive(Debug, Default)]
 pub(super) struct Points {
-    by_key: BTreeMap<SeriesKey, (Value, bool)>,
-    /// Duplicates count too, which bounds the work on one push.
-    series_count: usize,
+    by_key: BTreeMap<SeriesKey, PushedValue>,
+    /// The lines that the points need. Those of duplicates count too, which bounds the work on one push.
+    line_count: usize,
     dropped: DropCounts,
 }
 
@@ -107,20 +117,13 @@ impl Points {
             .take()
             .filter(is_well_formed)
             .ok_or(DropReason::Unsupported)?;
-        let attributes = point.resource.iter().chain(&point.attributes);
-        if point.name.len() > NAME_BYTES_MAX
-            || point.resource.len() + point.attributes.len() > LABELS_MAX
-            || attributes
-                .map(|(key, text)| key.len() + text.len())
-                .sum::<usize>()
-                > LABEL_BYTES_MAX
-        {
+        if is_too_long(&point) {
             return Err(DropReason::TooLong);
         }
-        if self.series_count + lines_of(&value) > CLIENT_SERIES_MAX {
+        if self.line_count + lines_of(&value) > CLIENT_SERIES_MAX {
             return Err(DropReason::ClientFull);
         }
-        self.series_count += lines_of(&value);
+        self.line_count += lines_of(&value);
         let key = SeriesKey {
             name: name_on_page(point.name, point.kind),
             kind: point.kind,
@@ -129,9 +132,20 @@ impl Points {
         if self.by_key.contains_key(&key) {
             return Err(DropReason::Duplicate);
         }
-        self.by_key.insert(key, (value, point.is_delta));
+        let is_delta = point.is_delta;
+        self.by_key.insert(key, PushedValue { value, is_delta });
         Ok(())
     }
+}
+
+fn is_too_long(point: &Point<'_>) -> bool {
+    let label_count = point.resource.len() + point.attributes.len();
+    if point.name.len() > NAME_BYTES_MAX || label_count > LABELS_MAX {
+        return true;
+    }
+    let attributes = point.resource.iter().chain(&point.attributes);
+    let label_bytes: usize = attributes.map(|(key, text)| key.len() + text.len()).sum();
+    label_bytes > LABEL_BYTES_MAX
 }
 
 fn is_well_formed(value: &Value) -> bool {
@@ -139,16 +153,20 @@ fn is_well_formed(value: &Value) -> bool {
         return true;
     };
     let Buckets { bounds, counts, .. } = &**buckets;
-    bounds.len() <= BOUNDS_MAX
-        && (counts.len() == bounds.len() + 1 || (counts.is_empty() && bounds.is_empty()))
-        && bounds.iter().all(|bound| bound.is_finite())
-        && bounds.windows(2).all(|pair| pair[0] < pair[1])
+    if bounds.len() > BOUNDS_MAX {
+        return false;
+    }
+    // The last bucket has no bound. A histogram may also have no buckets at all.
+    let counts_fit_bounds = counts.len() == bounds.len() + 1 || (counts.is_empty() && bounds.is_empty());
+    let are_bounds_finite = bounds.iter().all(|bound| bound.is_finite());
+    let do_bounds_rise = bounds.windows(2).all(|pair| pair[0] < pair[1]);
+    counts_fit_bounds && are_bounds_finite && do_bounds_rise
 }
 
 fn lines_of(value: &Value) -> usize {
     match value {
         Value::Number(_) => 1,
-        // The bucket without a bound, the sum and the count.
+        // A line for each bound, and one each for the `+Inf` bucket, the sum and the count.
         Value::Histogram(buckets) => buckets.bounds.len() + 3,
     }
 }
@@ -173,11 +191,10 @@ fn labels_of(point: &Point<'_>) -> String {
     let mut by_name: BTreeMap<String, &str> = BTreeMap::new();
     for (key, text) in point.resource.iter().chain(&point.attributes) {
         let mut name = sanitized(key);
-        // A client's label must be a legal name, and none that the broker or Prometheus gives a meaning.
-        if !name.starts_with(|first: char| first.is_ascii_alphabetic())
-            || IDENTITY_LABELS.contains(&name.as_str())
-            || matches!(name.as_str(), "le" | "quantile" | "job" | "instance")
-        {
+        let is_legal = name.starts_with(|first: char| first.is_ascii_alphabetic());
+        let is_brokers = IDENTITY_LABELS.contains(&name.as_str());
+        let has_meaning_in_prometheus = matches!(name.as_str(), "le" | "quantile" | "job" | "instance");
+        if !is_legal || is_brokers || has_meaning_in_prometheus {
             name.insert_str(0, "exported_");
         }
         by_name.insert(name, &**text);
@@ -212,12 +229,14 @@ pub(super) struct ClientSeries {
     /// The labels that the broker adds, as they stand on the page.
     identity: String,
     by_key: BTreeMap<SeriesKey, Value>,
-    /// What they count towards `SERIES_MAX`.
+    /// What the series count towards `SERIES_MAX`: each line once for every `LINE_BYTES` that it begins.
     count: usize,
 }
 
 impl ClientSeries {
-    /// Adds each change to its value in `before`, and keeps at most `room` series.
+    /// `before` holds the series of the previous push, to which the points that are deltas are added. A point
+    /// that would raise `count` above `room` is dropped. `dropped` holds the broker's totals, which grow by
+    /// all points of this push that were dropped, here or in `Points::read`.
     pub(super) fn new(
         client: &Client<'_>,
         points: Points,
@@ -230,7 +249,7 @@ impl ClientSeries {
         }
         let identity = identity_of(client);
         let (mut kept, mut count) = (Vec::new(), 0);
-        for (key, (mut value, is_delta)) in points.by_key {
+        for (key, PushedValue { mut value, is_delta }) in points.by_key {
             let line_bytes = key.name.len() + identity.len() + key.labels.len();
             let weight = lines_of(&value) * line_bytes.div_ceil(LINE_BYTES);
             if count + weight > room {
@@ -268,7 +287,8 @@ fn identity_of(client: &Client<'_>) -> String {
     labels.trim_start_matches(',').to_owned()
 }
 
-/// A histogram whose bounds have changed starts again.
+/// Adds the `earlier` total to `change`, which becomes the new total. A histogram whose bounds have changed
+/// starts again.
 fn accumulate(change: &mut Value, earlier: &Value) {
     match (change, earlier) {
         (Value::Number(change), Value::Number(earlier)) => *change += *earlier,
@@ -294,7 +314,7 @@ pub(super) fn write_lines(clients: &[Arc<ClientSeries>], page: &mut String) {
                 .map(|(key, value)| (key, client.identity.as_str(), value)),
         );
     }
-    all.stable_sort_by(|left, right| left.0.name.cmp(&right.0.name));
+    all.stable_sort_by(|(left, ..), (right, ..)| left.name.cmp(&right.name));
     let mut last_name = "";
     // Writing to a String cannot fail.
     for (key, identity, value) in all {
@@ -318,6 +338,7 @@ pub(super) fn write_lines(clients: &[Arc<ClientSeries>], page: &mut String) {
 }
 
 fn write_histogram(name: &str, labels: &str, buckets: &Buckets, page: &mut String) {
+    // A bucket of Prometheus also counts what is in all buckets before it.
     let mut below = 0_u64;
     for (bound, count) in buckets.bounds.iter().zip(&buckets.counts) {
         below = below.saturating_add(*count);
@@ -333,7 +354,7 @@ fn write_histogram(name: &str, labels: &str, buckets: &Buckets, page: &mut Strin
     let _ = writeln!(page, "{name}_count{{{labels}}} {count}");
 }
 
-/// Without an exponent, a number could have hundreds of digits.
+/// Very large and very small numbers get an exponent, because they could otherwise have hundreds of digits.
 fn number_text(number: f64) -> String {
     if number.is_infinite() {
         String::from(if number > 0.0 { "+Inf" } else { "-Inf" })

@@ -1,6 +1,8 @@
 //! Decides which metrics a client is asked for, and how often. Pure.
 //!
 //! A client may push to any broker, so the id of its subscription must be the one that Apache Kafka computes.
+//! That id depends on the order of the metrics. So subscriptions and metrics are sorted into the order in
+//! which Java's hash maps and sets list them.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -32,7 +34,7 @@ pub(crate) struct Client<'a> {
 }
 
 impl Client<'_> {
-    /// The value of a key of `match`.
+    /// The value of a property that a subscription's `match` config can name.
     pub(super) fn property(&self, name: &str) -> Option<String> {
         match name {
             "client_instance_id" => Some(directory_id_text(self.instance_id)),
@@ -67,6 +69,7 @@ struct Subscription {
     name: Arc<str>,
     metrics: Vec<Arc<str>>,
     interval_ms: i32,
+    /// The entries of the `match` config, which have the form `property=pattern`.
     /// A pattern that kavka cannot run is `None`, and matches no client.
     patterns: BTreeMap<String, Option<Regex>>,
 }
@@ -111,6 +114,7 @@ impl Subscription {
 
 #[derive(Default)]
 pub(super) struct Subscriptions {
+    /// The names and settings from which `parsed` was made.
     stored: Vec<(Arc<str>, Settings)>,
     parsed: Vec<Subscription>,
     /// Rises with each change of any subscription.
@@ -151,15 +155,20 @@ impl Subscriptions {
             metrics = vec![Arc::from(ALL_METRICS)];
         }
         sort_as_java_hash_map(&mut metrics, |prefix| &**prefix);
-        // Kafka's id is the checksum of the set of metrics, as Java prints it, and of the interval. That is
-        // combined with `Uuid.hashCode` of the instance id, which folds its 128 bits into 32.
-        let checksum = crc32c::crc32c(format!("[{}]{interval_ms}", metrics.join(", ")).as_bytes());
-        let (high, low) = client.instance_id.as_u64_pair();
-        let folded = high ^ low;
         Terms {
-            subscription_id: (checksum ^ (folded >> 32) as u32 ^ folded as u32) as i32,
+            subscription_id: subscription_id(&metrics, interval_ms, client.instance_id),
             interval_ms,
             metrics,
         }
     }
+}
+
+fn subscription_id(metrics: &[Arc<str>], interval_ms: i32, instance_id: Uuid) -> i32 {
+    // The checksum covers the set of metrics as Java prints it, and the interval: `[a, b]300000`.
+    let checksum = crc32c::crc32c(format!("[{}]{interval_ms}", metrics.join(", ")).as_bytes());
+    // This is Java's `Uuid.hashCode`, which folds 128 bits into 32.
+    let (high, low) = instance_id.as_u64_pair();
+    let folded = high ^ low;
+    let instance_hash = (folded >> 32) as u32 ^ folded as u32;
+    (checksum ^ instance_hash) as i32
 }

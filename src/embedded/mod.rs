@@ -33,12 +33,14 @@ use tempfile::TempDir;
 
 use crate::config::ConfigError;
 use crate::server::ServerError;
+use crate::server::formatting::format_with_defaults;
 use node::{EmbeddedNode, NodePorts};
 
 /// Each node is a voter, and has a dozen threads.
 const NODES_MAX: usize = 9;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// A broker cannot hand its partitions over while the quorum has no majority.
+/// How long a stopping broker tries to hand its partitions over. The limit is needed because that cannot
+/// succeed while the quorum has no majority.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a cluster or one of its nodes did not start or stop.
@@ -107,12 +109,10 @@ impl Builder {
         };
         for (id, ports) in (1..).zip(ports) {
             let config = settings::of_node(id, &ports, &controllers, &cluster.dir_of(id), &self.settings)?;
-            crate::server::formatting::format_with_defaults(&config, &cluster.cluster_id).map_err(
-                |error| Error::Format {
-                    id,
-                    reason: error.to_string(),
-                },
-            )?;
+            if let Err(error) = format_with_defaults(&config, &cluster.cluster_id) {
+                let reason = error.to_string();
+                return Err(Error::Format { id, reason });
+            }
             cluster.nodes.push(EmbeddedNode::new(config, ports));
         }
         cluster.nodes.iter_mut().try_for_each(EmbeddedNode::launch)?;
@@ -189,15 +189,17 @@ impl Cluster {
     fn wait_until_serving(&mut self) -> Result<(), Error> {
         let running = self.nodes.iter().filter(|node| node.is_launched());
         let running: Vec<i32> = running.map(EmbeddedNode::id).collect();
-        if running.len() <= self.nodes.len() / 2 {
+        let has_majority = running.len() > self.nodes.len() / 2;
+        if !has_majority {
             return Ok(());
         }
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
-            // All are looked at each time, because the failure of one may be why another does not start.
+            // Every node is checked in each pass, because the failure of one may be why another does not
+            // start. The check returns the error of a node that has ended.
             let mut awaited = None;
             for node in self.nodes.iter_mut().filter(|node| node.is_launched()) {
-                if !node.serves_with(&running)? {
+                if !node.check_serving(&running)? {
                     awaited = Some(node.id());
                 }
             }
@@ -212,10 +214,10 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // No node is left that could take partitions over.
-        self.nodes
-            .iter_mut()
-            .for_each(|node| node.ask_to_stop(Duration::ZERO));
+        // All nodes stop, so none gets time to hand its partitions over.
+        for node in &mut self.nodes {
+            node.ask_to_stop(Duration::ZERO);
+        }
         for node in &mut self.nodes {
             if let Err(error) = node.wait_for_end() {
                 tracing::error!("{error}");

@@ -20,8 +20,9 @@ pub(super) struct NodePorts {
     pub(super) client: SocketAddr,
     pub(super) internal: SocketAddr,
     pub(super) controller: SocketAddr,
-    /// Linux picks no port that a socket is bound to. These sockets do not listen, so the node can bind their
-    /// ports too, and connections are refused while it is stopped.
+    /// A socket is bound to each port, so that Linux does not give it to a program that asks for a free one.
+    /// These sockets do not listen. So the node can bind the ports too, and connections are refused while it
+    /// is stopped.
     _reservations: Vec<Socket>,
 }
 
@@ -53,12 +54,12 @@ pub(super) struct EmbeddedNode {
     run: Option<NodeRun>,
 }
 
-/// The time from a start to the next stop.
+/// A running node, from its start to the next stop.
 struct NodeRun {
     thread: JoinHandle<Result<(), ServerError>>,
-    /// It carries the time that the broker has to hand its partitions over.
+    /// Stops the node. The value is the time that the broker gets to hand its partitions over.
     stop: Option<oneshot::Sender<Duration>>,
-    /// It is set once the node serves clients.
+    /// The node's thread sets this once the node serves clients.
     metadata: Arc<OnceLock<MetadataCache>>,
 }
 
@@ -92,7 +93,9 @@ impl EmbeddedNode {
         let (config, shared) = (self.config.clone(), Arc::clone(&metadata));
         let run = move || {
             let started = move |cache| drop(shared.set(cache));
-            server::run_embedded(config, started, async { stopped.await.unwrap_or_default() })
+            // If the sender is dropped, the node stops without a handover.
+            let stop_request = async { stopped.await.unwrap_or_default() };
+            server::run_embedded(config, started, stop_request)
         };
         let thread = std::thread::Builder::new().name(format!("kavka-node-{}", self.id()));
         self.run = Some(NodeRun {
@@ -103,8 +106,9 @@ impl EmbeddedNode {
         Ok(())
     }
 
-    /// True if the node serves clients and lists these brokers to them. It fails if the node has ended.
-    pub(super) fn serves_with(&mut self, brokers: &[i32]) -> Result<bool, Error> {
+    /// True if the node serves clients and lists these brokers to them. If the node's thread has ended, this
+    /// joins it and returns its error.
+    pub(super) fn check_serving(&mut self, brokers: &[i32]) -> Result<bool, Error> {
         if self.run.as_ref().is_some_and(|run| run.thread.is_finished()) {
             self.wait_for_end()?;
         }

@@ -8,7 +8,7 @@ use super::Error;
 use super::node::NodePorts;
 use crate::config::KafkaConfig;
 
-/// These would take the place of a key that the cluster sets.
+/// A user may set neither the keys of `own_settings` nor these, which are alternatives to some of them.
 const OTHER_RESERVED_KEYS: [&str; 5] = [
     "broker.id",
     "controller.quorum.bootstrap.servers",
@@ -34,19 +34,23 @@ pub(super) fn of_node(
     let mut settings = defaults(controllers.len());
     settings.extend(given.clone());
     settings.extend(own);
-    let protocols = settings.entry(PROTOCOL_MAP.to_owned()).or_default();
-    for listener in ["CLIENT", "INTERNAL", "CONTROLLER"] {
-        if !protocols.to_ascii_uppercase().contains(&format!("{listener}:")) {
-            let separator = if protocols.is_empty() { "" } else { "," };
-            protocols.push_str(&format!("{separator}{listener}:PLAINTEXT"));
-        }
-    }
+    add_missing_listeners(settings.entry(PROTOCOL_MAP.to_owned()).or_default());
     let config = KafkaConfig::from_properties(settings)?;
     config
         .warnings()
         .iter()
         .for_each(|warning| tracing::warn!("{warning}"));
     Ok(config)
+}
+
+/// Maps each of the three listeners to PLAINTEXT, unless the user's protocol map already names it.
+fn add_missing_listeners(protocols: &mut String) {
+    for listener in ["CLIENT", "INTERNAL", "CONTROLLER"] {
+        if !protocols.to_ascii_uppercase().contains(&format!("{listener}:")) {
+            let separator = if protocols.is_empty() { "" } else { "," };
+            protocols.push_str(&format!("{separator}{listener}:PLAINTEXT"));
+        }
+    }
 }
 
 fn own_settings(
@@ -91,7 +95,7 @@ fn defaults(nodes: usize) -> BTreeMap<String, String> {
         ("share.coordinator.state.topic.num.partitions", nodes),
         ("group.initial.rebalance.delay.ms", 0),
         ("group.streams.initial.rebalance.delay.ms", 0),
-        // A test may take its time between stopping a majority and starting it again.
+        // A broker cannot register without a majority of the nodes, and a test may take long to start those.
         ("initial.broker.registration.timeout.ms", 3_600_000),
     ];
     settings

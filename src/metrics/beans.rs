@@ -18,6 +18,7 @@ use super::page::{Keys, MBean};
 use super::rates::Rates;
 
 const RATES: [&str; 4] = ["MeanRate", "OneMinuteRate", "FiveMinuteRate", "FifteenMinuteRate"];
+/// The MBeans of these types come from Kafka's own library, although the types do not end in `-metrics`.
 const QUOTA_TYPES: [&str; 4] = ["Produce", "Fetch", "Request", "ControllerMutation"];
 
 #[derive(Debug, Clone, PartialEq)]
@@ -55,14 +56,22 @@ pub(crate) struct Attribute<'a> {
     pub value: &'a AttributeValue,
 }
 
+/// An [`Attribute`] whose names are ranges of `Beans::names`.
+#[derive(Debug)]
+struct StoredAttribute {
+    object_name: Range<usize>,
+    name: Range<usize>,
+    value: AttributeValue,
+}
+
 /// The attributes of one page. The names share one string, because a page may have a million of them.
 #[derive(Debug)]
 pub(crate) struct Beans {
     names: String,
-    /// The name of the MBean and that of the attribute, as ranges of `names`, and the value.
-    attributes: Vec<(Range<usize>, Range<usize>, AttributeValue)>,
+    attributes: Vec<StoredAttribute>,
     now: Instant,
     earlier: MeterHistory,
+    /// The rates of this page's meters, by object name. Each moves here from `earlier` when it is added.
     meters: HashMap<String, Rates>,
 }
 
@@ -102,34 +111,44 @@ impl Beans {
     }
 
     pub(crate) fn attributes(&self) -> impl Iterator<Item = Attribute<'_>> {
-        self.attributes.iter().map(|(bean, name, value)| Attribute {
-            object_name: &self.names[bean.clone()],
-            name: &self.names[name.clone()],
-            value,
+        self.attributes.iter().map(|stored| Attribute {
+            object_name: &self.names[stored.object_name.clone()],
+            name: &self.names[stored.name.clone()],
+            value: &stored.value,
         })
     }
 
     pub(super) fn add_value(&mut self, mbean: MBean<'_>, keys: Keys<'_>, value: AttributeValue) {
+        let (_, _, name) = mbean;
         let bean = self.add_name(mbean, keys);
-        self.add(&bean, if is_yammer(mbean) { "Value" } else { mbean.2 }, value);
+        self.add(&bean, if is_yammer(mbean) { "Value" } else { name }, value);
     }
 
     pub(super) fn add_meter(&mut self, mbean: MBean<'_>, keys: Keys<'_>, count: f64) {
+        let (_, _, name) = mbean;
         let bean = self.add_name(mbean, keys);
         if !is_yammer(mbean) {
-            return self.add(&bean, &format!("{}-count", mbean.2), AttributeValue::Real(count));
+            return self.add(&bean, &format!("{name}-count"), AttributeValue::Real(count));
         }
-        let name = &self.names[bean.clone()];
-        let known = self.earlier.meters.remove_entry(name);
-        let (name, mut rates) = known.unwrap_or_else(|| (name.to_owned(), Rates::new(self.earlier.time)));
-        let values = rates.update(count, self.now);
-        self.meters.insert(name, rates);
+        let rates = self.update_rates(&bean, count);
         self.add(&bean, "Count", AttributeValue::Whole(count));
         // A meter named `...Percent` counts nanoseconds, and its rates are shares of the time.
-        let unit = if mbean.2.ends_with("Percent") { 1e-9 } else { 1.0 };
-        for (name, rate) in RATES.into_iter().zip(values) {
-            self.add(&bean, name, AttributeValue::Real(rate * unit));
+        let unit = if name.ends_with("Percent") { 1e-9 } else { 1.0 };
+        for (attribute, rate) in RATES.into_iter().zip(rates) {
+            self.add(&bean, attribute, AttributeValue::Real(rate * unit));
         }
+    }
+
+    /// Returns the meter's rates in the order of `RATES`. A new meter starts from 0 at the earlier page.
+    fn update_rates(&mut self, bean: &Range<usize>, count: f64) -> [f64; 4] {
+        let object_name = &self.names[bean.clone()];
+        let (object_name, mut rates) = match self.earlier.meters.remove_entry(object_name) {
+            Some(known) => known,
+            None => (object_name.to_owned(), Rates::new(self.earlier.time)),
+        };
+        let values = rates.update(count, self.now);
+        self.meters.insert(object_name, rates);
+        values
     }
 
     pub(super) fn add_histogram(&mut self, mbean: MBean<'_>, keys: Keys<'_>, summary: &Summary) {
@@ -150,16 +169,21 @@ impl Beans {
     fn add(&mut self, bean: &Range<usize>, name: &str, value: AttributeValue) {
         let start = self.names.len();
         self.names.push_str(name);
-        self.attributes
-            .push((bean.clone(), start..self.names.len(), value));
+        self.attributes.push(StoredAttribute {
+            object_name: bean.clone(),
+            name: start..self.names.len(),
+            value,
+        });
     }
 
-    /// As in Kafka, a key without a value is left out.
+    /// Appends the MBean's object name to `names`, and returns its range there. As in Kafka, a key without a
+    /// value is left out.
     fn add_name(&mut self, mbean: MBean<'_>, keys: Keys<'_>) -> Range<usize> {
+        let (domain, kind, name) = mbean;
         let start = self.names.len();
-        self.names.extend([mbean.0, ":type=", mbean.1]);
+        self.names.extend([domain, ":type=", kind]);
         if is_yammer(mbean) {
-            self.names.extend([",name=", mbean.2]);
+            self.names.extend([",name=", name]);
         }
         for (key, value) in keys.iter().filter(|(_, value)| !value.is_empty()) {
             self.names.extend([",", key, "="]);

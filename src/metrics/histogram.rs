@@ -53,7 +53,8 @@ pub struct Histogram {
     windows: Mutex<WindowStarts>,
 }
 
-/// The counts as they were when the previous and the current window began.
+/// The counts as they were when the previous and the current window began. The counts are never reset, so
+/// those of the recent past are the present ones minus `previous`.
 #[derive(Debug, Default)]
 struct WindowStarts {
     previous: Vec<u64>,
@@ -91,10 +92,7 @@ impl Default for Histogram {
 impl Histogram {
     pub fn record(&self, duration: Duration) {
         let micros = u32::try_from(duration.as_micros()).unwrap_or(u32::MAX);
-        // A bucket keeps the four highest bits of the time. So 0 to 15 microseconds have a bucket each, 16 to
-        // 31 share theirs in twos, 32 to 63 in fours, and so on.
-        let shift = micros.max(STEPS).ilog2() - STEPS.ilog2();
-        self.counts[(shift * STEPS + (micros >> shift)) as usize].fetch_add(1, Ordering::Relaxed);
+        self.counts[bucket_of(micros)].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Moves all that `other` has counted here.
@@ -120,14 +118,15 @@ impl Histogram {
 
     /// The quantiles of the previous and the current window in milliseconds, or 0 if both are empty.
     pub fn recent_quantiles_ms<const N: usize>(&self, quantiles: [f64; N], now: Instant) -> [f64; N] {
-        let counts = self.recent_counts(now);
+        let counts = self.roll_window_and_count(now);
         quantiles.map(|share| quantile_ms(&counts, share))
     }
 
     pub(super) fn summary(&self, now: Instant) -> Summary {
-        let counts = self.recent_counts(now);
+        let counts = self.roll_window_and_count(now);
         let filled = counts.iter().enumerate().filter(|(_, count)| **count > 0);
         let filled = Vec::from_iter(filled.map(|(bucket, count)| (highest_ms(bucket), *count as f64)));
+        // The divisors are at least 1, so that an empty histogram gives 0 and not NaN.
         let total = counts.iter().sum::<u64>().max(1) as f64;
         let mean = filled.iter().fold(0.0, |sum, (ms, count)| sum + ms * count) / total;
         let squares = filled
@@ -143,10 +142,10 @@ impl Histogram {
         }
     }
 
-    /// The counts of the previous and the current window.
-    fn recent_counts(&self, now: Instant) -> Vec<u64> {
+    /// Begins a new window if the current one is over. Then returns what the last two windows have counted.
+    fn roll_window_and_count(&self, now: Instant) -> Vec<u64> {
         let mut windows = self.windows.lock();
-        let mut counts = self.distribution().0;
+        let Distribution(mut counts) = self.distribution();
         if windows.current_began.is_none_or(|began| now >= began + WINDOW) {
             windows.previous = std::mem::replace(&mut windows.current, counts.clone());
             windows.current_began = Some(now);
@@ -158,7 +157,7 @@ impl Histogram {
     }
 }
 
-/// Adds each count to its twin and resets it. What is counted meanwhile is not lost.
+/// Moves each count of `from` to the same index of `to`. What is counted meanwhile is not lost.
 pub(crate) fn move_counts(from: &[AtomicU64], to: &[AtomicU64]) {
     for (from, to) in from.iter().zip(to) {
         if from.load(Ordering::Relaxed) > 0 {
@@ -168,19 +167,35 @@ pub(crate) fn move_counts(from: &[AtomicU64], to: &[AtomicU64]) {
 }
 
 fn quantile_ms(counts: &[u64], share: f64) -> f64 {
-    let (wanted, mut up_to) = (share * counts.iter().sum::<u64>() as f64, 0);
-    let bucket = counts.iter().position(|count| {
-        up_to += count;
-        up_to as f64 >= wanted
-    });
-    highest_ms(bucket.unwrap_or(BUCKETS))
+    let wanted = share * counts.iter().sum::<u64>() as f64;
+    let mut counted: u64 = 0;
+    for (bucket, count) in counts.iter().enumerate() {
+        counted += count;
+        if counted as f64 >= wanted {
+            return highest_ms(bucket);
+        }
+    }
+    highest_ms(BUCKETS)
 }
 
-/// The longest time that `Histogram::record` counts in this bucket.
+/// A bucket keeps the four highest bits of the time. So 0 to 15 microseconds have a bucket each, 16 to 31
+/// share theirs in twos, 32 to 63 in fours, and so on.
+///
+/// For example, 37 is `0b1001_01`. It drops 2 bits and keeps 9, so its bucket is `2 * STEPS + 9`, or 25.
+fn bucket_of(micros: u32) -> usize {
+    let dropped_bits = micros.max(STEPS).ilog2() - STEPS.ilog2();
+    let kept = micros >> dropped_bits;
+    (dropped_bits * STEPS + kept) as usize
+}
+
+/// The longest time that `bucket_of` puts into this bucket. Bucket 25 holds 36 to 39 microseconds.
 fn highest_ms(bucket: usize) -> f64 {
     let bucket = bucket as u32;
-    let shift = (bucket / STEPS).saturating_sub(1);
-    ((u64::from(bucket - shift * STEPS + 1) << shift) - 1) as f64 / 1000.0
+    // Once bits are dropped, `kept` is 8 to 15, which adds 1 to this quotient.
+    let dropped_bits = (bucket / STEPS).saturating_sub(1);
+    let kept = bucket - dropped_bits * STEPS;
+    let next_bucket_micros = u64::from(kept + 1) << dropped_bits;
+    (next_bucket_micros - 1) as f64 / 1000.0
 }
 
 #[cfg(test)]

@@ -50,13 +50,11 @@ impl Registry {
 
     /// Returns the text of the metrics that are no MBeans, and the MBeans.
     pub(crate) fn beans(&self, history: MeterHistory, now: Instant) -> (String, Beans) {
-        let (text, beans) = self
-            .collect(Page::of_beans(Beans::new(history, now)))
-            .into_parts();
-        (
-            text,
-            beans.unwrap_or_else(|| Beans::new(MeterHistory::new(now), now)),
-        )
+        let page = self.collect(Page::of_beans(Beans::new(history, now)));
+        let (text, beans) = page.into_parts();
+        // A page that was made by `of_beans` has beans, so the empty ones only stand in for an `unwrap`.
+        let beans = beans.unwrap_or_else(|| Beans::new(MeterHistory::new(now), now));
+        (text, beans)
     }
 
     fn collect(&self, mut page: Page) -> Page {

@@ -51,17 +51,18 @@ impl Page {
 
     /// Writes a gauge. A metric without samples is left out.
     pub fn gauge<'a>(&mut self, mbean: MBean<'_>, samples: impl IntoIterator<Item = Sample<'a>>) {
+        let (_, _, name) = mbean;
         let Some(beans) = &mut self.beans else {
-            return self.write(mbean, mbean.2, "gauge", samples);
+            return self.write(mbean, name, "gauge", samples);
         };
         // Metrics with such names are doubles in Kafka, and show a decimal point even when they are whole.
-        // Adding 0 turns -0 into 0.
         let ends = ["rate", "Rate", "total", "avg", "max", "time", "Percent"];
-        let is_real = ends.iter().any(|end| mbean.2.ends_with(end));
+        let is_real = ends.iter().any(|end| name.ends_with(end));
         for (keys, value) in samples {
+            let value = without_negative_zero(value);
             let value = match is_real || value.fract() != 0.0 {
-                true => AttributeValue::Real(value + 0.0),
-                false => AttributeValue::Whole(value + 0.0),
+                true => AttributeValue::Real(value),
+                false => AttributeValue::Whole(value),
             };
             beans.add_value(mbean, keys, value);
         }
@@ -88,11 +89,12 @@ impl Page {
             }
             return;
         }
-        let name = match mbean.2.strip_suffix("PerSec") {
+        let (_, _, name) = mbean;
+        let suffix = match name.strip_suffix("PerSec") {
             Some(events) => format!("{events}_total"),
-            None => format!("{}_count", mbean.2),
+            None => format!("{name}_count"),
         };
-        self.write(mbean, &name, "counter", samples);
+        self.write(mbean, &suffix, "counter", samples);
     }
 
     pub(crate) fn histogram<'a>(
@@ -105,7 +107,10 @@ impl Page {
             .into_iter()
             .map(|(keys, times)| (keys, times.summary(now)));
         if let Some(beans) = &mut self.beans {
-            return summaries.for_each(|(keys, summary)| beans.add_histogram(mbean, keys, &summary));
+            for (keys, summary) in summaries {
+                beans.add_histogram(mbean, keys, &summary);
+            }
+            return;
         }
         let (mut counts, mut times) = (Vec::new(), Vec::new());
         for (keys, summary) in summaries {
@@ -118,6 +123,7 @@ impl Page {
         self.gauge(mbean, times.iter().map(|(keys, value)| (&keys[..], *value)));
     }
 
+    /// Writes a metric to kavka's own text. Its name is made of the MBean's domain and type, and `suffix`.
     fn write<'a>(
         &mut self,
         (domain, kind, name): MBean<'_>,
@@ -142,17 +148,9 @@ impl Page {
             sorted.clear();
             sorted.extend_from_slice(keys);
             sorted.sort_unstable();
-            for (position, (key, value)) in sorted.iter().enumerate() {
-                text.push(if position == 0 { '{' } else { ',' });
-                // The exporter keeps the quotes that Kafka has put around a value.
-                match needs_quotes(value) {
-                    true => push_label(text, key, &quoted(value)),
-                    false => push_label(text, key, value),
-                }
-            }
-            let end = if keys.is_empty() { "" } else { "}" };
-            // Writing to a String cannot fail. The sum of no floats is -0, and adding 0 turns that into 0.
-            let _ = writeln!(text, "{end} {}", value + 0.0);
+            push_labels(text, &sorted);
+            // Writing to a String cannot fail.
+            let _ = writeln!(text, " {}", without_negative_zero(value));
         }
     }
 
@@ -164,4 +162,25 @@ impl Page {
     pub fn into_text(self) -> String {
         self.text
     }
+}
+
+/// Writes `{key="value",...}`, or nothing if there are no keys.
+fn push_labels(text: &mut String, keys: Keys<'_>) {
+    if keys.is_empty() {
+        return;
+    }
+    for (position, (key, value)) in keys.iter().enumerate() {
+        text.push(if position == 0 { '{' } else { ',' });
+        // The exporter keeps the quotes that Kafka has put around a value.
+        match needs_quotes(value) {
+            true => push_label(text, key, &quoted(value)),
+            false => push_label(text, key, value),
+        }
+    }
+    text.push('}');
+}
+
+/// The sum of no floats is -0, which would be shown with its sign. Adding 0 turns it into 0.
+fn without_negative_zero(value: f64) -> f64 {
+    value + 0.0
 }

@@ -20,6 +20,11 @@ const RESIDENT_PAGES: usize = 24;
 
 /// `server_type` is the type of the MBeans under which Kafka shows the disk's traffic for this node's role.
 pub(crate) fn collect_metrics(server_type: &str, page: &mut Page) {
+    collect_process_metrics(page);
+    collect_disk_traffic(server_type, page);
+}
+
+fn collect_process_metrics(page: &mut Page) {
     let stat = read_proc("self/stat").unwrap_or_default();
     // The second field is the program's name in brackets, which may hold anything.
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
@@ -60,6 +65,10 @@ pub(crate) fn collect_metrics(server_type: &str, page: &mut Page) {
             push_metric(page.text_mut(), &format!("process_{name}"), help, value);
         }
     }
+}
+
+/// The line `read_bytes: 7` becomes the metric `linux-disk-read-bytes`, and so on.
+fn collect_disk_traffic(server_type: &str, page: &mut Page) {
     let traffic = read_proc("self/io").unwrap_or_default();
     for (name, value) in traffic.lines().filter_map(|line| line.split_once(": ")) {
         if let Ok(value) = value.parse() {

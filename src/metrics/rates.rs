@@ -12,6 +12,7 @@ pub(super) struct Rates {
     began: Instant,
     last_time: Instant,
     last_count: f64,
+    /// The average for each of `DECAY_SECONDS`. All begin at the first rate that is measured.
     decaying: Option<[f64; 3]>,
 }
 
@@ -34,7 +35,8 @@ impl Rates {
             let rate = (count - self.last_count).max(0.0) / seconds;
             let averages = self.decaying.get_or_insert([rate; 3]);
             for (average, decay) in averages.iter_mut().zip(DECAY_SECONDS) {
-                *average = rate + (*average - rate) * (-seconds / decay).exp();
+                let weight_of_past = (-seconds / decay).exp();
+                *average = rate + (*average - rate) * weight_of_past;
             }
             (self.last_time, self.last_count) = (now, count);
         }
@@ -58,6 +60,7 @@ impl Default for RecentRate {
 impl RecentRate {
     /// Events per second, over about the last minute. `count` is the total so far.
     pub(crate) fn of(&self, count: f64) -> f64 {
-        self.0.lock().update(count, Instant::now())[1]
+        let [_mean, one_minute, ..] = self.0.lock().update(count, Instant::now());
+        one_minute
     }
 }

@@ -22,8 +22,8 @@ use crate::io::threads;
 
 /// The most pages that one port makes at the same time.
 pub(crate) const PAGES_MAX: usize = 4;
-/// The nice value of `lower_priority`. On a busy processor such a thread still gets a tenth of the time, so a
-/// page comes when it is needed most.
+/// The nice value of `lower_priority`. On a busy processor such a thread still gets a tenth of the time, so
+/// even an overloaded node shows its metrics.
 const NICENESS: i32 = 10;
 const TEXT_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -103,6 +103,7 @@ impl QuietThreads {
     }
 }
 
+/// Reads an Accept-Encoding list such as `br, gzip;q=0.5`. The weight `q=0` refuses an encoding.
 pub(super) fn accepts_gzip(encodings: &str) -> bool {
     encodings.split(',').any(|entry| {
         let (name, weight) = entry.split_once(';').unwrap_or((entry, ""));

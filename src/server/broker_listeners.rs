@@ -62,15 +62,17 @@ impl BrokerListeners {
         self.logins.lock().clone()
     }
 
-    /// It may block, because a new listener reads its stores and asks for the keys of its identity provider.
+    /// Applies changed configs. This may block, because a new listener reads its key store and trust store,
+    /// and asks for the keys of its identity provider.
     pub(super) fn update(&self, config: Arc<KafkaConfig>, stored: &BTreeMap<String, String>) {
         let mut state = self.state.lock();
         (state.config, state.stored) = (config, stored.clone());
-        self.reconcile(&mut state, false);
+        let is_start = false;
+        self.reconcile(&mut state, is_start);
     }
 
-    /// `bound` has the sockets that the start has bound for the file's listeners. This drops those that the
-    /// stored configs have removed or replaced.
+    /// Drops from `bound`, the sockets of the file's listeners, those that the stored configs have removed or
+    /// replaced. The node does so before it checks TLS, because their key stores may be gone.
     pub(super) fn drop_replaced(&self, bound: &mut Vec<BoundListener>) {
         self.retain_wanted(&self.state.lock(), bound);
     }
@@ -78,15 +80,18 @@ impl BrokerListeners {
     /// Serves what is left of the file's listeners, and opens the stored ones.
     pub(super) fn start(&self, mut bound: Vec<BoundListener>) -> Result<(), ServerError> {
         let mut state = self.state.lock();
+        // The stored configs may have changed since `drop_replaced`.
         self.retain_wanted(&state, &mut bound);
         state.open = Some(bound.iter().map(|bound| bound.endpoint().clone()).collect());
         if let Some(served) = self.served.upgrade() {
             served.serve(bound, &self.runtime)?;
         }
-        self.reconcile(&mut state, true);
+        let is_start = true;
+        self.reconcile(&mut state, is_start);
         Ok(())
     }
 
+    /// Keeps the sockets that may be served as they are. The other listeners also lose their TLS and login.
     fn retain_wanted(&self, state: &ListenerSet, bound: &mut Vec<BoundListener>) {
         let ListenerSet { config, stored, .. } = state;
         bound.retain(|bound| {
@@ -94,7 +99,8 @@ impl BrokerListeners {
             if listener_changes::is_fixed(&self.file, name) {
                 return true;
             }
-            // The protection is in doubt if a stored config that may concern it is not in force.
+            // `check_protection` fails if a stored config that may concern the listener's protection is not
+            // in force. The listener might then let in somebody whom that config was meant to keep out.
             let is_wanted = config.listeners.contains(endpoint)
                 && listener_changes::check_protection(&self.file, config, stored, endpoint).is_ok();
             if !is_wanted {
@@ -113,33 +119,13 @@ impl BrokerListeners {
         });
     }
 
-    /// Closes the listeners that are gone or have another protocol, and then opens those that are missing.
-    /// The fixed ones stay as the file has them. `is_start` is true only in the call from `start`.
+    /// Closes the listeners that are no longer wanted, and then opens those that are missing.
     fn reconcile(&self, state: &mut ListenerSet, is_start: bool) {
         let ListenerSet { config, stored, open } = state;
         let (Some(open), Some(served)) = (open, self.served.upgrade()) else {
             return;
         };
-        open.retain(|endpoint| {
-            let name = &endpoint.listener_name;
-            match listener_changes::find(&config.listeners, name) {
-                _ if listener_changes::is_fixed(&self.file, name) => true,
-                Some(wanted) if wanted.security_protocol == endpoint.security_protocol => {
-                    if wanted != endpoint {
-                        tracing::warn!(
-                            "the listener {endpoint} moves to {wanted} only with the next restart"
-                        );
-                    }
-                    true
-                }
-                Some(_) | None => {
-                    served.close(name);
-                    self.forget(name);
-                    tracing::info!("the listener {endpoint} is closed");
-                    false
-                }
-            }
-        });
+        self.close_unwanted(&served, config, open);
         for endpoint in config.broker_listeners() {
             if listener_changes::find(open, &endpoint.listener_name).is_some() {
                 continue;
@@ -167,6 +153,28 @@ impl BrokerListeners {
         }
     }
 
+    /// Closes the listeners that `config` lacks or gives another protocol, and removes them from `open`.
+    fn close_unwanted(&self, served: &ServedListeners, config: &KafkaConfig, open: &mut Vec<Endpoint>) {
+        open.retain(|endpoint| {
+            let name = &endpoint.listener_name;
+            if listener_changes::is_fixed(&self.file, name) {
+                return true;
+            }
+            if let Some(wanted) = listener_changes::find(&config.listeners, name)
+                && wanted.security_protocol == endpoint.security_protocol
+            {
+                if wanted != endpoint {
+                    tracing::warn!("the listener {endpoint} moves to {wanted} only with the next restart");
+                }
+                return true;
+            }
+            served.close(name);
+            self.forget(name);
+            tracing::info!("the listener {endpoint} is closed");
+            false
+        });
+    }
+
     fn open(
         &self,
         served: &ServedListeners,
@@ -183,10 +191,11 @@ impl BrokerListeners {
                 .map_err(ServerError::system("watch its key stores"))?;
         }
         if endpoint.security_protocol.uses_sasl() {
-            // A listener of the file starts with the file's users, also at another address.
-            let login = match self.sasl.of_listener(name).filter(|_| is_start) {
-                Some(login) => login,
-                None => self.sasl.new_login(config, name)?,
+            // At the start, a listener that the file names gets the login that was built from the file, even
+            // if a stored config has moved it to another address.
+            let login = match self.sasl.of_listener(name) {
+                Some(of_file) if is_start => of_file,
+                _ => self.sasl.new_login(config, name)?,
             };
             self.logins.lock().push(login.clone());
             bound.sasl = Some(login);
@@ -195,6 +204,7 @@ impl BrokerListeners {
         Ok(served.serve(vec![bound], &self.runtime)?)
     }
 
+    /// Drops the listener's TLS and its login.
     fn forget(&self, name: &str) {
         self.tls.remove_listener(name);
         self.logins.lock().retain(|login| login.listener_name != name);

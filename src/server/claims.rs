@@ -27,23 +27,29 @@ pub(super) async fn report_missing_records(
     lifecycle: &BrokerLifecycleManager,
     has_claimed_clean_shutdown: bool,
 ) -> bool {
-    if logs.has_unreported_loss() && has_claimed_clean_shutdown && !lifecycle.register_as_unclean().await {
-        return false;
+    if logs.has_unreported_loss() && has_claimed_clean_shutdown {
+        let is_accepted = lifecycle.register_as_unclean().await;
+        if !is_accepted {
+            return false;
+        }
     }
-    // In every case that gets here, the controller is not misled about a loss, so none is left to report.
+    // Either nothing was lost, or the controller has an unclean registration, so no loss is left to report.
     logs.note_unclean_registration();
     true
 }
 
-/// Marks the log directories as intact, which tells the next start that they have lost no records. That must
-/// wait while a replicated partition has had no leader since this broker led it. Its log may have lost
-/// records before this start, and after a restart with the mark, the election would trust it.
+/// Marks the log directories as intact, which tells the next start that they have lost no records.
+///
+/// The mark must wait while a replicated partition has had no leader since this broker led it. That
+/// partition's log may have lost records before this start. If the broker restarted with the mark, the
+/// election of the partition's leader would trust the log all the same.
 pub(super) async fn mark_intact_when_true(
     node_id: i32,
     (logs, replicas): (Arc<LogManager>, Weak<ReplicaManager>),
     metadata: MetadataCache,
     mut published: watch::Receiver<i64>,
 ) {
+    // `last_leader` is `None` while the partition has a leader.
     let is_leaderless_since_led_here = |partition: &PartitionRegistration| {
         partition.replicas.len() > 1 && partition.last_leader() == Some(node_id)
     };
@@ -62,11 +68,11 @@ pub(super) async fn mark_intact_when_true(
             image
                 .topics
                 .partition(*id, *index)
-                .is_some_and(|it| is_leaderless_since_led_here(it))
+                .is_some_and(|partition| is_leaderless_since_led_here(partition))
         });
     }
-    // It must also wait until each tiered log was compared with remote storage, which may have records that
-    // the log has lost.
+    // The mark must also wait until each tiered log was compared with remote storage, which may have records
+    // that the log has lost.
     while replicas
         .upgrade()
         .is_some_and(|replicas| replicas.has_logs_to_compare_with_store())

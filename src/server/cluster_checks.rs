@@ -44,7 +44,10 @@ pub(super) fn replication_factor_warnings(
     let expected = if config.is_controller() { voters.len() } else { 0 };
     let brokers = i32::try_from(image.cluster.brokers.len().max(expected)).unwrap_or(i32::MAX);
     // The factor no longer matters once the topic exists, so it then counts as 0.
-    let unless_created = |topic, factor: i16| image.topics.by_name(topic).map_or(factor.into(), |_| 0);
+    let unless_created = |topic, factor: i16| match image.topics.by_name(topic) {
+        Some(_) => 0,
+        None => i32::from(factor),
+    };
     let groups = unless_created(GROUP_METADATA_TOPIC, config.offsets_topic_replication_factor);
     let transactions = unless_created(
         TRANSACTION_STATE_TOPIC,
@@ -73,6 +76,7 @@ pub(super) fn voter_warning(
     voters: &VoterSet,
 ) -> Option<&'static str> {
     if config.controller_quorum_auto_join_enable {
+        // Controllers add themselves to the voters, so a missing vote needs no operator.
         None
     } else if !voters.is_voter(own) {
         Some(
@@ -89,7 +93,8 @@ pub(super) fn voter_warning(
     }
 }
 
-/// As in Kafka, such a node starts, because that is how an operator switches authorization off.
+/// Warns if the cluster has ACLs, but this node has no authorizer. As in Kafka, such a node starts, because
+/// that is how an operator switches authorization off.
 pub(super) fn unenforced_acls(config: &KafkaConfig, image: &MetadataImage) -> Option<String> {
     let count = image.acls.by_id.len();
     (count > 0 && !authorizer_config::is_enabled(config)).then(|| {
@@ -101,7 +106,7 @@ pub(super) fn unenforced_acls(config: &KafkaConfig, image: &MetadataImage) -> Op
     })
 }
 
-/// Says why a broker gives up that has got no metadata from the quorum.
+/// Returns the reason with which a broker gives up its start when it has got no metadata from the quorum.
 pub(super) fn no_quorum(config: &KafkaConfig) -> String {
     let settings: Vec<String> = ["controller.quorum.bootstrap.servers", "controller.quorum.voters"]
         .into_iter()

@@ -40,7 +40,8 @@ impl ControlPlane {
         let log = logs.open_metadata_log(&config.metadata_log_dir, raft::metadata_log_config(config))?;
         let settings = RaftConfig {
             listeners: advertised.iter().map(registration::raft_endpoint).collect(),
-            // Tests shorten the delay before old metadata is deleted, and the check must keep up with that.
+            // Tests shorten the delay before old metadata is deleted. So the check runs once per delay, but
+            // at most once a second and at least once a minute.
             retention_check_interval_ms: config.internal_metadata_delete_delay_millis.clamp(1000, 60_000),
             ..RaftConfig::from_config(config, identities.metadata_directory_id, cluster_id.clone())
         };
@@ -51,41 +52,9 @@ impl ControlPlane {
         warn_of_unenforced_acls(node, &loader);
         let mut controller = None;
         if config.is_controller() {
-            let bootstrap_records = raft::storage::read_bootstrap_records(&**disk, &config.metadata_log_dir)?;
-            // The signature in the id tells other nodes that this one can compare the logs of replicas.
-            let incarnation = incarnation::signed(Uuid::from_u128(fastrand::u128(..)));
-            let settings = ControllerServiceConfig {
-                config: config.clone(),
-                cluster_id,
-                bootstrap_records: bootstrap_records.unwrap_or_default(),
-                own_broker_incarnation: config.is_broker().then_some(node.broker_incarnation),
-                own_registration: Some(registration::of_controller(
-                    config.node_id,
-                    incarnation,
-                    advertised,
-                )),
-                on_fatal: node.fatal.callback(),
-            };
-            let service = ControllerService::start(settings, raft.clone(), clock.clone(), control);
-            control.spawn(service.clone().keep_registered(channel.with_own_connection()));
-            let quorum = raft.clone();
-            let voters = move || quorum.voters();
-            control.spawn(
-                service
-                    .clone()
-                    .watch_brokers(config.clone(), connector.clone(), voters),
-            );
-            controller = Some(service);
-            // Once the metadata is loaded, this warns if the node has no vote, or is unexpectedly alone.
+            controller = Some(start_controller(node, cluster_id, advertised, &raft, &channel)?);
             let own = ReplicaKey::new(config.node_id, identities.metadata_directory_id);
-            let (config, raft, published) = (config.clone(), raft.clone(), loader.published_offset());
-            control.spawn(async move {
-                if first_image(published).await
-                    && let Some(warning) = cluster_checks::voter_warning(&config, &own, &raft.voters())
-                {
-                    tracing::warn!("{warning}");
-                }
-            });
+            warn_of_unexpected_voters(node, own, &raft, &loader);
         }
         Ok(Self {
             raft,
@@ -96,6 +65,8 @@ impl ControlPlane {
     }
 
     /// The broker needs the metadata before it registers, because it must claim each finalized feature level.
+    /// The wait fails after a timeout without progress, unless the controllers found their quorum by
+    /// themselves: the first of them may then still be waiting for the others.
     pub(super) async fn wait_for_first_image(&self, config: &KafkaConfig) -> Result<(), ServerError> {
         let timeout = millis(config.initial_broker_registration_timeout_ms);
         let progress = || (self.raft.log_end_offset(), self.raft.snapshot_download());
@@ -105,7 +76,9 @@ impl ControlPlane {
             .is_err()
         {
             // A broker that is still copying a long metadata log or a large snapshot has found the quorum.
-            if std::mem::replace(&mut last_progress, progress()) != last_progress {
+            let new_progress = progress();
+            if new_progress != last_progress {
+                last_progress = new_progress;
                 continue;
             }
             let reason = cluster_checks::no_quorum(config);
@@ -128,8 +101,10 @@ impl ControlPlane {
         version
             .check_minimum()
             .map_err(|error| ServerError::Unsupported(error.to_string()))?;
-        let unserved = cluster_checks::unserved_features(&features.finalized);
-        match unserved.filter(|_| !config.kavka_unserved_features_allowed) {
+        if config.kavka_unserved_features_allowed {
+            return Ok(());
+        }
+        match cluster_checks::unserved_features(&features.finalized) {
             // The only controller must start, or nobody could switch the features off.
             Some(advice) if config.is_controller() && self.raft.voters().ids().eq([config.node_id]) => {
                 tracing::warn!("{advice}")
@@ -143,7 +118,7 @@ impl ControlPlane {
     /// Waits until all publishers, such as the replica manager, have seen this broker unfenced in this epoch.
     pub(super) async fn wait_until_unfencing_is_published(&self, config: &KafkaConfig, broker_epoch: i64) {
         let mut published = self.loader.published_offset();
-        // The cache may be ahead of the publishers, so all of them must have seen this image.
+        // The cache may be ahead of the publishers, so the published offset must have reached its image.
         let is_published = |offset: &i64| {
             let image = self.loader.cache().load();
             *offset >= image.offset()
@@ -157,6 +132,55 @@ impl ControlPlane {
 /// Waits until the loader has published an image. Returns false if it ends before that.
 pub(super) async fn first_image(mut published_offset: watch::Receiver<i64>) -> bool {
     published_offset.wait_for(|offset| *offset >= 0).await.is_ok()
+}
+
+/// Starts the controller, with the tasks that keep it registered and that watch the brokers.
+fn start_controller(
+    node: &NodeEnvironment,
+    cluster_id: String,
+    advertised: &[Endpoint],
+    raft: &RaftClient,
+    channel: &ControllerChannel,
+) -> Result<ControllerService, ServerError> {
+    let (config, control) = (&node.config, &node.control);
+    let bootstrap_records = raft::storage::read_bootstrap_records(&*node.disk, &config.metadata_log_dir)?;
+    // A fixed prefix in the id tells other nodes that this process can compare the logs of replicas.
+    let incarnation = incarnation::signed(Uuid::from_u128(fastrand::u128(..)));
+    let settings = ControllerServiceConfig {
+        config: config.clone(),
+        cluster_id,
+        bootstrap_records: bootstrap_records.unwrap_or_default(),
+        own_broker_incarnation: config.is_broker().then_some(node.broker_incarnation),
+        own_registration: Some(registration::of_controller(
+            config.node_id,
+            incarnation,
+            advertised,
+        )),
+        on_fatal: node.fatal.callback(),
+    };
+    let service = ControllerService::start(settings, raft.clone(), node.clock.clone(), control);
+    control.spawn(service.clone().keep_registered(channel.with_own_connection()));
+    let (quorum, connector) = (raft.clone(), node.security.to_controllers.clone());
+    let voters = move || quorum.voters();
+    control.spawn(service.clone().watch_brokers(config.clone(), connector, voters));
+    Ok(service)
+}
+
+/// Once the metadata is loaded, this warns if the node has no vote, or is unexpectedly the only voter.
+fn warn_of_unexpected_voters(
+    node: &NodeEnvironment,
+    own: ReplicaKey,
+    raft: &RaftClient,
+    loader: &MetadataLoader,
+) {
+    let (config, raft, published) = (node.config.clone(), raft.clone(), loader.published_offset());
+    node.control.spawn(async move {
+        if first_image(published).await
+            && let Some(warning) = cluster_checks::voter_warning(&config, &own, &raft.voters())
+        {
+            tracing::warn!("{warning}");
+        }
+    });
 }
 
 fn warn_of_unenforced_acls(node: &NodeEnvironment, loader: &MetadataLoader) {

@@ -9,7 +9,7 @@ use super::dynamic_config::stored_configs;
 use crate::config::{CurrentConfig, KafkaConfig, dynamic_config};
 use crate::metadata::{BrokerLifecycleManager, MetadataDelta, MetadataImage, MetadataPublisher};
 
-/// It must be installed after the publisher that updates `current`.
+/// This publisher must be installed after the publisher that updates `current`.
 pub(super) struct CordonPublisher {
     pub current: Arc<CurrentConfig>,
     pub directory_ids: Vec<(PathBuf, Uuid)>,
@@ -17,7 +17,8 @@ pub(super) struct CordonPublisher {
 }
 
 impl CordonPublisher {
-    /// The first heartbeats leave before any publisher runs, and must not lift a cordon.
+    /// The first heartbeats leave before any publisher runs. Without this report they would name no cordoned
+    /// directory, and so lift a cordon that is in force.
     pub(super) fn report_before_publishing(&self, image: &MetadataImage) {
         let file = self.current.file();
         let [cluster_default, own] = stored_configs(image, file.node_id);
@@ -41,7 +42,8 @@ impl MetadataPublisher for CordonPublisher {
     }
 
     fn on_metadata_update(&self, _: &MetadataDelta, _: &Arc<MetadataImage>) {
-        // The first delta does not mention a cordon that was lifted since `report_before_publishing`.
+        // This reports after every update, whatever the delta holds, because the first delta does not mention
+        // a cordon that was lifted since `report_before_publishing`.
         self.report(&self.current.load());
     }
 }

@@ -65,17 +65,17 @@ impl MetadataPublisher for DynamicConfigPublisher {
     }
 
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
-        let own = ConfigResource::broker(self.current.file().node_id);
-        let cluster_default = ConfigResource::broker_default();
+        let own_resource = ConfigResource::broker(self.current.file().node_id);
+        let default_resource = ConfigResource::broker_default();
         let changed = delta.changed_configs();
-        if !changed.contains(&own) && !changed.contains(&cluster_default) {
+        if !changed.contains(&own_resource) && !changed.contains(&default_resource) {
             return;
         }
         let [cluster_default, own] = stored_configs(image, self.current.file().node_id);
         let before = self.current.load();
         let (now, left_out) = self.current.update(cluster_default, own);
-        for left_out in left_out {
-            tracing::error!("a stored configuration is not in force: {left_out}");
+        for config in left_out {
+            tracing::error!("a stored configuration is not in force: {config}");
         }
         self.apply(&before, &now, image);
         // This comes after the limits, so that a new listener has them from its first connection.
@@ -83,21 +83,25 @@ impl MetadataPublisher for DynamicConfigPublisher {
             listeners.update(now.clone(), own);
         }
         tracing::info!("the node's configs were changed by the metadata log");
-        let waiting = dynamic_config::waiting_for_restart(self.current.file(), &now);
-        if !waiting.is_empty() {
-            tracing::warn!(
-                "Stored configurations that differ from the file's, by which this node goes on: {}.",
-                waiting.join(", ")
-            );
-        }
-        let stored = [now.dynamic_default(), now.dynamic_broker()];
-        let neglected: Vec<&str> = stored.into_iter().flat_map(support::neglected).collect();
-        if !neglected.is_empty() {
-            tracing::warn!(
-                "Configurations that kavka accepts but does not act on: {}.",
-                neglected.join(", ")
-            );
-        }
+        warn_of_configs_without_effect(self.current.file(), &now);
+    }
+}
+
+fn warn_of_configs_without_effect(file: &KafkaConfig, now: &KafkaConfig) {
+    let waiting = dynamic_config::waiting_for_restart(file, now);
+    if !waiting.is_empty() {
+        tracing::warn!(
+            "Stored configurations that differ from the file's, by which this node goes on: {}.",
+            waiting.join(", ")
+        );
+    }
+    let stored = [now.dynamic_default(), now.dynamic_broker()];
+    let neglected: Vec<&str> = stored.into_iter().flat_map(support::neglected).collect();
+    if !neglected.is_empty() {
+        tracing::warn!(
+            "Configurations that kavka accepts but does not act on: {}.",
+            neglected.join(", ")
+        );
     }
 }
 

@@ -29,18 +29,19 @@ impl NodeListeners {
             .map(bind_metrics)
             .transpose()?;
         let network = &NetworkConfig::from(config);
-        let bind = |scope| {
-            move |endpoint: &Endpoint| {
-                let mut bound = BoundListener::reserve(endpoint, scope, network)?;
-                bound.tls = security.tls.listener(&endpoint.listener_name);
-                bound.sasl = security.sasl.of_listener(&endpoint.listener_name);
-                Ok::<_, ServerError>(bound)
-            }
+        let reserve = |endpoint: &Endpoint, scope| {
+            let mut bound = BoundListener::reserve(endpoint, scope, network)?;
+            bound.tls = security.tls.listener(&endpoint.listener_name);
+            bound.sasl = security.sasl.of_listener(&endpoint.listener_name);
+            Ok::<_, ServerError>(bound)
         };
-        let broker = config.broker_listeners().map(bind(ListenerScope::Broker));
-        let broker = broker.collect::<Result<Vec<_>, _>>()?;
-        let controller = config.controller_listeners().map(bind(ListenerScope::Controller));
-        let controller = controller.collect::<Result<Vec<_>, _>>()?;
+        let (mut broker, mut controller) = (Vec::new(), Vec::new());
+        for endpoint in config.broker_listeners() {
+            broker.push(reserve(endpoint, ListenerScope::Broker)?);
+        }
+        for endpoint in config.controller_listeners() {
+            controller.push(reserve(endpoint, ListenerScope::Controller)?);
+        }
         // `reserve` only binds. The controller's ports listen at once, the broker's in `listen_as_broker`.
         controller.iter().try_for_each(|bound| bound.listen(network))?;
         Ok(Self {

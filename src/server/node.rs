@@ -36,6 +36,7 @@ use crate::replica::ClusterLinks;
 
 /// At shutdown, connections get this long to finish their current request.
 const CONNECTIONS_GRACE: Duration = Duration::from_secs(5);
+const NO_BROKER_EPOCH: i64 = -1;
 
 pub(super) struct Node {
     environment: NodeEnvironment,
@@ -74,12 +75,13 @@ impl Node {
         }
         storage.handle_failures(&environment, &broker.replica_manager);
         let router = Arc::new(Router::new(broker.clone(), environment.bulk.clone()));
-        let local_controller = plane.controller.clone().map(|service| {
+        let mut local_controller = None;
+        if let Some(service) = plane.controller.clone() {
             let local = InProcessController::new(router.clone(), service, config.controller_listener_name());
             let local: Arc<dyn LocalController> = Arc::new(local);
             plane.channel.set_local_controller(Arc::downgrade(&local));
-            local
-        });
+            local_controller = Some(local);
+        }
         let network = NetworkConfig {
             open_connections_max: environment.descriptors.connections,
             ..config.into()
@@ -118,21 +120,21 @@ impl Node {
     }
 
     /// Starts the node, and runs it until `stop` is ready or a part of it fails. `started` is called once the
-    /// node serves. `stop` gives the time for the controlled shutdown.
+    /// node serves. The output of `stop` is the timeout for the controlled shutdown.
     pub(super) async fn run_until(
         mut self,
         started: impl FnOnce(MetadataCache),
         stop: impl Future<Output = Duration>,
     ) -> Result<(), ServerError> {
         let (fatal, metadata) = (self.environment.fatal.clone(), self.broker.metadata.clone());
-        // After a successful start the first branch is disabled, and the other two keep waiting.
+        // After a successful start the pattern `Err` does not match, so only the other two branches go on.
         let error = tokio::select! {
             Err(error) = async { self.start().await.map(|()| started(metadata)) } => error,
             reason = fatal.reason() => ServerError::Fatal(reason),
             handover_timeout = stop => return self.stop(handover_timeout).await,
         };
-        // Raft, the controller or the start may report what a failed directory has done to them, before the
-        // directory itself reports.
+        // `error` may be only a consequence of a failed log directory, because raft, the controller or the
+        // start can notice that first. So the failure of the directory is reported instead, if there is one.
         let cause = storage::fatal_failure(&self.environment.config, &self.storage.logs);
         self.stop_after_failure().await;
         Err(cause.map_or(error, ServerError::Fatal))
@@ -192,26 +194,15 @@ impl Node {
         Ok(())
     }
 
-    /// It has four phases. The broker checks the cluster's metadata, registers and catches up. Its publishers
-    /// then load the logs. It checks its listeners, starts to replicate, and asks to be unfenced. Only then
-    /// does it serve clients.
-    ///
-    /// Elections trust two claims of a broker. Its registration claims a clean shutdown before the logs are
-    /// loaded, so it registers again as unclean if records turn out to be missing. A marker in each log
-    /// directory tells the next start that the directory is intact, and a task writes it as soon as that is
-    /// certain.
+    /// Checks the cluster's metadata, registers and catches up, loads the logs, starts to replicate, and asks
+    /// to be unfenced. Only then does the broker serve clients.
     async fn start_broker(&mut self) -> Result<(), ServerError> {
         let (broker, plane, config) = (&self.broker, &self.plane, &self.environment.config);
-        let refused = |what| {
-            ServerError::Fatal(format!(
-                "the controller did not {what} node.id={}; see the warnings above",
-                config.node_id
-            ))
-        };
         plane.wait_for_first_image(config).await?;
         plane.check_features(config)?;
         tiered_topics::check(config, &broker.metadata.load(), &*self.environment.disk)?;
         let logs = &self.storage.logs;
+        // The registration carries this epoch, which is negative unless the last shutdown was clean.
         let claims_clean_shutdown = logs.previous_broker_epoch() >= 0;
         let lifecycle = self.register();
         self.lifecycle = Some(lifecycle.clone());
@@ -223,43 +214,73 @@ impl Node {
         });
         cordons.report_before_publishing(&broker.metadata.load());
         if !lifecycle.caught_up().await {
-            return Err(refused("register"));
+            return Err(self.refused("register"));
         }
-        // Until now the ports refused connections, which told the controller that the last process is gone.
+        // Until now the ports refused connections. That told the controller that this broker's previous
+        // process is gone, so that the old registration could give way to the new one.
         self.listeners.listen_as_broker(config)?;
-        self.storage.report_failures(&self.environment, lifecycle.clone());
-        let assignments = broker.replica_manager.directory_assignments().clone();
-        let reports = assignments.run(
-            Arc::new(plane.channel.with_own_connection()),
-            broker.metadata.clone(),
-        );
-        self.environment.control.spawn(reports);
+        self.start_directory_reports(&lifecycle);
+        // The replica manager is one of the publishers, and loads the logs with the first image.
         self.install_broker_publishers(cordons, &lifecycle);
         broker.replica_manager.wait_until_started().await?;
+        // Elections trust the claim of a clean shutdown, so the broker takes it back if records turn out to
+        // be missing. It does that by registering again, which the controller may refuse.
         if !claims::report_missing_records(logs, &lifecycle, claims_clean_shutdown).await {
-            return Err(refused("register"));
+            return Err(self.refused("register"));
         }
+        // A marker in each log directory tells the next start that the directory has lost no records. This
+        // task writes it as soon as that is certain.
         self.environment.control.spawn(claims::mark_intact_when_true(
             config.node_id,
             (logs.clone(), Arc::downgrade(&broker.replica_manager)),
             broker.metadata.clone(),
             plane.loader.published_offset(),
         ));
-        // Dynamic configs may have removed a listener of the file. It goes first, as its key stores may be
-        // gone.
+        self.prepare_broker_listeners()?;
+        self.start_replication(lifecycle.clone());
+        self.unfence_and_serve(&lifecycle).await
+    }
+
+    fn refused(&self, what: &str) -> ServerError {
+        ServerError::Fatal(format!(
+            "the controller did not {what} node.id={}; see the warnings above",
+            self.environment.config.node_id
+        ))
+    }
+
+    /// From now on, the controller is told of failed log directories, and of the directory of each replica.
+    fn start_directory_reports(&self, lifecycle: &BrokerLifecycleManager) {
+        self.storage.report_failures(&self.environment, lifecycle.clone());
+        let assignments = self.broker.replica_manager.directory_assignments().clone();
+        let reports = assignments.run(
+            Arc::new(self.plane.channel.with_own_connection()),
+            self.broker.metadata.clone(),
+        );
+        self.environment.control.spawn(reports);
+    }
+
+    /// Fails if a listener's TLS or SASL cannot work with the dynamic configs.
+    fn prepare_broker_listeners(&mut self) -> Result<(), ServerError> {
+        // Dynamic configs may have removed a listener of `server.properties`. That listener is dropped before
+        // the check of TLS, because its key stores may be gone.
         self.broker_listeners.drop_replaced(&mut self.listeners.broker);
-        broker.tls.check_started()?;
+        self.broker.tls.check_started()?;
         let security = &self.environment.security;
         security.sasl.consider_stored_settings(
-            config,
-            &broker.current_config.load(),
+            &self.environment.config,
+            &self.broker.current_config.load(),
             &security.to_brokers,
         )?;
-        self.start_replication(lifecycle.clone());
+        Ok(())
+    }
+
+    async fn unfence_and_serve(&mut self, lifecycle: &BrokerLifecycleManager) -> Result<(), ServerError> {
+        let (broker, plane, config) = (&self.broker, &self.plane, &self.environment.config);
+        // With these reports, the controller can choose the best log for a partition without a leader.
         lifecycle.report_logs(broker.replica_manager.log_reports()).await;
         lifecycle.set_ready_to_unfence().await;
         if !lifecycle.unfenced().await {
-            return Err(refused("unfence"));
+            return Err(self.refused("unfence"));
         }
         // The unfencing elects leaders. Until the broker has seen that, its partitions are followers, which
         // would answer with the high watermark of the last checkpoint.
@@ -318,12 +339,16 @@ impl Node {
 
     fn start_replication(&self, lifecycle: BrokerLifecycleManager) {
         let node = &self.environment;
-        // As for listeners, Kafka's small default is not applied, because it would slow distant replicas.
-        let receive_buffer_bytes = node
+        // The size applies only if it is set, because Kafka's small default would slow distant replicas.
+        let configured = u32::try_from(node.config.replica_socket_receive_buffer_bytes);
+        let is_set = node
             .config
             .original("replica.socket.receive.buffer.bytes")
-            .and_then(|_| u32::try_from(node.config.replica_socket_receive_buffer_bytes).ok())
-            .filter(|bytes| *bytes > 0);
+            .is_some();
+        let receive_buffer_bytes = match configured {
+            Ok(bytes) if is_set && bytes > 0 => Some(bytes),
+            _ => None,
+        };
         let connector = node.security.to_brokers.in_cluster(&self.broker.cluster_id);
         let links = ClusterLinks {
             connector: connector.with_receive_buffer(receive_buffer_bytes),
@@ -379,14 +404,15 @@ impl Node {
         let began = Instant::now();
         self.storage.logs.stop_loading();
         if let Some(lifecycle) = &self.lifecycle {
-            let handover = tokio::time::timeout(handover_timeout, lifecycle.controlled_shutdown());
-            let hands_over = self.broker.config.controlled_shutdown_enable && !handover_timeout.is_zero();
-            if hands_over && handover.await.is_err() {
-                tracing::warn!("the controlled shutdown timed out, so the broker stops without it");
+            if self.broker.config.controlled_shutdown_enable && !handover_timeout.is_zero() {
+                let handover = tokio::time::timeout(handover_timeout, lifecycle.controlled_shutdown());
+                if handover.await.is_err() {
+                    tracing::warn!("the controlled shutdown timed out, so the broker stops without it");
+                }
             }
             lifecycle.shutdown().await;
-            // The new leaders may lack this broker's last records. They are cut now, while it still knows
-            // that they are not committed.
+            // The new leaders may lack this broker's last records. The broker waits until its logs are
+            // truncated to match theirs, while it still knows that those records are not committed.
             if lifecycle.is_shutdown_granted() {
                 self.broker.replica_manager.await_matched_logs().await;
             }
@@ -406,7 +432,9 @@ impl Node {
         self.plane.loader.shutdown();
         self.plane.loader.wait_until_ended();
         self.plane.raft.stop().await;
-        let broker_epoch = self.lifecycle.map_or(-1, |lifecycle| lifecycle.broker_epoch());
+        let broker_epoch = self
+            .lifecycle
+            .map_or(NO_BROKER_EPOCH, |lifecycle| lifecycle.broker_epoch());
         self.storage.logs.shutdown(broker_epoch)?;
         tracing::info!(milliseconds = began.elapsed().as_millis() as u64, "shut down");
         Ok(())

@@ -62,7 +62,7 @@ impl NodeView for Observation {
             produce_times: self
                 .requests
                 .as_ref()
-                .map(|it| it.total_times(ApiKey::Produce))
+                .map(|requests| requests.total_times(ApiKey::Produce))
                 .unwrap_or_default(),
         }
     }

@@ -31,23 +31,23 @@ fn changed_hosts<'a>(
     delta: &MetadataDelta,
     image: &'a MetadataImage,
 ) -> BTreeSet<&'a str> {
-    let brokers = delta.changed_brokers().iter().filter(|_| config.is_broker());
-    let brokers = brokers.filter(|id| **id != config.node_id).filter_map(|id| {
-        image
-            .cluster
-            .broker(*id)?
-            .listener(&config.inter_broker_listener_name)
-    });
     let controllers = delta.changed_controllers().iter();
     let controllers = controllers
         .filter(|id| **id != config.node_id)
         .filter_map(|id| image.cluster.controllers.get(id))
         .flat_map(|controller| &controller.listeners)
         .filter(|listener| *listener.name == *config.controller_listener_name());
-    let mut hosts: BTreeSet<&str> = brokers
-        .chain(controllers)
-        .map(|listener| &*listener.host)
-        .collect_by_insert();
+    let mut hosts: BTreeSet<&str> = controllers.map(|listener| &*listener.host).collect_by_insert();
+    if config.is_broker() {
+        for id in delta.changed_brokers().iter().filter(|id| **id != config.node_id) {
+            if let Some(broker) = image.cluster.broker(*id)
+                && let Some(listener) = broker.listener(&config.inter_broker_listener_name)
+            {
+                hosts.insert(&*listener.host);
+            }
+        }
+    }
+    // The static voters are in the configuration, so they are looked up with the first image.
     if delta.previous().is_empty() {
         hosts.extend(config.controller_quorum_voters.iter().map(|voter| &*voter.host));
     }

@@ -65,6 +65,9 @@ impl NodeSasl {
     }
 
     /// Makes the SCRAM users and the delegation tokens known to the listeners.
+    ///
+    /// The controllers must log in to each other before any metadata is published. So a controller that
+    /// offers SCRAM also reads the users from the metadata log on its own disk.
     pub fn load_credentials(&self, config: &KafkaConfig, plane: &ControlPlane) {
         self.credentials.follow(plane.loader.cache().clone());
         let controller_offers_scram = config
@@ -82,8 +85,8 @@ impl NodeSasl {
         }
     }
 
-    /// Warns of the SASL settings that `kafka-configs.sh` has stored for the listeners of the file. Kafka
-    /// ignores them, and so does kavka unless the file asks for them.
+    /// Handles the SASL settings that `kafka-configs.sh` has stored for the listeners of the file. Kafka
+    /// ignores them. kavka applies them if the file sets `STORED_SETTINGS`, and warns in either case.
     pub fn consider_stored_settings(
         &self,
         file: &KafkaConfig,
@@ -94,7 +97,10 @@ impl NodeSasl {
         for endpoint in file.broker_listeners() {
             let name = &endpoint.listener_name;
             let keys = stored_keys(current, name).join(", ");
-            let Some(login) = self.of_listener(name).filter(|_| !keys.is_empty()) else {
+            if keys.is_empty() {
+                continue;
+            }
+            let Some(login) = self.of_listener(name) else {
                 continue;
             };
             if !is_wanted {
@@ -121,9 +127,14 @@ impl NodeSasl {
         Ok(())
     }
 
-    /// A mechanism that cannot be used is switched off, because the file's values may let in somebody whom
-    /// the stored ones lock out. Only a running broker can take a stored value back, so this fails only for
-    /// the mechanism between brokers.
+    /// Rebuilds the listener's SASL server from the `current` settings. If brokers log in to each other on
+    /// this listener, it also replaces this broker's own login in `to_brokers`.
+    ///
+    /// A mechanism whose stored settings cannot be used is switched off. It does not fall back to the file's
+    /// values, because those may let in somebody whom the stored ones lock out.
+    ///
+    /// The broker goes on, because a stored value can be corrected only through a running broker. This fails
+    /// only if the mechanism between brokers cannot be used.
     fn apply_stored_settings(
         &self,
         login: &ListenerLogin,
@@ -131,16 +142,16 @@ impl NodeSasl {
         to_brokers: &Connector,
     ) -> Result<(), ConfigError> {
         let name = &login.listener_name;
-        // `needed` is the mechanism with which brokers log in to each other, if they do so on this listener.
-        let mut needed = None;
+        // This stays `None` unless brokers log in to each other on this listener.
+        let mut between_brokers = None;
         if *name == current.inter_broker_listener_name
             && let Some(client) = client_to_brokers(current)?
         {
-            needed = Some(client.mechanism_name.clone());
+            between_brokers = Some(client.mechanism_name.clone());
             to_brokers.replace_sasl(client);
         }
         let store: Arc<dyn CredentialStore> = self.credentials.clone();
-        let switch_off = |what: &str, error: ConfigError| {
+        let log_switched_off = |what: &str, error: ConfigError| {
             let keys = stored_keys(current, name).join(", ");
             tracing::error!(
                 "The listener {name} has switched off {what}, for which its stored SASL settings ({keys}) \
@@ -148,18 +159,19 @@ impl NodeSasl {
             );
         };
         let settings = ListenerSettings::new(current, name);
+        // The closure is called for each mechanism that cannot be used. With `Ok`, that one is left out.
         let built = SaslServer::of_usable_mechanisms(&settings, &store, &|mechanism, error| {
-            if needed.as_deref() == Some(mechanism) {
+            if between_brokers.as_deref() == Some(mechanism) {
                 return Err(error);
             }
-            switch_off(mechanism, error);
+            log_switched_off(mechanism, error);
             Ok(())
         });
         let server = match built {
             Ok(server) => server,
-            Err(error) if needed.is_some() => return Err(error),
+            Err(error) if between_brokers.is_some() => return Err(error),
             Err(error) => {
-                switch_off("all mechanisms", error);
+                log_switched_off("all mechanisms", error);
                 SaslServer {
                     mechanisms: Vec::new(),
                     max_receive_size: login.server.load().max_receive_size,
@@ -181,6 +193,7 @@ fn stored_keys<'a>(config: &'a KafkaConfig, listener_name: &str) -> Vec<&'a str>
     let prefix = format!("listener.name.{}.", listener_name.to_lowercase());
     let is_sasl = |key: &str| match key.strip_prefix(&prefix) {
         Some(rest) => {
+            // The name of a mechanism may come first, as in `plain.sasl.jaas.config`.
             let without_mechanism = rest.split_once('.').map_or(rest, |(_, key)| key);
             support::is_sasl_key(rest) || support::is_sasl_key(without_mechanism)
         }
@@ -191,9 +204,10 @@ fn stored_keys<'a>(config: &'a KafkaConfig, listener_name: &str) -> Vec<&'a str>
 }
 
 pub(super) fn client_to_brokers(config: &KafkaConfig) -> Result<Option<SaslClient>, ConfigError> {
-    let Some(settings) =
-        sasl_settings(config, &config.inter_broker_listener_name).filter(|_| config.is_broker())
-    else {
+    if !config.is_broker() {
+        return Ok(None);
+    }
+    let Some(settings) = sasl_settings(config, &config.inter_broker_listener_name) else {
         return Ok(None);
     };
     let mechanism = inter_broker_mechanism(config)?;

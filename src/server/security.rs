@@ -26,8 +26,8 @@ impl NodeSecurity {
         jvm_options::check()?;
         let metadata_log = config.metadata_log_dir.join(CLUSTER_METADATA_DIR_NAME);
         let has_run_before = metadata_log.join(QUORUM_STATE_FILE_NAME).exists();
-        // A node that has run before may have dynamic configs with better key stores than its file names. So
-        // bad stores of a broker do not stop its start yet.
+        // A node that has run before may have dynamic configs that name other key stores than its properties
+        // file does. So a bad key store of a broker's listener does not stop the start yet.
         let tls = Arc::new(NodeTls::new(config, has_run_before)?);
         tls.watch_files()
             .map_err(ServerError::system("watch its key stores"))?;
@@ -58,7 +58,7 @@ pub(crate) fn check(config: &KafkaConfig, may_have_stored_configs: bool) -> Resu
     jvm_options::check()?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let tls = NodeTls::new(config, may_have_stored_configs)?;
-    // Stored SASL settings never stop a start.
+    // Stored SASL settings never stop a start, so only those of the properties file are checked.
     let file = config.without_dynamic()?;
     NodeSasl::new(&file, &clock)?;
     sasl::client_to_brokers(&file)?;
@@ -78,11 +78,14 @@ pub(crate) fn own_connector(
         connector = connector.with_tls(Arc::new(TlsClient::new(&settings)?));
     }
     let file = config.without_dynamic()?;
-    Ok(connector.with_sasl(match listener_name {
-        name if name == config.controller_listener_name() => sasl::client_to_controllers(&file)?,
-        name if name == config.inter_broker_listener_name => sasl::client_to_brokers(&file)?,
-        _ => None,
-    }))
+    let login = if listener_name == config.controller_listener_name() {
+        sasl::client_to_controllers(&file)?
+    } else if listener_name == config.inter_broker_listener_name {
+        sasl::client_to_brokers(&file)?
+    } else {
+        None
+    };
+    Ok(connector.with_sasl(login))
 }
 
 /// A node connects to a listener of another node with its own settings for that listener.
@@ -101,7 +104,8 @@ fn connector(config: &KafkaConfig, listener_name: &str, tls: &NodeTls) -> Connec
 struct TlsPublisher {
     tls: Arc<NodeTls>,
     current: Arc<CurrentConfig>,
-    /// True until the first update, whose configs need not be compatible with those of the file.
+    /// True until the first update. That one brings the configs that were stored before the start, whose key
+    /// stores need not be compatible with those of the properties file.
     is_start: AtomicBool,
 }
 

@@ -1,5 +1,6 @@
 //! Builds the services that request handlers use. They stay idle until the loader publishes metadata to them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::NodeEnvironment;
@@ -31,6 +32,7 @@ use crate::share::{SharePartitionParts, SharePartitionService};
 
 pub(super) fn build(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane) -> Arc<Broker> {
     let broker = Arc::new(build_broker(node, storage, plane));
+    // The broker owns the persister, so a strong reference in this callback would be a cycle.
     let weak = Arc::downgrade(&broker);
     broker.share_persister.create_topic_with(move || {
         if let Some(broker) = weak.upgrade() {
@@ -206,19 +208,22 @@ fn build_replica_manager(
         settings,
         storage.logs.clone(),
         plane.loader.cache().clone(),
-        Arc::new(move |overrides| {
-            for error in LogConfig::invalid_overrides(overrides) {
-                tracing::warn!(%error, "a topic has an invalid config; its other configs are in force");
-            }
-            LogConfig::from_overrides(&current.load(), overrides).unwrap_or_else(|error| {
-                tracing::error!(%error, "the configs of a topic are invalid, so the defaults are used");
-                current.load().log_config.clone()
-            })
-        }),
+        Arc::new(move |overrides| log_config_of_topic(&current, overrides)),
         node.clock.clone(),
     );
     // At the start, the metadata log shows which logs on disk were deleted or moved away in the meantime.
     replica_manager.read_removals_from(plane.raft.clone());
     replica_manager.set_session_timeout_ms(config.broker_session_timeout_ms);
     replica_manager
+}
+
+/// Applies a topic's configs to the broker's current defaults.
+fn log_config_of_topic(current: &CurrentConfig, overrides: &BTreeMap<String, String>) -> LogConfig {
+    for error in LogConfig::invalid_overrides(overrides) {
+        tracing::warn!(%error, "a topic has an invalid config; its other configs are in force");
+    }
+    LogConfig::from_overrides(&current.load(), overrides).unwrap_or_else(|error| {
+        tracing::error!(%error, "the configs of a topic are invalid, so the defaults are used");
+        current.load().log_config.clone()
+    })
 }

@@ -15,8 +15,9 @@ use crate::replica::ReplicaManager;
 pub(super) struct Storage {
     pub identities: LogDirIdentities,
     pub logs: Arc<LogManager>,
-    /// It is set later, because the replica manager is built on top of the log manager.
+    /// `handle_failures` sets this later, because the replica manager is built on top of the log manager.
     on_failure: Arc<OnceLock<LogDirFailureListener>>,
+    /// Wakes the task of `report_failures` when a directory has failed.
     failed: Arc<Notify>,
 }
 
@@ -26,8 +27,8 @@ impl Storage {
         let NodeEnvironment { config, disk, .. } = node;
         let reserve_bytes = config.kavka_metadata_log_reserve_bytes.unsigned_abs();
         let reserve = Reserve::new(disk.clone(), &config.metadata_log_dir, reserve_bytes);
-        // The reserve is a file that holds space for the metadata log. On a full disk, the start needs that
-        // space.
+        // The reserve is a file that holds space for the metadata log. On a nearly full disk, the file is
+        // deleted now, because the start needs that space for its own writes.
         reserve.give_up_if_needed();
         let identities = meta_properties::open(
             &**disk,
@@ -124,9 +125,10 @@ pub(super) fn fatal_failure(config: &KafkaConfig, logs: &LogManager) -> Option<S
             dir.display()
         ));
     }
-    logs.live_log_dirs().is_empty().then(|| {
-        let errors = config.log_dirs.iter().filter_map(|dir| logs.failure_of(dir));
-        let errors: Vec<String> = errors.map(|error| error.to_string()).collect();
-        format!("all log directories failed: {}", errors.join("; "))
-    })
+    if !logs.live_log_dirs().is_empty() {
+        return None;
+    }
+    let errors = config.log_dirs.iter().filter_map(|dir| logs.failure_of(dir));
+    let errors: Vec<String> = errors.map(|error| error.to_string()).collect();
+    Some(format!("all log directories failed: {}", errors.join("; ")))
 }

@@ -19,11 +19,15 @@ const TOPICS_NAMED_MAX: usize = 20;
 
 pub(super) fn store(node: &NodeEnvironment) -> Result<Option<SegmentStore>, ServerError> {
     let is_needed = node.config.is_broker() && tiering::is_enabled(&node.config);
-    let open = || SegmentStore::new(&node.config, node.bucket.clone(), node.bulk.clone());
-    Ok(is_needed.then(open).transpose()?)
+    if !is_needed {
+        return Ok(None);
+    }
+    let store = SegmentStore::new(&node.config, node.bucket.clone(), node.bulk.clone())?;
+    Ok(Some(store))
 }
 
-/// A start must call this before it loads the logs, which would store their local starts.
+/// Fails if the broker has no tiered storage, but one of its replicas needs it. A start must call this before
+/// it loads the logs, because loading would store each first local segment as the start of its log.
 pub(super) fn check(config: &KafkaConfig, image: &MetadataImage, disk: &dyn Disk) -> Result<(), ServerError> {
     if tiering::is_enabled(config) {
         return Ok(());
@@ -95,7 +99,7 @@ impl MetadataPublisher for TieredTopicGuard {
 
 /// Names those of `topics` that are tiered and have a replica on this broker.
 fn refusal<'a>(node_id: i32, image: &MetadataImage, topics: impl Iterator<Item = &'a str>) -> Option<String> {
-    // That topic is never tiered, whatever its configs say.
+    // The topic of the remote log metadata is never tiered, whatever its configs say.
     let is_tiered = |name: &&str| {
         *name != REMOTE_LOG_METADATA_TOPIC && tiering::is_tiered(&image.configs.topic_overrides(name))
     };

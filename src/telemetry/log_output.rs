@@ -39,7 +39,8 @@ impl LineQueue {
     }
 
     fn take(&mut self) -> Vec<u8> {
-        if let count @ 1.. = std::mem::take(&mut self.dropped_lines) {
+        let count = std::mem::take(&mut self.dropped_lines);
+        if count > 0 {
             let _ = writeln!(
                 self.bytes,
                 "WARN {count} log lines were dropped: stdout is read too slowly"

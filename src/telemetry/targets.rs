@@ -1,8 +1,9 @@
 //! Lets a directive name a module without its folder, as `kavka::api::produce` for `api/records/produce.rs`.
 //!
-//! Programs know the modules by those paths, and so do the `KAVKA_LOG` values of operators.
+//! A directive is one entry of a log filter, such as `kavka::raft=debug`. Programs and the `KAVKA_LOG` values
+//! of operators know the modules by the paths without the folders.
 
-/// The folders that a directive may leave out, by their layers.
+/// The folders that a directive may leave out, by their layers. A layer is a top-level module.
 const FOLDERS: &[(&str, &[&str])] = &[
     (
         "api",
@@ -41,7 +42,8 @@ const FOLDERS: &[(&str, &[&str])] = &[
 /// Released versions logged the console under this path.
 const OLD_CONSOLE: &str = "kavka::cli::tools::console";
 
-/// Returns the directive, and a copy for each folder that may hold its module. Wrong ones match nothing.
+/// Returns a copy of the directive for each folder of its layer, and then the directive itself. A copy with a
+/// folder that does not hold the module matches nothing, and so does no harm.
 pub(super) fn in_all_folders(directive: &str) -> Vec<String> {
     let mut directives = Vec::new();
     if let Some((layer, rest)) = directive
@@ -59,9 +61,10 @@ pub(super) fn in_all_folders(directive: &str) -> Vec<String> {
     directives
 }
 
-/// Returns the directive, after a copy for the console if it selects the console's old path.
+/// Returns the directive. If the directive selects `OLD_CONSOLE`, a copy for `kavka::console` comes first.
 pub(super) fn with_console(directive: String) -> impl Iterator<Item = String> {
     let (path, level) = directive.split_at(directive.find('=').unwrap_or(directive.len()));
+    // `rest` is the part of the path below the console. The parents of the old path select all of it.
     let rest = match path {
         "kavka::cli" | "kavka::cli::tools" => Some(""),
         _ => path.strip_prefix(OLD_CONSOLE),

@@ -9,15 +9,18 @@ use crate::log::meta_properties::META_PROPERTIES_NAME;
 pub(crate) fn check(unformatted: &[PathBuf]) -> Result<(), FormatError> {
     for dir in unformatted {
         let name = dir.to_string_lossy();
-        // Without a trailing slash, the last component of a path is not followed if it is a link.
+        // `components` drops a trailing slash, with which `read_link` would follow a link, not read it.
         for path in dir.components().as_path().ancestors() {
-            if let (Ok(target), false) = (path.read_link(), path.exists()) {
+            if let Ok(target) = path.read_link()
+                && !path.exists()
+            {
                 let (link, target) = (path.display(), target.display());
                 refuse!(
                     "Cannot use log directory {name}: {link} is a link to {target}, which does not exist."
                 );
             }
         }
+        // Apache Kafka reads its configuration as Latin-1, so it may have used another spelling of the name.
         let latin1: String = name.bytes().map(char::from).collect();
         // In the C locale, Java turns each character outside ASCII into a question mark.
         for other in [&latin1, &latin1.replace(|c: char| !c.is_ascii(), "?")] {

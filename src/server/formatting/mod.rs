@@ -61,7 +61,7 @@ pub(crate) enum InitialControllers {
     NotGiven,
     /// This node is the only voter.
     Standalone,
-    /// This node learns the voters from the quorum that it joins.
+    /// `--no-initial-controllers`: this node learns the voters from the quorum that it joins.
     None,
     Voters(Vec<DynamicVoter>),
 }
@@ -87,24 +87,24 @@ pub(crate) struct FormatOptions {
 
 impl DynamicVoter {
     pub fn parse(text: &str) -> Result<Self, FormatError> {
-        let refuse = |message: &str| FormatError::refused(format!("{message} (in {text})"));
+        let invalid = |message: &str| FormatError::refused(format!("{message} (in {text})"));
         let (id, rest) = text
             .trim()
             .split_once('@')
-            .ok_or_else(|| refuse("No @ found in dynamic voter string."))?;
+            .ok_or_else(|| invalid("No @ found in dynamic voter string."))?;
         let id: i32 = id
             .parse()
-            .map_err(|_| refuse("Failed to parse node id in dynamic voter string."))?;
+            .map_err(|_| invalid("Failed to parse node id in dynamic voter string."))?;
         if id < 0 {
             refuse!("Invalid negative node id {id} in dynamic voter string.");
         }
         let (address, directory_id) = rest
             .rsplit_once(':')
-            .ok_or_else(|| refuse("No colon following port could be found."))?;
+            .ok_or_else(|| invalid("No colon following port could be found."))?;
         let (host, port) = crate::config::listeners::parse_host_port(address)
-            .ok_or_else(|| refuse("Failed to parse host and port in dynamic voter string."))?;
+            .ok_or_else(|| invalid("Failed to parse host and port in dynamic voter string."))?;
         let directory_id = meta_properties::parse_directory_id(directory_id)
-            .ok_or_else(|| refuse("Failed to parse directory ID in dynamic voter string."))?;
+            .ok_or_else(|| invalid("Failed to parse directory ID in dynamic voter string."))?;
         // Java writes an IPv6 address with all its zeros.
         let host = match host.parse::<std::net::Ipv6Addr>() {
             Ok(address) => address.segments().map(|part| format!("{part:x}")).join(":"),
@@ -137,9 +137,11 @@ impl DynamicVoter {
 #[derive(Debug)]
 struct FormatPlan {
     release_name: &'static str,
+    metadata_version: i16,
     kraft_version: i16,
     /// The levels above 0: `metadata.version` first, then by name. `kraft.version` is not among them.
     feature_levels: Vec<(&'static str, i16)>,
+    /// `None` if no voters are written, because the quorum is static or the node will learn them from it.
     voters: Option<Vec<DynamicVoter>>,
     scram_users: Vec<UserScramCredentialRecord>,
 }
@@ -163,26 +165,7 @@ pub(crate) fn format(
         options.initial_controllers = InitialControllers::None;
     }
     let plan = plan(config, &options, &mut random)?;
-    // A directory is not formatted if it only looks empty because its data seems to lie elsewhere.
-    misplaced_data::check(&ensemble.unformatted)?;
-    ensemble.verify(Some(&options.cluster_id), config.node_id)?;
-    if let Some((_, id)) = options.cluster_id.split_once("Cluster ID:")
-        && ensemble.formatted.is_empty()
-    {
-        refuse!(
-            "The cluster id holds the whole line that `cluster cluster-id` prints. Give only {}",
-            id.trim()
-        );
-    }
-    if let Some(formatted) = ensemble.formatted.keys().next()
-        && !options.ignore_formatted
-    {
-        refuse!(
-            "Log directory {} is already formatted. Use --ignore-formatted to ignore this directory and \
-             format the others.",
-            formatted.display()
-        );
-    }
+    check_directories(&ensemble, config, &options)?;
     for dir in ensemble.failed.keys().map(|dir| dir.display()) {
         writeln!(out, "I/O error trying to read log directory {dir}. Ignoring...")?;
     }
@@ -209,15 +192,46 @@ pub(crate) fn format(
         if is_metadata_log_dir && config.is_controller() {
             write_checkpoint(disk, config, &plan, now_ms)?;
         }
+        let directory_id = match own_voter {
+            Some(voter) if is_metadata_log_dir => voter.directory_id,
+            _ => meta_properties::generate_directory_id(&mut random),
+        };
         let properties = MetaProperties {
             cluster_id: options.cluster_id.clone(),
             node_id: config.node_id,
-            directory_id: Some(match own_voter {
-                Some(voter) if is_metadata_log_dir => voter.directory_id,
-                _ => meta_properties::generate_directory_id(&mut random),
-            }),
+            directory_id: Some(directory_id),
         };
         meta_properties::write(&**disk, dir, &properties)?;
+    }
+    Ok(())
+}
+
+fn check_directories(
+    ensemble: &MetaPropertiesEnsemble,
+    config: &KafkaConfig,
+    options: &FormatOptions,
+) -> Result<(), FormatError> {
+    // This refuses a directory that only looks empty, because its data seems to lie elsewhere.
+    misplaced_data::check(&ensemble.unformatted)?;
+    ensemble.verify(Some(&options.cluster_id), config.node_id)?;
+    // `-t "$(kavka cluster cluster-id)"` would store the label as a part of the id. If a directory is
+    // formatted already, `verify` has just found the same id there, and the other directories need it too.
+    if let Some((_, id)) = options.cluster_id.split_once("Cluster ID:")
+        && ensemble.formatted.is_empty()
+    {
+        refuse!(
+            "The cluster id holds the whole line that `cluster cluster-id` prints. Give only {}",
+            id.trim()
+        );
+    }
+    if let Some(formatted) = ensemble.formatted.keys().next()
+        && !options.ignore_formatted
+    {
+        refuse!(
+            "Log directory {} is already formatted. Use --ignore-formatted to ignore this directory and \
+             format the others.",
+            formatted.display()
+        );
     }
     Ok(())
 }
@@ -319,6 +333,7 @@ fn plan(
     }
     Ok(FormatPlan {
         release_name,
+        metadata_version: version.0,
         kraft_version,
         feature_levels: feature_levels(options, version)?,
         voters,
@@ -461,7 +476,7 @@ fn describe_bootstrap(plan: &FormatPlan) -> String {
     format!(
         "BootstrapMetadata(records=[{}], metadataVersionLevel={}, source=format command)",
         records.join(", "),
-        plan.feature_levels[0].1
+        plan.metadata_version
     )
 }
 

@@ -20,8 +20,8 @@ pub(in crate::server) fn registry(
     listeners: Arc<BrokerListeners>,
 ) -> Registry {
     let (requests, connections) = (sockets.request_metrics(), sockets.connection_limits());
-    // `data` is the runtime on which the lag of groups asks other leaders for their offsets. One of its
-    // threads never waits for a disk, so the time limit on those requests holds.
+    // The collectors that ask other parts or other brokers do so on the runtime `data`. The `DiskGate` keeps
+    // one worker of that runtime away from the disks, so the collectors' timeouts fire even if a disk stalls.
     let (is_broker, data) = (node.config.is_broker(), node.data.clone());
     let threads = RequestThreads::new(if is_broker { &node.data } else { &node.control });
     let server_type = if is_broker {
@@ -71,10 +71,12 @@ pub(in crate::server) fn registry(
     registry
 }
 
-/// It blocks, and the questions to the coordinators run on `runtime`.
+/// Writes, for each kind of trouble that the node finds in itself, how many there are and the age of the
+/// oldest. This blocks while the coordinators are asked on `runtime`.
 fn collect_troubles(broker: &Broker, runtime: &Handle, page: &mut Page) {
     let measures = runtime.block_on(troubles::of_node(broker)).measures();
     let rows = measures.map(|(kind, values)| ([("kind", kind)], values));
+    // Each row has two values, the count and the age, and each of them goes into a gauge of its own.
     for (column, name) in ["Present", "OldestSeconds"].into_iter().enumerate() {
         let samples = rows.iter().map(|(labels, values)| (&labels[..], values[column]));
         page.gauge(("kavka.node", "Troubles", name), samples);

@@ -15,9 +15,11 @@ use crate::coordinator::group::OffsetKey;
 use crate::log::TopicPartition;
 use crate::metrics::Page;
 
+/// The most committed offsets that are read for one page.
 const OFFSETS_MAX: usize = 100_000;
 /// The most pairs of a group and a topic on one page.
 const SERIES_MAX: usize = 10_000;
+/// A group with a longer id is left out.
 const GROUP_ID_BYTES_MAX: usize = 255;
 /// The requests of clients share the queue to a leader, so only this many partitions are in it at a time.
 const PARTITIONS_AT_ONCE: usize = 256;
@@ -27,40 +29,47 @@ const LEADERS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The high watermarks by topic and partition.
 type Ends<'a> = HashMap<(&'a str, i32), i64>;
 
-/// It blocks, and the requests to other leaders run on `runtime`.
+/// The lags of one group in the partitions of one topic.
+#[derive(Debug, Default, PartialEq)]
+struct TopicLag {
+    sum: f64,
+    largest: f64,
+}
+
+/// This blocks while the requests to other leaders run on `runtime`.
 pub(super) fn collect_metrics(broker: &Broker, runtime: &Handle, page: &mut Page) {
     let (commits, unread) = broker.group_coordinator.committed_offsets(OFFSETS_MAX);
     let ends = runtime.block_on(high_watermarks(broker, &commits));
-    let (lags, omitted) = lags(&commits, &ends);
+    let (lags, omitted) = topic_lags(&commits, &ends);
     let rows = lags
         .into_iter()
-        .map(|((group, topic), lags)| ([("group", group), ("topic", topic)], lags));
+        .map(|((group, topic), lag)| ([("group", group), ("topic", topic)], lag));
     let rows = Vec::from_iter(rows);
     let mbean = |name| ("kavka.group", "Lag", name);
-    for (column, name) in ["Records", "Largest"].into_iter().enumerate() {
-        page.gauge(
-            mbean(name),
-            rows.iter().map(|(keys, lags)| (&keys[..], lags[column])),
-        );
-    }
+    let sums = rows.iter().map(|(labels, lag)| (&labels[..], lag.sum));
+    page.gauge(mbean("Records"), sums);
+    let largest = rows.iter().map(|(labels, lag)| (&labels[..], lag.largest));
+    page.gauge(mbean("Largest"), largest);
     page.value(mbean("OmittedOffsets"), (unread + omitted) as f64);
 }
 
-/// Returns the sum and the largest lag by group and topic, and the number of offsets that are in neither.
-fn lags<'a>(
+/// Returns the lags by group and topic, and the number of offsets that are left out because of a limit or
+/// because their high watermark is not known.
+fn topic_lags<'a>(
     commits: &'a [(OffsetKey, i64)],
     ends: &Ends<'a>,
-) -> (BTreeMap<(&'a str, &'a str), [f64; 2]>, usize) {
-    let (mut lags, mut omitted) = (BTreeMap::new(), 0);
+) -> (BTreeMap<(&'a str, &'a str), TopicLag>, usize) {
+    let (mut lags, mut omitted) = (BTreeMap::<_, TopicLag>::new(), 0);
     // A negative offset says that the group has no position.
     for (key, committed) in commits.iter().filter(|(_, committed)| *committed >= 0) {
         let series = (key.group.as_str(), key.topic.as_str());
         let has_room = lags.len() < SERIES_MAX || lags.contains_key(&series);
-        match ends.get(&(series.1, key.partition)) {
+        match ends.get(&(key.topic.as_str(), key.partition)) {
             Some(end) if has_room && key.group.len() <= GROUP_ID_BYTES_MAX => {
                 let lag = end.saturating_sub(*committed).max(0) as f64;
-                let [sum, largest] = lags.entry(series).or_insert([0.0; 2]);
-                (*sum, *largest) = (*sum + lag, lag.max(*largest));
+                let of_topic = lags.entry(series).or_default();
+                of_topic.sum += lag;
+                of_topic.largest = lag.max(of_topic.largest);
             }
             _ => omitted += 1,
         }
@@ -80,13 +89,13 @@ async fn high_watermarks<'a>(broker: &Broker, commits: &'a [(OffsetKey, i64)]) -
             .replica_manager
             .get_partition(&name)
             .ok()
-            .filter(|it| it.is_leader());
+            .filter(|partition| partition.is_leader());
         if let Some(partition) = led_here {
             ends.insert((topic, index), partition.log().high_watermark());
         } else if let Some(known) = image
             .topics
             .by_name(topic)
-            .and_then(|it| it.partitions.get(&index))
+            .and_then(|topic| topic.partitions.get(&index))
             && known.leader != broker.node_id
         {
             by_leader.entry(known.leader).or_default().push((topic, index));
@@ -142,9 +151,13 @@ mod group_lag_test {
                 .map(|(index, at)| commit("g", index, at)),
         );
         commits.push(commit(&"x".repeat(256), 0, 0));
-        assert_eq!(lags(&commits, &ends), ([(("g", "t"), [8.0, 5.0])].into(), 2));
+        let lag = TopicLag {
+            sum: 8.0,
+            largest: 5.0,
+        };
+        assert_eq!(topic_lags(&commits, &ends), ([(("g", "t"), lag)].into(), 2));
         let many = Vec::from_iter((0..SERIES_MAX + 3).map(|group| commit(&group.to_string(), 0, 0)));
-        let (series, omitted) = lags(&many, &ends);
+        let (series, omitted) = topic_lags(&many, &ends);
         assert_eq!((series.len(), omitted), (SERIES_MAX, 3));
     }
 }

@@ -32,7 +32,7 @@ pub(super) struct Monitoring {
     _runtime: HttpRuntime,
 }
 
-/// A plain runtime cannot be dropped within a task.
+/// Shuts its runtime down without waiting, because dropping a plain runtime within a task panics.
 struct HttpRuntime(Option<Runtime>);
 
 impl Drop for HttpRuntime {

@@ -9,10 +9,15 @@ use crate::metrics::{Page, RecentRate};
 
 pub(super) struct RequestThreads {
     runtime: Handle,
-    /// The last look at the workers, and how long the average worker has been idle in all until then.
-    last: Mutex<(Look, Duration)>,
+    idle_total: Mutex<IdleTotal>,
     /// Turns the growing idle time into idle seconds per second, over about the last minute.
     idle_share: RecentRate,
+}
+
+struct IdleTotal {
+    last_look: Look,
+    /// How long the average worker has been idle in all, until `last_look`.
+    idle: Duration,
 }
 
 struct Look {
@@ -31,17 +36,20 @@ impl RequestThreads {
     pub(super) fn new(runtime: &Handle) -> Self {
         Self {
             runtime: runtime.clone(),
-            last: Mutex::new((Look::at(runtime), Duration::ZERO)),
+            idle_total: Mutex::new(IdleTotal {
+                last_look: Look::at(runtime),
+                idle: Duration::ZERO,
+            }),
             idle_share: RecentRate::default(),
         }
     }
 
     pub(super) fn collect_metrics(&self, page: &mut Page) {
         let idle = {
-            let (before, idle) = &mut *self.last.lock();
+            let IdleTotal { last_look, idle } = &mut *self.idle_total.lock();
             let now = Look::at(&self.runtime);
-            *idle += now.average_idle_time_since(before);
-            *before = now;
+            *idle += now.average_idle_time_since(last_look);
+            *last_look = now;
             *idle
         };
         let handlers = (
@@ -77,7 +85,8 @@ impl Look {
     fn average_idle_time_since(&self, before: &Self) -> Duration {
         let interval = self.at.duration_since(before.at);
         let idle = self.workers.iter().zip(&before.workers).map(|(now, before)| {
-            // A worker reports its busy time only afterwards, so one that hangs would look idle.
+            // A worker reports its busy time only after the work, so one that hangs would look idle. So a
+            // worker that has not parked during the whole interval counts as busy.
             let has_not_parked =
                 now.parks_and_unparks == before.parks_and_unparks && now.parks_and_unparks.is_multiple_of(2);
             match has_not_parked {

@@ -33,7 +33,7 @@ impl Access {
             "threads",
             "maximumRequestSeconds",
         ])?;
-        // kavka has its own bounds on threads and time.
+        // `threads` and `maximumRequestSeconds` are accepted but not used, because kavka has its own bounds.
         server
             .get("threads")
             .allow_only(&["minimum", "maximum", "keepAliveTime"])?;
@@ -45,14 +45,18 @@ impl Access {
         }
         let (authentication, ssl) = (server.get("authentication"), server.get("ssl"));
         authentication.allow_only(&["basic"])?;
-        let login = || Login::read(&authentication.get("basic"), variables);
+        // A section counts even if it is empty, so that it cannot leave the port open by mistake.
+        let (mut login, mut tls) = (None, None);
+        if authentication.is_named() {
+            login = Some(Login::read(&authentication.get("basic"), variables)?);
+        }
+        if ssl.is_named() {
+            tls = Some(read_tls(&ssl, variables, properties)?);
+        }
         Ok(Self {
             metrics_path,
-            login: authentication.is_named().then(login).transpose()?,
-            tls: ssl
-                .is_named()
-                .then(|| read_tls(&ssl, variables, properties))
-                .transpose()?,
+            login,
+            tls,
         })
     }
 }
@@ -75,7 +79,7 @@ pub(super) fn resolve(
     value.ok_or_else(|| setting.error("names a variable that is not set"))
 }
 
-/// Translates the settings into those of a listener.
+/// Translates the settings into the `ssl.` configs of a Kafka listener.
 fn read_tls(
     ssl: &Setting<'_>,
     variables: LookUp<'_>,
@@ -96,43 +100,51 @@ fn read_tls(
     for (name, is_used) in [("keyStore", true), ("trustStore", wants_certificates)] {
         let store = ssl.get(name);
         store.allow_only(&["filename", "type", "password"])?;
-        if !is_used {
-            continue;
-        }
-        // Each row has the key in the file, the end of the system property that replaces a missing key, and
-        // the end of the listener's key.
-        for (key, property, listener_key) in [
-            ("filename", "", "location"),
-            ("type", "Type", "type"),
-            ("password", "Password", "password"),
-        ] {
-            let (setting, property) = (store.get(key), format!("javax.net.ssl.{name}{property}"));
-            let text = match setting
-                .text()?
-                .map(str::to_owned)
-                .or_else(|| properties(&property))
-            {
-                Some(text) if key == "password" => resolve(&setting, &text, variables)?,
-                Some(text) => text,
-                // Without a trust store, a certificate from any public authority would do.
-                None if key == "filename" => {
-                    return Err(setting.error(&format!("and -D{property} are missing")));
-                }
-                None => continue,
-            };
-            listener.insert(format!("ssl.{}.{listener_key}", name.to_lowercase()), text);
+        if is_used {
+            add_store(&store, name, variables, properties, &mut listener)?;
         }
     }
     for (key, listener_key) in [
         ("protocols", "ssl.enabled.protocols"),
         ("ciphers", "ssl.cipher.suites"),
     ] {
-        listener.extend(
-            ssl.get(key)
-                .text()?
-                .map(|list| (listener_key.to_owned(), list.to_owned())),
-        );
+        if let Some(list) = ssl.get(key).text()? {
+            listener.insert(listener_key.to_owned(), list.to_owned());
+        }
     }
     let alias = ssl.get("certificate").get("alias").scalar()?;
     Ok(HttpsServerTls::new(&listener, alias)?)
+}
+
+/// Adds the configs of the store `name` to `listener`. A system property, such as
+/// `javax.net.ssl.keyStoreType`, stands in for a key that the file lacks.
+fn add_store(
+    store: &Setting<'_>,
+    name: &str,
+    variables: LookUp<'_>,
+    properties: LookUp<'_>,
+    listener: &mut BTreeMap<String, String>,
+) -> Result<(), AgentError> {
+    for (key, property_suffix, listener_suffix) in [
+        ("filename", "", "location"),
+        ("type", "Type", "type"),
+        ("password", "Password", "password"),
+    ] {
+        let (setting, property) = (store.get(key), format!("javax.net.ssl.{name}{property_suffix}"));
+        let given = setting
+            .text()?
+            .map(str::to_owned)
+            .or_else(|| properties(&property));
+        let text = match given {
+            Some(text) if key == "password" => resolve(&setting, &text, variables)?,
+            Some(text) => text,
+            // The file is required, because without a trust store any public authority would be trusted.
+            None if key == "filename" => {
+                return Err(setting.error(&format!("and -D{property} are missing")));
+            }
+            None => continue,
+        };
+        listener.insert(format!("ssl.{}.{listener_suffix}", name.to_lowercase()), text);
+    }
+    Ok(())
 }

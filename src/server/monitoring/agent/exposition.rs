@@ -17,7 +17,7 @@ use super::rules::{Rules, Series, bean_text};
 use crate::metrics::text::{push_head, push_label, push_metric};
 use crate::metrics::{Attribute, AttributeValue, Beans};
 
-/// The rules run anew on each page for the attributes beyond these.
+/// The outcome is remembered for at most this many attributes. For the rest, the rules run on each page.
 const REMEMBERED_MAX: usize = 1_000_000;
 /// Since version 1.0 the agent drops these from the end of a name, and then gives a counter `_total`.
 const RESERVED_ENDS: [&str; 4] = ["_total", "_created", "_bucket", "_info"];
@@ -50,14 +50,27 @@ struct Remembered {
     last_page: u64,
 }
 
-type Sample<'a> = (Arc<Line>, f64, Attribute<'a>);
+/// What the rules make of one attribute. The fields mean the same as in `Remembered`.
+struct AttributeOutcome {
+    line: Option<Arc<Line>>,
+    has_given_up: bool,
+}
+
+/// A line with its value on this page.
+struct AttributeSample<'a> {
+    line: Arc<Line>,
+    value: f64,
+    attribute: Attribute<'a>,
+}
 
 pub(super) struct Exposition {
     rules: Rules,
     version: AgentVersion,
-    /// The key is a hash of the names, which would take more memory than all the rest. Its seed is secret.
+    /// The key is a hash of the names of the MBean and the attribute, because the names themselves would take
+    /// more memory than all the rest. The seed is secret, so that nobody can choose names that collide.
     remembered: HashMap<u64, Remembered>,
     hasher: RandomState,
+    /// Lets all lines of one family share one `Arc`.
     families: HashSet<Arc<Family>>,
     pages: u64,
 }
@@ -78,17 +91,23 @@ impl Exposition {
         self.pages += 1;
         let (mut samples, mut has_given_up) = (Vec::new(), false);
         for attribute in beans.attributes() {
-            if let Some(line) = self.line_of(attribute, &mut has_given_up)
+            let outcome = self.recall_or_apply_rules(attribute);
+            has_given_up |= outcome.has_given_up;
+            if let Some(line) = outcome.line
                 && let Some(value) = line.value.or(attribute.value.number())
             {
                 let value = value * line.factor;
-                samples.push((line, value, attribute));
+                samples.push(AttributeSample {
+                    line,
+                    value,
+                    attribute,
+                });
             }
         }
         // The samples of one metric must stand together. Neighbours of one family need only one look-up.
-        let mut by_name = IndexMap::<&str, Vec<&Sample<'_>>>::new();
-        for run in samples.chunk_by(|one, next| Arc::ptr_eq(&one.0.family, &next.0.family)) {
-            by_name.entry(&run[0].0.family.name).or_default().extend(run);
+        let mut by_name = IndexMap::<&str, Vec<&AttributeSample<'_>>>::new();
+        for run in samples.chunk_by(|one, next| Arc::ptr_eq(&one.line.family, &next.line.family)) {
+            by_name.entry(&run[0].line.family.name).or_default().extend(run);
         }
         by_name
             .values()
@@ -107,7 +126,7 @@ impl Exposition {
         push_metric(text, "jmx_scrape_error", help, u8::from(has_given_up).into());
     }
 
-    fn line_of(&mut self, attribute: Attribute<'_>, has_given_up: &mut bool) -> Option<Arc<Line>> {
+    fn recall_or_apply_rules(&mut self, attribute: Attribute<'_>) -> AttributeOutcome {
         let key = self.hasher.hash_one((attribute.object_name, attribute.name));
         if let Some(known) = self.remembered.get_mut(&key)
             && known
@@ -116,12 +135,13 @@ impl Exposition {
                 .is_none_or(|value| value == attribute.value)
         {
             known.last_page = self.pages;
-            *has_given_up |= known.has_given_up;
-            return known.line.clone();
+            return AttributeOutcome {
+                line: known.line.clone(),
+                has_given_up: known.has_given_up,
+            };
         }
         let verdict = self.rules.judge(attribute);
-        let gives_up = matches!(verdict, Err(GaveUp));
-        *has_given_up |= gives_up;
+        let has_given_up = matches!(verdict, Err(GaveUp));
         let verdict = verdict.unwrap_or_default();
         let line = verdict.series.map(|series| Arc::new(self.prepare(series)));
         if self.remembered.len() < REMEMBERED_MAX {
@@ -130,12 +150,12 @@ impl Exposition {
                 only_for: verdict
                     .depends_on_value
                     .then(|| Box::new(attribute.value.clone())),
-                has_given_up: gives_up,
+                has_given_up,
                 last_page: self.pages,
             };
             self.remembered.insert(key, known);
         }
-        line
+        AttributeOutcome { line, has_given_up }
     }
 
     fn prepare(&mut self, series: Series) -> Line {
@@ -155,7 +175,9 @@ impl Exposition {
         self.families.insert(family.clone());
         let mut labels = String::new();
         for (name, value) in &series.labels {
-            labels.extend((!labels.is_empty()).then_some(','));
+            if !labels.is_empty() {
+                labels.push(',');
+            }
             push_label(&mut labels, name, value);
         }
         Line {
@@ -168,14 +190,14 @@ impl Exposition {
 
     /// Of samples with the same labels, an agent before version 1.0 keeps the first. A newer one tells them
     /// apart by the label `_objectname`.
-    fn write_metric(&self, samples: &[&Sample<'_>], text: &mut String) {
-        let Some((first, ..)) = samples.first() else {
+    fn write_metric(&self, samples: &[&AttributeSample<'_>], text: &mut String) {
+        let Some(first) = samples.first() else {
             return;
         };
-        let (family, is_new_agent) = (&first.family, self.version == AgentVersion::SinceOne);
+        let (family, is_new_agent) = (&first.line.family, self.version == AgentVersion::SinceOne);
         let is_mixed = samples
             .iter()
-            .any(|(line, ..)| line.family.metric_type != family.metric_type);
+            .any(|sample| sample.line.family.metric_type != family.metric_type);
         let metric_type = if is_new_agent && is_mixed {
             "untyped"
         } else {
@@ -189,28 +211,34 @@ impl Exposition {
         let name = format!("{}{end}", family.name);
         push_head(text, &name, metric_type, &family.help);
         let mut seen = HashSet::with_capacity(samples.len());
-        let are_first_with_labels =
-            Vec::from_iter(samples.iter().map(|(line, ..)| seen.insert(&*line.labels)));
-        let tells_apart = is_new_agent && seen.len() < samples.len();
-        for ((line, value, attribute), is_first_with_labels) in
-            samples.iter().copied().zip(are_first_with_labels)
-        {
-            if !tells_apart && !is_first_with_labels {
-                continue;
+        let mut are_first_with_labels = Vec::with_capacity(samples.len());
+        for sample in samples {
+            are_first_with_labels.push(seen.insert(&*sample.line.labels));
+        }
+        let has_repeated_labels = seen.len() < samples.len();
+        let adds_object_name = is_new_agent && has_repeated_labels;
+        for (sample, is_first_with_labels) in samples.iter().zip(are_first_with_labels) {
+            if adds_object_name || is_first_with_labels {
+                write_sample(&name, sample, adds_object_name, text);
             }
-            text.push_str(&name);
-            if let Some(bean) = tells_apart
-                .then(|| ObjectName::parse(attribute.object_name))
-                .flatten()
-            {
-                text.push('{');
-                push_label(text, "_objectname", &(bean_text(&bean) + attribute.name));
-                text.extend([if line.labels.is_empty() { "" } else { "," }, &line.labels, "}"]);
-            } else if !line.labels.is_empty() {
-                text.extend(["{", &line.labels, "}"]);
-            }
-            // Writing to a String cannot fail.
-            let _ = writeln!(text, " {value}");
         }
     }
+}
+
+fn write_sample(name: &str, sample: &AttributeSample<'_>, adds_object_name: bool, text: &mut String) {
+    let AttributeSample {
+        line,
+        value,
+        attribute,
+    } = sample;
+    text.push_str(name);
+    if adds_object_name && let Some(bean) = ObjectName::parse(attribute.object_name) {
+        text.push('{');
+        push_label(text, "_objectname", &(bean_text(&bean) + attribute.name));
+        text.extend([if line.labels.is_empty() { "" } else { "," }, &line.labels, "}"]);
+    } else if !line.labels.is_empty() {
+        text.extend(["{", &line.labels, "}"]);
+    }
+    // Writing to a String cannot fail.
+    let _ = writeln!(text, " {value}");
 }

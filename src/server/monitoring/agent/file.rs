@@ -1,4 +1,4 @@
-//! Reads the agent's YAML file, and names the place of each setting that is wrong.
+//! Reads the YAML file of the Prometheus JMX agent, and names the place of each setting that is wrong.
 
 use std::path::Path;
 
@@ -21,8 +21,10 @@ pub(super) fn read(path: &Path) -> Result<Yaml, AgentError> {
 pub(super) fn parse(text: &str, repeated: &mut Vec<String>) -> Result<Yaml, AgentError> {
     let syntax = |problem: &str| Err(AgentError::Syntax(problem.to_owned()));
     let mut documents = repeated_keys::load(text, repeated)?;
+    if documents.len() > 1 {
+        return syntax("it holds several documents");
+    }
     match documents.pop() {
-        _ if !documents.is_empty() => syntax("it holds several documents"),
         Some(root @ Yaml::Hash(_)) => Ok(root),
         None | Some(Yaml::Null) => Ok(Yaml::Null),
         Some(_) => syntax("it is not a map of settings"),

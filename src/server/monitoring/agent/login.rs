@@ -50,7 +50,7 @@ impl Login {
         };
         let by_digest = |algorithm| Ok::<_, AgentError>(Password::Digest(algorithm, read_hash(basic)?));
         let algorithm = basic.get("algorithm");
-        // The numbers are the default iterations.
+        // The last argument of `read_pbkdf2` is the number of iterations if the file names none.
         let password = match algorithm.text()?.unwrap_or("plaintext").trim() {
             name if name.eq_ignore_ascii_case("plaintext") => Password::Plain(resolved("password")?),
             "SHA-1" => by_digest(&digest::SHA1_FOR_LEGACY_USE_ONLY)?,
@@ -71,8 +71,10 @@ impl Login {
     /// Returns `user:password` from the value of an Authorization header.
     pub(super) fn credentials_in(header: &str) -> Option<String> {
         let (scheme, encoded) = header.trim().split_once(' ')?;
-        let decoded = STANDARD.decode(encoded.trim()).ok();
-        String::from_utf8(decoded.filter(|_| scheme.eq_ignore_ascii_case("Basic"))?).ok()
+        if !scheme.eq_ignore_ascii_case("Basic") {
+            return None;
+        }
+        String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()
     }
 
     /// Returns `None` if only [`Self::check`] can tell.
@@ -81,11 +83,12 @@ impl Login {
         Some(are_equal(proven.as_ref(), fingerprint(credentials).as_ref()))
     }
 
-    /// This may take a second.
+    /// This may take a second. Credentials that are right are remembered for [`Self::check_quickly`].
     pub(super) fn check(&self, credentials: &str) -> bool {
         let Some((user, password)) = credentials.split_once(':') else {
             return false;
         };
+        // All digests have the same length, so the time to compare two does not tell the secret's length.
         let is_same =
             |one: &str, other: &str| are_equal(fingerprint(one).as_ref(), fingerprint(other).as_ref());
         let knows_password = match &self.password {
@@ -122,6 +125,7 @@ fn are_equal(one: &[u8], other: &[u8]) -> bool {
     verify_slices_are_equal(one, other).is_ok()
 }
 
+/// Reads `salt` and `passwordHash`. The hash is hexadecimal, and colons between its digits are ignored.
 fn read_hash(basic: &Setting<'_>) -> Result<SaltedHash, AgentError> {
     let setting = basic.get("passwordHash");
     let digits = setting
@@ -141,11 +145,10 @@ fn read_hash(basic: &Setting<'_>) -> Result<SaltedHash, AgentError> {
     })
 }
 
-/// `iterations` is the default for this algorithm, which applies if the file names no number.
 fn read_pbkdf2(
     basic: &Setting<'_>,
     algorithm: pbkdf2::Algorithm,
-    iterations: u32,
+    default_iterations: u32,
 ) -> Result<Password, AgentError> {
     let number = |key, default: u32| {
         let setting = basic.get(key);
@@ -154,14 +157,15 @@ fn read_pbkdf2(
             .and_then(NonZeroU32::new)
             .ok_or_else(|| setting.error("must be a number above 0"))
     };
-    let (salted, length) = (read_hash(basic)?, number("keyLength", 128)?.get() as usize);
+    let salted = read_hash(basic)?;
+    let length = number("keyLength", 128)?.get() as usize;
     // Older agents count the length in bytes, and newer ones in bits.
     if ![salted.hash.len(), salted.hash.len() * 8].contains(&length) {
         return Err(basic.get("keyLength").error("is not the length of passwordHash"));
     }
     Ok(Password::Pbkdf2(
         algorithm,
-        number("iterations", iterations)?,
+        number("iterations", default_iterations)?,
         salted,
     ))
 }

@@ -14,8 +14,10 @@ impl<'a> ObjectName<'a> {
         let (domain, list) = text.split_once(':')?;
         let (mut is_quoted, mut is_escaped) = (false, false);
         // A comma ends a key unless it is within quotes, where a backslash escapes the next character.
-        let ends_key = |letter| {
-            is_quoted ^= letter == '"' && !is_escaped;
+        let ends_key = |letter: char| {
+            if letter == '"' && !is_escaped {
+                is_quoted = !is_quoted;
+            }
             is_escaped = letter == '\\' && is_quoted && !is_escaped;
             letter == ',' && !is_quoted
         };
@@ -78,15 +80,16 @@ fn fits(pattern: &str, text: &str) -> bool {
         match (pattern.next(), text.next()) {
             (None, None) => return true,
             (Some('*'), _) => {
+                // At first the star stands for nothing, so the character just read is put back.
                 text = before;
                 after_star = Some((pattern.clone(), text.clone()));
             }
             (Some(wanted), Some(letter)) if wanted == '?' || wanted == letter => {}
-            // The last star takes one character more.
+            // After a mismatch, the last star takes one character more, and the rest is tried again.
             _ => match &mut after_star {
-                Some((rest, from)) if !from.as_str().is_empty() => {
-                    from.next();
-                    (pattern, text) = (rest.clone(), from.clone());
+                Some((pattern_rest, text_rest)) if !text_rest.as_str().is_empty() => {
+                    text_rest.next();
+                    (pattern, text) = (pattern_rest.clone(), text_rest.clone());
                 }
                 _ => return false,
             },

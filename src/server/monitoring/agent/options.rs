@@ -25,6 +25,8 @@ pub(in crate::server) struct AgentOption {
     pub(super) version: AgentVersion,
 }
 
+/// Returns the agents that kavka stands in for, and warns of each JMX port and of each other agent.
+///
 /// Only a node that runs as its own process may call this. One that is embedded in another program must not
 /// open the ports that the environment means for that program.
 pub(in crate::server) fn agents_of_process() -> Vec<AgentOption> {
@@ -39,7 +41,7 @@ pub(in crate::server) fn agents_of_process() -> Vec<AgentOption> {
     for (variable, option) in jvm_options::java_agents() {
         match AgentOption::parse(option) {
             Ok(agent) => agents.push(agent),
-            // The arguments of an agent may hold a password.
+            // The warning names only the jar, because an agent's arguments may hold a password.
             Err(reason) => {
                 let jar = option.split('=').next().unwrap_or_default();
                 tracing::warn!("-javaagent:{jar} in {variable} has no effect: {reason}. {ADVICE}.");
@@ -56,28 +58,11 @@ impl AgentOption {
         let (jar, arguments) = option.split_once('=').unwrap_or((option, ""));
         let jar = jar.rsplit('/').next().unwrap_or_default().to_lowercase();
         // Images often rename the jar, as to jmx-exporter.jar.
-        if !(jar.contains("prometheus") || jar.contains("jmx") && jar.contains("exporter")) {
+        let is_jmx_agent = jar.contains("prometheus") || (jar.contains("jmx") && jar.contains("exporter"));
+        if !is_jmx_agent {
             return Err("kavka runs no Java, and stands in only for the Prometheus JMX agent");
         }
-        let split = |text: &'_ str| {
-            let (port, file) = text.split_once(':')?;
-            let port = port.parse::<u16>().ok().filter(|port| *port > 0)?;
-            (!file.is_empty()).then(|| (port, PathBuf::from(file)))
-        };
-        // A variable that was meant to give the host may be unset, which must not open every interface.
-        if arguments.starts_with(':') {
-            return Err(MALFORMED);
-        }
-        // The arguments are first read as `host:port:file`, where an IPv6 host is in brackets, then as
-        // `port:file`.
-        let host_end = match arguments.starts_with('[') {
-            true => arguments.find("]:").map(|bracket| bracket + 1),
-            false => arguments.find(':'),
-        };
-        let with_host = host_end.and_then(|end| Some((&arguments[..end], split(&arguments[end + 1..])?)));
-        let (host, (port, file)) = with_host
-            .or_else(|| Some(("", split(arguments)?)))
-            .ok_or(MALFORMED)?;
+        let (host, port, file) = parse_arguments(arguments).ok_or(MALFORMED)?;
         // The version is the first number in the jar's name. A name without one counts as a new agent.
         let number = jar.trim_start_matches(|letter: char| !letter.is_ascii_digit());
         Ok(Self {
@@ -90,4 +75,29 @@ impl AgentOption {
             },
         })
     }
+}
+
+/// Reads `host:port:file`, where an IPv6 host is in brackets, or else `port:file`, which gives an empty host.
+fn parse_arguments(arguments: &str) -> Option<(&str, u16, PathBuf)> {
+    // A variable that was meant to give the host may be unset, which must not open every interface.
+    if arguments.starts_with(':') {
+        return None;
+    }
+    let colon_after_host = match arguments.starts_with('[') {
+        true => arguments.find("]:").map(|bracket| bracket + 1),
+        false => arguments.find(':'),
+    };
+    if let Some(colon) = colon_after_host
+        && let Some((port, file)) = parse_port_and_file(&arguments[colon + 1..])
+    {
+        return Some((&arguments[..colon], port, file));
+    }
+    let (port, file) = parse_port_and_file(arguments)?;
+    Some(("", port, file))
+}
+
+fn parse_port_and_file(text: &str) -> Option<(u16, PathBuf)> {
+    let (port, file) = text.split_once(':')?;
+    let port = port.parse::<u16>().ok().filter(|port| *port > 0)?;
+    (!file.is_empty()).then(|| (port, PathBuf::from(file)))
 }

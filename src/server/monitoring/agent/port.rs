@@ -58,7 +58,7 @@ impl AgentOption {
     }
 
     fn try_open(&self, address: &str, config: &KafkaConfig) -> Result<AgentPort, AgentError> {
-        // A broker's port is bound but does not listen yet, so the system would give it away.
+        // A broker's port is bound but does not listen yet, so binding it a second time would not fail.
         if config.listeners.iter().any(|listener| listener.port == self.port) {
             return Err(AgentError::PortOfListener);
         }
@@ -153,18 +153,15 @@ impl AgentRoutes {
         };
         // Once a login has succeeded, a comparison with its credentials decides. Until then the check may be
         // slow, so it gets a thread of low priority.
-        match login.check_quickly(&credentials) {
-            Some(is_right) => is_right,
-            None => {
-                self.login_threads
-                    .run(move || {
-                        metrics::lower_priority();
-                        login.check(&credentials)
-                    })
-                    .await
-                    == Some(true)
-            }
+        if let Some(is_right) = login.check_quickly(&credentials) {
+            return is_right;
         }
+        let check = move || {
+            metrics::lower_priority();
+            login.check(&credentials)
+        };
+        // `run` returns `None` if no thread can be started, or if the check panics.
+        self.login_threads.run(check).await == Some(true)
     }
 }
 
@@ -189,9 +186,11 @@ pub(super) fn only_named(page: String, query: &str) -> String {
 
 struct AgentPages {
     file: PathBuf,
+    /// When the file was modified, as of the last time that it was read.
     changed: Option<SystemTime>,
     version: AgentVersion,
     exposition: Exposition,
+    /// The rates of the meters, which each page takes over from the one before.
     history: MeterHistory,
     reloads: u32,
     failed_reloads: u32,
@@ -201,6 +200,7 @@ impl AgentPages {
     fn make(&mut self, registry: &Registry) -> String {
         self.follow_file();
         let began = Instant::now();
+        // The history moves into `beans` and comes back below. An empty one stands in meanwhile.
         let history = std::mem::replace(&mut self.history, MeterHistory::new(began));
         let (mut text, beans) = registry.beans(history, began);
         self.exposition.write(&beans, &mut text);
@@ -230,9 +230,10 @@ impl AgentPages {
     /// Reads the rules again if the file has changed.
     fn follow_file(&mut self) {
         let changed = change_time(&self.file);
-        if std::mem::replace(&mut self.changed, changed) == changed {
+        if changed == self.changed {
             return;
         }
+        self.changed = changed;
         match file::read(&self.file).and_then(|document| read_rules(&self.file, &Setting::root(&document))) {
             Ok(rules) => {
                 self.exposition = Exposition::new(rules, self.version);

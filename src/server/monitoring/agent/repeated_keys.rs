@@ -9,7 +9,7 @@ use yaml_rust2::{Event, Yaml, YamlLoader};
 
 use super::AgentError;
 
-const GUARDS: &str = "httpServer";
+const HTTP_SERVER: &str = "httpServer";
 
 /// Returns the documents of `text`, and adds the place of each repeated key to `repeated`.
 pub(super) fn load(text: &str, repeated: &mut Vec<String>) -> Result<Vec<Yaml>, AgentError> {
@@ -35,7 +35,8 @@ impl MarkedEventReceiver for MapsAsLists {
         match event {
             Event::MappingStart(anchor, tag) | Event::SequenceStart(anchor, tag) => {
                 self.0.on_event(Event::SequenceStart(anchor, tag), place);
-                let first = Event::Scalar(is_map.to_string(), TScalarStyle::Plain, 0, None);
+                let (no_anchor, no_tag) = (0, None);
+                let first = Event::Scalar(is_map.to_string(), TScalarStyle::Plain, no_anchor, no_tag);
                 self.0.on_event(first, place);
             }
             Event::MappingEnd => self.0.on_event(Event::SequenceEnd, place),
@@ -57,24 +58,26 @@ fn with_maps(node: &Yaml, path: &str, repeated: &mut Vec<String>) -> Result<Yaml
         return Ok(Yaml::Array(list));
     }
     let mut map = Hash::new();
+    // The items are keys and values in turn.
     for (key, value) in items.iter().step_by(2).zip(items.iter().skip(1).step_by(2)) {
         let name = key.as_str().unwrap_or("?");
         let place = format!("{path}{name}");
         let value = with_maps(value, &format!("{place}."), repeated)?;
-        if map.insert(key.clone(), value).is_none() {
+        let earlier_value = map.insert(key.clone(), value);
+        if earlier_value.is_none() {
             continue;
         }
-        // The key `<<` merges other maps into this one, and they may hold the guards.
-        let problem = match name {
-            _ if place.split('.').any(|part| part == GUARDS) => "or one of its keys is repeated",
-            "<<" => "may be hidden by the repeated key <<",
-            _ => {
-                repeated.push(place);
-                continue;
-            }
+        let problem = if place.split('.').any(|part| part == HTTP_SERVER) {
+            "or one of its keys is repeated"
+        } else if name == "<<" {
+            // This key merges other maps into this one, and the map that is lost may hold `httpServer`.
+            "may be hidden by the repeated key <<"
+        } else {
+            repeated.push(place);
+            continue;
         };
         return Err(AgentError::Setting {
-            setting: GUARDS.to_owned(),
+            setting: HTTP_SERVER.to_owned(),
             problem: problem.to_owned(),
         });
     }

@@ -24,9 +24,9 @@ pub(super) struct RulePattern {
     quick: Regex,
     /// Only a pattern with look-around has this.
     exact: Option<fancy_regex::Regex>,
-    /// If the pattern goes on after a colon, it may look at the value. This is then the part before the
-    /// colon, which finds the attributes concerned. For all others, a match holds whatever their values
-    /// become.
+    /// The part of the pattern before the colon, such as `Count` of `Count: 1.*`. Only for an attribute that
+    /// this part matches can the value decide whether the whole pattern matches. It is `None` if the pattern
+    /// looks at no value.
     before_value: Option<Regex>,
 }
 
@@ -42,24 +42,14 @@ impl RulePattern {
             Some(exact) => Some(build(exact)?),
             None => None,
         };
-        // A colon in the pattern, other than that of `(?:`, may be the one before the value. Where it is
-        // unclear what comes before that, the empty pattern stands in, which finds every attribute.
-        let is_colon = |(at, _): &(usize, &str)| !pattern[..*at].ends_with("(?");
-        let colons = Vec::from_iter(pattern.match_indices(':').filter(is_colon).map(|(at, _)| at));
-        let before_value = match colons[..] {
-            [] => None,
-            [at] if pattern[at + 1..].trim().is_empty() => None,
-            [at] => java_pattern::compile(&pattern[..at]).or_else(|| java_pattern::compile("")),
-            _ => java_pattern::compile(""),
-        };
         Some(Self {
             quick,
             exact,
-            before_value,
+            before_value: part_before_value(pattern),
         })
     }
 
-    /// True if it may depend on the value in `text` whether the pattern matches.
+    /// True if another value in `text` might change whether the pattern matches.
     pub(super) fn may_test_value(&self, text: &str) -> bool {
         self.before_value
             .as_ref()
@@ -84,9 +74,10 @@ impl RulePattern {
         let is_group = |number: &usize| *number < self.quick.captures_len();
         let digit = |letter: &char| letter.to_digit(10).map(|digit| digit as usize);
         while let Some(letter) = letters.next() {
-            pieces.push(match letter {
+            let piece = match letter {
                 '\\' => Piece::Letter(letters.next()?),
-                '$' if letters.next_if_eq(&'{').is_some() => {
+                '$' if letters.peek() == Some(&'{') => {
+                    letters.next();
                     let name: String = letters.by_ref().take_while(|letter| *letter != '}').collect();
                     Piece::Group(
                         self.quick
@@ -106,9 +97,24 @@ impl RulePattern {
                     Piece::Group(number)
                 }
                 _ => Piece::Letter(letter),
-            });
+            };
+            pieces.push(piece);
         }
         Some(Template(pieces))
+    }
+}
+
+fn part_before_value(pattern: &str) -> Option<Regex> {
+    // Any colon other than that of `(?:` may be the one before the value.
+    let colons = pattern.match_indices(':').map(|(at, _)| at);
+    let colons = Vec::from_iter(colons.filter(|at| !pattern[..*at].ends_with("(?")));
+    // The empty pattern finds every attribute. It stands in where the part before the value is unclear.
+    let every_attribute = || java_pattern::compile("");
+    match colons[..] {
+        [] => None,
+        [at] if pattern[at + 1..].trim().is_empty() => None,
+        [at] => java_pattern::compile(&pattern[..at]).or_else(every_attribute),
+        _ => every_attribute(),
     }
 }
 
@@ -120,7 +126,8 @@ enum Piece {
 pub(super) struct Template(Vec<Piece>);
 
 impl Template {
-    /// Also raises `read_to` to the end of the last part of `text` that was inserted.
+    /// Returns the template with the `groups` of `text` inserted. It also raises `read_to` to the end of each
+    /// inserted group, from which the caller learns whether the result depends on the attribute's value.
     pub(super) fn fill(&self, text: &str, groups: &Groups, read_to: &mut usize) -> String {
         let mut filled = String::new();
         for piece in &self.0 {

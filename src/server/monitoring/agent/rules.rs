@@ -19,7 +19,7 @@ pub(super) struct Series {
     pub metric_type: &'static str,
     pub help: String,
     pub labels: BTreeMap<String, String>,
-    /// It replaces the attribute's value.
+    /// The rule's own value, which replaces that of the attribute.
     pub value: Option<f64>,
     pub factor: f64,
 }
@@ -42,11 +42,25 @@ struct Rule {
     factor: f64,
     metric_type: &'static str,
     wants_snake_case: bool,
-    /// Such a rule sees `<cache>` in the place of the value.
+    /// The pattern of a cached rule sees `<cache>` in the place of the value.
     is_cached: bool,
 }
 
-/// The agent ignores all other keys, so only a near miss gets a warning.
+/// A text that a rule's pattern has matched, with the places of the pattern's groups.
+struct RuleMatch<'a> {
+    text: &'a str,
+    groups: Groups,
+    /// The end of the last part of `text` that `fill` has put into a template.
+    read_to: usize,
+}
+
+impl RuleMatch<'_> {
+    fn fill(&mut self, template: &Template) -> String {
+        template.fill(self.text, &self.groups, &mut self.read_to)
+    }
+}
+
+/// The top-level keys whose misspellings get a warning. Other unknown keys are ignored, as the agent does.
 const KEYS: [&str; 8] = [
     "blacklistObjectNames",
     "excludeObjectNames",
@@ -72,37 +86,13 @@ pub(super) struct Rules {
     lowers_names: bool,
     lowers_labels: bool,
     infers_counters: bool,
-    /// They name what the file asks for in vain.
+    /// The settings and rules of the file that have no effect.
     pub warnings: Vec<String>,
 }
 
 impl Rules {
     pub(super) fn read(root: &Setting<'_>) -> Result<Self, AgentError> {
-        let names = |key, old_key| {
-            let setting = root.get(if root.get(key).is_named() { key } else { old_key });
-            let pattern = |item: &Setting<'_>| name_pattern(item, item.text()?.unwrap_or_default());
-            setting
-                .list()?
-                .map(|items| items.iter().map(pattern).collect())
-                .transpose()
-        };
-        let (mut rules, mut warnings) = (Vec::new(), Vec::new());
-        for key in ["metricCustomizers", "openTelemetry"] {
-            warnings.extend(root.get(key).is_named().then(|| format!("{key} has no effect")));
-        }
-        for (key, setting) in root.entries().unwrap_or_default() {
-            let is_near = |known: &&str| strsim::levenshtein(known, &key) <= TYPO_DISTANCE_MAX;
-            let meant = KEYS
-                .iter()
-                .copied()
-                .find(is_near)
-                .filter(|_| !KEYS.contains(&&*key));
-            // To ignore this typo could leave the port without its login.
-            if meant == Some("httpServer") {
-                return Err(setting.error("may ask for a login, but the setting is httpServer"));
-            }
-            warnings.extend(meant.map(|meant| format!("{key} has no effect; the setting is {meant}")));
-        }
+        let (mut rules, mut warnings) = (Vec::new(), check_top_level_keys(root)?);
         // Without rules, one empty rule gives each attribute the default format.
         let empty = Setting::root(&yaml_rust2::Yaml::Null);
         for setting in root.get("rules").list()?.unwrap_or_else(|| vec![empty]) {
@@ -112,8 +102,8 @@ impl Rules {
             }
         }
         Ok(Self {
-            included: names("includeObjectNames", "whitelistObjectNames")?,
-            excluded: names("excludeObjectNames", "blacklistObjectNames")?.unwrap_or_default(),
+            included: name_list(root, "includeObjectNames", "whitelistObjectNames")?,
+            excluded: name_list(root, "excludeObjectNames", "blacklistObjectNames")?.unwrap_or_default(),
             included_attributes: attribute_list(&root.get("includeObjectNameAttributes"))?,
             excluded_attributes: attribute_list(&root.get("excludeObjectNameAttributes"))?,
             rules,
@@ -126,15 +116,17 @@ impl Rules {
 
     /// The MBean and then its attribute must each be included, if there is such a list, and not be excluded.
     fn admits(&self, bean: &ObjectName<'_>, attribute: &str) -> bool {
-        let names = |patterns: &Vec<NamePattern>| patterns.iter().any(|pattern| pattern.matches(bean));
-        let lists = |list: &AttributeList| {
+        let has_bean = |patterns: &Vec<NamePattern>| patterns.iter().any(|pattern| pattern.matches(bean));
+        let has_attribute = |list: &AttributeList| {
             let mut entries = list.iter().filter(|(pattern, _)| pattern.matches(bean));
             entries.any(|(_, names)| names.iter().any(|name| name == attribute))
         };
-        self.included.as_ref().is_none_or(names)
-            && !names(&self.excluded)
-            && (self.included_attributes.is_empty() || lists(&self.included_attributes))
-            && !lists(&self.excluded_attributes)
+        let admits_bean = self.included.as_ref().is_none_or(has_bean) && !has_bean(&self.excluded);
+        if !admits_bean {
+            return false;
+        }
+        let is_included = self.included_attributes.is_empty() || has_attribute(&self.included_attributes);
+        is_included && !has_attribute(&self.excluded_attributes)
     }
 
     pub(super) fn judge(&self, attribute: Attribute<'_>) -> Result<Verdict, GaveUp> {
@@ -156,30 +148,36 @@ impl Rules {
             text.extend([&prefix, name, ": ", value]);
             verdict.depends_on_value |= !rule.is_cached && rule.pattern.may_test_value(&text);
             if let Some(groups) = rule.pattern.groups_in(&text)? {
-                let mut read_to = 0;
-                verdict.series = self.series(rule, (&bean, name), (&text, &groups), &mut read_to);
-                // The value ends the text, so a group that reaches that far has put it into the series.
-                verdict.depends_on_value |= !rule.is_cached && read_to > text.len() - value.len();
+                let mut matched = RuleMatch {
+                    text: &text,
+                    groups,
+                    read_to: 0,
+                };
+                verdict.series = self.series(rule, &bean, name, &mut matched);
+                // A group that reaches into the value has put a part of it into the series.
+                let value_start = text.len() - value.len();
+                verdict.depends_on_value |= !rule.is_cached && matched.read_to > value_start;
                 break;
             }
         }
         Ok(verdict)
     }
 
-    /// Returns `None` if the rule yields no name, or a value that is no number. `read_to` is raised to the
-    /// end of the last part of `text` that the rule's templates have used.
+    /// Returns `None` if the rule yields no name, or a value that is no number.
     fn series(
         &self,
         rule: &Rule,
-        (bean, attribute): (&ObjectName<'_>, &str),
-        (text, groups): (&str, &Groups),
-        read_to: &mut usize,
+        bean: &ObjectName<'_>,
+        attribute: &str,
+        matched: &mut RuleMatch<'_>,
     ) -> Option<Series> {
-        let mut fill = |template: &Template| template.fill(text, groups, read_to);
-        let value = rule.value.as_ref().map(|value| fill(value).trim().parse());
-        let value = value.transpose().ok()?;
-        let (name, labels): (String, Vec<_>) = match (&rule.name, bean.keys.split_first()) {
-            (Some(name), _) => {
+        let mut fill = |template: &Template| matched.fill(template);
+        let value = match &rule.value {
+            Some(template) => Some(fill(template).trim().parse::<f64>().ok()?),
+            None => None,
+        };
+        let (name, labels): (String, Vec<_>) = match &rule.name {
+            Some(name) => {
                 let name = fill(name);
                 (
                     name,
@@ -190,8 +188,8 @@ impl Rules {
                 )
             }
             // The default format puts the value of the first key into the name. The other keys become labels.
-            (None, keys) => {
-                let ((_, first), others) = keys?;
+            None => {
+                let ((_, first), others) = bean.keys.split_first()?;
                 let labels = others
                     .iter()
                     .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
@@ -246,11 +244,12 @@ impl Rule {
             .get("valueFactor")
             .scalar()?
             .map_or(Ok(1.0), |text| text.trim().parse());
+        // An empty `value` is the same as none.
         let has_value = rule.get("value").scalar()?.is_some_and(|value| !value.is_empty());
         Ok(Self {
             name: optional("name")?,
             help: optional("help")?,
-            value: optional("value")?.filter(|_| has_value),
+            value: if has_value { optional("value")? } else { None },
             labels,
             factor: factor.map_err(|_| rule.get("valueFactor").error("must be a number"))?,
             metric_type: match rule.get("type").text()? {
@@ -263,6 +262,44 @@ impl Rule {
             pattern,
         })
     }
+}
+
+/// Returns a warning for each key that has no effect or seems to be misspelt.
+fn check_top_level_keys(root: &Setting<'_>) -> Result<Vec<String>, AgentError> {
+    let mut warnings = Vec::new();
+    for key in ["metricCustomizers", "openTelemetry"] {
+        if root.get(key).is_named() {
+            warnings.push(format!("{key} has no effect"));
+        }
+    }
+    for (key, setting) in root.entries().unwrap_or_default() {
+        if KEYS.contains(&key.as_str()) {
+            continue;
+        }
+        let is_near = |known: &&str| strsim::levenshtein(known, &key) <= TYPO_DISTANCE_MAX;
+        match KEYS.iter().copied().find(is_near) {
+            // To ignore this typo could leave the port without its login.
+            Some("httpServer") => {
+                return Err(setting.error("may ask for a login, but the setting is httpServer"));
+            }
+            Some(meant) => warnings.push(format!("{key} has no effect; the setting is {meant}")),
+            None => {}
+        }
+    }
+    Ok(warnings)
+}
+
+/// Reads the patterns under `key`, or under `old_key` if the file lacks `key`.
+fn name_list(root: &Setting<'_>, key: &str, old_key: &str) -> Result<Option<Vec<NamePattern>>, AgentError> {
+    let setting = root.get(if root.get(key).is_named() { key } else { old_key });
+    let Some(items) = setting.list()? else {
+        return Ok(None);
+    };
+    let mut patterns = Vec::new();
+    for item in &items {
+        patterns.push(name_pattern(item, item.text()?.unwrap_or_default())?);
+    }
+    Ok(Some(patterns))
 }
 
 fn name_pattern(setting: &Setting<'_>, text: &str) -> Result<NamePattern, AgentError> {
@@ -292,7 +329,9 @@ pub(super) fn bean_text(bean: &ObjectName<'_>) -> String {
 fn snake_case(name: &str) -> String {
     let (mut snake, mut may_split) = (String::new(), false);
     for letter in name.chars() {
-        snake.extend((may_split && letter.is_uppercase()).then_some('_'));
+        if may_split && letter.is_uppercase() {
+            snake.push('_');
+        }
         snake.extend(letter.to_lowercase());
         may_split = !letter.is_uppercase() && letter != '_';
     }
@@ -302,10 +341,9 @@ fn snake_case(name: &str) -> String {
 /// Each run of characters that Prometheus does not allow, and of underscores, becomes one underscore.
 fn safe_name(name: &str, lowers: bool) -> String {
     let mut safe = String::with_capacity(name.len());
-    safe.extend(
-        name.starts_with(|first: char| first.is_ascii_digit())
-            .then_some('_'),
-    );
+    if name.starts_with(|first: char| first.is_ascii_digit()) {
+        safe.push('_');
+    }
     for letter in name.chars() {
         if letter.is_ascii_alphanumeric() || letter == ':' {
             safe.push(if lowers {
