@@ -543,7 +543,7 @@ fn broker_over_the_total_is_let_in_and_the_least_used_client_is_closed() {
     });
     let [clients, brokers] = [listeners[0].local_address(), listeners[1].local_address()];
     let handler = Arc::new(Puppet::default());
-    let mut server = SocketServer::new(config, handler, Arc::new(SystemClock::new())).unwrap();
+    let mut server = SocketServer::new(config, handler.clone(), Arc::new(SystemClock::new())).unwrap();
     server.start(Vec::from(listeners), runtime.handle()).unwrap();
     let connect = |address, request: &[u8]| {
         let mut stream = std::net::TcpStream::connect(address).unwrap();
@@ -554,6 +554,8 @@ fn broker_over_the_total_is_let_in_and_the_least_used_client_is_closed() {
         stream
     };
     let mut least_used = connect(clients, b"l");
+    // If the server read that request late, the other connection would be the least used.
+    wait_until("handled", || handler.waiting() == 1);
     let mut other = connect(clients, b"e");
     receive(&mut other);
     let mut broker = connect(brokers, b"e");
