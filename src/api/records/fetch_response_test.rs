@@ -9,7 +9,7 @@ use super::*;
 use crate::io::disk::DiskFile;
 use crate::protocol::messages::fetch_response as wire;
 use crate::protocol::messages::{BrokerId, FetchResponse, ProducerId, TopicName};
-use crate::protocol::{Encodable, StrBytes};
+use crate::protocol::{ApiKey, Encodable, StrBytes};
 use crate::replica::{AbortedTransaction, DivergingEpoch};
 
 /// A file in memory: a slice of it is `length` bytes from `position`.
@@ -137,7 +137,7 @@ fn partition_as_crate(answer: &PartitionAnswer<'_>, version: i16) -> wire::Parti
 }
 
 fn assert_as_the_crate(body: &FetchAnswerBody<'_>) {
-    for version in 4..=18 {
+    for version in ApiKey::Fetch.valid_versions() {
         let mut expected = BytesMut::new();
         as_crate(body, version).encode(&mut expected, version).unwrap();
         assert_eq!(flatten(&body.encode(version)), expected, "version {version}");
