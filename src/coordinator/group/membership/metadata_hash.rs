@@ -4,7 +4,7 @@
 //! It must equal Apache Kafka's, or a group would be reassigned when its coordinator moves. Kafka computes
 //! XXH3-64 with hash4j, which writes numbers little-endian and a string as its UTF-16 units and their count.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 
 use twox_hash::XxHash3_64;
 use uuid::Uuid;
@@ -12,7 +12,6 @@ use uuid::Uuid;
 use crate::metadata::MetadataImage;
 use crate::metadata::topics::TopicImage;
 use crate::protocol::StrBytes;
-use crate::stable_sort::CollectByInsert;
 
 const TOPIC_HASH_MAGIC: u8 = 0;
 
@@ -55,8 +54,10 @@ fn topic_hash(topic: &TopicImage, image: &MetadataImage) -> i64 {
     for (partition, registration) in &topic.partitions {
         bytes.extend_from_slice(&partition.to_le_bytes());
         let replicas = registration.replicas.iter();
-        let racks = replicas.filter_map(|id| image.cluster.broker(*id)?.rack.as_deref());
-        for rack in racks.collect_by_insert::<BTreeSet<_>>() {
+        // A rack counts once for each replica in it.
+        let mut racks = Vec::from_iter(replicas.filter_map(|id| image.cluster.broker(*id)?.rack.as_deref()));
+        racks.sort_unstable();
+        for rack in racks {
             // Kafka writes a rack's length in front of it, although the string ends with its length too.
             let length = rack.encode_utf16().count() as i32;
             bytes.extend_from_slice(&length.to_le_bytes());

@@ -66,17 +66,22 @@ fn hash_is_the_one_that_kafka_wrote_for_the_same_topics() {
 
 #[test]
 fn racks_of_replicas_are_part_of_it() {
-    let broker = |broker_id: i32| -> MetadataRecord {
+    let broker = |broker_id: i32, rack: &str| -> MetadataRecord {
         RegisterBrokerRecord {
             broker_id,
-            rack: Some(text(&format!("rack-{broker_id}"))),
+            rack: Some(text(rack)),
             ..Default::default()
         }
         .into()
     };
-    let mut records = vec![broker(1), broker(2)];
-    records.extend(topic("orders", Uuid::from_u128(0x1001), 2, &[2, 1]));
-    assert_eq!(hash(&["orders"], &image(records)), 1854775401145213034);
+    let hash_with = |replicas: &[i32]| {
+        let mut records = vec![broker(1, "rack-1"), broker(2, "rack-2"), broker(3, "rack-2")];
+        records.extend(topic("orders", Uuid::from_u128(0x1001), 2, replicas));
+        hash(&["orders"], &image(records))
+    };
+    // Apache Kafka 4.4 computed both values.
+    assert_eq!(hash_with(&[2, 1]), 1854775401145213034);
+    assert_eq!(hash_with(&[2, 1, 3]), 6512298784776435325);
 }
 
 #[test]
