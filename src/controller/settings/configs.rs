@@ -434,7 +434,7 @@ fn subtract<'a>(entries: &mut Vec<&'a str>, asked: Vec<&'a str>) {
 /// Java's `split(",")`: empty entries at the end are dropped, but an empty text is one empty entry.
 fn java_split(text: &str) -> Vec<&str> {
     let mut entries: Vec<&str> = text.split(',').collect();
-    while entries.len() > 1 && entries.last().is_some_and(|entry| entry.is_empty()) {
+    while !text.is_empty() && entries.last().is_some_and(|entry| entry.is_empty()) {
         entries.pop();
     }
     entries

@@ -117,6 +117,7 @@ fn lists_are_appended_to_and_subtracted_from() {
     for (operation, value, expected) in [
         (APPEND, "compact", "delete,compact"),
         (APPEND, "compact", "delete,compact"),
+        (APPEND, ",", "delete,compact"),
         (SUBTRACT, "delete", "compact"),
         (SUBTRACT, "compact", ""),
     ] {
