@@ -155,6 +155,7 @@ pub(crate) fn run_observed(
     measures_requests: bool,
     progress: Arc<NodeProgress>,
 ) -> Result<(), ServerError> {
+    // Until this is dropped, a thread gives the heap's freed memory back to the system.
     let _trimming = crate::io::platform::start_trimming();
     run_on_own_threads(config, async |mut environment| {
         environment.progress = progress;

@@ -27,6 +27,7 @@ impl InProcessController {
     pub fn new(router: Arc<Router>, controller: ControllerService, listener_name: &str) -> Self {
         let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let connection = Arc::new(ConnectionContext {
+            // This id exempts the node's own requests from ACLs, so the principal can be anonymous.
             id: IN_PROCESS_CONNECTION_ID,
             listener_name: listener_name.into(),
             scope: ListenerScope::Controller,

@@ -22,7 +22,8 @@ pub enum Reply<T> {
     Encoded(Vec<ResponsePart>),
     /// The client expects no answer (produce with acks=0).
     Nothing,
-    /// The client expects no response, so closing the connection is the only way to report an error.
+    /// Reports an error by closing the connection: for a produce with acks=0, which gets no response, or for
+    /// a request that Kafka cannot parse.
     CloseConnection,
 }
 

@@ -15,6 +15,7 @@ pub enum RequestError {
         version: i16,
         reason: String,
     },
+    /// For example, a Produce with `acks=0` has failed, which only the close can tell its client.
     #[error("{0} failed and its client expects no answer")]
     Unanswered(&'static str),
     /// Only a forwarded request ends so. Its Envelope tells the broker to look for the active controller.

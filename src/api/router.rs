@@ -93,6 +93,7 @@ impl Router {
         if bulk::is_bulky(&context, &frame) {
             return Box::pin(self.bulk.handle(row, *context, frame, size)).await;
         }
+        // This runs the row's handler, with the quotas around it.
         let answer = throttling::handle(row, &context, frame, size).await;
         last.keep(context);
         answer

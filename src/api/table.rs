@@ -58,7 +58,8 @@ macro_rules! table {
     };
 }
 
-/// The rows are sorted by key.
+/// The rows are sorted by key. Produce is advertised from version 0, because old librdkafka does not compress
+/// otherwise (KIP-896).
 pub static TABLE: &[ApiRow] = table! {
     Produce 3 to 13 advertised from 0 on broker => records::produce or answer_by_hand checking read_by_hand,
     Fetch 4 to 18 on both => records::fetch or answer_by_hand checking read_by_hand,

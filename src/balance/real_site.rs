@@ -244,7 +244,7 @@ impl Site for RealSite<'_> {
     }
 
     async fn reassign(&self, targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>) -> ToolResult<Refusals> {
-        // Only a revert may change the replication factor.
+        // A target of `None` reverts a reassignment. Only that may change the replication factor.
         let is_revert = targets.values().all(Option::is_none);
         let allows_factor_change = is_revert;
         let results = match self.cluster.reassign(targets, allows_factor_change).await {

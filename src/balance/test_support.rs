@@ -6,6 +6,7 @@ use crate::common::TopicPartition;
 
 pub(super) const GIB: u64 = 1 << 30;
 
+/// `disks` has the size of each disk in bytes.
 pub(super) fn broker(id: i32, rack: Option<i32>, disks: &[u64]) -> Broker {
     let disk = |(index, total): (usize, &u64)| Disk {
         path: format!("/disk{index}"),
@@ -20,6 +21,7 @@ pub(super) fn broker(id: i32, rack: Option<i32>, disks: &[u64]) -> Broker {
     }
 }
 
+/// Each broker has one disk of 32 PiB, so that space does not limit a plan.
 pub(super) fn roomy_brokers(count: i32) -> Vec<Broker> {
     (0..count).map(|id| broker(id, None, &[1 << 55])).collect()
 }

@@ -18,6 +18,8 @@ pub(super) fn flag() -> Arg {
     )
 }
 
+/// Secures `connector` as the file says. With a file, it also fails if the JVM options of the environment
+/// cannot be read, as Kafka's tools would.
 pub(super) fn apply(path: Option<&Path>, connector: Connector) -> Result<Connector, CliError> {
     let Some(path) = path else {
         return Ok(connector);

@@ -292,6 +292,7 @@ mod health_test {
                 let mut request = vec![0; u32::from_be_bytes(size) as usize];
                 stream.read_exact(&mut request).unwrap();
                 let mut frame = ((body.len() + 4) as u32).to_be_bytes().to_vec();
+                // The response repeats the request's correlation id.
                 frame.extend_from_slice(&request[4..8]);
                 frame.extend_from_slice(&body);
                 stream.write_all(&frame).unwrap();

@@ -79,6 +79,7 @@ impl CliError {
 pub fn run_as(program: &Path, arguments: impl Iterator<Item = OsString>) -> ExitCode {
     // If the options for Java name another `krb5.conf`, this replaces the process by one that uses that file.
     crate::security::sasl::gssapi::restart_with_java_krb5_conf();
+    // A config may name Secrets of Kubernetes. `config` cannot import `security`, so it gets the reader here.
     crate::config::secrets::set_reader(crate::security::kubernetes::read_secret);
     let process = Process {
         program,

@@ -214,7 +214,7 @@ impl Peer {
     ) -> Result<T, ClientError> {
         let deadline = Instant::now() + timeout;
         // `begin_call` allocates, so it runs only if a new connection is needed. A connection that needs
-        // renewal is left in place for it.
+        // renewal stays in `self`, from where `begin_call` moves it into `_expiring`.
         let current = self.connection.take_if(|connection| !connection.needs_renewal());
         let (mut connection, _expiring) = match current.filter(|connection| connection.is_usable()) {
             Some(connection) => (connection, None),

@@ -102,6 +102,7 @@ impl ClientMetrics {
         }
         let series_count: usize = clients.iter().map(|client| client.count()).sum();
         page.gauge(of_kavka("series"), [(NO_LABELS, series_count as f64)]);
+        // As in Kafka's meters, a name with `PerSec` holds a total, not a rate.
         page.counter(of_kavka("EvictionsPerSec"), [(NO_LABELS, counts.evicted as f64)]);
         let reasons = DropReason::NAMES.map(|name| [("reason", name)]);
         let dropped = reasons.iter().zip(counts.dropped);

@@ -37,6 +37,7 @@ impl Client<'_> {
     /// The value of a property that a subscription's `match` config can name.
     pub(super) fn property(&self, name: &str) -> Option<String> {
         match name {
+            // Despite its name, `directory_id_text` writes any UUID in Kafka's Base64 form.
             "client_instance_id" => Some(directory_id_text(self.instance_id)),
             "client_id" => self.client_id.map(str::to_owned),
             "client_software_name" => Some(self.software_name.to_owned()),

@@ -148,8 +148,9 @@ impl Cluster {
     }
 
     /// Sends the request that `build` makes for the highest version that both sides know, and returns what
-    /// `read` makes of the response. It tries again while the error [is a matter of
-    /// routing](ClusterError::is_misrouted), so `read` must pass such errors on.
+    /// `read` makes of the response. It tries again while the error `is_misrouted`: the node could not be
+    /// reached, or has answered with a code such as NOT_CONTROLLER or NOT_COORDINATOR. So `read` must pass
+    /// such errors on.
     pub(crate) async fn call<R: Request, T>(
         &self,
         route: Route<'_>,

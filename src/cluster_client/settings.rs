@@ -51,7 +51,7 @@ impl Properties {
     }
 
     pub(crate) fn milliseconds(&self, key: &str, default_ms: u32) -> Result<Duration, ConfigError> {
-        // The bound keeps sums with the present time from overflowing.
+        // The bound, about 35 years, keeps sums with the present time from overflowing.
         let milliseconds: u64 = self.number(key)?.unwrap_or(default_ms.into());
         Ok(Duration::from_millis(milliseconds.min(1 << 40)))
     }

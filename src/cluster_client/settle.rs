@@ -56,7 +56,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// The epoch of a node's features is the offset of its metadata image.
+    /// Asks a node for the offset of its metadata image, which ApiVersions gives as the epoch of the
+    /// features. `i16::MAX` allows any version of that request.
     async fn applied_offset(&self, id: i32) -> ClusterResult<i64> {
         let response = self.send_once(i16::MAX, Route::Node(id), |_| api_versions_request());
         Ok(response.await?.finalized_features_epoch)

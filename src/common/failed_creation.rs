@@ -12,8 +12,9 @@ const MEMORY_MS: i64 = 300_000;
 pub(crate) struct FailedCreation {
     since_ms: i64,
     last_ms: i64,
-    /// The keys of the replication factor and of any minimum of in-sync replicas, with their values. This is
-    /// empty unless there were too few brokers for that factor.
+    /// The config key and the value of the replication factor, such as `offsets.topic.replication.factor` and
+    /// 3, and then those of any minimum of in-sync replicas. This is empty unless there were too few brokers
+    /// for that factor.
     settings: Vec<(String, i32)>,
     cause: String,
 }
@@ -35,7 +36,7 @@ impl FailedCreation {
         }
     }
 
-    /// Makes this failure continue the one before it.
+    /// Dates this failure back to the beginning of the `earlier` one, if there is one.
     pub(crate) fn after(mut self, earlier: Option<&Self>) -> Self {
         self.since_ms = earlier.map_or(self.since_ms, |earlier| earlier.since_ms);
         self

@@ -38,9 +38,9 @@ pub struct Feature {
     default_since: &'static [i16],
 }
 
-/// The features in Kafka's order, each with its name, `is_served` and `default_since`. For example, `[28,
-/// 31]` says that a new cluster gets level 1 from `metadata.version` 28 (4.2-IV0) on, and level 2 from 31
-/// (4.4-IV0) on.
+/// The features in Kafka's order, each with its name, `is_served` and `default_since`. With `[28, 31]`, a new
+/// cluster gets level 1 from `metadata.version` 28 (4.2-IV0) on, and level 2 from 31 (4.4-IV0) on. With
+/// `[24, 24]`, it goes from level 0 straight to 2.
 pub const FEATURES: &[Feature] = &[
     Feature::new(KRAFT_VERSION, true, &[21]),
     Feature::new(TRANSACTION_VERSION, true, &[24, 24]),

@@ -1,4 +1,5 @@
-//! The ids of clusters, log directories and topics, and their text.
+//! The ids of clusters, log directories and topics, and their text. All of them have the same text, so
+//! `directory_id_text` and `parse_directory_id` serve each kind.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -100,6 +100,7 @@ pub(crate) enum TroubleKind {
         producer_id: i64,
         first_offset: i64,
     },
+    /// The group keeps rebalancing. `rebalances` is the count of the last five minutes.
     GroupRebalances {
         group: String,
         rebalances: u32,

@@ -47,7 +47,8 @@ impl SubscriptionRegex {
     }
 }
 
-/// If the text `$rest` begins with the token `$pattern`, cuts the token off and returns it.
+/// If the text `$rest` begins with the token `$pattern`, cuts the token off and returns it. With `(?s-u)`, a
+/// dot in the pattern matches any byte.
 macro_rules! take {
     ($rest:expr, $pattern:literal) => {{
         static TOKEN: LazyLock<Option<Regex>> =
@@ -82,6 +83,7 @@ struct RegexRewriter<'a> {
 }
 
 /// Translates the expression token by token, into a form that the crate reads as RE2/J reads the original.
+/// For example, `(a)?\Q.\E` becomes `(?:\x61){0,1}\x2e`.
 fn rewrite(mut expression: &str) -> Result<String, RegexError> {
     let rest = &mut expression;
     let mut rewriter = RegexRewriter::default();
@@ -189,6 +191,7 @@ fn open_group<'a>(rest: &mut &'a str, names: &mut HashSet<&'a str>) -> Result<&'
         require(is_new, "duplicate capture group name")?;
         return Ok("(?:");
     }
+    // This takes a start such as `(?:` or `(?i-s:`, or else `(?` or `(`.
     match take!(rest, r"\(\?[imsU]*(-[imsU]+)?:|\(\??") {
         Some("(") => Ok("(?:"),
         Some("(?") | None => Err(RegexError("invalid or unsupported Perl syntax")),
@@ -253,6 +256,7 @@ fn named_class(rest: &mut &str) -> Option<Result<String, RegexError>> {
     if let Some(perl) = take!(rest, r"\\[dswDSW]") {
         return Some(Ok(perl.to_owned()));
     }
+    // This takes `\pL`, `\p{Lu}` or `\p{^Lu}`, each also with `\P`.
     let token = take!(rest, r"\\[pP](\{\^?\w+\}|\w)?")?;
     let items = match token[r"\p".len()..].trim_matches(['{', '^', '}']) {
         "Any" => "[:ascii:]",
@@ -281,7 +285,7 @@ fn named_class(rest: &mut &str) -> Option<Result<String, RegexError>> {
     Some(Ok(format!("[{}{items}]", if is_negated { "^" } else { "" })))
 }
 
-/// Reads one character, which may be escaped.
+/// Reads one character, which may be escaped: `\101` in octal, `\x41` or `\x{41}` in hex, `\n`, or `\.`.
 fn character(rest: &mut &str) -> Result<char, RegexError> {
     require(!rest.is_empty(), "missing closing ]")?;
     require(*rest != r"\", "trailing backslash at end of expression")?;

@@ -85,7 +85,8 @@ pub fn validate_client_metrics_config(
 }
 
 fn check_pattern(pattern: &str) -> Result<(), ConfigError> {
-    // Java's `split` drops empty parts at the end.
+    // A pattern is like `client_id=app-.*`. Java's `split` drops empty parts at the end, so `client_id=a=`
+    // passes and `client_id=` does not.
     let mut parts: Vec<&str> = pattern.split('=').collect();
     while parts.last().is_some_and(|part| part.is_empty()) {
         parts.pop();

@@ -150,6 +150,7 @@ fn refuse_unsupported(
     let mut to_check = proposed.clone();
     to_check.retain(|name, text| {
         let is_changed = stored.get(name) != Some(&*text);
+        // Only the keys of metric reporters have a waiver, a setting that lets the node run without them.
         let is_of_reporter = support::waiver_of(name).is_some();
         is_changed || !is_of_reporter
     });
@@ -195,7 +196,7 @@ fn refuse_repeated_entries(name: &str, text: &str) -> Result<(), ConfigError> {
     }
 }
 
-/// Each entry must have the form `host:count`.
+/// Each entry must have the form `host:count`. The error has the text of Java's `NumberFormatException`.
 fn check_connection_overrides(proposed: &BTreeMap<String, String>) -> Result<(), ConfigError> {
     let text = proposed.get("max.connections.per.ip.overrides");
     for entry in text.map(|text| value::split_text(text)).unwrap_or_default() {

@@ -480,7 +480,8 @@ pub(crate) fn is_sasl_key(name: &str) -> bool {
     name.starts_with("sasl.") || name == "connections.max.reauth.ms"
 }
 
-/// A node with roles ignores the keys for ZooKeeper, as in Apache Kafka.
+/// True if the file is for a broker that uses ZooKeeper. A node with `process.roles` ignores the keys for
+/// ZooKeeper, as in Apache Kafka.
 pub(crate) fn is_for_zookeeper(properties: &BTreeMap<String, String>) -> bool {
     let is_set = |key: &str| properties.get(key).is_some_and(|text| !text.trim().is_empty());
     is_set("zookeeper.connect") && !is_set("process.roles")

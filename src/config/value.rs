@@ -231,7 +231,8 @@ fn check_auto_offset_reset(key: &ConfigKey, text: &str) -> Result<(), ConfigErro
     Err(ConfigError::invalid(key.name, text, expected))
 }
 
-/// The seconds of a `java.time.Duration` in the form `PnDTnHnMn.nS`.
+/// The seconds of a `java.time.Duration` in the form `PnDTnHnMn.nS`. For example, `P1DT0.5S` gives 86400.5,
+/// and `-PT2M` gives -120.
 pub(crate) fn duration_seconds(text: &str) -> Option<f64> {
     let number = "[-+]?[0-9]+";
     let fraction = "(?:[.][0-9]{0,9})?";

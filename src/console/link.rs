@@ -67,7 +67,8 @@ impl Link {
         self
     }
 
-    /// The address from the root of the host. `folder` has a slash at each end.
+    /// The address from the root of the host: `./topic?name=a` below `/kafka/` is `/kafka/topic?name=a`.
+    /// `folder` has a slash at each end.
     pub(super) fn below(&self, folder: &str) -> String {
         self.to_string().replacen("./", folder, 1)
     }

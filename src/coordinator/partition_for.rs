@@ -19,6 +19,7 @@ mod partition_for_test {
         assert_eq!(java_hash_code(""), 0);
         assert_eq!(java_hash_code("hello"), 99_162_322);
         assert_eq!(java_hash_code("polygenelubricants"), i32::MIN);
+        // Java hashes the units of UTF-16, of which the emoji has two.
         assert_eq!(java_hash_code("é😀"), 0xe9 * 31 * 31 + 0xd83d * 31 + 0xde00);
     }
 

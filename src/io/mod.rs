@@ -1,5 +1,6 @@
 //! The clock, the disk, threads and an HTTP server, with simulated ones and a simulated network for tests.
-//! `platform/` has the calls that differ between operating systems.
+//! `platform/` has the calls that differ between operating systems. `alarm`, `calm_queue` and `seldom` spare
+//! tokio timers, wake-ups and polls, and `lookout` keeps its sockets polled while a worker is busy.
 
 pub(crate) mod alarm;
 pub(crate) mod calm_queue;

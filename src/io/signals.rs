@@ -28,6 +28,7 @@ impl StopSignals {
             drop(signal(harmless)?);
         }
         let mut signals = vec![signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
+        // Under `nohup`, SIGHUP stays ignored, so that the node outlives its terminal.
         if !super::platform::is_hangup_ignored() {
             signals.push(signal(SignalKind::hangup())?);
         }

@@ -28,9 +28,9 @@ use super::sim_threads::{SimThread, SimThreads};
 pub(crate) trait Worker: Send + 'static {
     /// Does the work that is due, and returns the longest wait before the next turn. `None` ends the thread.
     fn turn(&mut self) -> Option<Duration>;
-    /// Returns true as soon as work has arrived, and false after `timeout`, which may be zero. A real thread
-    /// takes a turn after each wait. Only the simulation reads the result, when it polls with a timeout of
-    /// zero. After true, it too lets a turn come before the next wait.
+    /// Returns true as soon as work has arrived, and false after `timeout`. A real thread ignores the result,
+    /// and takes a turn after each wait. The simulation polls with a timeout of zero, and after a true always
+    /// calls `turn` before it polls again.
     fn wait(&mut self, timeout: Duration) -> bool;
 }
 

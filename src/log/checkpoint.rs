@@ -133,7 +133,8 @@ pub fn format_epochs(epochs: &[EpochEntry]) -> String {
     )
 }
 
-/// As in Kafka, the text does not end with a newline.
+/// As in Kafka, the text does not end with a newline. `directory_id_text` spells any id in base64, also that
+/// of a topic.
 pub fn format_partition_metadata(topic_id: Uuid) -> String {
     format!(
         "version: {CURRENT_VERSION}\ntopic_id: {}",

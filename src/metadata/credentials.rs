@@ -64,6 +64,7 @@ impl ClusterCredentials {
         if let Some(credential) = self.token_credentials.lock().get(&key) {
             return Some(credential.clone());
         }
+        // A delegation token's password is the HMAC of its id, in base64.
         let password = STANDARD.encode(self.token_secret.as_ref()?.hmac(token_id));
         // A token id is random and unique, which is all that a salt must be.
         let salt = token_id.as_bytes();

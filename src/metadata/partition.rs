@@ -10,7 +10,7 @@ use super::metadata_version::MetadataVersion;
 use crate::protocol::records::metadata::{PartitionChangeRecord, PartitionRecord};
 
 pub const NO_LEADER: i32 = -1;
-/// In a PartitionChange record: the leader stays (`NO_LEADER_CHANGE`).
+/// In a PartitionChange record: the leader stays.
 pub const NO_LEADER_CHANGE: i32 = -2;
 /// In a PartitionChange record: the leader recovery state stays.
 pub const NO_RECOVERY_STATE_CHANGE: i8 = -1;

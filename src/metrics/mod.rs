@@ -48,7 +48,8 @@ impl Registry {
         self.collect(Page::default()).into_text()
     }
 
-    /// Returns the text of the metrics that are no MBeans, and the MBeans.
+    /// Returns the text of the metrics that are no MBeans, and the MBeans. `history` has the rates of the
+    /// meters as the previous call left them.
     pub(crate) fn beans(&self, history: MeterHistory, now: Instant) -> (String, Beans) {
         let page = self.collect(Page::of_beans(Beans::new(history, now)));
         let (text, beans) = page.into_parts();

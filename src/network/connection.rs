@@ -335,7 +335,7 @@ impl ServedConnection {
         counted.note_software(&self.context);
         match answer {
             Answer::Ready(_) => {}
-            // The answer still waits for the replicas, so the end of the handler is not when it was ready.
+            // The answer still waits for the replicas, so the time at which it is ready is not known yet.
             Answer::Later(_) => timed.ready = None,
             Answer::Nothing => {
                 let (is_follower, now) = (false, Instant::now());

@@ -165,7 +165,7 @@ impl ConnectionMetrics {
         let readings = Vec::from_iter(listeners.iter().map(|(name, listener)| listener.reading(name)));
         write_connection_counts(page, &readings);
         write_software_counts(page, &readings);
-        // This metric has only the first key, the listener.
+        // Despite its name, this metric counts nanoseconds. It has only the first key, the listener.
         let blocked = readings
             .iter()
             .map(|reading| (&reading.keys[..1], reading.blocked_nanoseconds));

@@ -188,7 +188,8 @@ impl FrameBuffer {
         self.buffers.give_back(std::mem::take(&mut self.ahead));
     }
 
-    /// Takes the current frame if it is complete.
+    /// Takes the current frame if it is complete. A large buffer returns to the pool when its bytes are
+    /// dropped.
     pub fn finished(&mut self) -> Option<Frame> {
         let is_whole = |partial: &mut PartialFrame| partial.buffer.len() == partial.size;
         let partial = self.partial.take_if(is_whole)?;
@@ -280,8 +281,8 @@ impl FrameReader {
     }
 
     /// Like [`Self::next`], but asks `may_begin` when the frame's size has arrived. If that says no, this
-    /// never returns, and the caller tries again later. The frame does not reserve its memory meanwhile,
-    /// because the fetches of followers may need that memory.
+    /// stays pending until another branch of the caller's `select!` cancels it. The frame does not reserve
+    /// its memory meanwhile, because the fetches of followers may need that memory.
     pub(super) async fn next_if(
         &mut self,
         may_begin: impl Fn() -> bool,

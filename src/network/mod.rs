@@ -1,4 +1,4 @@
-//! BYTES: listeners, frames and answers in order. This layer does not decode requests.
+//! Accepts connections, reads their frames and writes the answers in order. It does not decode requests.
 //!
 //! ```text
 //! socket_server       binds listeners and runs an accept loop for each

@@ -45,7 +45,9 @@ impl PeerWatch {
         }
     }
 
-    /// Runs the handler of the request. `last` keeps the context of the last request for reuse.
+    /// Runs the handler of the request. `last` keeps the context of the last request for reuse. In a node,
+    /// `handler` is the router itself, so the cases below differ only for other handlers, such as those of
+    /// tests.
     pub(super) async fn handle(
         &self,
         handler: &dyn RequestHandler,

@@ -65,6 +65,7 @@ pub async fn write_frame(
     let Some(session) = socket.session() else {
         return write_plaintext(stream, &frame, bytes_moved).await;
     };
+    // This replaces the TLS key first if that is due.
     session.begin_message(stream, frame.len()).await?;
     let is_large_file =
         |part: &ResponsePart| matches!(part, ResponsePart::File(slice) if slice.length >= KERNEL_TLS_FROM);
@@ -258,7 +259,8 @@ async fn send_from_memory(
 }
 
 /// Goes on after the first `sent` bytes of the range, and returns how many are sent in all. That is less than
-/// the whole range if the file does not support sendfile.
+/// the whole range if the file does not support sendfile. `load_into_page_cache` prepares one piece at a time
+/// and returns its end, which bounds each call.
 async fn send_by_sendfile(
     socket: CountingSocket<'_>,
     slice: &FileSlice,

@@ -144,7 +144,7 @@ impl SimConnection {
             // The peer has closed the connection while the request waited.
             None => {}
             Some(Ok(answer)) => self.pending.push(answer),
-            // The request has failed and its client expects no answer, so the connection is closed instead.
+            // The handler wants the connection closed, as after a failed produce with acks=0.
             Some(Err(RequestError::Unanswered(_))) => {
                 self.write_all_pending().await?;
                 return Err(MustClose);

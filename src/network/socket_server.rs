@@ -54,7 +54,7 @@ pub struct NetworkConfig {
     pub max_connections_per_ip: i32,
     pub max_connections_per_ip_overrides: String,
     pub inter_broker_listener_name: String,
-    /// The number of connections for which the process has descriptors.
+    /// The number of connections for which the process has descriptors. The node sets it at its start.
     pub open_connections_max: usize,
     /// The limit on all large requests that are being read or handled.
     pub request_bytes_max: usize,

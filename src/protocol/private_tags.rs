@@ -1,5 +1,7 @@
 //! The tagged fields that only kavka knows. Apache Kafka numbers its tags from 0, so it will not reach these,
 //! and it skips them. A new format of a field needs a new tag.
+//!
+//! The numbers only have to be high and distinct.
 
 /// In BrokerHeartbeat: the broker's reports on its logs.
 pub(crate) const LOG_REPORTS_TAG: i32 = 27_489;

@@ -4,8 +4,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::layout::{Field, Kind, Layout, within};
 
-/// Returns damaged copies of a message. Most of the new bytes look like a small length, a tag or -1, so that
-/// many copies are still well formed.
+/// Returns 30 copies of a message, each with one to three faults: an inserted byte, a cut, or one or four
+/// overwritten bytes. Most of the new bytes look like a small length, a tag or -1, so that many copies are
+/// still well formed.
 pub(crate) fn damaged(message: &Bytes, seed: u64) -> impl Iterator<Item = Bytes> {
     let mut random = fastrand::Rng::with_seed(seed);
     (0..30).map(move |_| {

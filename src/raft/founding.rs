@@ -1,8 +1,9 @@
-//! Decides whether a controller without a disk founds a quorum or joins one. Pure.
+//! Decides whether a controller with a new, empty disk founds a quorum or joins one. Pure.
 //!
-//! Only the first controller ever founds, and it names all controllers as voters. So no leader is elected
-//! without the vote of another controller, which keeps that epoch on its disk. If all others are still blank,
-//! there has been no leader, and founding cannot make a second quorum.
+//! The *first controller* is the one that `controller.quorum.bootstrap.servers` names first. Only it ever
+//! founds, and it names all controllers as voters. So no leader is elected without the vote of another
+//! controller, which keeps that epoch on its disk. If all others are still blank, there has been no leader,
+//! and founding cannot make a second quorum.
 
 use super::ReplicaKey;
 use super::rpc::RaftRequest;
@@ -21,7 +22,7 @@ pub(crate) enum Founding {
     /// A controller that has not answered may hold the last copy of the metadata.
     Wait,
     Join,
-    /// The other voters, in the order of their answers.
+    /// All others are blank, so a quorum is to be founded. These are their keys, in the order of `answers`.
     Found(Vec<ReplicaKey>),
 }
 

@@ -105,6 +105,7 @@ impl EndTransactionMarker {
         })
     }
 
+    /// The version 0 in two bytes, and then the coordinator's epoch.
     pub fn value(&self) -> [u8; 6] {
         let [a, b, c, d] = self.coordinator_epoch.to_be_bytes();
         [0, 0, a, b, c, d]

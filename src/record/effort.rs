@@ -116,7 +116,7 @@ impl<'a> EffortMeter<'a> {
         }
     }
 
-    /// Adds the work of compressing each byte again.
+    /// Adds the work of compressing each byte again. A `level` of `None` is the codec's default.
     pub(crate) fn and_writing(mut self, target: Compression, level: Option<i32>) -> Self {
         self.work_per_byte += match (target, level) {
             (Compression::None, _) => 1,

@@ -31,8 +31,9 @@ struct RecordPlace {
 }
 
 impl InflatedBatch {
-    /// Returns `None` if the batch is not of magic 2, or inflates beyond `size_max` or the `allowance`. A
-    /// damaged batch gives `None` too, since an excerpt gets a new checksum that would hide the damage.
+    /// Returns `None` if the batch is not of magic 2, inflates beyond `size_max`, or takes more work or
+    /// memory than `allowance` grants. A damaged batch gives `None` too, since an excerpt gets a new checksum
+    /// that would hide the damage.
     pub(crate) fn new(batch: Bytes, size_max: usize, allowance: &Allowance) -> Option<Self> {
         let header = BatchHeader::parse(&batch).ok()?;
         if header.magic != 2 || !crc_is_valid(&batch) {

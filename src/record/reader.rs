@@ -348,7 +348,8 @@ impl LargeFields<'_, '_> {
         Ok(())
     }
 
-    /// Returns the bytes of a variable-length number, and how many they are.
+    /// Returns the bytes of a variable-length number, and how many they are. A number of 64 bits takes at
+    /// most ten, and only its last byte has the high bit clear.
     fn take_number(&mut self) -> Result<([u8; 10], usize), RecordError> {
         let mut bytes = [0; 10];
         for index in 0..bytes.len() {

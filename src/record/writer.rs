@@ -60,8 +60,8 @@ impl BatchWriter {
         matches!(self.output, Output::Abandoned(_))
     }
 
-    /// Appends the record at `offset`. This only fails if the record cannot be read. A failure to write it
-    /// is remembered, and `finish` returns it.
+    /// Appends the record at `offset`, and returns its deltas and sizes for the validator. This only fails if
+    /// the record cannot be read. A failure to write it is remembered, and `finish` returns it.
     pub(crate) fn copy(
         &mut self,
         offset: i64,

@@ -138,6 +138,7 @@ impl LoneRegistry {
             remote::forwarder(self.ssl_keys),
         );
         let connections_per_port = connections_max / self.ports.len();
+        // `None` means that the port asks for no login.
         let servers = self
             .ports
             .into_iter()
@@ -149,6 +150,7 @@ impl LoneRegistry {
             never = registry.run() => match never {},
             () = signals.received() => drop(servers),
         }
+        // Leaving the instances' group spares the others the wait for this one's session timeout.
         registry.leave().await;
         Ok(())
     }

@@ -32,6 +32,7 @@ const LOGINS_AT_A_TIME: usize = 16;
 const LANES: usize = 256;
 const LOGINS_PER_LANE: usize = 2;
 pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Lets ten lines through in ten seconds.
 static REFUSALS: LogLimiter = LogLimiter::new(10, 10_000);
 
 /// How passwords are checked.
@@ -50,8 +51,8 @@ pub(super) struct Gate {
     /// The user and the time of each good login, by a salted digest of its `Authorization` header.
     known: Mutex<HashMap<[u8; 32], (Principal, Instant)>>,
     logins: Semaphore,
-    /// The clients of one address share one of these, so that their wrong passwords cannot keep all others
-    /// waiting.
+    /// A login first takes a permit of the *lane* to which its client's address hashes, and then one of
+    /// `logins`. So the wrong passwords of one address cannot keep all others waiting.
     lanes: [Semaphore; LANES],
 }
 

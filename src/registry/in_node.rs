@@ -93,8 +93,8 @@ impl NodeRegistry {
         }
     }
 
-    /// Serves the port from when the node calls the returned observer until the process ends. `connector` has
-    /// the node's credentials for other brokers.
+    /// Starts the thread. The node calls the returned observer once its broker serves its listeners, and from
+    /// then on the thread serves the port. `connector` has the node's credentials for other brokers.
     pub(crate) fn start(self, connector: Connector, connections_max: usize) -> io::Result<Observer> {
         let (sender, observed) = oneshot::channel();
         let runtime = tokio::runtime::Builder::new_current_thread()

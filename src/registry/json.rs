@@ -7,6 +7,7 @@ use serde_json::Value;
 /// a short text could overflow the stack.
 const RESERVED_KEY: &str = "$serde_json::";
 
+/// Refuses a text that has `RESERVED_KEY` anywhere, and skips a byte-order mark at its start.
 pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
     let text = str::from_utf8(bytes).map_err(serde_json::Error::custom)?;
     if with_escapes_resolved(text).contains(RESERVED_KEY) {

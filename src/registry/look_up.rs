@@ -84,6 +84,7 @@ impl RegistryClient {
                 .iter()
                 .map(|(name, text)| Dependency { name, text }),
         );
+        // The registry has stored this schema already, so it is not validated again.
         let is_new = false;
         let parsed =
             Schema::parse(kind, &schema.text, &dependencies, is_new).map_err(|error| unusable(&error))?;

@@ -60,6 +60,8 @@ impl RegistryPort {
         };
         let tls = address.uses_tls.then(|| HttpsServerTls::new(ssl_keys, None));
         let tls = tls.transpose().map_err(|error| refusal(&error))?;
+        // `metrics::bind` is a general helper, for which `:port` means every interface. Its socket listens
+        // already, so the second `listen` only sets the backlog.
         let bound = metrics::bind(&address.host_and_port).and_then(|listener| {
             rustix::net::listen(&listener, BACKLOG)?;
             Ok((listener.local_addr()?, listener))
@@ -73,7 +75,7 @@ impl RegistryPort {
         })
     }
 
-    /// Without a `gate`, everybody may do everything.
+    /// The `gate` checks the client's login. Without one, everybody may do everything.
     pub(super) fn serve(
         self,
         registry: Arc<Registry>,

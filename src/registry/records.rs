@@ -97,7 +97,7 @@ pub(super) struct SchemaValue {
     pub(super) guid: Option<String>,
     pub(super) text: String,
     pub(super) is_deleted: bool,
-    /// The fields that kavka does not know, as JSON with a comma before each.
+    /// The fields that kavka does not know, as JSON with a comma before each, as in `,"a":1,"b":2`.
     pub(super) other_fields: String,
 }
 
@@ -133,6 +133,7 @@ impl<'de> Deserialize<'de> for SchemaValue {
     }
 }
 
+/// The value is its own visitor: it begins empty, and is filled in field by field.
 impl<'de> Visitor<'de> for SchemaValue {
     type Value = Self;
 

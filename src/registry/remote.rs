@@ -113,6 +113,8 @@ impl RemoteRegistry {
     }
 }
 
+/// Returns the function with which an instance passes a request on to the instance that writes. A failure
+/// says whether the request may have arrived, because it must then not be repeated.
 pub(super) fn forwarder(ssl_keys: BTreeMap<String, String>) -> Forwarder {
     let (ssl_keys, permits) = (Arc::new(ssl_keys), Arc::new(Semaphore::new(FORWARDS_MAX)));
     Box::new(move |url, request| {

@@ -345,8 +345,9 @@ impl Registry {
         }
     }
 
-    /// Appends a batch that changes nothing. The batches of a former registry have no sequence numbers, so
-    /// the broker cannot report a conflict with them. But once the marker is read back, they are read too.
+    /// Appends a *marker*, a batch that changes nothing, and returns the state after it. A former registry's
+    /// batches have no sequence numbers, so the broker cannot report a conflict with them. Reading the topic
+    /// up to the marker makes sure that this instance has seen them.
     async fn write_marker(&self, term: u64) -> RegistryResult<Arc<State>> {
         let mut state = self.store.loaded().await?;
         while let Appended::Overtaken(later) = self.store.append(&state, &[], self.clock.now_ms()).await? {

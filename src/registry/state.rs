@@ -109,6 +109,7 @@ impl StoredSchema {
         self.text.len() + part_bytes + reference_bytes
     }
 
+    /// A hash that needs no parsing, and is equal for any two schemas that may count as the same.
     pub(super) fn rough_fingerprint(&self) -> u64 {
         let compute = || formats::rough_fingerprint(self.kind.unwrap_or_default(), &self.text);
         *self.rough_fingerprint.get_or_init(compute)
@@ -180,6 +181,7 @@ struct Context {
 #[derive(Debug, Clone)]
 pub(super) struct SeenMarker {
     pub(super) sequence: i32,
+    /// The random number by which a writer recognizes its own batch.
     pub(super) nonce: u64,
     /// The value that [`State::changes`] had at this marker.
     pub(super) changes: u64,
@@ -205,7 +207,8 @@ pub(crate) struct State {
     spellings: OrdMap<RecordKey, Vec<Vec<u8>>>,
     /// The versions that a record `ClearSubject` has removed, although their own records are still there.
     cleared: OrdSet<(String, i32)>,
-    /// The sequence number that kavka's next batch must have.
+    /// The producer sequence that the next batch must have. All instances of kavka's registry write as one
+    /// idempotent producer.
     pub(super) next_sequence: i32,
     /// The newest comes first.
     pub(super) markers: VecDeque<SeenMarker>,
@@ -483,8 +486,9 @@ impl State {
         self.record(&key, version.to_value().to_bytes(name, version.number))
     }
 
-    /// The records of `cleared` versions are still in the topic, and stay hidden only through the record that
-    /// deleted their subject. So these tombstones must be written before that record is replaced or removed.
+    /// A `DeleteSubject` record marks versions as deleted, and a `ClearSubject` then removes them from the
+    /// state, but their own records stay in the topic. A replay without the `DeleteSubject` would bring them
+    /// back. So these tombstones must be written before that record is replaced or removed.
     pub(super) fn tombstones_of_cleared(&self, name: &str) -> Vec<StoreRecord> {
         let cleared = self
             .cleared

@@ -25,7 +25,8 @@ pub(super) fn join(context: &str, name: &str) -> String {
     }
 }
 
-/// The one spelling of `subject`, which lies in `context` unless it names its own.
+/// The one spelling of `subject`, which lies in `context` unless it names its own. In the context `.eu`,
+/// `orders` becomes `:.eu:orders`, `:.us:orders` stays, and `:.:orders` becomes `orders`.
 pub(super) fn qualified(context: &str, mut subject: &str) -> String {
     if !subject.starts_with(":.") {
         return join(context, subject);

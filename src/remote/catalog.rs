@@ -7,8 +7,8 @@
 //! So a log's remote part is a row of *pieces*, in which each offset occurs once.
 //!
 //! A *barrier* is a special announcement, which says that tiering was switched off. It *retires* the segments
-//! that were announced before it. They can still be read, but their deletion may be under way, so they stand
-//! for no local segment any more.
+//! that were announced before it. They can still be read, but their deletion may be under way, so they no
+//! longer count as the copy that allows a local segment to be deleted.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

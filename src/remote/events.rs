@@ -18,7 +18,7 @@ const UPDATE: [u8; 3] = [1, 1, 0];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// A copy begins.
+    /// A broker begins to copy a segment to remote storage.
     Announced(RemoteSegment),
     Updated(SegmentUpdate),
 }
@@ -39,6 +39,7 @@ pub(crate) struct SegmentUpdate {
 /// Java's `Objects.hash` of the two halves of the topic id and the index, as in Kafka.
 pub(crate) fn partition_of(topic_id: Uuid, partition: i32, partitions: usize) -> i32 {
     let (high, low) = topic_id.as_u64_pair();
+    // Java's hash of a `long` is the XOR of its upper and lower 32 bits.
     let parts = [
         (low ^ (low >> 32)) as i32,
         (high ^ (high >> 32)) as i32,

@@ -11,7 +11,7 @@ use crate::log::leader_epoch_cache::EpochEntry;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SegmentState {
     CopyStarted = 0,
-    /// Only in this state may a segment be read, or stand for a local one.
+    /// Only in this state may a segment be read, or its local original be deleted in reliance on it.
     CopyFinished = 1,
     DeleteStarted = 2,
     DeleteFinished = 3,
@@ -40,9 +40,12 @@ pub(crate) struct RemoteSegment {
 }
 
 impl RemoteSegment {
-    /// A *barrier* says that tiering was switched off, so that earlier segments no longer count as copies.
-    /// Apache Kafka must be able to read the topic, so it is written as an empty segment of no broker, which
-    /// is announced and deleted in one batch. The records below `offset` are given up.
+    /// A *barrier* is an entry of the topic which says that tiering was switched off. The remote segments
+    /// before it may be deleted from then on, so no replica may rely on them to delete local ones. The
+    /// records below `offset` are given up.
+    ///
+    /// Apache Kafka must be able to read the topic, so a barrier is written as an empty segment of no broker,
+    /// which is announced and deleted in one batch.
     pub(crate) fn barrier(
         topic_id: Uuid,
         partition: TopicPartition,

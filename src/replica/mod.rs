@@ -41,7 +41,7 @@ pub(crate) mod tiering;
 mod troubles;
 pub(crate) mod waiting;
 
-// Programs know these modules by their paths without the folder.
+// The public paths of these modules leave out the folder, as in `replica::replica_manager`.
 pub use hosting::replica_manager;
 pub use isr::replica_state;
 pub use log_dirs::{alter_log_dirs, directory_assignments, disk_gate};

@@ -150,9 +150,9 @@ impl ReplicaManager {
             }
             let has_changed = active.has_changed().unwrap_or(true);
             let session = Duration::from_millis(self.context.session_timeout_ms().unsigned_abs());
-            // A follower that stays silent and unfenced is taken to be alive, but only a controller that
-            // works fences the dead. So if the controller is missing, new or silent, the silence of followers
-            // counts anew.
+            // If a follower does not fetch for a whole session and is still unfenced, the leader concludes
+            // that it is alive, and blames itself. That holds only while a controller is there to fence the
+            // dead. So if the controller is missing, new or silent, that time is counted anew from now.
             let is_missing = active.borrow_and_update().is_none();
             if is_missing || has_changed || controller.silence() > session {
                 self.note_lost_controller();
@@ -249,7 +249,7 @@ impl ReplicaManager {
                 self.directories
                     .assign(partition.id().topic_id, name.partition, directory_id::LOST, None);
             }
-            // The restart of the fetcher below is all that it takes.
+            // A damaged log is repaired by fetching it anew, which the restart of the fetcher below begins.
             HandoverAction::StartRepair => {}
             HandoverAction::Return => {
                 tracing::info!(partition = %name, "this replica asks to be eligible for the ISR again");

@@ -35,7 +35,7 @@ pub struct Brokers {
 }
 
 impl Brokers {
-    /// Topic `t` has a replica on each broker, and broker 1 leads it.
+    /// Topic `t`, whose topic id is `id(0)`, has a replica on each broker, and broker 1 leads it.
     pub fn with_isr(isr: &[i32]) -> Self {
         let clock = Arc::<TestClock>::default();
         let fixtures =
@@ -56,6 +56,7 @@ impl Brokers {
         let brokers = Self::with_isr(isr);
         let version = FeatureLevelRecord {
             name: text("metadata.version"),
+            // This is 4.0-IV3. The metadata has directories from 3.7-IV2 on.
             feature_level: 25,
             ..Default::default()
         };

@@ -62,6 +62,7 @@ pub struct Fixture {
     pub metadata: MetadataCache,
 }
 
+/// A topic id. Its base and that of `directory_id` keep the two apart, and above Kafka's reserved ids.
 pub fn id(number: u128) -> Uuid {
     Uuid::from_u128(0x4b41_0000 + number)
 }
@@ -215,6 +216,7 @@ pub fn batch(value: &[u8]) -> Bytes {
     batch_of(BatchOptions::default(), value)
 }
 
+/// A batch of one record, whose timestamp lies a second before the start of a `TestClock`.
 pub fn batch_of(options: BatchOptions, value: &[u8]) -> Bytes {
     let mut builder = BatchBuilder::new(options);
     builder.append(1_699_999_999_000, None, Some(value), &[]);
@@ -272,7 +274,7 @@ pub fn topic_config(topic: &str, name: &str, value: &str) -> MetadataRecord {
     .into()
 }
 
-/// A broker that is neither fenced nor leaving.
+/// A broker that is neither fenced nor leaving. Its `signed` incarnation id marks it as a kavka broker.
 pub fn broker(broker_id: i32, broker_epoch: i64) -> MetadataRecord {
     RegisterBrokerRecord {
         broker_id,

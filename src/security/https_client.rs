@@ -20,6 +20,7 @@ use crate::config::{ConfigError, KafkaConfig, ListenerSettings};
 
 /// `ssl_keys` are a client's `ssl.` properties. Without them the agent speaks only http.
 pub(crate) fn agent(config: Config, ssl_keys: Option<&[(&str, &str)]>) -> Result<Agent, ConfigError> {
+    // In ureq, `()` is the empty chain of connectors.
     let tcp = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
     let Some(ssl_keys) = ssl_keys else {
         return Ok(Agent::with_parts(config, tcp, DefaultResolver::default()));

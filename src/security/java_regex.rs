@@ -6,8 +6,10 @@ use crate::config::java::java_pattern;
 
 #[derive(Debug)]
 pub struct JavaRegex {
+    /// The pattern, anchored at both ends of the name.
     whole: Regex,
     anywhere: Regex,
+    /// They name the parts of the pattern that may not mean what its author meant.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -27,7 +29,8 @@ impl JavaRegex {
     }
 
     /// Like `matches`, but returns `None` if Java's answer is not known, because `\b` here knows only ASCII.
-    /// The caller must then refuse the name instead of trying its next rule.
+    /// An example is `admin\b.*` on `adminé`. The caller must then refuse the name instead of trying its next
+    /// rule.
     pub(crate) fn judge(&self, name: &str) -> Option<bool> {
         (!java_pattern::may_misjudge(&self.whole, name)).then(|| self.matches(name))
     }

@@ -1,4 +1,5 @@
-//! Finds the patterns in a node's file that may not mean what their author meant.
+//! Finds the regular expressions in a node's properties that may not match what their author meant. For
+//! example, kavka runs Java's possessive `\w++` as a greedy `\w+`, which may match more names.
 
 use std::collections::BTreeSet;
 

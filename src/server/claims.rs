@@ -40,9 +40,9 @@ pub(super) async fn report_missing_records(
 
 /// Marks the log directories as intact, which tells the next start that they have lost no records.
 ///
-/// The mark must wait while a replicated partition has had no leader since this broker led it. That
-/// partition's log may have lost records before this start. If the broker restarted with the mark, the
-/// election of the partition's leader would trust the log all the same.
+/// The mark must wait while a replicated partition has had no leader since this broker led it. For example,
+/// this broker leads a partition, loses records in a power loss, and starts. If it set the mark and restarted
+/// again before the partition had a leader, the election would take its shortened log for complete.
 pub(super) async fn mark_intact_when_true(
     node_id: i32,
     (logs, replicas): (Arc<LogManager>, Weak<ReplicaManager>),

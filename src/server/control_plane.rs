@@ -65,8 +65,8 @@ impl ControlPlane {
     }
 
     /// The broker needs the metadata before it registers, because it must claim each finalized feature level.
-    /// The wait fails after a timeout without progress, unless the controllers found their quorum by
-    /// themselves: the first of them may then still be waiting for the others.
+    /// The wait fails after a timeout without progress, except with `kavka.quorum.auto.found.enable`: the
+    /// controller that is to create the quorum may then still be waiting for the others.
     pub(super) async fn wait_for_first_image(&self, config: &KafkaConfig) -> Result<(), ServerError> {
         let timeout = millis(config.initial_broker_registration_timeout_ms);
         let progress = || (self.raft.log_end_offset(), self.raft.snapshot_download());

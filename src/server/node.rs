@@ -337,6 +337,8 @@ impl Node {
         BrokerLifecycleManager::start(settings, channel, published, node.clock.clone(), &node.control)
     }
 
+    /// Replication runs on the `data` runtime. Its periodic checks run on `control`, which does no file work,
+    /// so that they can notice a stalled disk.
     fn start_replication(&self, lifecycle: BrokerLifecycleManager) {
         let node = &self.environment;
         // The size applies only if it is set, because Kafka's small default would slow distant replicas.

@@ -1,7 +1,8 @@
 //! Looks up the names of other nodes as soon as they are known.
 //!
 //! A fail-over makes a node connect to others that it has never needed before. That must work even if the
-//! name server has failed too.
+//! name server has failed too. So `look_up_ahead` resolves each name in the background, and remembers the
+//! addresses for later connections.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

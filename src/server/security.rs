@@ -23,6 +23,7 @@ pub(super) struct NodeSecurity {
 
 impl NodeSecurity {
     pub(super) fn new(config: &KafkaConfig, clock: &Arc<dyn Clock>) -> Result<Self, ServerError> {
+        // Some security settings come from the JVM options in the environment, so those must be readable.
         jvm_options::check()?;
         let metadata_log = config.metadata_log_dir.join(CLUSTER_METADATA_DIR_NAME);
         let has_run_before = metadata_log.join(QUORUM_STATE_FILE_NAME).exists();

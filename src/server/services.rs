@@ -1,4 +1,6 @@
 //! Builds the services that request handlers use. They stay idle until the loader publishes metadata to them.
+//!
+//! `node.data` is the tokio runtime of the data threads, which serve the broker's listeners.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

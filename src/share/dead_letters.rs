@@ -134,7 +134,7 @@ pub(super) async fn write_all(service: Arc<SharePartitionService>, source: Arc<S
 
 /// The pause doubles with each failure, up to `BACKOFF_MAX`.
 fn backoff(failures: u32) -> Duration {
-    // These reach the maximum. Many more would overflow.
+    // Six doublings pass `BACKOFF_MAX` already. Without this cap, the power would overflow.
     const DOUBLINGS_MAX: u32 = 6;
     (BACKOFF_MIN * 2u32.pow(failures.min(DOUBLINGS_MAX))).min(BACKOFF_MAX)
 }

@@ -5,7 +5,7 @@
 //! acquired, and each member gets an excerpt.
 //!
 //! A `Turn` is one fetch's work on one partition. The partition's *window* has the state of each record in
-//! flight.
+//! flight, and its *keeper* is the task that expires locks and writes the window's changes.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -232,9 +232,9 @@ impl Turn {
                 return Ok(false);
             };
             window.acquire(acquisition, (wanted.start, &spans), rules, now_ms);
-            // The keeper, the task that expires locks and writes changes, is woken if the new locks end
-            // before its alarm. It is also woken if a write is due and nothing was acquired, because no
-            // acknowledgement will then carry that write.
+            // The keeper sleeps until `alarm_ms`, so it is woken if the new locks end earlier. It is also
+            // woken if a write is due and nothing was acquired, because no acknowledgement will then carry
+            // that write.
             let has_acquired_nothing = acquisition.ranges.len() == first_new;
             if is_before_alarm || (has_acquired_nothing && window.has_write()) {
                 source.wake_keeper.notify_one();

@@ -22,8 +22,8 @@ use super::share_partition::{SharePartition, WaitingFetch};
 use crate::protocol::ErrorCode;
 use crate::replica::TopicIdPartition;
 
-/// A fetch waits this long for a window to load, even beyond its `max_wait`. So a client that has got its
-/// first answer misses no record that is produced afterwards.
+/// A fetch waits this long for a window to load, even beyond its `max_wait`. A new group may start at the
+/// log's end, which the load fixes. So a client misses no record that is produced after its first answer.
 const LOAD_PATIENCE: Duration = Duration::from_secs(2);
 /// Reads go through the disk gate, which keeps a stuck disk from blocking the workers. Unlike a sync, they do
 /// not count as waiting for the disk, so the gate may run them inline.
@@ -47,7 +47,8 @@ type PartitionResult = Result<Option<Delivery>, ErrorCode>;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Verdict {
     Wait,
-    /// Nothing was acquired, but a search was cut short, so the fetch goes on without waiting.
+    /// Nothing was acquired, but a turn has stopped before the end of the available records, as in a long
+    /// aborted transaction. So the fetch goes on without waiting.
     LookAgain,
     Answer,
 }

@@ -143,10 +143,12 @@ impl Keeper {
             service: &self.service,
             source: &self.shared,
         };
+        // This also moves the stored state back if the log has lost records.
         let stored = reader.read().await.map_err(for_client)?;
         self.state_epoch = stored.state_epoch;
         let settings = self.service.settings_of(&self.shared.key.group_id);
         if stored.start_offset >= 0 {
+            // Merging them with nothing sorts the batches, joins them, and drops what lies below the start.
             let batches = merge_batches(&[], &stored.batches, stored.start_offset);
             return Ok(Window::load(stored.start_offset, &batches, &settings.rules));
         }

@@ -157,8 +157,8 @@ impl Batches {
             Err(ScanError::Io(_)) => return trouble(ErrorCode::KafkaStorageError),
             Err(_) => return trouble(ErrorCode::CorruptMessage),
         };
-        // No checksum covers the offset, and a wrong one would look like a gap, which is skipped. So a batch
-        // that ends outside `offsets` counts as damage.
+        // No checksum covers the base offset. If damage has raised it, the records before it would seem
+        // compacted away, and be skipped. So a batch that ends outside `offsets` counts as damage.
         if !self.offsets.contains(&header.last_offset()) {
             return trouble(ErrorCode::CorruptMessage);
         }

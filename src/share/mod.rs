@@ -1,7 +1,8 @@
 //! The partition leaders' side of share groups (KIP-932): which member holds which record, and for how long.
 //!
-//! A group's members live at the group coordinator, and each window's stored state at a share coordinator.
-//! This layer knows no member list: whoever has a session may fetch.
+//! A *window* holds the states of the records that one group has in flight in one partition. A share
+//! coordinator stores it. The group's members live at the group coordinator, so this layer knows no member
+//! list: whoever has a session may fetch.
 //!
 //! | file | job |
 //! | --- | --- |

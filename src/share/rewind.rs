@@ -1,4 +1,4 @@
-//! Reads a share partition's stored state, and first takes it back if the log has lost records.
+//! Reads a share partition's stored state, and first rewinds it if the log has lost records.
 //!
 //! After a power loss or an unclean election, new records get offsets that the group has finished, and the
 //! group would skip them. So the state that earlier leaders have stored must not reach beyond the offset at
@@ -51,7 +51,8 @@ impl StateReader<'_> {
         if let Some((earlier_epoch, stored)) = self.read_of_earlier_leader().await?
             && end_of(&stored) > self.end_of_epoch(epoch - 1)?
         {
-            // The earlier leader cannot have seen the records that follow its own epoch in this log.
+            // Say that the state is from epoch 2, which ends at offset 40 in this log. The records from 40 on
+            // were written in later epochs, so the state cannot be about them, and goes back to 40.
             self.rewind(&stored, self.end_of_epoch(earlier_epoch)?).await?;
         }
         // Second, whoever has stored it, the state must not reach beyond the end of the log.

@@ -6,7 +6,8 @@
 //! that stayed in memory would go stale.
 //!
 //! A share partition has a *window*, which holds the states of its records in flight. Its *keeper* is the
-//! task that loads the window from the share coordinator and stores its changes.
+//! task that loads the window from the share coordinator and stores its changes. A session's `holder` stands
+//! for its member in the locks on records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -294,6 +294,7 @@ mod share_partition_test {
             ..State::default()
         };
         state.take_back(|_| true);
+        // No lock is left whose expiry would store the delivery count.
         assert_eq!(state.window.unwrap().expire(i64::MAX, &RULES), 0);
     }
 }

@@ -21,9 +21,9 @@ use crate::protocol::StrBytes;
 
 /// A loss is reported for this long.
 const MEMORY_MS: i64 = 3_600_000;
-/// The losses within this time are counted together.
+/// The losses within this time are counted together, as one *step*.
 const STEP_MS: i64 = 60_000;
-/// Letters that are written within this time have only waited for a new topic or a new leader.
+/// Dead letters are reported only after waiting this long. A short wait for a new topic or leader is normal.
 const LETTER_PATIENCE_MS: i64 = 2000;
 
 #[derive(Default)]

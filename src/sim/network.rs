@@ -1,4 +1,6 @@
 //! A network that loses, doubles, delays and reorders messages, and whose links can be cut in one direction.
+//!
+//! It serves the simulation of a Raft quorum. Whole nodes use the connections of `io/sim_network.rs`.
 
 use std::collections::BTreeSet;
 

@@ -61,8 +61,8 @@ pub fn run_seeds(default_count: u64, run: impl Fn(u64) + Sync) {
     }
 }
 
-/// The line that says what went wrong. The message of an isolated run begins with the run's whole history, so
-/// the line after "panicked at" is taken. Of any other message, the first line is taken.
+/// The line that says what went wrong. If the run had a process of its own (`isolation.rs`), its message
+/// begins with its whole history, so the line after "panicked at" is taken. Otherwise the first line is.
 fn headline(message: &str) -> String {
     let mut from_panic = message.lines().skip_while(|line| !line.contains(" panicked at "));
     let line = from_panic.nth(1).or(message.lines().next());

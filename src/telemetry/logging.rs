@@ -22,6 +22,7 @@ pub(crate) fn init() {
         .with_env_filter(levels.filter())
         .with_filter_reloading();
     let reload = builder.reload_handle();
+    // This fails if the process has a subscriber already, which then stays.
     if builder.try_init().is_err() {
         return;
     }

@@ -341,6 +341,7 @@ fn read_primitive(name: &str, is_flexible: bool, reader: &mut FieldReader<'_>) -
         "uint32" => Json::Number(i64::from(u32::from_be_bytes(reader.array()?))),
         "int64" => Json::Number(i64::from_be_bytes(reader.array()?)),
         "float64" => Json::Double(f64::from_be_bytes(reader.array()?)),
+        // Despite its name, this gives Kafka's base64 text of any uuid.
         "uuid" => Json::Text(directory_id_text(uuid::Uuid::from_bytes(reader.array()?))),
         "string" => match reader.string_length(is_flexible)? {
             Some(length) => {

@@ -22,6 +22,7 @@ fn caller(context: &RequestContext, instance_id: Uuid) -> Caller<'_> {
             client_id: context.client_id.as_deref(),
             software_name: software.map_or(UNKNOWN, |software| software.software_name.as_str()),
             software_version: software.map_or(UNKNOWN, |software| software.software_version.as_str()),
+            // `client_host` has Java's form, `/127.0.0.1`.
             source_address: context.client_host().trim_start_matches('/').to_owned(),
             source_port: context.connection.peer.port(),
             principal: context.principal.to_string(),

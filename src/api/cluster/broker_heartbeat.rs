@@ -15,6 +15,8 @@ pub async fn handle(
     // A heartbeat times out if it is still in the controller's queue after half an interval.
     let timeout_ms = context.broker.config.broker_heartbeat_interval_ms / 2;
     let asker = context.for_controller(timeout_ms);
+    // The controller leaves a guard in `connection.heartbeats`, whose drop tells it that the connection has
+    // closed.
     let response = context
         .controller()?
         .broker_heartbeat(&asker, request, &context.connection.heartbeats)

@@ -19,6 +19,7 @@ pub async fn handle(
             Ok(outcome.map(|()| UnregisterControllerResponse::default()))
         })
         .await?;
+    // The response waits until this node has applied the change to its own metadata.
     context.broker.wait_until_published().await;
     Ok(Reply::Value(response))
 }

@@ -24,6 +24,7 @@ pub async fn handle(
         client_host: StrBytes::from_string(context.client_host()),
         requires_known_member_id: context.api_version >= 4,
         supports_skipping_assignment: context.api_version >= 9,
+        // This becomes part of the id of a new member.
         random: random_uuid(),
         requester: context.requester(),
     };

@@ -242,7 +242,8 @@ impl RequestContext {
         }
     }
 
-    /// Returns `None` if everything is allowed.
+    /// The client, for decisions that are made after its request has been answered. Returns `None` if
+    /// everything is allowed.
     pub(in crate::api) fn requester(&self) -> Option<Arc<Requester>> {
         Some(Arc::new(Requester {
             authorizer: self.authorizer()?.clone(),
@@ -289,6 +290,8 @@ mod authorization_test {
     use super::*;
     use crate::api::{ListenerScope, table};
 
+    /// Bit n stands for the operation with the code n. So 3576 has the bits 3 (Read) to 8 (Describe), and 10
+    /// and 11 for the configs.
     #[test]
     fn bits_are_those_of_apache_kafka() {
         let types = [ResourceType::Topic, ResourceType::Cluster, ResourceType::Group];

@@ -1,6 +1,7 @@
 //! AddRaftVoter (key 80), versions 0-1: makes an observer that has caught up a voter (KIP-853).
 //!
-//! - 1: the answer need not wait for the commit. Controllers that join by themselves use that (KIP-1186).
+//! From version 1 on, a request can ask to be answered before the commit. Controllers that join by themselves
+//! use that (KIP-1186).
 
 use super::quorum_messages::{change_voters, endpoints};
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};

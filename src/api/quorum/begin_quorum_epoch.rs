@@ -25,6 +25,7 @@ pub async fn handle(
         leader_endpoints: endpoints!(request.leader_endpoints),
     });
     let answer = context.broker.raft.handle(begin).await;
+    // If the answer names no leader, the macro returns from this function with the answer's error.
     let response = election_response!(
         BeginQuorumEpochResponse,
         begin_quorum_epoch_response,

@@ -18,7 +18,7 @@ pub async fn handle(
 ) -> Result<Reply<EndQuorumEpochResponse>, ApiError> {
     context.authorize_cluster(AclOperation::ClusterAction)?;
     let partition = metadata_partition!(request).ok_or(ErrorCode::InvalidRequest)?;
-    // Version 0 names the successors only by id, and version 1 only by id and directory id.
+    // Version 0 fills only the first list below, and version 1 only the second.
     let ids = partition
         .preferred_successors
         .iter()

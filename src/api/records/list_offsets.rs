@@ -48,6 +48,7 @@ pub async fn handle(
     context: &RequestContext,
     request: ListOffsetsRequest,
 ) -> Result<Reply<ListOffsetsResponse>, ApiError> {
+    // Kafka answers an unknown level with this error too.
     if !is_isolation_level(request.isolation_level) {
         return Err(ErrorCode::UnknownServerError.into());
     }

@@ -118,8 +118,8 @@ fn error_for_producer(error: ErrorCode, operation: SupportedOperation) -> (Error
         | ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::CoordinatorNotAvailable
         | ErrorCode::NotCoordinator => not_verified(error),
-        // With epoch bumps, the verifier has already retried this error until its deadline, and the producer
-        // gets it unchanged.
+        // From version 12 on (`supports_epoch_bump`), the verifier has already retried this error until its
+        // deadline, and the producer gets it unchanged.
         ErrorCode::ConcurrentTransactions if !operation.supports_epoch_bump() => not_verified(error),
         error => (error, None),
     }

@@ -23,6 +23,7 @@ pub async fn handle(
     if acl_changes::has_unknown_code(codes) {
         return Ok(Reply::CloseConnection);
     }
+    // `submit` also authorizes the request, and waits until this node enforces the new ACLs.
     acl_changes::submit(context, move |state, inputs| state.create_acls(inputs, &request)).await
 }
 

@@ -23,6 +23,7 @@ pub async fn handle(
     if acl_changes::has_unknown_code(codes) {
         return Ok(Reply::CloseConnection);
     }
+    // This also authorizes the request, and waits until this node enforces the change.
     acl_changes::submit(context, move |state, _| state.delete_acls(&request)).await
 }
 

@@ -20,6 +20,7 @@ pub async fn handle(
     context: &RequestContext,
     request: DescribeDelegationTokenRequest,
 ) -> Result<Reply<DescribeDelegationTokenResponse>, ApiError> {
+    // The client must have authenticated, and not by a token.
     token_requests::check_allowed(context)?;
     let secret = TokenSecret::of(&context.broker.config).ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
     let owners: Option<HashSet<String>> = request.owners.map(|owners| {
@@ -31,6 +32,7 @@ pub async fn handle(
     let (caller, image) = (context.principal.to_string(), context.broker.metadata.image());
     let mut response = DescribeDelegationTokenResponse::default();
     for (token_id, token) in image.delegation_tokens.by_token_id.iter() {
+        // A token's `principals` are its owner, its requester and its renewers. The filter may name any.
         let is_wanted = owners
             .as_ref()
             .is_none_or(|owners| token.principals().any(|principal| owners.contains(principal)));

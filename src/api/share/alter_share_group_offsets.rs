@@ -45,9 +45,9 @@ pub async fn handle(
             .map(|asked| (asked.partition_index, asked.start_offset));
         (topic.topic_name.0.clone(), partitions.collect())
     });
-    // After a loss of records, a share partition moves its stored offsets back, and must not mistake reset
-    // offsets for outdated ones. The only broker of a cluster assumes that there was no reset unless it has
-    // noted one. So the note must come before the reset.
+    // If a log was cut back to offset 40, `share/rewind.rs` moves a stored start of 100 back to 40. It must
+    // not do that if an administrator has just chosen the 100. The only broker of a cluster rules that out
+    // until it has noted a reset, so the note must come before the reset.
     context.broker.share_partitions.note_reset();
     let (coordinator, persister) = (&context.broker.group_coordinator, &context.broker.share_persister);
     let altered =

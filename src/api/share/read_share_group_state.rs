@@ -11,6 +11,7 @@ pub async fn handle(
     context: &RequestContext,
     request: ReadShareGroupStateRequest,
 ) -> Result<Reply<ReadShareGroupStateResponse>, ApiError> {
+    // `execute` also authorizes the request.
     let results = state_operations::execute(context, &request.group_id, operations(&request)).await?;
     Ok(Reply::Value(response(results)))
 }

@@ -71,6 +71,7 @@ pub(crate) async fn handle(
         answers = fetch(context, &request, (&session, &settings), partitions).await?;
     }
     let outcomes = await_acknowledgements(context, &settings, pending, &mut answers).await;
+    // This charges the client's fetch quota. The closure encodes the response only to measure its size.
     let is_throttled = context.throttle_fetch(|| encode(context, &settings, &answers));
     if is_throttled {
         answers.clear();

@@ -79,7 +79,8 @@ pub(super) async fn execute_each(
             };
             let coordinator = &context.broker.share_coordinator;
             executions.push(async move {
-                // The large future is made only when it starts, so the waiting ones take little memory.
+                // This `join_all` runs only a limited number at a time. The large future is made only when it
+                // starts, so the waiting ones take little memory.
                 let result = Box::pin(coordinator.execute(key, operation)).await;
                 (topic_id, partition, result)
             });

@@ -182,6 +182,7 @@ fn partition(
 ) -> DescribeTopicPartitionsResponsePartition {
     let mut partition = DescribeTopicPartitionsResponsePartition::default();
     partition.partition_index = index;
+    // A leader that lacks the client's listener is shown as no leader.
     partition.leader_id = BrokerId(
         view.node(registration.leader)
             .map_or(NO_LEADER, |node| node.broker.id),

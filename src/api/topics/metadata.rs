@@ -69,6 +69,7 @@ pub async fn handle(
     let mut response = MetadataResponse::default();
     response.brokers = view.alive_nodes().map(broker).collect();
     response.cluster_id = Some(StrBytes::from_string(context.broker.cluster_id.clone()));
+    // Any live broker can pass for the controller, because each one forwards requests to it (KIP-590).
     response.controller_id = BrokerId(view.random_alive_broker_id().unwrap_or(NO_ID));
     response.topics = topics;
     if (8..=10).contains(&context.api_version) && request.include_cluster_authorized_operations {

@@ -39,7 +39,8 @@ pub async fn handle(
         Err(ErrorCode::ProducerFenced) if context.api_version < 2 => {
             Err(ErrorCode::InvalidProducerEpoch.into())
         }
-        // A broker that has lost the controller turns "retry here" into COORDINATOR_NOT_AVAILABLE.
+        // If this broker has lost the controller, an error such as CONCURRENT_TRANSACTIONS would keep the
+        // producer retrying here. It becomes COORDINATOR_NOT_AVAILABLE, so that the producer looks again.
         Err(error) => Err(cut_off::redirect(context, error).into()),
     }
 }

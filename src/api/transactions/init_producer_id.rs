@@ -30,7 +30,8 @@ pub async fn handle(
     }
     let expected = expected_producer(&request)?;
     let Some(transactional_id) = request.transactional_id else {
-        // As in Kafka, a producer without a transactional id always gets a new id.
+        // As in Kafka, a producer without a transactional id always gets a new id. There is none if the
+        // controller has sent no block of ids in time, and the error then makes the client retry.
         let id = context.broker.producer_ids.generate().await;
         let id = id.ok_or(ApiError::from(ErrorCode::CoordinatorLoadInProgress))?;
         return Ok(Reply::Value(response(id, FIRST_EPOCH)));

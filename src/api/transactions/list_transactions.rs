@@ -77,7 +77,8 @@ impl TransactionFilter {
     }
 }
 
-/// An empty pattern means no filter.
+/// An empty pattern means no filter. The syntax is that of a consumer's subscription, RE2/J, and a pattern
+/// must match the whole id.
 fn compile(pattern: Option<&str>) -> Result<Option<SubscriptionRegex>, ApiError> {
     let Some(pattern) = pattern.filter(|pattern| !pattern.is_empty()) else {
         return Ok(None);

@@ -52,7 +52,7 @@ pub(super) enum Stop {
 pub(super) trait Site {
     /// Reads the brokers and partitions. The result shows every change that was made before the call.
     async fn look(&self) -> ToolResult<Layout>;
-    /// This asks for less than a look, and so can succeed where that fails.
+    /// This asks the cluster for less than `look` does, and so can succeed where that fails.
     async fn live_brokers(&self) -> ToolResult<BTreeSet<i32>>;
     /// The replicas that are in sync and online at this moment, of the partitions that have a leader.
     async fn in_sync(&self, partitions: &[TopicPartition]) -> ToolResult<BTreeMap<TopicPartition, Vec<i32>>>;
@@ -243,7 +243,7 @@ impl<'a, S: Site> Executor<'a, S> {
         for ConfigUpdate { key, before, claim } in updates {
             if let Some(after) = writes.remove(&key) {
                 let (owner, _) = &key;
-                // After a failed write the config may have either value, so its claim stays wide.
+                // After a failed write the config may have either value, so its claim keeps both.
                 if failures.contains_key(owner) {
                     continue;
                 }
@@ -359,6 +359,7 @@ impl<'a, S: Site> Executor<'a, S> {
         self.journal.forget_finished(&layout);
         let reverts = schedule::reverts(&layout, &self.journal);
         self.tally.refusals = reverts.unsafe_ones;
+        // Choosing a replica's present directory cancels its copy to another one.
         for (broker, paths) in &reverts.log_dirs {
             self.tally
                 .refusals

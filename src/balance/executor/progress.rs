@@ -9,7 +9,8 @@ use crate::balance::planner::Change;
 use crate::common::TopicPartition;
 use crate::tools::shell::units::{bytes, duration, listed};
 
-/// The rate is averaged over this time, because a throttle lets bytes through in bursts, up to 11 s apart.
+/// The rate is averaged over this time, because a throttle lets bytes through in bursts. They can be a
+/// broker's whole quota window apart, which is 11 s by default.
 const RATE_WINDOW: Duration = Duration::from_secs(30);
 const STALL: Duration = Duration::from_secs(45);
 

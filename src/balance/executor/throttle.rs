@@ -85,7 +85,8 @@ fn next_rate(current: Option<&str>, claim: &Claim, needed: &BTreeSet<String>) ->
     (value, Claim { earlier, ours })
 }
 
-/// A topic's config is a list of `partition:broker` entries, in which ours stand beside those of others.
+/// A topic's config is a list of `partition:broker` entries, in which ours stand beside those of others. If
+/// it is `0:1,5:2`, of which we claim `5:2` and now need `6:3`, it becomes `0:1,6:3`, and `earlier` is `0:1`.
 fn next_list(current: Option<&str>, claim: &Claim, needed: &BTreeSet<String>) -> (Option<String>, Claim) {
     let present = entries(current);
     let theirs = &present - &claim.ours;

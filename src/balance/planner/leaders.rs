@@ -4,8 +4,10 @@
 //! *taker*. So leaderships are passed along a chain from the giver to the taker, in which each broker in
 //! between takes one and gives one. When no chain is left, no better order exists.
 //!
-//! `state.slots` has the replicas of each partition, the preferred leader first. A broker is *open* if it may
-//! receive replicas, and a *hold* is a reason to leave a replica alone.
+//! Brokers and partitions are named by their positions. `state.slots` has the replicas of each partition, the
+//! preferred leader first. A slot is `at` the broker where the plan puts it, and `has_left` if it was on
+//! another before. A broker is *open* if it may receive replicas, and a *hold* is a reason to leave a replica
+//! alone.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -30,6 +30,7 @@ pub(super) fn check_without_secrets(file: &mut BTreeMap<String, String>, report:
     report.unseen(Subject::Directories, fact);
     match ConfigProviders::declared_in(file) {
         Ok(providers) => {
+            // A value may come from a Secret only if the node never shows it, which `check_hidden` tests.
             let keys = providers.keys_with_secrets(file);
             for error in keys.iter().filter_map(|key| secrets::check_hidden(key).err()) {
                 report.obstacle(Subject::Settings, error, CHANGE_RESOURCE);

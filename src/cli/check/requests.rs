@@ -78,8 +78,9 @@ pub(super) fn check_counted(file: &str, text: &str, report: &mut Report) {
     }
 }
 
-/// Reads the API and the version from a line with labels such as `request=Produce,version=9`. Kafka creates
-/// the metric of a version when the first such request arrives, so the metric's value does not matter.
+/// Reads the API and the version from a line with labels such as `request=Produce,version=9` from JMX, or
+/// `{request="Produce",version="9"}` from Prometheus. Kafka creates the metric of a version when the first
+/// such request arrives, so the metric's value does not matter.
 fn parse_metric(line: &str) -> Option<(ApiKey, i16)> {
     let label = |prefix: &str| {
         let value = line

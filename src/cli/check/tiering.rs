@@ -26,7 +26,7 @@ use crate::remote::store::{ReadRequest, SegmentStore, StoreResult};
 use crate::remote::{RemoteSegment, SegmentState};
 use crate::server::security::own_connector;
 
-/// The bits of READ and WRITE among a topic's authorized operations.
+/// A topic's authorized operations have one bit for each operation's code. READ is 3, and WRITE is 4.
 const READ_AND_WRITE: i32 = 1 << 3 | 1 << 4;
 const INFLATED_BYTES_MAX: usize = 64 << 20;
 /// How long the check may read the topic in search of a segment.
@@ -200,6 +200,7 @@ async fn read_catalog(survey: &Survey, partition: &Partition, began: Instant) ->
             let records = records_of_bounded(&batch, INFLATED_BYTES_MAX).map_err(CliError::new)?;
             let values = records.map_while(Result::ok).filter_map(|record| record.value);
             for event in values.filter_map(|value| Event::decode(&value)) {
+                // The offset need not be exact, because the check does not use the positions of events.
                 catalog.apply(offset, event);
             }
             offset = header.next_offset();

@@ -26,6 +26,7 @@ pub(super) fn check(topics: &SettingsByTopic, report: &mut Report) {
             }
         }
     }
+    // `some_of` lists the first few, and gives `None` if there are none.
     if let Some(configs) = some_of(removed) {
         report.note(
             Subject::Topics,

@@ -1,4 +1,5 @@
-//! Judges whether kavka serves the features, groups and settings that a cluster is using.
+//! Judges whether kavka serves the features, groups and settings that a cluster is using. In the report, an
+//! `obstacle` keeps kavka from taking the node over, and `unseen` says what could not be checked.
 
 use std::collections::BTreeMap;
 

@@ -212,6 +212,8 @@ fn warn_of_formatting_variables(node: &mut Description) {
     }
 }
 
+/// Each `_` becomes a dot, except in the listener names `SASL_SSL` and `SASL_PLAINTEXT`. For example,
+/// `KAFKA_CFG_LISTENER_NAME_SASL_SSL_X` gives `listener.name.sasl_ssl.x`.
 fn key_of_variable(name: &str) -> Option<String> {
     let key = name.strip_prefix(PREFIX)?.to_ascii_lowercase().replace('_', ".");
     Some(

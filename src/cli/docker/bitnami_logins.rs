@@ -193,7 +193,8 @@ fn add_client_login(
 
 /// A value of `sasl.jaas.config`, or `None` for a mechanism other than PLAIN and SCRAM. `own` is the login
 /// that the node or client presents. `users` are the logins that a listener accepts with PLAIN. Of two users
-/// with one name, the later counts.
+/// with one name, the later counts. An entry ends like
+/// `PlainLoginModule required password="a" user_bob="b" username="me";`.
 fn jaas_entry(mechanism: &str, own: Option<Login>, users: &[Login]) -> Option<String> {
     let mut options = Settings::new();
     let module = if mechanism == "PLAIN" {

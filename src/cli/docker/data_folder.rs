@@ -21,7 +21,7 @@ pub(in crate::cli) const DATA_DIR: &str = "/var/lib/kafka/data";
 pub(in crate::cli) const OFFICIAL_IMAGE_DIRS: [&str; 2] = ["/tmp/kafka-logs", "/tmp/kraft-combined-logs"];
 const BITNAMI_DIR: &str = "/bitnami/kafka/data";
 const MOUNTS: &str = "/proc/self/mountinfo";
-/// So many folders below a volume are searched for data.
+/// A volume is searched for data down to this many levels of folders.
 const SEARCH_DEPTH: usize = 3;
 
 /// Sets `log.dirs` unless it is set: to the folder that holds data, or else to the one that is best for a new
@@ -335,6 +335,8 @@ mod data_folder_test {
     const LOGS: &str = "/tmp/kafka-logs";
     const COMBINED: &str = "/tmp/kraft-combined-logs";
 
+    /// A volume is `PATH` or `SOURCE:PATH`, and all without a source are the same named volume. `files` has
+    /// paths with their texts. No such path is writable, and one with the text `locked` cannot be entered.
     fn node(
         variables: &[(&str, &str)],
         volumes: &[&str],

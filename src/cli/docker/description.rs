@@ -117,7 +117,8 @@ impl Container<'_> {
         Ok(())
     }
 
-    /// Takes the log levels from log4j's file in the first of `folders` that has one.
+    /// Adds variables with the log levels to `node.exports`, from log4j's file in the first of `folders` that
+    /// has one. A level that the container's own variables name wins.
     pub(super) fn export_log_levels(&self, folders: &[&Path], node: &mut Description) {
         let mut paths = folders
             .iter()

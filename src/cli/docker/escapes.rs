@@ -38,7 +38,8 @@ fn sets_a_key(line: &str) -> bool {
     })
 }
 
-/// The text of a properties file. Users edit it with sed, so addresses stay free of backslashes.
+/// The text of a properties file. Users edit it with sed, so addresses stay free of backslashes. The line is
+/// `listeners=SSL://:9093`, for example, and not `listeners=SSL\://\:9093`.
 pub(super) fn file_of(settings: &Settings) -> String {
     let line = |(key, value): (&String, &String)| {
         // `format_line` escapes every `:` and `=`, but only the key needs that. So the two halves of the line

@@ -25,6 +25,7 @@ pub(super) trait Files {
         self.try_exists(path).unwrap_or(false)
     }
 
+    /// Drops a leading byte order mark.
     fn text(&self, path: &Path) -> Result<String, CliError> {
         let bytes = self.read(path).map_err(|error| CliError::in_file(path, error))?;
         let text = String::from_utf8_lossy(&bytes);

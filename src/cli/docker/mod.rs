@@ -177,6 +177,7 @@ fn choose_data_folder(container: &Container, node: &mut Description) -> Result<(
     // `client_properties`.
     let is_on_stock_file = node.client_properties.is_some();
     if node.properties.contains_key("log.dir") && !is_on_stock_file {
+        // This keeps `log.dir`, unless that holds no node's data and `DATA_DIR` does.
         node_config::set_default_log_dir(&mut node.properties, DATA_DIR);
     } else {
         data_folder::choose(container, node)?;

@@ -125,7 +125,8 @@ fn leave_out_confluents_keys(node: &mut Description) {
     }
 }
 
-/// As in the official image, a broker without `listeners` binds its advertised ports on every interface.
+/// As in the official image, a broker without `listeners` binds its advertised ports on every interface:
+/// `PLAINTEXT://kafka:9092` gives `PLAINTEXT://0.0.0.0:9092`.
 fn listen_where_advertised(settings: &mut Settings) {
     let is_controller_only = settings
         .get("process.roles")
@@ -176,7 +177,8 @@ pub(super) fn key_of_variable(name: &str) -> Option<String> {
     key_after_prefix("KAFKA_", name).filter(|key| !key.is_empty() && !NOT_KEYS.contains(&name))
 }
 
-/// The key that the rest of a variable's name spells, if the name begins with `prefix`.
+/// The key that the rest of a variable's name spells, if the name begins with `prefix`. With the prefix
+/// `KAFKA_`, the name `KAFKA_A_B__C___D` gives `a.b_c-d`.
 pub(in crate::cli) fn key_after_prefix(prefix: &str, name: &str) -> Option<String> {
     let key = name.strip_prefix(prefix)?.to_ascii_lowercase();
     let key = key.replace('_', ".").replace("...", "-").replace("..", "_");

@@ -33,6 +33,7 @@ pub(super) const TOOL: Tool = Tool {
     main: |call| Box::pin(run(call)),
 };
 
+/// `$1` is the program as it was typed. The substitution on it turns `~/bin/kavka` into `$HOME/bin/kavka`.
 const BASH_TOPICS: &str = r#"
 _kavka_with_topics() {
     local flag=$3 typed=$2 name
@@ -52,6 +53,7 @@ _kavka_with_topics() {
 complete -F _kavka_with_topics -o bashdefault -o default kavka
 "#;
 
+/// `typed` is the command around the cursor, between the nearest `|`, `;` or `&`. `(f)` splits at line ends.
 const ZSH_TOPICS: &str = r#"
 _kavka_topic_names() {
     local -a names
@@ -75,6 +77,7 @@ async fn run(call: &Call) -> ToolResult {
     let script = match call.flags.required("shell")? {
         "bash" => generated(Shell::Bash) + BASH_TOPICS,
         "zsh" => {
+            // clap writes `'--topic=[Its help]:VALUE:_default'`, whose last word completes the value.
             let script = with_topics(&generated(Shell::Zsh), "--topic=[", |line| {
                 line.replace(":_default'", ":_kavka_topic_names'")
             });

@@ -1,6 +1,6 @@
 //! The Java plug-ins that Strimzi's users have, each with what to use in its place. Pure.
 
-/// Each row has the beginning of a class's name, and the advice.
+/// Each row has the beginning of a class's name, and the advice. The first row that matches counts.
 const PLUG_INS: [(&str, &str); 7] = [
     (
         "com.linkedin.kafka.cruisecontrol.",

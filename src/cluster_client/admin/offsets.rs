@@ -14,7 +14,8 @@ pub(crate) enum IsolationLevel {
 }
 
 impl Cluster {
-    /// The offset of the first record at or after `timestamp`, or -1 if there is none.
+    /// The offset of the first record at or after `timestamp`, or -1 if there is none. `timestamp` may also
+    /// be a special one, such as `EARLIEST` or `LATEST`.
     pub(crate) async fn list_offsets(
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,

@@ -92,6 +92,7 @@ impl Cluster {
             }
             Ok(quorum)
         };
+        // `is_misrouted` is true for `Unanswered` too, so the attempt is repeated after the error above.
         self.retry().repeat(ClusterError::is_misrouted, attempt).await
     }
 

@@ -94,7 +94,7 @@ impl Consumer {
         let wait_ms = self.settings.fetch_max_wait_ms;
         let began = Instant::now();
         let response = send_to_broker(&self.cluster, broker, &mut peer, wait_ms, |_| request).await;
-        // A failure that is retried never reaches the caller, so the delay reporter is told of it.
+        // A failure that is retried never reaches the caller. `note_delay` lets a tool say why it waits.
         if let Some((partition, error)) = first_failure(&wanted, &response)
             && is_retried(&error)
         {

@@ -1,8 +1,9 @@
 //! The consumer: runs its parts side by side, and keeps its metadata and its positions current.
 //!
-//! The parts are the loops that `run` starts. They share `Progress`, and wait for each other's changes of it.
-//! A `Pace` adds a growing pause between rounds of a loop that follow each other closely. A partition's *end*
-//! is the offset at which reading stops, if the `Plan` has one.
+//! The parts are the loops that `run` starts. They share `Progress`: `get` reads it, `update` changes it, and
+//! `until` and `found` wait until a closure returns true or `Some`. A `Pace` adds a growing pause between
+//! rounds of a loop that follow each other closely. A partition's *end* is the offset at which reading stops,
+//! if the `Plan` has one.
 //!
 //! `unless_transient` turns an error that may pass into `None`, and the loop then tries again.
 

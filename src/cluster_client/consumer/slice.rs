@@ -146,7 +146,8 @@ impl Slice {
         let mut fetched = Fetched::new(partition, wanted.clone(), self.bytes, checks_crcs)?;
         fetched.inflated_size_max = inflated_max;
         if self.marks_doubts {
-            // With this offset, `fetched` marks the aborted records that it would otherwise hide.
+            // With this offset set, the records that `hide_aborted` names are shown with a mark, and not
+            // hidden.
             fetched.marks_with = Some(self.last_stable_offset);
         }
         fetched.hide_aborted(self.aborted.into_iter());

@@ -12,7 +12,7 @@ use crate::record::{
     records_of,
 };
 
-/// A record's length, attributes, timestamp and offset take at most this.
+/// The most bytes that a record's length (5), attributes (1), timestamp (10) and offset (5) take.
 const RECORD_OVERHEAD_MAX: usize = 21;
 
 /// The headers of a record, encoded. One value can serve record after record without new memory.

@@ -88,6 +88,7 @@ mod partitioner_test {
     #[test]
     fn records_without_keys_stick_for_a_batch_and_avoid_partitions_without_a_leader() {
         let mut settings = ProducerSettings::of("batch.size=1 max.request.size=450").unwrap();
+        // This lets a batch grow to the 450 bytes of a request, which hold three of the records below.
         settings.allow_large_batches();
         let mut queues: Vec<Queue> = (0..3).map(|index| Queue::new(index, &settings)).collect();
         queues[0].set_leader(Some(1), 0);

@@ -284,7 +284,8 @@ impl Queue {
         entry.batch.encode(numbers).map_err(invalid)
     }
 
-    /// Notes the response to the oldest batch in flight, or why there is none.
+    /// Notes the response to the oldest batch in flight, or why there is none. A missing response has the
+    /// code `NetworkException`.
     pub(super) fn answer(&mut self, result: ClusterResult<()>, settings: &ProducerSettings, now_ms: i64) {
         let Some(entry) = self.entries.iter_mut().find(|it| it.stage == Stage::InFlight) else {
             return;

@@ -31,7 +31,8 @@ use crate::protocol::messages::ProduceResponse;
 use crate::record::RECORD_BATCH_OVERHEAD;
 
 const EVENTS_MAX: usize = 64;
-/// The first pauses are short, because a kavka cluster creates a topic or elects a leader in milliseconds.
+/// The pauses grow from 2 to 250 ms. The first are short, because a kavka cluster creates a topic or elects a
+/// leader in milliseconds.
 const REFRESH_BACKOFF: Backoff = Backoff::new(2, 250);
 /// After a request for metadata was refused, as for a forbidden topic or a wrong login, `send` fails with
 /// that error for this long. Otherwise each record would ask the broker again.
@@ -392,6 +393,7 @@ impl Producer {
             && error.code().is_retriable()
         {
             let cause = format!("{}: {}", self.topic, error.lasting_cause());
+            // The user is told only once the same cause has kept coming for `SLOW`.
             self.cluster.note_delay(Duration::ZERO, &cause);
         }
         let pause_ms = match &failure {

@@ -167,6 +167,7 @@ fn compression(properties: &Properties) -> Result<(Compression, Option<i32>), Co
         Compression::Gzip if properties.text("compression.gzip.level") == Some("-1") => None,
         Compression::Gzip => within(properties, "compression.gzip.level", 1..=9)?,
         Compression::Lz4 => within(properties, "compression.lz4.level", 1..=17)?,
+        // The negative levels of zstd are its fast ones, and go down to -2^17.
         Compression::Zstd => within(properties, "compression.zstd.level", -131_072..=22)?,
         Compression::None | Compression::Snappy => None,
     };

@@ -1,7 +1,8 @@
 //! Compiles a pattern of `java.util.regex` with the crate `regex`, whose syntax differs in many details.
 //!
 //! Pure. Patterns decide which principal a client gets, so each part is written anew in a form that can mean
-//! only one thing, and a part that is not known here is refused.
+//! only one thing, and a part that is not known here is refused. For example, `(?i)a\d` becomes
+//! `[\x{61}-\x{61}aA][[0-9]]`.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -189,7 +190,7 @@ fn translate_with(pattern: &str, allows_look_around: bool) -> Option<PatternTran
     })
 }
 
-/// Replaces each `\Q...\E` by escapes.
+/// Replaces each `\Q...\E` by escapes, so that `\Qa.\E+` becomes `\x{61}\x{2e}+`.
 fn without_quoting(mut pattern: &str) -> String {
     let mut result = String::new();
     while let Some((before, escape)) = pattern.split_once('\\') {

@@ -84,8 +84,8 @@ pub(crate) fn check() -> Result<(), ConfigError> {
     OPTIONS.failure.clone().map_or(Ok(()), Err)
 }
 
-/// Replaces each `${name}` by that property, or returns `None` if one is not set. Java leaves `${{name}}` and
-/// an unclosed `${` as they are.
+/// Replaces each `${name}` by that property, or returns `None` if one is not set. As in Java, `${/}` is the
+/// file separator, and `${{name}}` and an unclosed `${` stay as they are.
 pub(crate) fn expand_properties(
     mut text: &str,
     properties: &dyn Fn(&str) -> Option<String>,

@@ -11,7 +11,8 @@ pub(crate) fn url(scheme: &str, property: &dyn Fn(&str) -> Option<String>) -> Op
     ))
 }
 
-/// True if Java asks this host directly, whatever the scheme is.
+/// True if Java asks this host directly, whatever the scheme is. `http.nonProxyHosts` is a list such as
+/// `*.example.com|10.*`, and the loopback addresses are always exempt.
 pub(crate) fn is_exempt(host: &str, property: &dyn Fn(&str) -> Option<String>) -> bool {
     let host = host.to_lowercase();
     let exempt = property("http.nonProxyHosts").unwrap_or_default().to_lowercase() + "|localhost|127.*|[::1]";

@@ -12,6 +12,7 @@ pub(super) fn split_with_quotes(text: &str) -> Option<Vec<String>> {
         match (quote, letter) {
             (Some(open), _) if letter == open => quote = None,
             (None, '"' | '\'') => quote = Some(letter),
+            // The range holds tab, line feed, vertical tab, form feed and carriage return.
             (None, ' ' | '\t'..='\r') => finish(&mut word, &mut words),
             _ => word.push(letter),
         }
@@ -25,7 +26,7 @@ pub(super) fn split_with_quotes(text: &str) -> Option<Vec<String>> {
 pub(super) fn split_argument_file(text: &str) -> Vec<String> {
     let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
     // The length of `word` at its last closing quote. A comment that begins within a word cuts the word back
-    // to that: of `"a"b#c`, only `a` is left.
+    // to that, and the word goes on in the next line: `"a"b#c` with `d` in the next line gives `ad`.
     let mut quoted_length = 0;
     let is_line_end = |letter: &char| matches!(letter, '\n' | '\r');
     let mut letters = text.chars().peekable();

@@ -68,7 +68,8 @@ pub(crate) async fn check_acls(
     Ok(())
 }
 
-/// True if an ACL that matches `filter` could be evaded. `address` is the browser's, if it is known.
+/// True if an ACL that matches `filter` could be evaded: it denies for certain hosts, or allows only for
+/// hosts that may not include the browser's. `address` is the browser's, if it is known.
 async fn has_evadable_acl(
     console: &Console,
     cluster: &Cluster,

@@ -1,4 +1,4 @@
-//! Logins with a password or a token, and their pages.
+//! Logins with a password or a token, and their pages. A `Browser` tells where a request has come from.
 
 use std::rc::Rc;
 

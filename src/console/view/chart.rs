@@ -137,7 +137,8 @@ impl Chart<'_> {
     }
 }
 
-/// The next value that makes a good top of an axis, and whose half is round too.
+/// The next value that makes a good top of an axis, and whose half is round too: 41 gives 60. A graph of only
+/// zeros gets the axis 0, 1, 2.
 fn round_up(value: f64) -> f64 {
     if value <= 0.0 {
         return 2.0;

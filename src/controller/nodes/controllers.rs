@@ -1,4 +1,6 @@
 //! Registers and unregisters controllers, with their listeners and supported features. Pure.
+//!
+//! The number beside a record is its version.
 
 use crate::controller::state::{ControllerResult, ControllerState};
 use crate::metadata::MetadataImage;

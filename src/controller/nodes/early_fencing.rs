@@ -95,8 +95,8 @@ impl ControllerState {
     ) -> Option<&Arc<BrokerRegistration>> {
         let old = self.image().cluster.broker(request.broker_id.0)?;
         let heartbeats = self.heartbeats.as_ref()?;
-        // The new process is a kavka (which signs its incarnation id), it has a directory of the old one, and
-        // the old one is not connected.
+        // The new process is a kavka ("signed" only means a fixed prefix in its incarnation id), it has a
+        // directory of the old one, and the old one is not connected.
         let looks_like_restart = incarnation::is_signed(request.incarnation_id)
             && request.log_dirs.iter().any(|id| old.has_online_directory(*id))
             && !heartbeats.may_be_connected((old.id, old.epoch), now_ms);

@@ -14,7 +14,8 @@
 //! connection to this controller and its listeners accept none. Its *silent peers* are the brokers that share
 //! an ISR or an ELR with it and have shown no life since it was found dead. The controller fences the dead
 //! broker only once each of those peers has shown life, is fenced, or is known to have died later. Otherwise
-//! a peer that has died even earlier could be elected in the dead broker's place.
+//! a peer that has died even earlier could be elected in the dead broker's place. For example, if follower B
+//! dies unnoticed and leader A is then found dead, fencing A at once would make B the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -14,8 +14,8 @@
 //!
 //! A broker that is found dead may still be alive, and it leaves the ISR earlier than in Apache Kafka. That
 //! is safe only if the controller compares the replicas' logs when none is known to be complete. So the
-//! broker and all voters must support that, which a node shows by a *signed* incarnation id.
-//! `early_fencing.rs` decides what follows from the evidence.
+//! broker and all voters must support that. A node shows it by a *signed* incarnation id, which begins with
+//! the fixed bytes `kavka\x01`. `early_fencing.rs` decides what follows from the evidence.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

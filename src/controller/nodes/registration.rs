@@ -28,6 +28,7 @@ impl ControllerService {
                 continue;
             }
             let active = channel.active_controller().borrow().clone();
+            // The active controller writes its own registration without a request.
             if active.is_some_and(|node| node.id != request.controller_id) {
                 let response = channel.send(REQUEST_TIMEOUT, |_| (*request).clone()).await;
                 let error_code = response.map(|response| response.error_code);

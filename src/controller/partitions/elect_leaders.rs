@@ -43,6 +43,7 @@ impl ControllerState {
                         result.error_message = error.message.map(text);
                     }
                 }
+                // The whole request fails once it has more elections than one batch may hold.
                 check_batch_size(&records)?;
                 results.partition_result.push(result);
             }

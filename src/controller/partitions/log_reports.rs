@@ -104,7 +104,7 @@ impl PresentLogs<'_> {
 /// True for a kavka broker that sends reports in its heartbeats. An Apache Kafka broker sends none.
 fn reports_itself(image: &MetadataImage, broker_id: i32) -> bool {
     let broker = image.cluster.broker(broker_id);
-    // Such a broker has a signature in its incarnation id.
+    // Such a broker *signs* its incarnation id, which means that the id begins with certain fixed bytes.
     broker.is_some_and(|broker| broker.is_signed())
 }
 
@@ -282,6 +282,7 @@ impl ControllerState {
         }
         let present = self.present_logs(found);
         let mut verdict = LogVerdict::default();
+        // A comparison is needed only if neither the ISR nor the ELR has a replica that can be trusted.
         if partition.needs_comparison() && self.awaited_replicas(found).is_empty() {
             let best = present.best(|_| true);
             verdict.winner = best.into_iter().find(|id| is_acceptable_leader(*id));

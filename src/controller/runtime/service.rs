@@ -313,7 +313,8 @@ impl ControllerService {
         let _ = self.requests.send(ControllerEvent::Request(operation)).await;
     }
 
-    /// Adds the partitions that wait for replicas. Unlike a request, this waits for no commit.
+    /// Adds the leaderless partitions whose election waits for missing replicas. Unlike a request, this waits
+    /// for no commit.
     pub(crate) async fn add_troubles(&self, list: &mut TroubleList) {
         let (sender, receiver) = oneshot::channel();
         self.tell(move |worker| {
@@ -527,7 +528,7 @@ impl ControllerListener {
         let Some(events) = &self.events else { return };
         match events.try_send(event) {
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => {}
-            // This runs on raft's own thread, which may block.
+            // Raft's look at `backlog` should prevent this. If not, raft's own thread blocks here.
             Err(mpsc::error::TrySendError::Full(event)) => {
                 let _ = events.blocking_send(event);
             }

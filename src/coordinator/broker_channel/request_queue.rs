@@ -16,7 +16,8 @@ impl<T> RequestQueue<T> {
         Self(VecDeque::new())
     }
 
-    /// Drops the entry if the queue is full.
+    /// Drops the entry if the queue is full. An entry holds the sender for its answer, so its caller then
+    /// sees a failure.
     pub fn push(&mut self, entry: T) {
         if self.0.len() < QUEUED_MAX {
             self.0.push_back(entry);

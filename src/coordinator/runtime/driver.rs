@@ -37,7 +37,8 @@ use crate::record::{BatchBuilder, BatchOptions, Compression, NO_PRODUCER_ID, REC
 
 /// Receives the result of a write: committed, or the reason why not.
 pub type Completion = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
-/// The response of its `Outcome` is the callback that answers the caller, or `None` if nobody waits for one.
+/// A write runs on the shard and returns an `Outcome`. The `response` in that is the callback that answers
+/// the caller, or `None` if no caller waits.
 pub type WriteOperation<S> =
     Box<dyn FnOnce(&mut S, &OperationContext) -> Outcome<S, Option<Completion>> + Send>;
 /// A read is given the shard and the committed offset.

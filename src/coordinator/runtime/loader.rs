@@ -63,8 +63,8 @@ pub fn load<S: CoordinatorShard>(
         if bytes.is_empty() {
             break;
         }
-        // The shard remembers how to undo each record above the committed offset. So it is told the high
-        // watermark before the replay.
+        // The shard remembers how to undo each record above the committed offset. It is told the high
+        // watermark before the replay, so that it does not do that for the whole log.
         shard.commit(offsets()?.high_watermark);
         for batch in Batches::of_bytes(&bytes) {
             let (header, batch) = match batch {

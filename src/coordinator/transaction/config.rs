@@ -8,7 +8,7 @@ pub struct TransactionConfig {
     pub transactional_id_expiration_ms: i64,
     pub abort_timed_out_interval_ms: u64,
     pub remove_expired_interval_ms: i64,
-    /// How long an operation may take to be committed.
+    /// How long an operation may take to be committed. It is fixed, and no setting changes it.
     pub write_timeout_ms: i64,
     pub load_buffer_bytes: usize,
 }

@@ -406,6 +406,7 @@ fn new_runtime(
                 sender: sender.clone(),
                 partition,
                 coordinator_epoch,
+                // The tasks that write markers see this channel close when the shard is dropped.
                 alive: watch::Sender::new(()),
             };
             TransactionShard::new(shard_config.clone(), Arc::new(sink))

@@ -70,6 +70,7 @@ impl TimerEvent for ExpirationTimer {
 }
 
 /// What an operation leaves for `on_appended`, which runs when its records are committed or have failed.
+/// Despite the name, that may also be the next slice of the expiry.
 #[derive(Debug, Clone, PartialEq)]
 pub struct MarkersDue(AfterAppend);
 

@@ -9,6 +9,7 @@ use std::os::fd::AsRawFd;
 
 use tokio::net::TcpStream;
 
+/// Makes TLS the socket's upper layer protocol (ULP). Fails with `Unsupported` if the kernel has no kTLS.
 pub(super) fn start_kernel_tls(tcp: &TcpStream) -> io::Result<()> {
     if let Err(error) = set_option(tcp, libc::SOL_TCP, libc::TCP_ULP, b"tls") {
         return Err(match error.raw_os_error() {
@@ -24,6 +25,7 @@ pub(super) fn start_kernel_tls(tcp: &TcpStream) -> io::Result<()> {
     }
 }
 
+/// `key` is one of the `tls12_crypto_info_*` structures of linux/tls.h.
 pub(super) fn set_kernel_tls_key(tcp: &TcpStream, key: &[u8]) -> io::Result<()> {
     set_option(tcp, libc::SOL_TLS, libc::TLS_TX, key)
 }

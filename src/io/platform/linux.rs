@@ -19,8 +19,8 @@ use tokio::net::TcpStream;
 use super::OtherProcess;
 pub(super) use super::kernel_tls::{send_kernel_tls_record, set_kernel_tls_key, start_kernel_tls};
 
-/// The types of ext4, XFS and btrfs. Others, such as FUSE and 9p, may answer syncfs without passing it on to
-/// whatever holds the data.
+/// The magic numbers by which statfs names ext4, XFS and btrfs. Other file systems, such as FUSE and 9p, may
+/// answer syncfs without passing it on to whatever holds the data.
 const HONOUR_SYNCFS: [u32; 3] = [0xef53, 0x5846_5342, 0x9123_683e];
 
 pub(super) fn reserve(file: &File, position: u64, length: u64) -> io::Result<()> {
@@ -34,7 +34,8 @@ pub(super) fn reserve(file: &File, position: u64, length: u64) -> io::Result<()>
 
 pub(super) fn drop_cache_from(file: &File, position: u64) -> io::Result<()> {
     const PAGE_BYTES_MAX: u64 = 2 * 1024 * 1024;
-    // The kernel keeps a page that the range covers only in part, so the start is rounded down to a page.
+    // The kernel keeps a page that the range covers only in part, and it may be a huge page. So the start is
+    // rounded down to one.
     let start = position - position % PAGE_BYTES_MAX;
     Ok(rustix::fs::fadvise(file, start, None, Advice::DontNeed)?)
 }

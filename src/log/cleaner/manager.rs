@@ -173,7 +173,8 @@ impl LogCleanerManager {
         result
     }
 
-    /// Prevents cleanings until `resume`. A running one is aborted, and this call waits for it.
+    /// Prevents cleanings until `resume`. A running one polls `is_paused` and aborts, and this call waits for
+    /// that.
     pub fn pause(&self, topic_partition: &TopicPartition) {
         let mut state = self.state.lock();
         state.paused.insert(topic_partition.clone());

@@ -501,6 +501,7 @@ impl<'a> CleanerPass<'a> {
             Ok(true)
         })?;
         stats.bytes_written += self.write(cleaned, &mut output)?;
+        // These are the aborted transactions whose markers stay.
         for txn in transactions.take_retained() {
             let appended = cleaned.txn_index.append(&txn);
             appended.map_err(self.failed(cleaned))?;

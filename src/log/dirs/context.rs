@@ -111,7 +111,8 @@ impl LogContext {
 
     /// Returns `now_ms` without any jump ahead that the wall clock has made since the start, so that a wrong
     /// clock does not expire producers early. The result does follow a jump as far as the timestamps of
-    /// replicated records confirm it.
+    /// replicated records confirm it. If the clock jumps from 10:00 to 15:00, the result goes on from 10:00.
+    /// Once a batch of 15:00 is replicated, it goes on from there.
     pub fn without_jump(&self, now_ms: i64) -> i64 {
         let origin_ms = self.monotonic_origin_ms.load(Ordering::Relaxed);
         now_ms.min(origin_ms.saturating_add(self.clock.monotonic_ms()))

@@ -17,7 +17,7 @@
 use super::partition_files::{CLEANED_SUFFIX, FileKind, PartitionFiles, file_name};
 use crate::log::LogError;
 
-/// The offset and the kind in the file's name.
+/// The offset and the kind in the file's name, `09223372036854775807.snapshot.cleaned`. It is no snapshot.
 pub(crate) const GAP_MARK: (i64, FileKind) = (i64::MAX, FileKind::ProducerSnapshot);
 const TEXT_BEFORE_OFFSET: &str = "kavka has left no gap between segments above offset ";
 

@@ -1,8 +1,9 @@
 //! `.kavka_topic_ids`, which says for each topic name to which topic the logs of a log directory belong.
 //!
-//! A new log's `partition.metadata` is not synced, so a power loss can take it and spare the records. If the
-//! topic is then made anew while the node is down, only this file shows that the log is the former topic's.
-//! It costs one sync for each topic, where `partition.metadata` would cost two for each partition.
+//! A new log's `partition.metadata`, which has its topic id, is not synced. So a power loss can take it and
+//! spare the records. If the topic is deleted and created again while the node is down, only this file shows
+//! that the log is the former topic's. It costs one sync for each topic, where `partition.metadata` would
+//! cost two for each partition.
 //!
 //! Each line has a name and an id, and the last line of a name counts.
 

@@ -97,7 +97,7 @@ impl TaskSchedule {
                     LogTask::Checkpoint(LOG_START_OFFSET_CHECKPOINT),
                     intervals.log_start_offset_checkpoint_ms,
                 ),
-                // The initial delay does not hold back the first checkpoint of the high watermarks.
+                // This first run comes after one interval, or after the initial delay if that is shorter.
                 first_run_in(
                     high_watermark_ms.min(delay_ms),
                     LogTask::Checkpoint(HIGH_WATERMARK_CHECKPOINT),

@@ -4,8 +4,8 @@
 //! offline until the next start, and the others go on.
 //!
 //! A partition's *current* log is the one that is served. During a move it also has a *future* log, the copy
-//! in another directory. A *stray* is a log that does not belong on this node, but whose removal is not
-//! proven. It is kept in a `-stray` folder.
+//! in another directory. A *stray* is a log that does not belong on this node, although the metadata does not
+//! prove that it was deleted or moved. It may be the last copy, so it is kept in a `-stray` folder.
 //!
 //! Invariants: a partition has one current log, and that log is in `logs` only when it is fully loaded. The
 //! manager's locks are taken in the order `loading`, `changes`, and before any lock of a log.
@@ -178,6 +178,7 @@ impl ManagedDir {
             }
             Err(error) => return Err(dir.fail(path, "opening", error)),
         };
+        // This notes whether the machine has stayed up since the last run, so that unflushed records survive.
         dir.boot_marker.read();
         let text = dir.read_text(&path.join(CLEAN_SHUTDOWN))?;
         Ok(Self {
@@ -314,6 +315,7 @@ impl LogManager {
                 Arc::clone(dir)
             }
         };
+        // This makes the deletion of an earlier log of this name durable, also in the checkpoints.
         self.prepare_for_new_log(&dir, topic_partition)?;
         let name = topic_partition.to_string();
         let log = self.create_log(&dir, &name, topic_partition.clone(), topic_id, config)?;

@@ -281,6 +281,7 @@ impl LogManager {
         };
         let old_dir = self.managed_dir(&current.parent_dir());
         if let Ok(old_dir) = &old_dir {
+            // This notes that the old directory's checkpoints name a log that has left, and need a rewrite.
             old_dir.remember_departure(current.topic_partition());
         }
         let cleaner_offset_carried = match cleaned_to {

@@ -86,7 +86,8 @@ impl LogManager {
             rename(&complete)?;
         }
         current.mark_closed();
-        // A cleaning of the old log may have ended since the first call, and noted its offset again.
+        // A cleaning of the old log may have ended since the first call, and noted its offset again. A full
+        // disk is tolerated this time.
         unless_disk_full(forget_cleanings())?;
         if keeps_old {
             let stray = self.rename_to_stray(current)?;

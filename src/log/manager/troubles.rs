@@ -103,6 +103,7 @@ impl LogManager {
                         partition: log.topic_partition().into(),
                         first_offset,
                         end_offset: range.offsets.end,
+                        // The records are missing, and have left no damaged bytes behind.
                         is_gap: range.bytes.is_empty(),
                     };
                     list.add(None, kind);

@@ -73,8 +73,9 @@ impl LogManager {
     }
 
     /// Writes the boot markers. This must not be called while a partition that this broker led before its
-    /// start is still without a leader. That partition's log may have lost records before the start, and
-    /// after another restart the marker would make the election trust the log.
+    /// start is still without a leader. Say that a power loss has cut that log short, and the broker starts,
+    /// writes the marker and restarts. It would then report the log as intact, and the election would trust
+    /// it.
     pub(crate) fn mark_intact(&self) {
         let _loading = self.loading.lock();
         // A directory without its lock has been shut down.

@@ -78,9 +78,9 @@ impl PartitionFiles {
             }
         } else {
             self.rewind_to_snapshot(state, &offsets)?;
-            // Unlike in Kafka, the replay also runs if the state was empty before the rewind. The state may
-            // have been empty only because its producers had expired, and their transactions can still be
-            // open at the snapshot or at the log's new end.
+            // Kafka skips the replay if the state was empty, but that can miss a transaction. Say that a
+            // producer committed and then expired. If a truncation cuts its marker, its
+            // transaction is open again.
             self.replay_with_snapshots(state, segments, offsets.end)?;
         }
         self.snapshot_at(state, offsets.end)
@@ -104,6 +104,7 @@ impl PartitionFiles {
             }
         }
         if offsets.end == state.map_end_offset() {
+            // The state is current, but it may still refer to a removed snapshot or to deleted markers.
             state.on_log_start_offset_incremented(offsets.start);
             return Ok(());
         }
@@ -133,8 +134,8 @@ impl PartitionFiles {
         Ok(())
     }
 
-    /// Brings a scratch state to `end_offset`, where `segments` end, without writing a snapshot. A copy of a
-    /// segment gets its producers this way.
+    /// Fills a new `state` with the producers at `end_offset`, where `segments` end, and writes no snapshot.
+    /// Tiered storage needs that state when it uploads a segment.
     pub fn replay_producers(
         &self,
         state: &mut ProducerState,

@@ -265,9 +265,10 @@ impl LogLoader {
         Ok(epochs)
     }
 
-    /// Reads the epochs of the first batches again if the known epochs begin above the log start offset. That
-    /// happens when records are deleted, the epoch file drops their epochs, and a crash then brings back the
-    /// old log start offset. Without those epochs, a leader could not see a follower's log diverge there.
+    /// Reads the epochs of the first batches again if the known epochs begin above the log start offset. For
+    /// example, the records below 50 are deleted, and the epoch file then begins at 50. After a crash, the
+    /// checkpoint still has the log start 0. Without the epochs of 0 to 49, a leader could not see a
+    /// follower's log diverge there.
     fn restore_first_epochs(&mut self) -> Result<(), LogError> {
         let segment = &self.segments[0];
         let log_start_offset = self.checkpointed.log_start_offset.max(segment.base_offset());

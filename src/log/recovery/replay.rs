@@ -24,7 +24,8 @@ use crate::log::segment::damage::DamagedRange;
 use crate::log::segment::{LogSegment, floor_segment};
 use crate::record::BatchHeader;
 
-/// For a durable segment. One that cannot be opened must not fail the start, so its first read reports it.
+/// True if the indexes of a durable segment must be rebuilt. A segment whose file cannot be opened is
+/// skipped, so that it does not fail the start. Its first read reports the error.
 fn needs_new_indexes(segment: &LogSegment) -> bool {
     segment.has_unusable_indexes() && !segment.file().is_err_and(|error| is_inaccessible(&error))
 }

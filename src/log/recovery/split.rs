@@ -52,7 +52,7 @@ impl LogLoader {
         Ok(())
     }
 
-    /// Goes through the four steps of the table above.
+    /// Goes through the four steps of the table above. `rename_segment` syncs the folder itself.
     fn split(&self, old: &Arc<LogSegment>, starts: &[PieceStart]) -> Result<Segments, LogError> {
         tracing::warn!("splitting {}: its offsets overflow", old.path().display());
         let files = &self.files;
@@ -110,7 +110,7 @@ fn piece_starts(segment: &LogSegment, next_base: Option<i64>) -> io::Result<Vec<
         position: 0,
     }];
     let mut scanner = segment.scan_from(0, BULK_READ_BYTES)?;
-    // The outer `None` means damage, and the inner one the end of the segment.
+    // `unless_damaged` gives `None` at damage, and `Some(None)` at the end of the segment.
     while let Some(PlacedBatch { header, position }) = unless_damaged(scanner.next_header())?.flatten() {
         let Some(next_batch) = unless_damaged(scanner.peek())? else {
             break;

@@ -30,7 +30,8 @@ pub(crate) enum Scanned {
     Damaged(DamagedRange),
 }
 
-/// Walks over a segment and checks every batch.
+/// Walks over a segment and checks every batch. `unless_damaged(..)?.flatten()` passes an I/O error on, and
+/// gives `None` both for bytes that are no batch and at the end of the file.
 pub(crate) struct CheckingScanner {
     scanner: BatchScanner,
     /// The offsets that the remaining batches may have.

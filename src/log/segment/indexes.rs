@@ -143,11 +143,10 @@ impl LogSegment {
         } else {
             let had_offsets = self.offset_index.file().reset()?;
             let had_times = self.time_index.file().reset()?;
-            // An index that looks empty may still need a sync. An earlier recovery may have emptied it
-            // without one, and a power loss would then bring the old entries back. A segment without batches
-            // can take that risk, because `has_stale_indexes` finds such entries at the next start. That
-            // check ignores the transaction index, which is emptied below, and which `flush_indexes` does not
-            // sync in the state `Synced`. So a present transaction index also calls for a sync.
+            // Even indexes that were empty already may need a sync: if an earlier recovery has emptied them
+            // without one, a power loss brings their old entries back. The sync is skipped only for a segment
+            // without batches, where `has_stale_indexes` finds such entries at the next start. That check
+            // ignores the transaction index, so a segment that has one is synced too.
             let has_content = self.size() > 0 || self.txn_index.is_present();
             let needs_sync = had_offsets || had_times || has_content;
             self.state.lock().indexes = match needs_sync {

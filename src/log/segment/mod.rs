@@ -40,7 +40,8 @@ use super::{LogAppendInfo, LogConfig, LogOffsetMetadata};
 use crate::io::disk::DiskFile;
 use crate::record::BatchHeader;
 
-/// Files above 1 MiB are preallocated: a quarter of their size, at most 16 MiB.
+/// Once a file has 1 MiB, space is preallocated behind its end, in steps of a quarter of its size and at most
+/// 16 MiB.
 const PREALLOCATE_FROM: u64 = 1024 * 1024;
 const PREALLOCATE_MAX: u64 = 16 * 1024 * 1024;
 

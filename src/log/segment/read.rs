@@ -86,7 +86,8 @@ impl LogSegment {
         (holds_offset && batch.end() <= self.size()).then_some(batch)
     }
 
-    /// Finds the first batch whose last offset is at or above `offset`.
+    /// Finds the first batch whose last offset is at or above `offset`. Fails if the offset lies in a range
+    /// that is known to be damaged. The walk begins behind any such range below the offset.
     pub fn translate_offset(&self, offset: i64) -> Result<Option<PlacedBatch>, ScanError> {
         let min_position = self.undamaged_bytes_around(offset)?.start;
         if let Some(position) = self

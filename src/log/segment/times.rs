@@ -72,7 +72,8 @@ impl LogSegment {
     }
 
     /// Returns the entry of the time index that `lookup` finds. If its batch contradicts it, this marks the
-    /// indexes for a rebuild and returns `no_entry`.
+    /// indexes for a rebuild. It then returns `no_entry`, which has the base offset and no timestamp, so that
+    /// a search from it reads the whole segment.
     fn confirmed_entry(
         &self,
         lookup: impl FnOnce() -> io::Result<TimestampOffset>,

@@ -255,8 +255,9 @@ impl UnifiedLog {
         Ok(info)
     }
 
-    /// A leader that has appended nothing leaves an epoch without records at the log end. That epoch must go
-    /// before batches of the older `epoch` follow, or the older one would seem to start only here.
+    /// Say that this replica became the leader of epoch 6 at offset 100 and appended nothing. Its next leader
+    /// now sends batches of `epoch` 5 from offset 100 on. The empty epoch 6 must go first, or epoch 5 would
+    /// seem to start only at 100.
     fn drop_empty_epoch_above(
         &self,
         writer: &mut WriterState,

@@ -32,9 +32,10 @@ impl UnifiedLog {
             .seal_if_used()
             .map_err(files.write_failed("closing", &active))?;
         for segment in segments.iter() {
-            // A damaged transaction index must be rebuilt, but a start cannot tell a missing one from one
-            // that was never needed. A start does rebuild all indexes if the offset index is missing, and
-            // `write_pending_entries` removes that file once the indexes are marked as unusable.
+            // This makes the next start rebuild a damaged transaction index. After the mark,
+            // `write_pending_entries` removes the offset index, and a start that misses that file rebuilds
+            // all indexes. Removing the transaction index would not do, because a sound segment may have
+            // none.
             if segment.txn_index.was_found_damaged() {
                 segment.mark_indexes_unusable();
             }
@@ -115,6 +116,7 @@ impl UnifiedLog {
         self.is_closed.load(Ordering::Acquire)
     }
 
+    /// The error for an operation on a closed log.
     pub(crate) fn closed(&self) -> LogError {
         LogError::Closed {
             topic_partition: self.topic_partition.clone(),

@@ -35,7 +35,7 @@ pub(crate) struct SegmentIndexes {
     pub(crate) transactions: Vec<u8>,
 }
 
-/// A closed segment, from one of its batches on.
+/// The reader of a closed segment that is being uploaded. It may begin at any batch of the segment.
 pub(crate) struct SegmentCopy {
     pub(crate) offsets: Range<i64>,
     /// The epochs within `offsets`.

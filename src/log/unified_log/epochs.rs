@@ -105,6 +105,7 @@ impl UnifiedLog {
     pub(super) fn write_epochs(&self, writer: &mut WriterState, sync: bool) -> Result<(), LogError> {
         let path = self.files.path(LEADER_EPOCH_CHECKPOINT);
         let text = format_epochs(self.epochs.read().entries());
+        // Both replace the file by a rename, but only `write_text` syncs it.
         match sync {
             true => self.log_dir().write_text(&path, &text)?,
             false => self.files.replace(&path, text.as_bytes())?,

@@ -79,8 +79,9 @@ impl UnifiedLog {
         }
         self.log_dir().check_online()?;
         let files = &self.files;
-        // If the new segment ends earlier than the old ones, a file must note that gap first. Otherwise a
-        // start would take it for records that a power loss has cost.
+        // If the new segment ends earlier than the old ones, the log's gap mark, a small file, must cover
+        // that gap in the offsets first. Otherwise a start would take it for records that a power loss has
+        // cost.
         if let Some(end_offset) = old.last().and_then(|last| self.end_offset_of(last)) {
             self.mark_before_swap(cleaned, end_offset)?;
         }

@@ -154,8 +154,9 @@ impl UnifiedLog {
         for (index, segment) in segments.iter().enumerate().take(SEGMENTS_A_STEP) {
             let next_base = segments.get(index + 1).map(|next| next.base_offset());
             let end_offset = next_base.unwrap_or(self.log_end_offset());
-            // Uncommitted records always stay. So do the records from `needed_from` on, unless they lie below
-            // the log start. `needed_from` is `i64::MAX` in all logs but those of `__remote_log_metadata`.
+            // Uncommitted records always stay. In `__remote_log_metadata`, so do those from `needed_from` on,
+            // which may describe remote segments, unless they lie below the log start. In all other logs,
+            // `needed_from` is `i64::MAX`.
             let high_watermark = self.high_watermark();
             let needed_from = self.needed_from().max(self.log_start_offset());
             let is_empty_active = next_base.is_none() && segment.size() == 0;

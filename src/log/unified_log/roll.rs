@@ -91,6 +91,7 @@ impl UnifiedLog {
         {
             let active = self.active_segment();
             if let Err(error) = active.release_preallocated_space() {
+                // This marks the directory as full, or for any other error takes it offline.
                 self.log_dir().write_failed(&active.path(), "trimming", error);
             }
         }

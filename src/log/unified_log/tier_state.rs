@@ -89,8 +89,10 @@ impl UnifiedLog {
 
     /// Makes the log tiered from a new moment on, which `now` draws.
     ///
-    /// The moment must be later than each answer in which this replica has told a leader that it is not
-    /// tiered. So the log first counts as tiered, which ends such answers, and only then is the moment drawn.
+    /// Say that tiering is switched off and on again. A leader that has heard "not tiered" from this replica
+    /// may delete remote segments, and has noted that in the catalog before it asked. To see that note, the
+    /// replica needs a moment that is later than its answer. So the log first counts as tiered, which ends
+    /// such answers, and only then is the moment drawn.
     pub(crate) fn begin_tiering(&self, now: impl FnOnce() -> u64) {
         if self.tiered_since().is_none() {
             self.tiers.since.store(MOMENT_PENDING, Ordering::SeqCst);

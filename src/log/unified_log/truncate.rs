@@ -5,7 +5,7 @@
 //! a response that is still being sent compare the count of truncations, and give up if it has changed.
 //!
 //! Segments are deleted newest first, so that a crash leaves a log without a hole. A truncation is durable
-//! when it returns. If the segments are many, their files get their new names first, while reads go on.
+//! when it returns. If the segments are many, they are first renamed to `.deleted` while reads go on.
 //!
 //! The locks are taken in this order: `removal` keeps others from removing segments, `reading` locks out
 //! reads, and the writer's lock (`lock_open`) locks out appends.
@@ -63,10 +63,11 @@ impl UnifiedLog {
             return Ok(true);
         };
         let (files, new_active) = (&self.files, &segments[index]);
-        // If the file is lost, this call reports the whole segment as damaged, so that all of it is cut.
+        // This call is made for its side effect: if the file is lost, it marks the whole segment as damaged,
+        // and `find_cut` then cuts all of it.
         self.unless_lost(new_active, new_active.file())?;
-        // The cut may lie below the offset that was asked for, because a batch and a damaged range go as a
-        // whole. A log that still ended within such a range would have a hole.
+        // The cut may lie below the offset that was asked for, because a damaged range goes as a whole.
+        // A log that still ended within such a range would have a hole.
         let (offset, position) = new_active
             .find_cut(offset)
             .map_err(|error| self.read_error(new_active, error))?;

@@ -10,7 +10,8 @@ use uuid::Uuid;
 /// The last byte is the version of the rules by which logs are compared.
 const SIGNATURE: [u8; 6] = *b"kavka\x01";
 
-/// Returns the id for a process that compares logs. Of the 128 bits of `random`, 79 remain.
+/// Returns the id for a process that compares logs. The signature takes 48 of the bits of `random`, and
+/// `successor` takes one.
 pub(crate) fn signed(random: Uuid) -> Uuid {
     let mut bytes = random.into_bytes();
     bytes[..SIGNATURE.len()].copy_from_slice(&SIGNATURE);
@@ -23,7 +24,8 @@ pub(crate) fn is_signed(incarnation: Uuid) -> bool {
     incarnation.as_bytes().starts_with(&SIGNATURE)
 }
 
-/// The id with which a process replaces its own registration, when it has found that it misses records.
+/// The id with which a process registers again when it has found that records are missing. The new
+/// registration claims no clean shutdown.
 pub(crate) fn successor(incarnation: Uuid) -> Uuid {
     Uuid::from_u128(incarnation.as_u128() | 1)
 }

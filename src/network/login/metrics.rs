@@ -76,6 +76,7 @@ pub fn collect_metrics(listeners: &[Arc<ListenerLogin>], tls: &NodeTls, page: &m
     }
 }
 
+/// Kafka counts for each network thread. kavka shows the whole count of a listener as that of thread 0.
 fn labels_of(listener: &str) -> [(&str, &str); 2] {
     [("listener", listener), ("networkProcessor", "0")]
 }

@@ -247,7 +247,8 @@ pub fn message_tests(rpcs: &[MessageSchema], records: &[MessageSchema]) -> Strin
     line!(out, "] }}\nfn round_trips() -> Vec<(Layout, RoundTrip)> {{ vec![");
     for message in rpcs.iter().filter(|message| message.kind != "header") {
         let ty = format!("crate::protocol::messages::{}", message.name);
-        // The tests are in another module than the statics, so they need the path.
+        // The tests are in another module than the statics, so `fields: &FETCH_REQUEST` becomes
+        // `fields: &layout::FETCH_REQUEST`.
         let layout = layout_value(message).replace("fields: &", "fields: &layout::");
         line!(out, "({layout}, round_trip::<{ty}>),");
     }

@@ -226,6 +226,7 @@ fn emit_definition(out: &mut String, name: &str, fields: &[MessageField], has_ta
 fn emit_with_methods(out: &mut String, name: &str, fields: &[MessageField]) {
     line!(out, "impl {name} {{");
     for field in fields {
+        // A field that is named like a keyword has an underscore in front: `_type` gets `with_type`.
         let (name, bare) = (&field.name, field.name.trim_start_matches('_'));
         line!(
             out,
@@ -236,7 +237,8 @@ fn emit_with_methods(out: &mut String, name: &str, fields: &[MessageField]) {
     line!(out, "}}");
 }
 
-/// Emits `impl Wire`, the encoding and decoding of a struct.
+/// Emits `impl Wire`, the encoding and decoding of a struct. `struct_nulls!` adds the methods for a struct in
+/// a nullable field.
 fn emit_wire(out: &mut String, name: &str, fields: &[MessageField], has_tags: bool) {
     let mut with_tag: Vec<(u32, &MessageField)> = fields
         .iter()

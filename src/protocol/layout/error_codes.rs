@@ -182,6 +182,7 @@ mod error_codes_test {
             let start = frame.windows(7).position(|seven| seven == b"records").unwrap();
             let (before, after) = (&frame[..start], &frame[start + 7..]);
             let parts = [(before, before.len()), (&[][..], 7), (after, after.len())];
+            // The first code is that of the whole response.
             assert_eq!(codes(ApiKey::Fetch, version, &parts), [0, 0, 6]);
         }
     }

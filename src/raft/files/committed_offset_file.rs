@@ -124,6 +124,7 @@ mod committed_offset_file_test {
         file.advance(7).unwrap();
         assert_eq!((open(30).offset(), open(12).offset()), (Some(19), Some(12)));
 
+        // The write of 20 ends before its last digit, which leaves 29 with the checksum of 19.
         let torn = disk.open(&dir.join(FILE_NAME), OpenMode::ReadWrite).unwrap();
         torn.write_all_at(&encode(20).as_bytes()[..19], 0).unwrap();
         assert_eq!(open(30).offset(), None);

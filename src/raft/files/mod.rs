@@ -1,6 +1,7 @@
 //! The files of the metadata log, and the bytes of its records.
 //!
-//! `records` and `control` are the bytes, and `storage` is the bootstrap checkpoint.
+//! `records` encodes and decodes batches, and `control` their control records. `storage` has the bootstrap
+//! checkpoint, which `kavka format` writes.
 
 pub(super) mod committed_offset_file;
 pub(super) mod control;

@@ -377,6 +377,7 @@ impl RaftNode {
         // A higher epoch is adopted even if the request then turns out to be meant for another voter.
         self.adopt_leader(CurrentLeader::unknown(request.candidate_epoch), log);
         self.validate_receiver(request.voter)?;
+        // The epochs are compared first, and then the offsets.
         let is_up_to_date =
             OffsetAndEpoch::new(request.last_epoch_end_offset, request.last_epoch) >= log.end_offset();
         if request.pre_vote {

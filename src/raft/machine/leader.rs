@@ -74,6 +74,7 @@ impl RaftNode {
         // Voters report their directory ids and endpoints to the leader, for a later upgrade of
         // kraft.version. At the start of the epoch, only this node's own are known.
         state.reported_voters = Arc::new(voters.with_updated(self.local_voter()));
+        // A test can plant a bug here, to show that the simulation finds it.
         #[cfg(test)]
         if self.config.planted_bug == Some(crate::raft::PlantedBug::OldEpochIsCommittedByCounting) {
             state.epoch_start_offset = 0;

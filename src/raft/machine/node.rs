@@ -137,7 +137,7 @@ pub struct RaftNode {
     pub(in crate::raft) role: QuorumRole,
     /// When the fetch timer or the election timer of the role expires.
     pub(super) role_deadline_ms: i64,
-    /// An election before this time is early: Kafka's timeouts would not have started it yet.
+    /// When Kafka's timeouts would start an election. kavka may start one earlier (`election.rs`).
     pub(super) regular_election_ms: i64,
     /// The rounds of votes that this node has lost since it last had a working leader.
     pub(super) lost_rounds: u32,

@@ -189,6 +189,7 @@ impl RaftNode {
                 .as_ref()
                 .map_or(ErrorCode::BrokerNotAvailable, RaftResponse::error);
             return Err(timed_out(format!(
+                // "for since" is Kafka's wording.
                 "Aborted add voter operation for since API_VERSIONS returned an error {error}"
             )));
         };

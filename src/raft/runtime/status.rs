@@ -91,8 +91,8 @@ impl QuorumStatus {
         self.contact_lost_ms = (self.contact == QuorumContact::None).then_some(lost_ms);
     }
 
-    /// `kind` is the type of the MBeans, and `state_label` the label that holds the role. Dashboards know two
-    /// spellings of these names, so the caller may write the metrics once for each spelling.
+    /// `kind` is the type of the MBeans, and `state_label` the label that holds the role. Dashboards know
+    /// both `("raft-metrics", "state")` and `("raftmetrics", "current_state")`, so the caller may write each.
     pub(super) fn write_metrics(
         &self,
         (kind, state_label): (&str, &str),

@@ -2,7 +2,9 @@
 //!
 //! A soft delete hides a version, but its id is still served. Only a softly deleted version can be deleted
 //! for good. A *live* version is one that is not deleted in either way. A *context* is a namespace of
-//! subjects with its own ids, and an `Offer` is the schema that a request brings.
+//! subjects with its own ids, and an `Offer` is the schema that a request brings. A `Case` is one request
+//! with the state from which it is answered, and `Outcome::after` sends an answer once its records are
+//! written.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -94,6 +96,7 @@ impl Case<'_> {
     }
 
     fn next_version(self, subject: &str, offer: &Offer<'_>, wanted: Option<i32>) -> RegistryResult<Version> {
+        // This fails if the subject's config has a field that this registry does not act on.
         self.require_known_config(subject)?;
         let number = self.next_number(subject)?;
         if wanted.is_some_and(|wanted| wanted != number) {
@@ -107,7 +110,8 @@ impl Case<'_> {
             )));
         }
         let context = subject::context_of(subject);
-        // If any subject of the context has this schema already, the new version shares its id.
+        // If any subject of the context has this schema already, the new version shares its id. An empty name
+        // stands for all those subjects.
         let whole_context = subject::join(context, "");
         for (_, known) in self.state.versions_in(&whole_context) {
             if offer.is_same_as(&known.schema)? {

@@ -89,7 +89,8 @@ impl From<Value> for Outcome {
 }
 
 /// A call together with the state and the defaults from which it is answered. The modules above add the
-/// methods to which `decide` routes it.
+/// methods to which `decide` routes it. Among them, `aliased` returns the named subject, or the one for which
+/// its config makes it an alias.
 #[derive(Clone, Copy)]
 pub(super) struct Case<'a> {
     pub(super) state: &'a State,

@@ -3,6 +3,8 @@
 //! A *context* is a namespace of subjects with its own ids. The *users* of a schema are the versions that
 //! have it, each with its subject. A call *shows* a version according to its parameters `deleted` and
 //! `deletedOnly`. `rest` is what follows in the path after the id or the version.
+//!
+//! A `Case` is one call with the state from which it is answered. An *offer* is the schema in a call's body.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
 //! Resolves references, finds a schema that is stored already, and checks a new one against earlier ones.
-//! Pure.
+//! Pure. A `Case` is one REST call together with the registry's state.
 //!
 //! Two schemas are compared by forms that kavka computes for both, and never by the stored bytes alone,
 //! because a former registry has printed its texts in its own way. The *form* of a schema is its
@@ -258,7 +258,9 @@ impl<'a> Offer<'a> {
         contract(&self.given) == contract(stored)
     }
 
-    /// The cheap comparisons come first, because a registration asks this of every schema in its context.
+    /// The cheap comparisons come first, because a registration asks this of every schema in its context. A
+    /// rough fingerprint is a hash that needs no parsing, and is equal for any texts whose forms may be
+    /// equal.
     fn has_schema_of(&self, stored: &StoredSchema) -> RegistryResult<bool> {
         let own = &self.given;
         if stored.kind != own.kind || stored.references.len() != own.references.len() {

@@ -19,6 +19,7 @@ use crate::protocol::messages::{
 };
 use crate::protocol::{ErrorCode, StrBytes};
 
+/// The group's protocol has the same type and name as in Confluent's registry.
 const PROTOCOL_TYPE: &str = "sr";
 const PROTOCOL: &str = "v0";
 /// Later versions of LeaveGroup take a list of members.

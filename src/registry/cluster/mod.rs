@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! store      creates and checks the topic, follows it, and publishes the state
-//! writer     appends a batch only if no other has come since its state
+//! writer     appends a batch, but only if this instance has read the batch before it
 //! member     takes part in the group of all instances, by the rules of `election`
 //! ```
 

@@ -104,7 +104,7 @@ impl DataError {
     }
 }
 
-/// The beginning of a stranger's text, on one line.
+/// The beginning of a text from a record or a schema, on one line, for an error message.
 pub(super) fn excerpt(text: &str) -> String {
     let kept = shorten(text, 60);
     kept.replace(char::is_control, " ") + if kept.len() < text.len() { "…" } else { "" }

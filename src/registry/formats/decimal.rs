@@ -10,6 +10,7 @@ use super::value::Value;
 /// The work of a conversion grows with the square of the length, so bytes and digits are bounded. Both bounds
 /// leave room for the 1,000 digits that PostgreSQL allows.
 pub(super) const DECIMAL_BYTES_MAX: usize = 512;
+/// This is a little more than the 1,233 digits of the largest number of `DECIMAL_BYTES_MAX` bytes.
 const DIGITS_MAX: usize = 1240;
 const SCALE_MAX: usize = 1000;
 /// A limb in this base is nine decimal digits.
@@ -71,7 +72,8 @@ impl Decimal {
                 &format!("digits, {} of them after the point", self.scale),
             ));
         }
-        // `twos_complement` passes over all limbs for each digit, so its cost is quadratic.
+        // `work` is the record's budget. `twos_complement` passes over all limbs for each digit, so the
+        // charge is quadratic.
         work.spend(digits.len() * digits.len() / 64)?;
         let (mut limbs, sign) = twos_complement(&digits, is_negative);
         let room = size.unwrap_or(DECIMAL_BYTES_MAX);

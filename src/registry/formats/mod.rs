@@ -230,7 +230,8 @@ pub(crate) fn rough_fingerprint(kind: SchemaType, text: &str) -> u64 {
     fingerprint.unwrap_or(0)
 }
 
-/// FNV-1a, with a last step that lets sums of hashes differ.
+/// FNV-1a, followed by a step that mixes the bits. Fingerprints add such hashes up, and the mixing makes it
+/// unlikely that different words give the same sum.
 fn hash(seed: u64, word: &str) -> u64 {
     let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
     let hash = word.bytes().fold(seed ^ 0xcbf2_9ce4_8422_2325, step);

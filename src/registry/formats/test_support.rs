@@ -1,4 +1,4 @@
-//! What the tests of all formats share, and the fuzz target with them.
+//! The checks and sample schemas that the tests of all formats and the fuzz target share.
 
 use super::{Budget, Schema, SchemaType, decode_raw_protobuf, rough_fingerprint};
 

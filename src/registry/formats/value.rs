@@ -10,7 +10,8 @@ use indexmap::IndexMap;
 use super::{Outcome, SchemaError, check_depth, invalid};
 
 const DEPTH_MAX: usize = 200;
-/// This bounds the memory of a record's tree. No schema is long enough to reach it.
+/// This bounds the memory of a `Value` that is parsed from the JSON of a Kafka record. No schema is long
+/// enough to reach it.
 const TOKENS_MAX: usize = 4_000_000;
 
 pub(super) type Members = IndexMap<String, Value>;

@@ -1,4 +1,6 @@
 //! What the comparisons of all formats share: their budget, their messages and their cached verdicts. Pure.
+//!
+//! A comparison checks whether a reader's schema accepts all data of a writer's. If so, the two *fit*.
 
 use std::collections::HashMap;
 use std::fmt::{Display, Write};
@@ -114,7 +116,8 @@ impl<'a, K: Clone + Eq + Hash> Walk<'a, K> {
         fits
     }
 
-    /// Adds to the path, and returns what `leave` needs to undo that.
+    /// Adds at most 100 characters of `step` to the path that messages name, such as `/properties/age`.
+    /// Returns what `leave` needs to undo that.
     pub(super) fn enter(&mut self, step: impl Display) -> usize {
         let length = self.path.len();
         if !self.is_trial {

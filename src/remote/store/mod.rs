@@ -176,7 +176,8 @@ impl SegmentStore {
         })
     }
 
-    /// Returns the segment's custom metadata when all three objects are durable.
+    /// Returns when all three objects are durable. The result is the segment's custom metadata, which the
+    /// caller stores in `__remote_log_metadata`.
     pub(crate) async fn upload(
         &self,
         segment: &RemoteSegment,

@@ -133,6 +133,8 @@ impl Sample {
                 &[],
             );
             if batches.len() % 4 == 3 {
+                // The offset index maps a relative offset to a position, and the time index maps a time to a
+                // relative offset.
                 indexes.offsets.put_u32((base_offset - offsets.start) as u32);
                 indexes.offsets.put_u32(size_bytes as u32);
                 indexes.times.put_i64(base_offset * 10);

@@ -162,6 +162,7 @@ impl Writing<'_> {
             if read > file_bytes {
                 break;
             }
+            // The name is from a reader's view. It is true if the chunks are compressed or encrypted.
             if writer.index.needs_decoding() {
                 let is_last = read == file_bytes;
                 (writer, gathered) = self.write_encoded(piece, is_last, writer, gathered).await?;

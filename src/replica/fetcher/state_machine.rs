@@ -580,6 +580,7 @@ impl ReplicaFetcher {
 }
 
 impl FetcherConfig {
+    /// Doubles with each failure. The 30 only keeps the shift from overflowing.
     fn backoff_after(&self, earlier_failures: u32) -> i64 {
         (FIRST_BACKOFF_MS << earlier_failures.min(30))
             .min(self.backoff_ms)

@@ -28,8 +28,8 @@ use crate::replica::{ClusterLinks, Partition, ReplicaError, ReplicaManager};
 const ABANDON_GRACE: Duration = Duration::from_millis(5);
 /// The pause after a failed attempt to get the connection for which a fetch is abandoned.
 const SECOND_CONNECTION_BACKOFF: Duration = Duration::from_secs(1);
-/// How many partitions of a response are synced at once. So even three fetchers leave threads of their
-/// directory's pool to producers and readers.
+/// How many partitions of a response are synced at once. A log directory may use 16 threads of the blocking
+/// pool, so even three fetchers leave one to producers and readers.
 const SYNCS_AT_ONCE_MAX: usize = 5;
 
 /// Starts a task for every fetcher that the pool creates. A panic in one of them is passed on.
@@ -118,6 +118,7 @@ impl FetcherTask {
             return;
         };
         let response = &mut link.response;
+        // `send_again` is no retry. It sends once, and reuses the memory of the previous fetch.
         let sending = peer.send_again(
             (fetch_version(metadata_version), links.socket_timeout),
             &mut link.request_bytes,
@@ -220,8 +221,8 @@ impl FetcherTask {
     }
 }
 
-/// Tells tiering of each OFFSET_MOVED_TO_TIERED_STORAGE. To the state machine this is an error like any
-/// other, so it asks again until the log has a new beginning.
+/// Tells tiering of each OFFSET_MOVED_TO_TIERED_STORAGE, so that it lets this log begin at the end of a
+/// remote segment. To the state machine this is an error like any other, so it keeps asking until then.
 fn report_tiered_offsets(manager: &ReplicaManager, response: &LeaderResponse) {
     for answer in &response.partitions {
         if answer.error == ErrorCode::OffsetMovedToTieredStorage
@@ -308,6 +309,7 @@ fn may_sync(partition: &Partition, change: &LogChange) -> bool {
         LogChange::Start => false,
         LogChange::Append { records, .. } => {
             let syncs_records = !records.is_empty() && partition.log().syncs_appends();
+            // A log that is being fetched anew may take the old one's place after this append, which syncs.
             syncs_records || partition.may_swap_logs()
         }
         LogChange::Diverged(_) | LogChange::OutOfRange { .. } => true,

@@ -1,8 +1,9 @@
 //! Lets a broker that has handed over its partitions finish the change of leaders before it stops.
 //!
-//! A leader appends until it hears of its successor, which never gets the last of those records. While the
-//! broker runs, it knows that they are not committed, and cuts them like any follower. After a restart it
-//! could not rule out an unclean election in between, so it would set them aside and log an error.
+//! Say that the controller makes B the leader when A and B both end at offset 100. A appends up to 105 before
+//! it hears of that, and B never gets those records. If A fetches from B before it stops, its log is
+//! *matched*: it knows that they are not committed, and truncates them like any follower. After a restart it
+//! could not rule out an unclean election, so it would move them to a folder of their own and log an error.
 
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ impl ReplicaManager {
         let all_matched = async {
             loop {
                 unmatched.retain(|partition| partition.may_have_unmatched_tail());
+                // `is_off` is true only in a test that switches this wait off.
                 if unmatched.is_empty() || is_off(Rule::MatchBeforeShutdown) {
                     return;
                 }

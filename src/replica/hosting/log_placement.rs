@@ -99,8 +99,9 @@ impl ReplicaManager {
                 self.log_manager().log_dirs().len() == 1
             }
             (_, Some(dir)) => **dir == *log.parent_dir(),
-            // The directory id is none of ours: it is LOST for a replica that has withdrawn, and a new disk
-            // has a new id. Then no other directory may have a folder of this partition.
+            // The directory id is none of ours: it is LOST for a replica that has left the ISR because it
+            // could not work, and a new disk has a new id. Then no other directory may have a folder of this
+            // partition.
             (_, None) => self.log_manager().is_only_folder(log),
         };
         // An epoch that this topic has not reached yet must come from an earlier topic.
@@ -164,6 +165,7 @@ impl ReplicaManager {
     ) -> Result<Arc<UnifiedLog>, LogError> {
         let config = self.log_config_of(&name.topic);
         let assigned = registration.directory_of(self.config.node_id);
+        // Only a log that has to be created needs a directory.
         let log_dir = if self.log_manager().get(name).is_some() {
             None
         } else if self.has_accepted_move(name, topic_id, assigned) {

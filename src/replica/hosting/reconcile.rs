@@ -41,8 +41,8 @@ impl MetadataPublisher for ReplicaManager {
         if matches!(&*self.started.borrow(), Some(Err(_))) {
             return;
         }
-        // A snapshot does not prove that a topic was deleted, so the logs of those that it lacks keep their
-        // records.
+        // The delta of a snapshot lists the topics that it lacks as deleted, but proves no deletion. So their
+        // logs are marked, and the deletion below keeps each as a `-stray` folder.
         self.spare_logs_that_a_snapshot_lacks(delta);
         let mut changed = changed_partitions_of(delta, self.config.node_id);
         for resource in delta.changed_configs() {

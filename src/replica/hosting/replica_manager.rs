@@ -359,7 +359,7 @@ impl ReplicaManager {
                     *hosted = HostedPartition::Offline(*topic_id);
                 }
             });
-            // Reads of the partition give another answer from now on.
+            // This makes the fetch sessions that skip the partition as idle read it again, and get the error.
             partition.waiters.on_minor_change();
         }
         for partition in partitions {

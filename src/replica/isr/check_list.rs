@@ -1,8 +1,10 @@
-//! Chooses the partitions that the periodic check looks at, so that idle ones cost next to nothing.
+//! Chooses the partitions that the periodic check looks at, so that idle ones cost next to nothing. That
+//! check finds lagging followers, and local replicas that should leave the ISR or return to it.
 //!
 //! A partition lists itself when something happens that the check could act on: a write, a new role or ISR, a
-//! follower that moves, a confirmation. It stays listed until it is at rest. All others take turns, because
-//! the scrub finds damage and retention can hang without telling the partition.
+//! follower that moves, or a confirmation of its leadership. It stays listed until nothing is under way. All
+//! others take turns, because some troubles come without telling the partition: the background scrub may find
+//! damage in its log, and retention can hang.
 
 use parking_lot::Mutex;
 

@@ -93,7 +93,7 @@ pub enum HandoverAction {
     Withdraw {
         reason: &'static str,
     },
-    /// The fetcher has to ask for its position again.
+    /// The log is to be fetched anew, so the fetcher has to ask for its position again.
     StartRepair,
     Return,
 }

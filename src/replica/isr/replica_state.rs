@@ -318,7 +318,8 @@ impl PartitionState {
                 return None;
             }
             let broker = cluster.broker(follower.replica_id);
-            // Only kavka signs its registration, and only kavka withdraws.
+            // `is_signed` tells by the incarnation id that the broker is a kavka. Apache Kafka never
+            // withdraws.
             has_witness |= broker.is_some_and(|broker| broker.is_signed());
             last_heard_ms = last_heard_ms
                 .max(follower.last_fetch_ms())
@@ -528,7 +529,7 @@ pub struct FollowerProgress {
     deliveries: u32,
     /// The round of confirmation that had begun when the leader last read for it.
     pub(crate) answered_round: u64,
-    /// It has fetched again after the response of this round.
+    /// The latest round that it has confirmed, by fetching again after a response of that round.
     pub(crate) confirmed_round: u64,
     /// When this leader first knew of it as a follower.
     pub(crate) known_since_ms: i64,
@@ -603,7 +604,8 @@ impl FollowerProgress {
     }
 
     /// Under steady load a follower is never at the log end when it fetches. So it also counts as caught up
-    /// at the time of its previous fetch, if it now has all that the leader had then.
+    /// at the time of its previous fetch, if it now has all that the leader had then. For example, if the log
+    /// ended at 100 at the previous fetch, a fetch from 100 is enough, even if the log now ends at 120.
     pub fn record_fetch(&mut self, fetch_offset: LogOffsetMetadata, leader_end_offset: i64, now_ms: i64) {
         self.settle_idle_fetches();
         if let Some(previous) = self.last_fetch

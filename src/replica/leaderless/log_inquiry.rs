@@ -42,7 +42,8 @@ pub(super) struct LogInquiry {
 }
 
 impl LogInquiry {
-    /// The report must have the start and the end of the log.
+    /// The report must have the start and the end of the log, and the partition's present leader epoch, which
+    /// bounds the search.
     pub fn new(report: LogReport) -> Self {
         let mut inquiry = Self {
             phase: InquiryPhase::Done,
@@ -97,7 +98,8 @@ impl LogInquiry {
         // A comparison of logs needs no epochs before one that has a committed record.
         let has_committed_record =
             start_offset < report.high_watermark && start_offset < report.log_end_offset;
-        // One more epoch than a report holds is collected, because `with_epochs` may drop the newest.
+        // One more epoch than a report holds is collected, because `with_epochs` drops the newest if it has
+        // no records.
         let has_enough_epochs = report.epochs.len() > REPORTED_EPOCHS_MAX;
         if is_first || has_committed_record || has_enough_epochs {
             self.phase = InquiryPhase::Done;

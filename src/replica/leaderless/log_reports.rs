@@ -34,6 +34,7 @@ impl ReplicationContext {
             // Intact means that nothing was lost, not even unflushed records.
             is_intact: log.is_directory_intact(),
             log_start_offset: match log.first_damaged_offset() {
+                // With this mark, the log loses the election against one that is otherwise as good.
                 Some(_) => START_OF_A_DAMAGED_LOG,
                 None => log.log_start_offset(),
             },

@@ -376,9 +376,10 @@ impl ReplicaManager {
         Ok(MoveStep::Finishing(pause))
     }
 
-    /// If the old directory fails after the controller was told the new one but before the swap, the
-    /// controller believes the replica to be safe and would leave it the leader. So this assigns the replica
-    /// to the failed directory again. An only replica stays assigned to its copy, which a start adopts.
+    /// Say that a replica moves from A to B. The controller has been told B, and then A fails before the
+    /// swap. The controller sees the replica on a healthy disk, and would leave it the leader. So this
+    /// assigns it to A again. A partition's only replica stays assigned to B, where the next start adopts the
+    /// copy.
     fn report_failed_source(&self, moving: &Move) {
         let (image, index) = (self.metadata.load(), moving.topic_partition.partition);
         let was_told = moving.assignment.load(Ordering::Acquire) != NOT_ASSIGNED;

@@ -23,7 +23,7 @@ use crate::protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDir
 use crate::protocol::{ApiError, ErrorCode};
 use crate::replica::isr::replica_state::UNKNOWN_BROKER_EPOCH;
 
-/// `AssignReplicasToDirsRequest.MAX_ASSIGNMENTS_PER_REQUEST`.
+/// This is Kafka's limit, `AssignReplicasToDirsRequest.MAX_ASSIGNMENTS_PER_REQUEST`.
 const ASSIGNMENTS_PER_REQUEST_MAX: usize = 2250;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -45,7 +45,7 @@ use crate::record::effort::Effort;
 const STUCK_MS: i64 = 20;
 /// The number of threads of the blocking pool that one directory may hold.
 pub const POOLED_A_DIR_MAX: usize = 16;
-/// A directory runs as many long jobs at once as there are processors, within these bounds.
+/// A directory runs as many long jobs at once as the gate has slots, within these bounds.
 const LONG_JOBS_PER_DIR_MIN: usize = 2;
 const LONG_JOBS_PER_DIR_MAX: usize = 8;
 
@@ -103,6 +103,7 @@ struct DirGate {
 pub struct DiskGate {
     clock: Arc<dyn Clock>,
     dirs: Vec<DirGate>,
+    /// `iter` begins with the slot of the calling thread.
     slots: Striped<Slot>,
     has_slots: bool,
     progress: Progress,

@@ -1,9 +1,10 @@
 //! Lets a leader find out, without a clock, that it had not been replaced when a request arrived.
 //!
-//! A replica stops fetching from its leader before it follows another or leads itself. So the leader ends the
-//! waiting fetches of its followers, and each fetch that comes after that response proves that its sender
-//! still followed. A fetch that merely arrives late would prove nothing. This costs one round trip, which
-//! concurrent requests share. Each such proof is a numbered *round*.
+//! A replica stops fetching from its leader before it follows another or leads itself. So when the request
+//! arrives, the leader begins a numbered *round* and answers the waiting fetches of its followers. A follower
+//! sends its next fetch only after that answer, which proves that it still followed after the request had
+//! arrived. Any other fetch proves nothing, because it may have been sent earlier and be late. A round costs
+//! one round trip, which concurrent requests share.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ impl Partition {
             (state.leader_epoch(), state.begin_confirmation())
         };
         self.waiters.wake_followers();
-        // The next periodic check of ISRs and disks is to look at this partition.
+        // The periodic check must see this partition, to drop from the ISR a follower that never confirms.
         self.list_for_check();
         let confirmed = async {
             loop {
@@ -36,6 +37,8 @@ impl Partition {
         confirmed.unwrap_or(Err(ReplicaError::RequestTimedOut))
     }
 
+    /// True once the followers that have not confirmed `round` cannot have committed under another leader:
+    /// they are fewer than `min.insync.replicas`, or none of them is in the ISR.
     fn is_confirmed(&self, leader_epoch: i32, round: u64) -> Result<bool, ReplicaError> {
         let state = self.state();
         if !state.has_led_since(leader_epoch) {

@@ -55,7 +55,7 @@ impl Partition {
     /// the partition's, because the leader has checked no other position against its own log.
     pub(crate) fn apply_update(&self, update: &LogUpdate) -> Result<Option<FollowerPosition>, ReplicaError> {
         let (_role, mut following) = (self.role.read(), self.updating.lock());
-        // The periodic check must find a write that hangs.
+        // The periodic check of health looks at the listed partitions, and must find this write if it hangs.
         self.list_for_check();
         let is_leader = self.state_in_epoch(update.leader_epoch)?.is_leader();
         if is_leader || self.stopped.get().is_some() {

@@ -14,7 +14,7 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 /// A future log that gets each record before the record is acknowledged.
 ///
 /// A move needs this before it tells the controller. Once the metadata names a future log's directory, a
-/// start of Apache Kafka deletes the current log in its favour without comparing the two. Kavka adopts it
+/// start of Apache Kafka deletes the current log in its favour without comparing the two. kavka adopts it
 /// too, if the old directory has failed.
 pub(super) struct Mirror {
     future: Weak<UnifiedLog>,
@@ -147,6 +147,8 @@ impl Partition {
         Ok(true)
     }
 
+    /// Makes `copy` the partition's log. Its batches may lie at other positions in its files, so the
+    /// positions that were noted for the followers are forgotten.
     pub(super) fn adopt_copy(&self, copy: Arc<UnifiedLog>) {
         self.swap_log(copy);
         *self.mirror.lock() = None;

@@ -32,7 +32,8 @@ pub(super) fn has_gap(records: &Bytes, mut offset: i64) -> bool {
     false
 }
 
-/// Only compaction takes records out of a batch. A gap between batches may also be damage.
+/// True if a batch lacks some of its records. That proves compaction, whereas a gap between batches may also
+/// be damage.
 pub(super) fn has_thinned_batch(records: &Bytes) -> bool {
     Batches::of_bytes(records)
         .map_while(Result::ok)

@@ -327,6 +327,8 @@ impl Partition {
     fn make_follower(&self, registration: &Arc<PartitionRegistration>, is_new_epoch: bool) {
         let was_leader = self.state().is_leader();
         if was_leader {
+            // These batches may be truncated. If this broker leads again, later batches of their producers
+            // must not overtake them.
             self.refuse_uncommitted_batches();
         }
         self.state().follow(registration, self.log().high_watermark());

@@ -88,7 +88,8 @@ impl Partition {
             OffsetSpec::EarliestPendingUpload => {
                 let mut offset = self.tiered_offset(&log, spec)?;
                 if isolation.is_none() {
-                    // Another broker asks, and will act on the answer, so it gets a more cautious one.
+                    // A follower skips the records below this answer. So for a broker it is capped at the end
+                    // of what remote storage has.
                     offset = self.pending_upload_for_broker(&log, offset)?;
                 }
                 return with_epoch(offset);

@@ -227,8 +227,9 @@ impl Partition {
         let has_new_offsets = has_moved || follower.log_start_offset != request.log_start_offset;
         // With reads from followers, a follower's offsets decide whether consumers are sent to it.
         let affects_consumers = self.context.config.has_follower_reads && has_new_offsets;
-        // A session does not read a partition that it has parked. So if the partition is parked, this fetch
-        // may be an old one that overwrites the follower's position, and the session must state that anew.
+        // The follower's session does not read a partition that it has parked. So a read of a parked one may
+        // be a late, old fetch, which sets the follower's position back, say from 100 to 90. The session must
+        // then read the partition again, which notes 100 anew. `on_minor_change` below makes it do so.
         let others_must_read_again = follower.is_parked() || affects_consumers;
         follower.broker_epoch = params.replica_epoch;
         follower.log_start_offset = request.log_start_offset;

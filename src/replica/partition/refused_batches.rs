@@ -29,7 +29,8 @@ const EARLY_BATCHES_MAX: usize = 20_000;
 const TOPIC_LENGTH_MAX: usize = 249;
 /// Only requests that were in flight at the refusal can overtake, and clients give those up sooner than this.
 const REMEMBER_MS: i64 = 120_000;
-/// Four batches can be in flight behind a refused one, and four more on a connection that was given up.
+/// A producer has up to five batches in flight. So four can be behind a refused one, and four more on a
+/// connection that was given up.
 const REPEATS_MAX: u8 = 8;
 
 /// The earliest refused batch of one producer.
@@ -175,6 +176,7 @@ enum TopicKey {
 pub(crate) struct EarlyBatches {
     /// The key is a topic, a partition and a producer id.
     batches: BTreeMap<(TopicKey, i32, i64), Refusal>,
+    /// When outdated batches are next removed. That visits all of them, so it is not done for each refusal.
     next_expiry_ms: i64,
 }
 

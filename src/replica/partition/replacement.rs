@@ -51,8 +51,9 @@ impl Partition {
             .is_none_or(|following| following.replacement.is_some())
     }
 
-    /// True if the fetched records have a gap that may hide a dropped tombstone. It also keeps `first_copy`
-    /// up to date: gaps are harmless while a log is copied from its start without a long pause.
+    /// True if the fetched records have a gap that may hide a dropped tombstone. Gaps are harmless during a
+    /// *first copy*, in which an empty log is filled from one leader without a long pause. This call also
+    /// begins and ends that `first_copy`.
     pub(super) fn check_for_missed_compaction(
         &self,
         following: &mut Following,
@@ -89,8 +90,8 @@ impl Partition {
         };
         let is_first_copy = first_copy.on_response(leader, now_ms, config.delete_retention_ms);
         let has_suspect_gap = !is_first_copy && has_gap(records, end_offset);
-        // A large log is fetched anew only if its last write is old enough for a tombstone to have expired
-        // since.
+        // `may_hide_deletions` is always true for a small log. For a large one it is true only if its last
+        // write is old enough for a tombstone to have expired since.
         let has_missed = has_suspect_gap
             && (config.is_compacted() || was_compacted())
             && may_hide_deletions(log.size_in_bytes(), age_ms(), config.delete_retention_ms);
@@ -109,6 +110,7 @@ impl Partition {
         self.discard_replacement(following);
         let is_repair = false;
         self.begin_replacement(following, is_repair)?;
+        // This doubles the least pause that the new copy survives, so that even a slow copy comes to an end.
         following.first_copy.on_new_attempt();
         Ok(())
     }

@@ -2,6 +2,7 @@
 //! tiered.
 //!
 //! "The store" is remote storage. The *catalog* is the list of its segments, from `__remote_log_metadata`.
+//! During a move between log directories, `update_mirror` repeats a change of the log in its future log.
 
 use std::sync::atomic::Ordering;
 use std::task::Waker;
@@ -223,6 +224,7 @@ impl Partition {
     ) -> Result<(), ReplicaError> {
         let (_role, following) = (self.role.read(), self.updating.lock());
         let is_leader = self.state_in_epoch(leader_epoch)?.is_leader();
+        // This is the log that gets the fetched records: the current one, or one that is to replace it.
         let log = self.growing_log(&following);
         if is_leader || self.stopped.get().is_some() || log.log_end_offset() >= beginning.offset {
             return Ok(());

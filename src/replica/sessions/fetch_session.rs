@@ -158,6 +158,7 @@ struct FetchSession {
     /// The number of partitions with which the session is entered in the eviction sets.
     cached_size: usize,
     /// What waits for news of the parked partitions. It is only kept here, so that it ends with the session.
+    /// No panic is caught here: the wrapper only keeps this field from making the shard lose `UnwindSafe`.
     idle: Option<AssertUnwindSafe<Arc<IdlePartitions>>>,
 }
 
@@ -262,7 +263,7 @@ impl FetchSessionShard {
         }
     }
 
-    /// Like `new_context`, but it leaves the partitions where they are. `on_named` gets each partition of the
+    /// Like `new_context`, but it returns no list of the partitions. `on_named` gets each partition of the
     /// session that the request names or forgets.
     pub(super) fn apply(
         &mut self,

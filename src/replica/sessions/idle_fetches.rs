@@ -5,9 +5,10 @@
 //! in the ISR. So the partition is *parked*: requests skip it, the session notes their time once, and the
 //! partition looks that time up when it needs it.
 //!
-//! The session ends this for a partition *before* it notes the time of a request that names or forgets the
-//! partition, that follows a change of it such as an append, or that comes from another broker or broker
-//! epoch.
+//! A request must not count for a partition that it names or forgets, or that has changed since it was
+//! parked. Nor may it count if it comes from another broker or broker epoch. So the session drops the
+//! partition's guard *before* it notes such a request's time. With requests at the times 10 and 20 and an
+//! append between them, the last one that counts is that at 10.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

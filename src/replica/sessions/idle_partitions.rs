@@ -116,9 +116,10 @@ struct ParkedPartitions {
     by_number: OwnKeyMap<PartitionNumber, ParkedPartition>,
     /// The epoch that the session's newest request has given it.
     epoch: i32,
-    /// Equal to the sender of that request in all that decides an answer. Its limits and times may be older.
+    /// Who sent that request. It is replaced only when the answers could differ, so the limits on bytes and
+    /// on the wait in its `params` may be those of an earlier request.
     reader: SessionReader,
-    /// The memory of the last request, for the next.
+    /// The emptied buffers of the last request, which the next one reuses.
     spare: FetchWork,
 }
 
@@ -198,6 +199,7 @@ impl IdlePartitions {
     }
 
     /// Parks the partitions of the `quiet` answers, which the fetcher knows, unless they have changed since.
+    /// An answer is *quiet* if it tells nothing but the partition's offsets.
     pub fn park(&self, manager: &ReplicaManager, quiet: &[SessionResponse]) {
         let mut parked = self.parked.lock();
         let mut shard = manager.fetch_sessions().shard_of(self.session_id);
@@ -418,7 +420,7 @@ impl SessionFetch {
         Ok(())
     }
 
-    /// Leaves the memory of this request to the session's next one.
+    /// Leaves the buffers of this request to the session's next one.
     pub(super) fn leave(&self, work: FetchWork) {
         let spare = work.emptied();
         self.idle.parked.lock().spare = spare;

@@ -138,6 +138,7 @@ impl<'a> OpenFetch<'a> {
 impl Drop for OpenFetch<'_> {
     fn drop(&mut self) {
         if let Some(session) = &self.session {
+            // The session keeps the list's memory for its next request.
             session.leave(std::mem::take(&mut self.work));
         }
     }

@@ -45,7 +45,7 @@ impl<'a> OtherReplica<'a> {
         if broker_id == asking_id {
             return None;
         }
-        // The leader is asked like a follower, but for the id in the requests.
+        // Only the replica id in the requests differs from that for a follower.
         let follower = Self::follower(tiering, links, partition, broker_id, leader_epoch)?;
         Some(Self {
             asking_id,

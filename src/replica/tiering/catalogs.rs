@@ -19,8 +19,9 @@ use crate::replica::PartitionKey;
 
 const INFLATED_BATCH_BYTES_MAX: usize = 16 << 20;
 
-/// A counter that stands for time. A caller that needs a fresh catalog gets a new moment from `refresh`. The
-/// partition's end is then asked for, and once the reading reaches it, `log_as_of` answers for that moment.
+/// A counter that stands for time. Say that a caller needs a fresh catalog, and `refresh` gives it moment 7.
+/// The partition's end is then asked for, and is offset 120, so `Position::end` becomes `(7, 120)`. Once the
+/// reading reaches 120, `complete_at` becomes 7, and `log_as_of` answers for that moment.
 pub(super) type Moment = u64;
 const FIRST_MOMENT: Moment = 1;
 
@@ -207,7 +208,8 @@ pub(super) fn events_in(records: &Bytes, mut position: Position) -> (Vec<(i64, E
         if !crc_is_valid(&batch) {
             break;
         }
-        // An intact batch that cannot be read is not a broker's, and must not stop the catalog for good.
+        // No broker writes a batch that has a right checksum but cannot be read. Such a batch is skipped, so
+        // that it does not stop the catalog for good.
         let records = records_of_bounded(&batch, INFLATED_BATCH_BYTES_MAX)
             .into_iter()
             .flatten();

@@ -1,7 +1,8 @@
-//! A leader's copies: one segment after the other, for as long as one is due.
+//! A leader uploads closed segments to the remote store, one after the other, for as long as one is due.
 //!
 //! The *catalog* is what this broker has read of `__remote_log_metadata`, the topic that lists the remote
-//! segments. A failed copy is marked there and deleted, and then tried again under a new id.
+//! segments. A *copy* is one upload, with its objects. A failed copy is marked in that topic and deleted, and
+//! then tried again under a new id.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -117,7 +118,7 @@ impl Copier {
             .write(key, [Event::Announced(segment.clone())].into_iter())
             .await?;
         let uploaded = tiering.parts.store.upload(&segment, self).await;
-        // Other partitions go on while this one waits for the store or the topic to come back.
+        // Other partitions go on while this one waits for the store or `__remote_log_metadata` to come back.
         drop((slot, self.copy.take()));
         match uploaded {
             Ok(custom_metadata) => segment.custom_metadata = custom_metadata,
@@ -170,7 +171,8 @@ impl Copier {
     }
 
     /// Opens the segment that is due into `copy`, and describes it. It also tells the log how far it is
-    /// copied.
+    /// copied, which lets local retention delete up to there. The `outline` is the state of the log at one
+    /// moment.
     async fn open_next(&mut self) -> Result<Option<RemoteSegment>, TierError> {
         let (tiering, id, log) = (&self.tiering, self.partition.id(), self.partition.log());
         let outline = outline_of(&self.manager, &self.partition, &log).await?;

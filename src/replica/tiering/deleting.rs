@@ -86,6 +86,8 @@ impl Tiering {
         self.write(key, events.into_iter()).await
     }
 
+    /// Deletes the objects of segments that are marked `DeleteStarted`, and marks them `DeleteFinished`.
+    /// After a failure, the segments before the failed one still get that mark.
     pub(super) async fn delete_marked(
         &self,
         key: PartitionKey,

@@ -2,7 +2,8 @@
 //! leader epochs and the producers that this segment has kept.
 //!
 //! The *catalog* is this broker's list of the remote segments. A *retired* segment is from before tiering was
-//! last switched off, and its deletion may be under way.
+//! last switched off, and its deletion may be under way. `leader.end_of(e)` asks for the leader's largest
+//! epoch up to `e`, and the offset at which that ends.
 
 use std::sync::Arc;
 
@@ -37,7 +38,8 @@ pub(super) async fn run(
                 .get("follower.fetch.last.tiered.offset.enable")
                 .unwrap_or(false);
         let mut found = beginning(tiering, &partition, &mut leader, skips_tiered).await;
-        // If the segment for the later beginning is lost, the leader's local start is tried.
+        // If the store has lost the segment before the first offset that is not uploaded, the follower begins
+        // at the leader's local start instead.
         if skips_tiered && found.as_ref().is_err_and(TierError::is_lost_object) {
             let skips_tiered = false;
             found = beginning(tiering, &partition, &mut leader, skips_tiered).await;
@@ -52,6 +54,7 @@ pub(super) async fn run(
             .gate
             .run(&partition.log().parent_dir(), waits_for_disk, begin)
             .await;
+        // The gate runs disk work on the blocking pool, and gives `None` only if the runtime shuts down.
         Ok::<_, TierError>(begun.unwrap_or(Err(ReplicaError::RequestTimedOut))?)
     };
     tiering.meters.add(&name.topic, TierMeter::JoinRequests, 1);

@@ -34,6 +34,7 @@ pub(super) async fn run(job: Job, manager: Arc<ReplicaManager>, partition: Arc<P
         if let Err(error) = lead.await {
             losses += u32::from(error.is_lost_object());
             let name = partition.topic_partition();
+            // `warn` puts "tiered storage cannot" before these words.
             warn(
                 &format!("tell where {name} ends, which takes no requests until then"),
                 &error,

@@ -62,6 +62,7 @@ pub(super) struct Lags {
 impl Lags {
     /// `situation` is the local log with its remote segments, and `garbage` are those that are to be deleted.
     pub(super) fn of(situation: &Situation<'_>, garbage: &[Arc<RemoteSegment>]) -> Self {
+        // Remote segments may overlap. Their pieces have each offset of the log at most once.
         let pieces = situation
             .remote
             .pieces(situation.log.log_start_offset..i64::MAX, &situation.log.epochs);

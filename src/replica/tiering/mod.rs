@@ -68,7 +68,7 @@ pub(in crate::replica) use reading::RemoteFetch;
 const TASK_INTERVAL: &str = "remote.log.manager.task.interval.ms";
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
 const NO_CATALOG: TierError = TierError::NotYet("__remote_log_metadata has not been read to its end");
-/// A store that is down fails the job of each partition.
+/// Allows 10 warnings a minute, because a store that is down fails the job of each partition.
 static WARNINGS: LogLimiter = LogLimiter::new(10, 60_000);
 
 #[derive(Debug, thiserror::Error)]
@@ -287,8 +287,9 @@ impl Tiering {
     }
 }
 
-/// Kafka's tools take an id whose text begins with a dash for a flag, and a clear top bit rules that out. The
-/// lower bound keeps clear of the reserved ids.
+/// Kafka's tools take an id whose base64 text begins with a dash for a flag. A dash stands for the bits
+/// 111110, so the upper bound keeps the top bit clear. The lower bound avoids the small ids that Kafka
+/// reserves.
 fn new_segment_id() -> Uuid {
     Uuid::from_u128(fastrand::u128(1 << 64..1 << 127))
 }

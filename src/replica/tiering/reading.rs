@@ -218,8 +218,9 @@ impl RemotePart<'_> {
         let tiering = self.tiering;
         if error.is_loss() {
             let offsets = piece.segment.offsets.start..piece.offsets.end;
-            // The loss is forgotten when a read gets beyond `failed_offset`. An object is missing as a whole,
-            // so for a missing one that is the segment's start: any read shows that the object is back.
+            // `note_read` forgets the loss when a read gets beyond `failed_offset`. Say that a segment begins
+            // at 100, and a read at 150 fails. If its object is missing, any read from 100 on shows that it
+            // is back. If the object is damaged, a read must get beyond 150.
             let failed_offset = match error {
                 StoreError::Missing(_) => offsets.start,
                 _ => piece.offsets.start,

@@ -21,7 +21,8 @@ const LIMITS: ReadLimits = ReadLimits {
     max_bytes: 1 << 20,
     min_one_batch: true,
 };
-/// After this many failed reads in a row, which take about ten seconds, other partitions get their turn.
+/// After this many retries of a read, other partitions get their turn. The pause grows by 100 ms with each
+/// failure, so they take about twelve seconds.
 const FAILURES_MAX: u32 = 14;
 /// Each pass copies what was appended during the one before, so that little is left for the swap.
 const LOCAL_PASSES: usize = 3;
@@ -41,9 +42,9 @@ pub(super) fn end_of_last_hole(remote: &RemoteLog, log: &UnifiedLog) -> Option<i
     remote.end_of_last_hole(offsets).max(unreadable_end)
 }
 
-/// Asks the leader for its local log start offset, and notes it in the log. `outline` is the log as it was
-/// before the question, so that the answer is dropped if tiering has been switched since. `hole_end` is from
-/// `end_of_last_hole`.
+/// Asks the leader for its local log start offset, and notes it in the log. It also decides whether this
+/// replica counts as damaged. `outline` is the log as it was before the question, so that the answer is
+/// dropped if tiering has been switched since. `hole_end` is from `end_of_last_hole`.
 pub(super) async fn compare_with_leader(
     job: &Job,
     (manager, links): (&ReplicaManager, &ClusterLinks),

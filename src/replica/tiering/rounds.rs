@@ -1,11 +1,12 @@
 //! Looks at each tiered partition once in an interval, and at once when its role or its policy has changed.
 //!
-//! A round never waits for the store. So retention goes on while copies hang.
+//! A *copy* is the upload of a segment to the remote store. A round never waits for the store, so retention
+//! goes on while copies hang.
 //!
 //! The *catalog* lists the segments in the remote store, and is read from `__remote_log_metadata`. An
-//! *outline* is a copy of a local log's offsets, segments and epochs. A `Situation` pairs the two, and
-//! decides. Work with the store runs as a *job*. `begin_job` returns `None` while the partition has one of
-//! that kind.
+//! *outline* is a snapshot of a local log's offsets, segments and epochs. A `Situation` pairs the two, and
+//! decides what to copy and to delete. Work with the store runs as a *job*. `begin_job` returns `None` while
+//! the partition has one of that kind. A `Join` job makes a log go on behind the store's records.
 //!
 //! A log has a *policy* while its topic is tiered. When tiering is switched off, the leader writes a
 //! *barrier* into the catalog, which *retires* the segments before it: their deletion may be under way.
@@ -160,6 +161,8 @@ impl Rounds<'_> {
             }
             let (policy, catalogs) = (log.tier_policy(), &self.tiering.catalogs);
             if policy.is_some() {
+                // `refresh` asks for the catalog to be read up to now. It returns a number for this moment,
+                // which becomes the log's `tiered_since`.
                 log.begin_tiering(|| catalogs.refresh(key));
             }
             // `None` means that the catalog has not been read far enough. For a tiered log, the catalog must
@@ -315,9 +318,9 @@ impl Rounds<'_> {
         if hole_end.is_none() {
             partition.set_lacks_records(log, false);
         }
-        // Records that only retired segments hold may leave this disk only if they lie below the leader's
-        // first local offset, where nobody deletes those segments. So a log that they hold back asks for that
-        // offset.
+        // A retired segment is safe from deletion only below the leader's first local offset. So if local
+        // retention is held back because the store has the next records only in retired segments, the job
+        // asks the leader for that offset.
         let asks_leader = hole_end.is_some() || (is_tiered && situation.is_held_back_by_retired());
         // The barrier must be written, and the log start must have reached `given_up_until`. The barrier
         // gives up the records below that offset, because no replica had them on its disk.

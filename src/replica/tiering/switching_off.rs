@@ -122,8 +122,9 @@ impl Leader<'_> {
     async fn advance(&self, mut remote: Arc<RemoteLog>) -> Result<Vec<Arc<RemoteSegment>>, TierError> {
         let (log, key) = (self.partition.log(), self.partition.id().key());
         if remote.is_all_retired() {
-            // An earlier barrier has given up the records below its offset. The start stops at this disk's
-            // first record, because a log that has come back shorter has other records at these offsets.
+            // An earlier barrier has given up the records below its offset, so the log start is raised to
+            // that offset. But it is not raised beyond this disk's first record, because a log that has come
+            // back shorter has other records at these offsets.
             let given_up_until = remote.given_up_until.min(log.local_log_start_offset());
             self.raise_start(given_up_until).await?;
         }
@@ -269,7 +270,8 @@ impl Leader<'_> {
     }
 }
 
-/// True if the replica may count on copies. One that does not has no offset for this question.
+/// True if the replica may count on copies. Any other replica answers a ListOffsets for
+/// `EARLIEST_PENDING_UPLOAD` without an offset.
 async fn is_tiered(replica: &mut OtherReplica<'_>) -> Result<bool, TierError> {
     match replica.offset_if_any(EARLIEST_PENDING_UPLOAD).await {
         // An older Apache Kafka cannot say.

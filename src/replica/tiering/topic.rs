@@ -88,6 +88,7 @@ pub(super) async fn follow(tiering: &Arc<Tiering>, links: &Arc<ClusterLinks>) {
         note_creation(tiering, &image, created.as_ref().err());
         if let Err(error) = created {
             warn("create its topic", &error);
+            // The cap keeps a long interval from delaying the next attempt.
             tokio::time::sleep(tiering.interval().min(Duration::from_secs(5))).await;
         }
         tokio::time::sleep(LOOK_INTERVAL).await;
@@ -130,7 +131,8 @@ fn has_tiered_topic(image: &MetadataImage) -> bool {
     })
 }
 
-/// Keeps the failure for the broker's report, or forgets the last one.
+/// Keeps the failure for the broker's report, or forgets the last one. `after` carries over the time at which
+/// the failures in a row began.
 fn note_creation(tiering: &Tiering, image: &MetadataImage, error: Option<&TierError>) {
     let mut known = tiering.troubles.failed_creation.lock();
     *known = error.map(|error| {
@@ -254,7 +256,7 @@ async fn read_from(tiering: Arc<Tiering>, links: Arc<ClusterLinks>, leader: i32)
             Ok(()) => failures = 0,
             Err(error) => {
                 failures = failures.saturating_add(1);
-                // A few failures are normal while a leader changes.
+                // A few failures are normal while a leader changes, so only every 20th in a row is logged.
                 if failures.is_multiple_of(20) {
                     warn("read its topic", &error);
                 }

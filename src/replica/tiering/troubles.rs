@@ -25,8 +25,8 @@ const MARKS_MAX: usize = 64;
 #[derive(Debug, Default)]
 struct Backlog {
     bytes: u64,
-    /// A mark is an offset and a time: the records from the previous mark up to that offset have waited since
-    /// then. The oldest come first.
+    /// A mark is an end offset and a time, and the oldest comes first. With `(10, 1000)` and `(20, 2000)`,
+    /// the uncopied records below 10 have waited since 1000, and those from 10 to 19 since 2000.
     marks: VecDeque<(i64, i64)>,
 }
 

@@ -100,7 +100,8 @@ impl FetchedPartition {
         })
     }
 
-    /// Reads the partition. The caller has passed the disk gate.
+    /// Reads the partition. The caller has passed the *disk gate*, which decides whether file work may run on
+    /// this worker or must go to the blocking pool.
     fn read(&mut self, partition: Arc<Partition>, params: &FetchParams, limits: ReadLimits, kind: PassKind) {
         let events = partition.waiters.events();
         let read = partition.fetch_records(params, &self.answer.request, limits, kind == PassKind::First);

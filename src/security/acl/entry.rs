@@ -9,7 +9,8 @@ pub const CLUSTER_NAME: &str = "kafka-cluster";
 /// As a literal name it stands for every resource of its type, and as a host for every address.
 pub(super) const WILDCARD: &str = "*";
 
-/// The numbers by which requests and records name the parts of an ACL.
+/// The numbers by which requests and records name the parts of an ACL. Pattern types, permission types and
+/// operations are numbered separately, so the values repeat.
 pub mod codes {
     use std::ops::RangeInclusive;
 

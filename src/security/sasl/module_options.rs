@@ -94,7 +94,8 @@ pub(super) fn built_in_class(
     }
 }
 
-/// Returns the path of a `file:` URL. Like Kafka, it does not decode percent signs.
+/// Returns `/a/b` for `file:/a/b`, `file:///a/b` or `file://host/a/b`. Like Kafka, it does not decode percent
+/// signs.
 pub(super) fn path_of_file_url(url: &str) -> Option<PathBuf> {
     let (scheme, rest) = url.split_once(':')?;
     let path = match rest.strip_prefix("//") {

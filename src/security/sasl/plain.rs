@@ -40,6 +40,7 @@ impl ServerMechanism for PlainServer {
 impl ServerExchange for PlainServer {
     fn step(&mut self, token: &[u8], _: i64) -> Result<ServerStep, SaslError> {
         let text = java_text::decode(token);
+        // A fourth part takes any surplus, so that a message with too many parts is refused.
         let parts: Vec<&str> = text.splitn(4, '\0').collect();
         let [authorization_id, username, password] = parts[..] else {
             return Err(SaslError::Refused(format!(

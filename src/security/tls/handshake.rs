@@ -1,6 +1,8 @@
 //! Drives a handshake of rustls over a socket.
 //!
-//! It reads record by record, so that the first request stays in the socket for the session.
+//! It reads record by record, so that the first request stays in the socket for the session. After the
+//! handshake, `dangerous_into_kernel_connection` makes rustls hand over the keys. Despite that name, they go
+//! to our own `TlsSession`, whether or not the kernel encrypts.
 
 use std::io;
 use std::sync::Arc;
@@ -121,7 +123,7 @@ fn no_key() -> HandshakeError {
     HandshakeError::Io(RecordError::NoKey.into())
 }
 
-/// Makes a handshake between two configurations without a socket.
+/// Makes a handshake without a socket, to check that two configurations accept each other.
 pub(super) fn rehearse(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> Result<(), HandshakeError> {
     const ROUND_TRIPS_MAX: usize = 4;
     let name = ServerName::from(std::net::IpAddr::from([127, 0, 0, 1]));

@@ -44,7 +44,8 @@ pub(super) fn is_for_host(certificate: &X509Certificate<'_>, host: &str) -> bool
         || common_name_for_host(certificate, host).is_some()
 }
 
-/// A star stands for a part of one label, but not of the last.
+/// A star stands for a part of one label, but not of the last. So `*.a.com` and `b*.a.com` match `b1.a.com`,
+/// but `*.com` and `b1.a.*` do not.
 fn is_match(pattern: &str, host: &str) -> bool {
     let (pattern, host) = (
         pattern.to_ascii_lowercase(),

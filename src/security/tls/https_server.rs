@@ -30,6 +30,7 @@ impl HttpsServerTls {
         properties: &BTreeMap<String, String>,
         alias: Option<String>,
     ) -> Result<Self, ConfigError> {
+        // Despite its name, `of_client` serves here too: it holds the properties without a node's checks.
         let config = KafkaConfig::of_client(properties)?;
         let settings = ListenerSettings::new(&config, "HTTPS");
         let has_sasl = false;

@@ -1,4 +1,6 @@
-//! What the client of a remote store trusts: the system's authorities and the JVM's trust store together.
+//! What the client of a remote store trusts: the system's authorities and the JVM's trust store together. No
+//! JVM runs, but kavka reads the options that Kafka's would get from the environment, such as
+//! `-Djavax.net.ssl.trustStore`.
 //!
 //! A server passes if either of two verifiers accepts it. The first follows the rules of the web, as the
 //! clouds' own tools do. The second follows Java's rules, which also take a self-signed certificate that is

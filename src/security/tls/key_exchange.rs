@@ -41,7 +41,8 @@ pub(super) fn groups() -> [ExchangeGroup; 7] {
     ]
 }
 
-/// rustls lacks this group. In TLS 1.2, a server shows a key on P-521 only to a client that offers it.
+/// rustls lacks this group. It is needed in TLS 1.2, where a server uses a certificate with a P-521 key only
+/// if the client offers this group.
 #[derive(Debug)]
 struct P521Group;
 

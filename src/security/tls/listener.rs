@@ -402,6 +402,7 @@ impl ListenerTls {
         let verifies_peers = self.is_outbound || options.client_auth != ClientAuth::None;
         let new = settings.load(verifies_peers)?;
         if !is_start {
+            // These are Kafka's rules for a replacement, such as that a certificate keeps its names.
             self.rules.check(old, &new)?;
         }
         // Two brokers that both have the new stores must be able to connect.

@@ -19,8 +19,8 @@ pub(super) fn allow(
     certificate: &X509Certificate<'_>,
     host: Option<&str>,
 ) -> bool {
-    // The host itself is checked first, because a wildcard may lie outside of all excluded names and still
-    // match an excluded host.
+    // The host itself is checked first. If `a.example.com` is excluded, the name `*.example.com` lies outside
+    // of that subtree, but it still matches that host.
     if let Some(host) = host
         && host.parse::<IpAddr>().is_err()
         && is_for_host(certificate, host)
@@ -131,8 +131,9 @@ fn compare<'a>(
         .collect()
 }
 
-/// Like `is_within`, but a subject is excluded in any type of string. Java compares some types by their
-/// bytes, so a certificate could otherwise get an excluded principal by choosing another type.
+/// Like `is_within`, but a subject matches whichever ASN.1 string types hold its values, such as UTF8String
+/// or BMPString. Java compares some types by their bytes, so a certificate could otherwise get an excluded
+/// principal by choosing another type.
 fn is_excluded_by(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
     match (name, base) {
         (GeneralName::DirectoryName(name), GeneralName::DirectoryName(base)) => {

@@ -270,6 +270,7 @@ fn protocols(settings: &ListenerSettings<'_>) -> Result<Vec<&'static SupportedPr
     }
 }
 
+/// rustls's `TLS13_AES_128_GCM_SHA256` is `TLS_AES_128_GCM_SHA256` in Java.
 fn java_name(suite: &SupportedCipherSuite) -> String {
     suite
         .suite()

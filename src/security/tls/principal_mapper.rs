@@ -77,6 +77,8 @@ pub(crate) fn pattern_warnings(rules: &str) -> Vec<String> {
         .collect()
 }
 
+/// Returns the first rule of `text`, and the text after its comma. The rule `RULE:^CN=(.*?),.*$/$1/L` has a
+/// pattern, a replacement and a change to lower case, and turns `CN=Ada,O=x` into `ada`.
 fn parse_rule(text: &str) -> Result<(MappingRule, &str), MappingRuleError> {
     let invalid = || MappingRuleError::Syntax(text.to_owned());
     let Some(rule) = text.strip_prefix("RULE:") else {
@@ -125,6 +127,7 @@ mod principal_mapper_test {
                 Some("WRITER_X/WRITER2$4"),
             ),
             (r"RULE:\QCN=\E(?<n>\p{Alpha}+).*/${n}/", Some("Writer")),
+            // `.*` matches twice: the whole name, and the empty text at its end.
             ("RULE:.*/x/", Some("xx")),
             ("RULE:CN=(.*?)/$1/", Some("Writer,OU=a/b")),
             ("RULE:CN=Writer/x/", None),

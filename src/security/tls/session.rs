@@ -27,7 +27,7 @@ use crate::io::platform;
 /// for each record, so it gets copies from a read-ahead buffer.
 const IN_PLACE_FROM: usize = 2 * RECORD_BYTES_MAX;
 const READ_AHEAD_BYTES: usize = 4 * RECORD_BYTES_MAX;
-/// Java replaces a key of TLS 1.3 after as many bytes. RFC 8446 allows 2^38.5 for AES-GCM.
+/// Java too replaces a key of TLS 1.3 after this many bytes. RFC 8446 allows 2^38.5 for AES-GCM.
 pub(super) const TLS13_KEY_BYTES_MAX: u64 = 1 << 37;
 /// Each message uses the cipher for up to two blocks more than its length.
 const MESSAGE_OVERHEAD_BYTES: u64 = 32;

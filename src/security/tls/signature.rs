@@ -326,6 +326,7 @@ fn rsa_bits(encoded: &[u8]) -> Option<u32> {
     RSA_BITS.contains(&bits).then_some(bits)
 }
 
+/// The key for the crate `rsa`. Returns `None` if it is invalid, or its exponent has more than 8 bytes.
 fn short_key(encoded: &[u8]) -> Option<rsa::PublicKey> {
     let numbers = rsa_numbers(encoded).filter(|[_, exponent]| (1..=8).contains(&exponent.len()))?;
     let [modulus, exponent] = numbers.map(BoxedUint::from_be_slice_vartime);

@@ -23,7 +23,7 @@ use super::jvm_guards::JvmGuards;
 use super::signature::{SUPPORTED_KEYS, SignatureFault, SignatureMethod, SubjectKey};
 use super::{der, host_name, name_constraints};
 
-/// Certificates that sign each other cannot make the search take long.
+/// This limit keeps the search for a path short, even if a peer sends certificates that sign each other.
 const SIGNATURE_CHECKS_MAX: usize = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -147,6 +147,7 @@ impl TrustAnchors {
         intermediates: &[CertificateDer<'_>],
         demands: &TrustDemands<'_>,
     ) -> Result<(), TrustError> {
+        // The leaf counts too, hence `>=`.
         if intermediates.len() >= demands.guards.towards(demands.role).chain_length_max {
             return Err(CertificateFault::LongChain.of(leaf));
         }

@@ -110,6 +110,7 @@ impl<'a> RecordWriter<'a> {
     }
 }
 
+/// With `has_more`, the bytes may wait to share a packet with the next ones (`MSG_MORE`).
 pub(super) async fn send_all(
     tcp: &TcpStream,
     mut bytes: &[u8],

@@ -20,9 +20,9 @@ pub(crate) fn check(unformatted: &[PathBuf]) -> Result<(), FormatError> {
                 );
             }
         }
-        // Apache Kafka reads its configuration as Latin-1, so it may have used another spelling of the name.
+        // Apache Kafka reads its configuration as Latin-1, so for `/dé` it may have used `/dÃ©`.
         let latin1: String = name.bytes().map(char::from).collect();
-        // In the C locale, Java turns each character outside ASCII into a question mark.
+        // In the C locale, Java turns each character outside ASCII into a question mark, as in `/d??`.
         for other in [&latin1, &latin1.replace(|c: char| !c.is_ascii(), "?")] {
             if *other != name && Path::new(other).join(META_PROPERTIES_NAME).exists() {
                 refuse!(

@@ -142,6 +142,8 @@ mod group_lag_test {
         (OffsetKey::new(&group, &topic, partition), offset)
     }
 
+    /// The offsets 7, 5 and 99 lag by 3, 5 and 0, and -1 is no position. Two are omitted: that of partition
+    /// 4, whose end is unknown, and that of the group with the overlong id.
     #[test]
     fn lags_are_added_up_and_what_is_left_out_is_counted() {
         let ends = Ends::from([(("t", 0), 10), (("t", 1), 10), (("t", 2), 10), (("t", 3), 10)]);

@@ -135,8 +135,9 @@ impl Window {
         Ok(awaits_write)
     }
 
-    /// True if `one` names an offset that the window's start has passed, but not the stored start. Such an
-    /// offset is ignored, but the answer must wait for the write, or the next leader could deliver it again.
+    /// True if `one` names an offset that the window's start has passed, but not the stored start: with the
+    /// window at 20 and 10 stored, one of 10 to 19. Such an offset is ignored, but the answer must wait for
+    /// the write, or the next leader could deliver it again.
     fn is_passed_but_unstored(&self, one: &Acknowledgement) -> bool {
         let (first_unstored, last_passed) = (self.stored.start_offset, self.runs.start() - 1);
         one.first_offset.max(first_unstored) <= one.last_offset.min(last_passed)

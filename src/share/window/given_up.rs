@@ -1,4 +1,6 @@
-//! Notes the records that a group gives up although no member has accepted them, for the log. Pure.
+//! Notes the records that a share group gives up although no member has accepted them. Pure.
+//!
+//! The notes become log lines and reports of trouble. A *run* is a range of offsets with the same status.
 
 use std::ops::Range;
 
@@ -12,6 +14,7 @@ pub(in crate::share) enum GiveUpReason {
     Released,
     LockExpired,
     SessionEnded,
+    /// The log start offset has passed the record.
     Deleted,
 }
 
@@ -23,7 +26,8 @@ pub(in crate::share) struct GivenUp {
 }
 
 impl Window {
-    /// Notes the records among `offsets` that the next change gives up.
+    /// Notes the records among `offsets` for which `is_given_up` holds. It changes no status, and must be
+    /// called before the change that gives them up.
     pub(super) fn note_given_up(
         &mut self,
         offsets: Range<i64>,

@@ -16,9 +16,10 @@
 //! Until that write has succeeded, the record cannot be acquired again, and the window's start does not pass
 //! it. So a delivery count is never more than one above the stored count.
 //!
-//! That bound matters for a write that has timed out, and arrives after the window was reloaded. The higher
-//! count wins at the share coordinator. The late write has no higher count than a delivery after the reload,
-//! so it cannot undo the acceptance of that delivery.
+//! That bound matters because the higher count wins at the share coordinator. Say that the count 2 is stored,
+//! and the write that releases delivery 3 times out. The window is reloaded, and the record goes out as
+//! delivery 3 again and is accepted. If the old write arrives now, its count is not higher, so it cannot undo
+//! the acceptance.
 
 mod acknowledge;
 mod acquire;
@@ -70,7 +71,8 @@ pub(super) struct DeadLetter {
 #[derive(Debug)]
 pub(super) struct Window {
     /// The status of each offset, as runs of equal neighbours. A status with `Storage::Due` waits for the
-    /// next write, one with `Sent` is in the write in flight, and one with `Settled` needs none.
+    /// next write, one with `Sent` is in the write in flight, and one with `Settled` needs none. After an
+    /// acknowledgement, the first two hold the lock that comes back if the write fails.
     runs: Runs,
     /// The start offset and the count of finished records that the share coordinator has stored.
     stored: Progress,

@@ -6,9 +6,10 @@
 //! in the write in flight, or `Settled`. After an acknowledgement, `Due` and `Sent` carry the member's lock,
 //! which is put back if the write fails.
 //!
-//! One write is in flight at a time, and it carries all changes that have waited. It names the start that
-//! holds once it is applied, so records that are accepted in order need no batch at all. The window's `sent`
-//! is the `Progress` of that write, and `stored` is that of the last write that has succeeded.
+//! One write is in flight at a time, and it carries all changes that have waited. It names the start offset
+//! that holds once it is applied. So if the start is 10 and the records 10 to 19 are accepted, the write has
+//! the start 20 and no batch at all. The window's `sent` is the `Progress` of that write, and `stored` is
+//! that of the last write that has succeeded.
 
 use super::runs::{RecordState, Runs, Storage};
 use super::{Cause, Rules, Window};

@@ -72,6 +72,7 @@ impl SimBucket {
         topic_id: Uuid,
         offsets: Range<i64>,
     ) -> BTreeMap<(i64, i32), StoredBatch> {
+        // A key spells the topic id in Base64, which is also the form of a directory id.
         let topic_id = directory_id_text(topic_id);
         let state = self.0.lock();
         let is_within = |batch: &&StoredBatch| {

@@ -1,4 +1,7 @@
 //! Injects faults at random. They overlap freely, and each one ends by itself after a while.
+//!
+//! A choice that `pick` is given twice is twice as likely. A machine's `may_fail` lets its node end with an
+//! error without failing the run.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,7 +26,7 @@ use crate::sim::scheduler::Scheduler;
 const FAULT_PHASE_MS: i64 = 12_000;
 /// How long a power loss that is aimed at a roll waits for one.
 const ROLL_WAIT_MS: i64 = 600;
-/// The checksum of a batch covers its bytes from here on.
+/// Where a batch's CRC begins. A flipped bit from here on makes the check of the CRC fail.
 const CHECKSUM_POSITION: usize = 17;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -320,7 +323,8 @@ impl Injector<'_> {
         }
     }
 
-    /// The folder goes only if the node has stopped after 500 ms, which is before its restart.
+    /// The partition's folder is removed after 500 ms, if the node has stopped by then. The restart waits at
+    /// least 600 ms, so that it comes after the removal.
     fn stop_and_remove_folder(&mut self, id: HostId, partition: TopicPartition) {
         self.world.stop(id);
         self.world.restart_after(id, 600 + duration_ms());
@@ -558,7 +562,7 @@ impl Injector<'_> {
     }
 }
 
-/// `request` begins with its size.
+/// `request` begins with 4 bytes for its size, which the API key follows.
 pub fn has_key(request: &[u8], key: ApiKey) -> bool {
     request[4..6] == key.code().to_be_bytes()
 }

@@ -60,7 +60,8 @@ fn longer_log_has_a_hole(variant: u64) {
             file.write_all_at(&bytes, 0).unwrap();
         }
     });
-    // The second start of A follows a clean stop, and must not hide the loss either. Only then B returns.
+    // A starts twice while B is down: after the power loss, and then after a clean stop. Neither start may
+    // hide the loss. `recover` then starts both brokers.
     for _ in 0..2 {
         scene.restart_until_unfenced(A);
         scene.stop_until_ended(A);

@@ -135,6 +135,7 @@ impl Machine {
                 self.disk.fail_from(operation, 0, std::io::ErrorKind::Other);
             }
             process.end((link, remains));
+            // The disk then works again. It keeps all writes, and releases the locks of the process.
             self.disk.heal();
             self.disk.crash_process();
         }

@@ -42,6 +42,7 @@ use workloads::Activities;
 use workloads::admin::Topic;
 use world::World;
 
+/// `Isolated` has already seeded `fastrand`, from which the run draws its choices.
 fn simulate(_seed: u64) {
     run(Setup::random());
 }
@@ -60,6 +61,7 @@ fn run(setup: Setup) {
             admin.create_topic(topic, || shuffled(&brokers)).await;
         });
     }
+    // In some runs, this throttles the moves between log directories, or fills one with idle logs.
     workloads::log_dirs::prepare(&mut world);
     for workload in &workloads {
         workload.start(&world, &mut activities);

@@ -84,7 +84,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("log.cleaner.dedupe.buffer.size", "2097152"),
     ("log.cleaner.min.cleanable.ratio", "0.1"),
     ("kavka.log.scrub.interval.ms", "3000"),
-    // A throttle would wait in real time.
+    // This rate is never reached, because a throttled scrub would wait in real time.
     ("kavka.log.scrub.io.max.bytes.per.second", "9000000000000000000"),
 ];
 

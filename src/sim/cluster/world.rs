@@ -139,6 +139,7 @@ impl World {
         let now_ms = now_ms() + 1;
         set_position(now_ms, CLIENTS);
         let receivers = self.network.advance_to(now_ms);
+        // Without a packet, a process runs only every few milliseconds, to catch up with its timers.
         if receivers.contains(&CLIENTS) || self.clients.is_behind() {
             self.clients.run();
         }

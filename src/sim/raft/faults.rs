@@ -20,6 +20,8 @@ struct StrikePercents {
     committed: u32,
 }
 
+/// The limits on bytes are tiny, so that a snapshot takes several fetches and the log is soon deleted below
+/// it. A `planted_bug` is a mistake that raft makes on purpose, to prove that the run finds it.
 pub fn run(seed: u64, planted_bug: Option<PlantedBug>) -> SimQuorum {
     let mut random = Rng::with_seed(seed);
     let shape = QuorumShape {
@@ -136,7 +138,7 @@ fn inject_fault(quorum: &mut SimQuorum) {
         }
         6 if amount < 50 => process.client.shutdown(),
         6 => process.client.resign(process.client.leader_and_epoch().epoch),
-        // One of the next writes is torn.
+        // One of the next three writes fails after `amount` percent of its bytes.
         7 => {
             // Only with this flag may raft end with an error.
             replica.is_disk_doomed = true;

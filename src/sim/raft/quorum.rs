@@ -335,7 +335,8 @@ impl SimQuorum {
     /// Returns the calls that the process has left unanswered.
     fn end_process(&mut self, id: i32) -> Vec<Call> {
         let replica = self.replica(id);
-        // A process that dies runs no destructors, so they must not reach the disk.
+        // A process that dies runs no destructors. Here they do run, so the disk refuses all changes
+        // meanwhile.
         replica
             .disk
             .fail_from(SimOperation::AnyChange, 0, ErrorKind::Other);

@@ -30,6 +30,7 @@ pub fn endpoint(id: i32) -> RaftEndpoint {
     RaftEndpoint::new("CONTROLLER", "simulated", id as u16)
 }
 
+/// The 1000 keeps it above the reserved ids.
 pub fn directory_id(id: i32) -> Uuid {
     Uuid::from_u128(1000 + id as u128)
 }
@@ -160,7 +161,8 @@ impl SimReplica {
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let manager_config = LogManagerConfig::new(vec![LOG_DIR.into()]);
         let manager = LogManager::open(manager_config, disk.clone(), self.clock.clone()).unwrap();
-        // Segments are rolled by time, so that truncation and retention meet several of them.
+        // Segments are rolled by time, so that truncation and retention meet several of them. An index of 240
+        // bytes holds 30 offsets or 20 timestamps.
         let log_config = LogConfig {
             segment_ms: 2000,
             segment_index_bytes: 240,

@@ -36,6 +36,7 @@ type Answer = (Node, ClusterResult<ApiVersionsResponse>);
 async fn run(call: &Call) -> ToolResult {
     let mut properties = call.client_properties()?;
     // Health checks run this tool, and Kafka's gives up at its first failure instead of trying for a minute.
+    // So the search for the brokers gets 2 seconds, and the one request to each broker 5.
     properties.set_if_absent("request.timeout.ms", 5000);
     properties.set_if_absent("default.api.timeout.ms", 2000);
     let cluster = call.cluster_with(&properties)?;

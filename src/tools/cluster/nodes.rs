@@ -128,7 +128,8 @@ async fn list_endpoints(call: &Call, cluster: &Cluster) -> ToolResult {
         misuse!("The option --include-fenced-brokers is only supported with --bootstrap-server option");
     }
     let registrations = cluster.registrations(wants_fenced).await?;
-    // A broker that is too old to list fenced brokers has answered without them.
+    // A broker that is too old to list fenced brokers has answered without them. The first message is
+    // Kafka's.
     if wants_fenced && !registrations.includes_fenced {
         call.out
             .problem("Attempted to write a non-default includeFencedBrokers at version 1");

@@ -1,4 +1,6 @@
 //! The tool `client-metrics`: the subscriptions that ask clients to push their metrics.
+//!
+//! After a change, `settle` waits briefly until all nodes know of it.
 
 use std::collections::BTreeMap;
 

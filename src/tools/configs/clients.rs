@@ -190,6 +190,7 @@ fn filter_of<'a>(entity: &Entity<'a>) -> Vec<(&'static str, QuotaMatch<'a>)> {
 pub(super) async fn describe(call: &Call, cluster: &Cluster, entity: &Entity<'_>) -> ToolResult {
     let mut quotas = cluster.describe_quotas(&filter_of(entity)).await?;
     if !call.out.is_json() {
+        // The order is that of a Java `HashMap` whose capacity is `count`.
         let count = quotas.len();
         sort_by_hash(&mut quotas, count, |found| entity_hash(&found.entity));
         call.out.print(&String::from_iter(quotas.iter().map(quotas_line)));
@@ -240,7 +241,8 @@ fn print_credentials(call: &Call, user: &ScramUser) {
     say!(call, "{subject} are {}", joined(texts, ", "));
 }
 
-/// Java's `ClientQuotaEntity.hashCode`, which decides the order in which Kafka's tool prints the entities.
+/// Java's `ClientQuotaEntity.hashCode`, which decides the order in which Kafka's tool prints the entities. A
+/// map's hash is the sum of `key ^ value` over its entries, to which `Objects.hash` adds 31.
 fn entity_hash(entity: &ClientQuotaEntity) -> u32 {
     let parts = entity
         .iter()

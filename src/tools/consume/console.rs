@@ -135,7 +135,7 @@ impl<'a> Console<'a> {
         let class = call.flags.text("formatter")?.unwrap_or(formatter::DEFAULT_CLASS);
         let formatter = Formatter::new(class, &formatter_properties(call)?, call.out.is_json());
         let formatter = formatter.map_err(ToolError::Failed)?;
-        // Only a tool that has the flags of a query, such as `--key`, can have a query.
+        // The share consumer does not declare the flags of a query, such as `--key`.
         let query = if call.flags.declares("key") {
             Some(records::flags::query(call)?)
         } else {
@@ -191,7 +191,8 @@ impl<'a> Console<'a> {
         self.end(ending)
     }
 
-    /// Kafka's tools exit with 0 after a timeout, and after any error of their consumer.
+    /// Reports the ending on stderr, and turns it into the exit code. Kafka's tools exit with 0 after a
+    /// timeout, and after any error of their consumer.
     fn end(&self, ending: Ending) -> ToolResult {
         let call = self.call;
         let problem = |text: &str| call.out.problem_on_stderr(text);

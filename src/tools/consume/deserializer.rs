@@ -166,6 +166,7 @@ fn sized<const N: usize>(bytes: &[u8]) -> Result<[u8; N], String> {
         .map_err(|_| format!("the deserializer needs {N} bytes, but there are {}", bytes.len()))
 }
 
+/// `java_double` spells an infinite number `inf`, as Rust does, but Java spells it `Infinity`.
 fn write_double(number: f64, out: &mut Vec<u8>) -> std::io::Result<()> {
     out.write_all(java_double(number).replace("inf", "Infinity").as_bytes())
 }

@@ -340,6 +340,7 @@ fn coordinator_json(
         let mut reader = FieldReader { rest };
         let version = reader.i16()?;
         let mut data = record_json::decode_prefix(value_schema, version, &mut reader)?;
+        // This changes only the state of a transaction, whose status it turns from a number into a name.
         name_transaction_status(&mut data);
         value = object([("version", Json::Number(version.into())), ("data", data)]);
     }

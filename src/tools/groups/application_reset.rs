@@ -95,7 +95,8 @@ struct Reset<'a> {
     is_dry_run: bool,
 }
 
-/// An empty list, as from an unset shell variable, must not count as a missing flag, which deletes more.
+/// The topics that a flag lists. An empty list, as from an unset shell variable, is refused. If it counted as
+/// a missing flag, `--internal-topics ""` would delete all internal topics.
 fn topics_of<'a>(call: &'a Call, flag: &str) -> ToolResult<Vec<&'a str>> {
     let lists = call.flags.texts(flag);
     if lists

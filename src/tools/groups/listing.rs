@@ -1,4 +1,5 @@
-//! Lists groups: the tool `groups` for all types, and `--list` of the tools for one kind.
+//! Lists groups: the tool `groups` for all types, and `--list` of the tools for one kind. A column is
+//! `fixed(title, key in the JSON row, least width)`.
 
 use clap::Command;
 use serde_json::{Value, json};

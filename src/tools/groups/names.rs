@@ -1,4 +1,4 @@
-//! Reads the names of states, types and partitions. Pure.
+//! Parses the group states, group types and partitions that the flags of the group tools name. Pure.
 
 use super::failure::{Failure, Outcome};
 use crate::common::TopicPartition;

@@ -100,7 +100,8 @@ fn print_results(
     print(session, &[TOPIC, PARTITION, status_column(15)], rows.collect());
 }
 
-/// The partitions of a streams group's input topics for which it has offsets.
+/// The partitions of a streams group's input topics for which it has offsets. `readable` reports those whose
+/// offset has an error, and leaves them out.
 async fn input_partitions(session: &Session<'_>, group: &str) -> ClusterResult<Vec<TopicPartition>> {
     let (cluster, groups) = (&session.cluster, [group.to_owned()]);
     let described = take_group(&mut cluster.describe_streams_groups(&groups, false).await, group)?;

@@ -206,7 +206,8 @@ impl Request {
     async fn read(session: &Session<'_>) -> Self {
         let flags = &session.call.flags;
         let missing = || Failure::Usage("A reset needs a target, such as --to-earliest.".to_owned());
-        // `text` fails if the flag is repeated. Each line of a file must then name its group.
+        // This is `None` unless `--group` is given exactly once. Each line of `--from-file` must then name
+        // its group.
         let only_group = flags.text("group").ok().flatten();
         let target = target::target_of(session.call, only_group);
         Self {

@@ -1,6 +1,7 @@
 //! Prints what `--reset-offsets` has planned and done, in the order and the words of Kafka's tools.
 //!
 //! Consumer, share and streams groups each have a tool of their own, so the output depends on `session.kind`.
+//! A column is `fixed(title, key in the JSON row, least width)`.
 
 use serde_json::{Value, json};
 

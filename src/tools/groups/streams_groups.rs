@@ -237,6 +237,8 @@ fn active_partitions(group: &StreamsGroup) -> Vec<TopicPartition> {
 }
 
 /// The arguments of `fixed` and `growing` are a column's title, the key of its value in a row, and its width.
+/// A longer value widens a `growing` column. In a `fixed` one it pushes the rest of its line to the right, so
+/// the width 0 means no padding.
 fn print_offsets(session: &Session<'_>, rows: &[Value]) {
     let mut columns = vec![GROUP, TOPIC, PARTITION];
     match session.has("verbose") {

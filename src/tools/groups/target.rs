@@ -158,7 +158,8 @@ pub(super) fn warn_of_other_groups(call: &Call, target: &Target, chosen: &[Strin
     ));
 }
 
-/// What Kafka's tools say of a text that is no time.
+/// What Kafka's tools say of a text that is no time. They add a `Z` to a time without a zone, so
+/// `2026-01-31Tnoon` is quoted as `2026-01-31TnoonZ`.
 fn refusal_of_java(text: &str) -> String {
     match text.trim_end_matches('T').split_once('T') {
         None => "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format".to_owned(),

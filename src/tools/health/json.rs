@@ -23,8 +23,9 @@ pub(super) fn document(overview: &Overview, findings: &[Finding]) -> Value {
     });
     let partitions = overview.partitions.as_ref().map(|it| {
         let in_trouble = it.in_trouble.iter().map(|(trouble, set)| {
+            // `set` is the partition's set of replicas, and `required` its `min.insync.replicas`.
             let mut document = set_json(set);
-            // A min ISR of 0 was not read, and becomes null.
+            // 0 means that the value could not be read, and becomes null.
             document["required"] = json!(Some(set.required).filter(|required| *required > 0));
             document["trouble"] = json!(trouble.name().to_lowercase().replace([' ', '-'], "_"));
             document["is_reassigning"] = json!(set.is_reassigning);

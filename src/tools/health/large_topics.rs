@@ -1,4 +1,5 @@
-//! Asks how the largest topics on disks that run out of space can be shortened.
+//! Finds the largest topics on disks that run out of space, and reads the configs that say how they can be
+//! shortened.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -53,6 +53,7 @@ fn impatient(call: &Call, cluster: &Cluster) -> ToolResult<Cluster> {
     Ok(cluster.with_timeouts(timeout, timeout).without_delay_reports())
 }
 
+/// The JSON of a replica set. For the voters of the quorum, the topic and the partition are null.
 fn set_json(set: &ReplicaSet) -> Value {
     json!({
         "topic": set.partition.as_ref().map(|it| &*it.topic),

@@ -36,7 +36,7 @@ pub(crate) struct Answers {
     pub(crate) lags: ClusterResult<Vec<GroupLag>>,
     pub(crate) coordinator_failures: BTreeMap<i32, ClusterError>,
     pub(crate) transactions: Vec<OpenTransaction>,
-    /// Of the largest topics on the disks that run out of space.
+    /// The retention of the largest topics on the disks that run out of space, by topic name.
     pub(crate) retentions: BTreeMap<String, Retention>,
 }
 
@@ -110,7 +110,7 @@ pub(crate) struct Overview {
     pub(crate) moves: Option<BTreeMap<TopicPartition, Reassignment>>,
     pub(crate) groups: Option<Vec<GroupLag>>,
     pub(crate) transactions: Vec<OpenTransaction>,
-    /// Of the largest topics on the disks that run out of space.
+    /// The retention of the largest topics on the disks that run out of space, by topic name.
     pub(crate) retentions: BTreeMap<String, Retention>,
     /// What could not be read, and why.
     pub(crate) unread: Vec<(Part, String)>,

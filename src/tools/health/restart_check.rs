@@ -271,7 +271,8 @@ async fn probe(cluster: &Cluster, broker: &Node, committed: i64) -> ClusterResul
     }
 }
 
-/// Nothing needs a node that does not exist, so a mistyped id would always be allowed to stop.
+/// True if the cluster knows this node. Without this check a mistyped id would always be allowed to stop,
+/// because no partition and no quorum depends on it.
 async fn is_known(source: &Cluster, quorum: &Quorum, metadata: &Metadata, node: i32) -> ClusterResult<bool> {
     let is_observer = quorum
         .partition

@@ -20,6 +20,7 @@ pub(super) fn text(overview: &Overview, findings: &[Finding], shows_all: bool) -
         Some(Level::Trouble) => "there is trouble",
         Some(Level::Unread) => "no trouble was seen, but not everything could be read",
         Some(Level::Advice) => "no trouble was seen, but there is advice",
+        // No request has failed, but this cluster has no way to report some kinds of trouble.
         Some(Level::Unseen) => "no trouble was seen",
         Some(Level::Note) | None => "all is well",
     };
@@ -215,7 +216,7 @@ fn partitions(overview: &Overview) -> Option<Section> {
             or_unknown(set.leader),
             joined(&set.members, ","),
             joined(&set.in_sync, ","),
-            // A min ISR of 0 was not read.
+            // 0 means that `min.insync.replicas` could not be read.
             or_unknown((set.required > 0).then_some(set.required)),
         ]
     });

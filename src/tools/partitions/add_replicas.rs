@@ -124,6 +124,7 @@ fn print_plan(call: &Call, topic: &str, plan: &[RaisedPartition]) {
 
 /// The brokers that have a log directory which is not cordoned, and so takes new replicas.
 async fn uncordoned<'a>(cluster: &Cluster, brokers: &'a [Node]) -> ClusterResult<Vec<&'a Node>> {
+    // With an empty list of partitions, a broker describes its directories without their replicas.
     let disks = try_join_all(
         brokers
             .iter()

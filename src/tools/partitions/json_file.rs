@@ -200,6 +200,7 @@ fn advice(text: &str, error: &serde_json::Error) -> &'static str {
         // These begin `NaN`, `None`, `Infinity`, `True` and `False`.
         Some('N' | 'I' | 'T' | 'F') => " JSON has no such word. A text needs double quotes.",
         Some('/' | '#') => " JSON has no comments.",
+        // These are the no-break space, the zero-width space and the byte order mark.
         Some('\u{a0}' | '\u{200b}' | '\u{feff}') => {
             " An invisible character stands there. Replace it with a space."
         }

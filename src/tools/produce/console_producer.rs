@@ -152,7 +152,7 @@ fn reader_properties(call: &Call) -> ToolResult<Properties> {
         properties.0 = read_properties(path)?;
     }
     properties.set("topic", topic);
-    // This checks the keys of the file, and looks up those of `--reader-property` by itself.
+    // This warns of unknown keys, both in `properties` and in the `--reader-property` flags of `call`.
     property_keys::warn_of_ignored(call, "reader-property", &properties, &line_reader::KEYS, &[]);
     for (key, value) in call.flags.key_values("reader-property") {
         properties.set(key, value);

@@ -10,6 +10,7 @@ use crate::tools::records::{Catalog, Draft, Encoding, Format, Part};
 use crate::tools::shell::flags::value;
 use crate::tools::shell::{Call, ToolResult};
 
+/// Like `FORMAT_FLAGS`, this is indexed by `Part`: the key, and then the value.
 const SCHEMA_FLAGS: [&str; 2] = ["key-schema", "value-schema"];
 
 pub(super) fn flags() -> impl Iterator<Item = Arg> {
@@ -52,6 +53,7 @@ async fn encoding_of(
 
 pub(super) struct Encoder {
     pub(super) reads_json: bool,
+    /// Looks up schemas in the registry, and remembers them.
     pub(super) catalog: Catalog,
     /// The encodings of the key and of the value. A part without an encoding is sent as it was typed.
     encodings: [Option<Encoding>; 2],

@@ -1,4 +1,6 @@
 //! Turns a line into headers, a key and a value, as Kafka's `LineMessageReader` does. Pure.
+//!
+//! With `parse.headers`, `parse.key` and the default separators, a line is `h1:v1,h2:v2\tkey\tvalue`.
 
 use regex::bytes::Regex;
 
@@ -97,7 +99,7 @@ impl LineReader {
         self.line_number
     }
 
-    /// Counts a line that is read in another way.
+    /// Counts a line that the caller parses itself, as a record in JSON.
     pub(super) fn pass_line(&mut self) {
         self.line_number += 1;
     }

@@ -64,8 +64,9 @@ impl Losses<'_> {
     /// For a record that the producer did not take. Fails if the tool should not try the next one.
     fn add_refused(&mut self, error: ClusterError, producer: &Producer) -> ToolResult {
         producer.check()?;
-        // Without the topic's partitions, the next record would fail too. Called as Kafka's script, the tool
-        // still goes on, unless an address, a request or a response makes no sense.
+        // Without the topic's partitions, the next record would fail too, so a command of `kavka` gives up.
+        // Under the name of Kafka's script, the tool gives up only at `Invalid`: an address, a request or a
+        // response that makes no sense.
         let gives_up = self.call.manner == Manner::Kavka || matches!(error, ClusterError::Invalid(_));
         if gives_up && !producer.knows_topic() {
             fail!("Cannot send to topic {}: {error}", self.topic);

@@ -366,7 +366,10 @@ impl Test<'_> {
         }
     }
 
+    /// Adds each batch that has ended to the figures or to the losses, and prints the progress when it is
+    /// due.
     fn count_outcomes(&mut self) {
+        // With `acks=0`, this warns if a closed connection may have cost records.
         self.losses.add_possible(&mut self.producer);
         for outcome in self.producer.outcomes() {
             let now_ms = self.clock.monotonic_ms();

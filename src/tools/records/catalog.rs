@@ -1,4 +1,4 @@
-//! The schemas that records have named, with bounds on the look-ups. Pure.
+//! A cache of the schemas that records have named, with bounds on its size and on its look-ups. Pure.
 //!
 //! A key or value names its schema with a zero byte and an id. Other bytes that begin with a zero look the
 //! same, so the number of look-ups that find nothing is limited.

@@ -78,6 +78,7 @@ impl<'a> Decoded<'a> {
 
 pub(crate) struct Decoder {
     pub(crate) formats: [Format; 2],
+    /// The schemas by their ids, from the registry.
     pub(crate) catalog: Catalog,
     /// The JSON of the key or value that was decoded last.
     json: String,
@@ -203,6 +204,7 @@ fn without_schema(body: &[u8], out: &mut String) -> Form {
 
 /// The schema that a header or a prefix names, and what follows its id. A header has the byte 1, a GUID and
 /// any message indexes of Protobuf. Those are put before the bytes, where they also stand after a prefix.
+/// They say which of the schema's messages the bytes are.
 fn framed<'a>(record: &RawRecord<'a>, part: Part, bytes: &'a [u8]) -> Option<(SchemaId, Cow<'a, [u8]>)> {
     let header = record
         .headers()

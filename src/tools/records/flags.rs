@@ -13,7 +13,7 @@ use crate::tools::shell::{Call, ToolError, ToolResult, time};
 const NO_REGISTRY: &str = "No schema registry is known. --schema-registry names one.";
 pub(crate) const FORMAT_FLAGS: [&str; 2] = ["key-format", "value-format"];
 
-/// `is_offered` chooses among the formats.
+/// The flags for the two formats and for the registry. They accept the formats for which `is_offered` holds.
 pub(crate) fn format_flags(is_offered: fn(Format) -> bool) -> [Arg; 3] {
     let offered = || Format::ALL.into_iter().filter(|(format, ..)| is_offered(*format));
     let format = |name, help| {

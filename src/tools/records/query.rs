@@ -383,8 +383,8 @@ fn no_match_unless_undecoded(decoded: &Decoded<'_>, part: Part) -> Finding {
     match &decoded.problem {
         // The schema could not be had, but the bytes were JSON, which has been searched.
         Some(_) if decoded.form == Form::UncheckedJson => Finding::NoMatch,
-        // A schema is named by a zero byte and an id of four bytes. The eight bytes of a Long of 2^24 or more
-        // can begin like that.
+        // A schema is named by a zero byte and an id of four bytes. A Long can look like that: 2^24 is
+        // `00 00 00 00 01 00 00 00`, which reads as the schema 1.
         Some(problem) if decoded.schema.is_some() && decoded.bytes.len() == 8 => Finding::Undecided(format!(
             "{problem} If the {}s are numbers, choose their format.",
             part.name()

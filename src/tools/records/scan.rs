@@ -50,7 +50,7 @@ pub(crate) struct Tally {
     pub(crate) offsets: i64,
     pub(crate) offsets_read: i64,
     pub(crate) matches: u64,
-    /// A sentence about a field that no value has had.
+    /// A warning that no record has had a field that the query names, which is then probably mistyped.
     pub(crate) unseen_field: Option<String>,
     /// A sentence about each of the first gaps.
     named_gaps: Vec<String>,

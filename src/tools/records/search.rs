@@ -28,6 +28,7 @@ pub(super) const TOOL: Tool = Tool {
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 const BAR_LETTERS: usize = 30;
+/// Moves a terminal's cursor to the start of its line, and erases the line.
 const CLEAR_LINE: &str = "\r\x1b[K";
 /// The exit code of a search that could not read all. It is 1 for an error, as for each tool.
 const INCOMPLETE: u8 = 2;
@@ -78,6 +79,7 @@ async fn run(call: &Call) -> ToolResult {
 async fn scan_of(call: &Call, name: &str) -> ToolResult<Scan> {
     let mut properties = call.client_properties()?;
     properties.set_if_absent("client.id", "kavka-search");
+    // The formats of the key and of the value are `Auto` unless a flag names one.
     let decoder = flags::decoder(call, &properties, [Format::Auto; 2])?;
     let query = flags::query(call)?;
     let only_index = call.flags.number::<i32>("partition")?;

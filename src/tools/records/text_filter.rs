@@ -42,7 +42,8 @@ fn in_any_case(letter: char) -> String {
     format!("(?:{})", spellings.join("|"))
 }
 
-/// Adds a pattern for the UTF-8 of `letter`, and one for each way in which JSON may have escaped it.
+/// Adds a pattern for the UTF-8 of `letter`, and one for each way in which JSON may have escaped it. For `/`,
+/// they match the texts `/`, `\/` and `\u002f`.
 fn add_spellings(letter: char, spellings: &mut Vec<String>) {
     let mut utf_8 = String::new();
     for byte in letter.to_string().bytes() {

@@ -1,6 +1,7 @@
 //! `acls` adds, removes and lists ACLs.
 //!
 //! Kafka's tool prints resources and ACLs in an order that depends on the JVM. Here they are sorted.
+//! `misuse!` and `fail!` return from the function with an error.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -271,7 +272,7 @@ fn narrowed<'a>(filter: AclFilter<'a>, acl: &'a AccessControlEntry) -> AclFilter
     }
 }
 
-/// No request is under way meanwhile, so the read may block.
+/// Reading stdin blocks the async runtime, which is harmless because no request is under way.
 fn ask_to_confirm(call: &Call, question: &str) -> ToolResult<bool> {
     say!(call, "Are you sure you want to {question}? (y/n)");
     let mut answer = String::new();

@@ -15,7 +15,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 use super::{Syntax, ToolError, ToolResult};
 use crate::config::error::hide_password;
 
-/// A flag without a value.
+/// A flag without a value. It overrides itself, which is clap's way to let it be repeated.
 pub(crate) fn switch(name: &'static str, help: &'static str) -> Arg {
     Arg::new(name)
         .long(name)

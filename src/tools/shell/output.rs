@@ -30,7 +30,7 @@ impl Output {
             records: RefCell::default(),
             write_error: RefCell::default(),
             is_json: false,
-            // Under a stock name, text for a pipe or a file stays unescaped, as with Kafka's tool.
+            // When called as `kafka-*.sh`, text for a pipe or a file stays unescaped, as with Kafka's tool.
             escapes: manner == Manner::Kavka || io::stdout().is_terminal(),
             has_failed: Cell::new(false),
         }

@@ -14,7 +14,8 @@ fn is_hidden(letter: char) -> bool {
     !matches!(letter, '"' | '\'' | '\\') && letter.escape_debug().len() > 1
 }
 
-/// Text that a shell reads as one word, and does not expand.
+/// Text that a shell reads as one word, and does not expand. `it's` becomes `'it'\''s'`, and an `a` with a
+/// line end becomes `$'\x61\x0a'`.
 pub(crate) fn shell_word(text: &str) -> String {
     if is_plain(text) {
         return text.to_owned();

@@ -14,14 +14,15 @@ pub(crate) const ADVICE: &str = "Write the time like 2026-01-31T08:00:00Z, 2026-
 /// of microseconds, or a date without its hyphens.
 pub(crate) const LIKELY_MILLISECONDS: Range<i64> = 1_000_000_000_000..10_000_000_000_000;
 
-/// ISO 8601 with and without separators. `N` stands for a digit. Groups 1 to 7 run from the year to the
-/// fraction of a second.
+/// ISO 8601 with separators (`2025-01-01T08:00:00.5`) and without (`20250101T080000.5`). A text may end after
+/// any part from the day on. `N` stands for a digit. Groups 1 to 7 run from the year to the fraction of a
+/// second.
 const FORMS: [&str; 2] = [
     "(NNNN)-(NN?)-(NN?)(?:[T ](NN?)(?::(NN?)(?::(NN?)(?:[.,](N+))?)?)?)?",
     "(NNNN)(NN)(NN)(?:T(NN)(?:(NN)(?:(NN)(?:[.,](N+))?)?)?)?",
 ];
-/// Groups 8 to 10 are the sign, the hours and the minutes. Java adds a region, as in `+01:00[Europe/Paris]`,
-/// but the offset alone decides.
+/// An optional zone, such as `Z`, `UTC`, `+01`, `-0330` or `+05:30`. Groups 8 to 10 are the sign, the hours
+/// and the minutes. Java adds a region, as in `+01:00[Europe/Paris]`, but the offset alone decides.
 const ZONE: &str = r"(?: ?(?:Z|UTC|GMT|([-+])([01]N|2[0-3])(?::?([0-5]N))?)(?:\[[^\[\]]+\])?)?";
 
 /// Returns milliseconds since 1970. An earlier time gives 0, because no record is older and negative times

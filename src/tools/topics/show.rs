@@ -1,4 +1,4 @@
-//! Lists and describes topics.
+//! Lists and describes topics. Despite its name, `directory_id_text` gives Kafka's base64 text of any uuid.
 
 use std::collections::{BTreeMap, BTreeSet};
 

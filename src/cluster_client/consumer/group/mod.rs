@@ -98,6 +98,7 @@ impl GroupSettings {
     }
 }
 
+/// A random UUID in base64. Despite its name, `directory_id_text` prints any UUID as Kafka does.
 pub(super) fn new_member_id() -> String {
     directory_id_text(Uuid::from_u128(fastrand::u128(..)))
 }

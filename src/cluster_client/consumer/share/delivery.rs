@@ -98,7 +98,7 @@ impl Delivery {
             return Ok(());
         }
         // The remaining acquired offsets lie behind the last whole batch, and may hold records. They are
-        // released, because the broker would never deliver a gap again.
+        // released: if they were acknowledged as gaps, the broker would never deliver them again.
         ledger.note_until(i64::MAX, Acknowledgement::Release);
         match self.fetched.damage() {
             Some(error) => Err(error),

@@ -45,6 +45,7 @@ pub(super) struct Session<'a> {
     epoch: i32,
     /// The topic id and the index of each partition that the leader has in the session.
     partitions: BTreeSet<(Uuid, i32)>,
+    /// Backs off between failures that follow each other closely.
     pace: Pace,
 }
 

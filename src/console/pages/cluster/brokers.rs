@@ -26,6 +26,7 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
         lags: false,
     };
     let answers = survey::ask(&visit.cluster, depth).await?;
+    // Answers that the user was denied are dropped, so that they do not show as faults of the cluster.
     let (overview, is_cluster_hidden) = as_far_as_allowed(answers);
     let body = html! {
         (widgets::live("brokers", html! { .card { (table_of_brokers(visit, &overview)) } }))

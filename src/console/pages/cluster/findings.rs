@@ -1,4 +1,7 @@
 //! Shows the findings of the diagnosis, as `kavka status` does. Pure.
+//!
+//! The level `Unread` means that a request has failed, so there may be trouble. `Unseen` means that this
+//! cluster cannot report some kinds of trouble.
 
 use maud::{Markup, html};
 

@@ -1,6 +1,7 @@
 //! Deletes a group, or its offsets of one topic. It refuses if an offset has changed since the preview.
 //!
-//! To notice a change, the preview's form carries a `fingerprint`: a hash of the offsets that are to go.
+//! To notice a change, the preview's form carries a `fingerprint` in the hidden field `seen`. It is a hash of
+//! the offsets that are to go, whose topics a closure selects.
 
 use maud::{Markup, html};
 

@@ -232,6 +232,7 @@ fn transaction_badge(held: &HeldBack) -> Markup {
     html! { (widgets::badge(Tone::Plain, format!("{count} behind an open transaction"))) " " }
 }
 
+/// A warning if the offset lies before the log's start or beyond its end, and else nothing.
 fn outside_badge(offset: i64, span: Option<&Range<i64>>) -> Markup {
     let mut outside = Outside::default();
     if let Some(span) = span {

@@ -355,6 +355,7 @@ mod reset_test {
             "to=shift&value=1",
             "to=offset",
             "to=time&value=-2",
+            // This is a count of seconds, but a time must be given in milliseconds.
             "to=time&value=1767225600",
             "",
         ] {

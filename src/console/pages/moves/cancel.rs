@@ -1,6 +1,6 @@
 //! Cancels reassignments. One that has begun, or got another target, since the preview is left alone.
 //!
-//! A *move* is the reassignment of one partition.
+//! A *move* is the reassignment of one partition. Its *ends* are the replicas before it and those after it.
 
 use std::collections::BTreeMap;
 
@@ -165,6 +165,7 @@ pub(super) async fn cancel(visit: &Visit) -> ConsoleResult {
         .explain_denial(&[Need::Cluster(Alter)])?;
     // The next page must show the change, so this waits until the brokers know of it.
     visit.cluster.settle().await;
+    // `require_all` fails unless all were cancelled. The two permissions only explain a denial.
     let needed_on_topics = Describe;
     confirmation::require_all(&results, needed_on_topics, Need::Cluster(Alter))?;
     let mut done = format!("Cancelled {}.", text::counted(targets.len(), "move"));

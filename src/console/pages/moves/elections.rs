@@ -134,7 +134,7 @@ pub(super) async fn elect(visit: &Visit) -> ConsoleResult {
     });
     // Wait until all nodes know the new leaders, so that the next page shows them.
     visit.cluster.settle().await;
-    // The two permissions only serve to explain a denial.
+    // `require_all` fails unless all elections have succeeded. The two permissions only explain a denial.
     let (on_topics, on_cluster) = (Describe, Need::Cluster(Alter));
     confirmation::require_all(&results, on_topics, on_cluster)?;
     let done = format!("Elected {}.", text::counted(results.len(), "preferred leader"));

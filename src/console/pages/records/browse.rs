@@ -156,6 +156,8 @@ fn table(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found, f
     }
 }
 
+/// The links and the button beside the list's title. Following goes on from where this page's search `began`,
+/// which are the ends of the logs.
 fn aside(visit: &Visit, choice: &Choice, found: &Found) -> Markup {
     let is_newest_first = choice.origin == Origin::Newest;
     let export = |kind| first_page_at("records-export", &visit.here).with("as", kind);
@@ -365,7 +367,8 @@ fn cursor_of_next_poll(found: &Found) -> (Cursor, i64) {
     for (start, lane) in found.starts.iter().zip(&found.search.lanes) {
         let new_offsets = start.towards(Direction::Newer);
         let has_failed_at_once = lane.failure.is_some() && lane.left == new_offsets;
-        // A partition of which nothing could be read gets another try at the same offsets.
+        // A partition of which nothing could be read gets another try at the same offsets. It has no `span`
+        // if the offsets of its log are unknown.
         if start.span.is_none() || has_failed_at_once {
             next.push(start.offset);
         } else {

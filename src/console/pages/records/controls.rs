@@ -17,6 +17,7 @@ const ORIGINS: [(&str, &str); 4] = [
 ];
 const ISOLATIONS: [(&str, &str); 2] = [("all", "All records"), ("committed", "Committed only")];
 
+/// `subject` is the topic that the page is about.
 pub(super) fn controls(visit: &Visit, subject: &Subject<'_>) -> Markup {
     let select = |label, name: &str, options: &[(&str, &str)]| {
         forms::field(label, None, forms::select(name, options, visit.query.text(name)))
@@ -80,6 +81,7 @@ fn partition_names(count: usize, chosen: Option<&str>) -> Vec<String> {
     names
 }
 
+/// The two menus of formats. `FORMATS` holds the names of their parameters in the URL.
 pub(super) fn format_fields(visit: &Visit) -> Markup {
     let options = Format::ALL.map(|(_, name, label)| (name, label));
     let fields = ["Key format", "Value format"].into_iter().zip(FORMATS);

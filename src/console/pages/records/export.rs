@@ -37,6 +37,7 @@ pub(super) async fn start(visit: &Visit) -> ConsoleResult {
         // The scan calls this while it runs, and stops at an error.
         let mut check_still_wanted = |_: &_| {
             keep_connection_open(pulse.as_ref());
+            // A console without a login has one shared session, which never ends.
             let is_logged_in = console.shared_session.is_some() || console.sessions.holds(&session);
             match is_logged_in && !sender.is_closed() {
                 true => Ok(()),

@@ -235,7 +235,8 @@ async fn can_read(visit: &Visit, subject: &Subject<'_>, index: i32, offset: i64)
 
 /// Encodes the fields. A key or a value whose fields were not changed keeps the exact bytes of the original.
 async fn draft_of(visit: &Visit, typed: &Typed, original: Option<&Original>) -> ConsoleResult<Draft> {
-    // So far the draft has only its headers. Its key and its value are null.
+    // So far the draft has only its headers. Its key and its value are null, and one for which the user has
+    // chosen null stays so, because `fields.format` returns `None` for it.
     let mut draft = typed.draft(original);
     let mut to_encode = Vec::new();
     for (part, fields) in Part::BOTH.into_iter().zip(&typed.parts) {

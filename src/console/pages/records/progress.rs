@@ -1,8 +1,8 @@
 //! What the steps of a long search have come to. Pure.
 //!
-//! One request searches for less than a second. It then offers a link to the next step, which the script
-//! follows at once. That link carries the totals, so the console keeps no state. A search is cancelled
-//! by not asking for its next step.
+//! One request, a *step*, searches the records of a topic for less than a second. It then offers a link to
+//! the next step, which the page's JavaScript follows at once. That link carries the totals, so the console
+//! keeps no state. A search is cancelled by not asking for its next step.
 
 use std::fmt::{self, Display};
 

@@ -33,6 +33,7 @@ const FETCH_GROWTH: usize = 4;
 const FIRST_WINDOWS: usize = 250;
 /// A lane fails after this many fetches that have brought nothing.
 const EMPTY_FETCHES_MAX: usize = 3;
+/// This many unreadable batches are described to the user. The rest are only counted.
 const NAMED_BATCHES_MAX: usize = 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,6 +86,7 @@ impl Lane {
         size: usize,
         reading: &SliceReading,
     ) -> bool {
+        // `reached` is the offset up to which the wanted records were read.
         if reading.reached <= fetch.offset {
             self.empty_fetches += 1;
             if self.empty_fetches >= EMPTY_FETCHES_MAX {
@@ -171,7 +173,8 @@ impl Search {
             .filter(|(_, range)| !range.is_empty())
             .count()
             .max(1);
-        // The first fetches are small, and the lanes share them out. `absorb` lets them grow.
+        // The first fetches are small, and the lanes share them out. `absorb` lets them grow. With the `+ 2`,
+        // no window is empty, however many lanes there are.
         let window = (FIRST_WINDOWS / lanes_to_read + 2) as i64;
         let fetch_bytes = (FETCH_BYTES_MAX / FETCH_GROWTH / lanes_to_read).max(FETCH_BYTES_MIN);
         let lane = |(partition, left)| Lane {

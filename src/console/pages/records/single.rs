@@ -73,7 +73,7 @@ pub(super) async fn read<T: Send + 'static>(
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "topic").await?;
-    // The query only marks its matches in the record, so it needs no bounds of time.
+    // This is the user's search. Here it only highlights its matches, so it needs no bounds of time.
     let query = query_of(&visit.query, None, None)?;
     let mut decoder = decoder(visit).await;
     let row = read(visit, &subject, move |record| {
@@ -106,6 +106,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         }
     };
     let title = format!("Partition {}, offset {}", row.partition, text::number(row.offset));
+    // The link back to the list keeps the formats and the search, which `looks_of` picks from the URL.
     let page = subject.page_below(&title, body).under(
         Link::records(subject.name).with_all(looks_of(&visit.query)),
         "Records",
@@ -115,6 +116,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
 
 /// Loads this page again with other formats. All other parameters of the URL are kept as hidden fields.
 fn format_form(visit: &Visit) -> Markup {
+    // `FORMATS` are the parameters for the key and for the value, and `format` is the default of both.
     let is_format = |name: &str| FORMATS.contains(&name) || name == "format";
     html! {
         form.controls action=(Link::to("record")) {

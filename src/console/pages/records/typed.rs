@@ -47,6 +47,7 @@ pub(super) struct Original {
     pub(super) draft: Draft,
     pub(super) partition: i32,
     pub(super) timestamp_ms: i64,
+    /// This is set if the record's transaction was aborted, or its outcome is not known yet.
     pub(super) doubt: Option<TransactionDoubt>,
 }
 

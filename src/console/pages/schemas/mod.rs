@@ -29,6 +29,8 @@ use crate::console::visit::Visit;
 use crate::registry::client::RegistryClient;
 use crate::registry::{ConsoleGuest, NoAdmission};
 
+/// A path may occur twice: `prepares` shows the form or the preview of a change, and `changes` takes its
+/// POST.
 pub(super) const ROUTES: &[Route] = &[
     Route::shows("schemas", Schemas, |visit| Box::pin(list::show(visit))),
     Route::shows("schema", Schemas, |visit| Box::pin(subject::show(visit))),

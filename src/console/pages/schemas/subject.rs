@@ -48,6 +48,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         .into())
 }
 
+/// A reference that names no context of the registry leads into the context of the subject that is shown.
 fn references(shown: &SubjectVersion) -> Markup {
     html! {
         @for reference in shown.schema.references() {

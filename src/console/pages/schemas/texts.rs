@@ -33,6 +33,7 @@ pub(super) fn reference_lines(schema: &SchemaText) -> String {
     )
 }
 
+/// Shows the schema's text. `spelled_out` writes its invisible characters as escapes.
 pub(super) fn whole(schema: &SchemaText) -> Markup {
     match readable(schema) {
         Some(text) => html! { pre { (spelled_out(text.as_bytes())) } },
@@ -60,6 +61,7 @@ pub(super) fn difference(old: &SchemaText, new: &SchemaText) -> Markup {
     let Some(lines) = lines else {
         return html! { p.muted { "These schemas are too long, or differ too much, for a page." } };
     };
+    // `Skipped` stands for a run of equal lines that are far from any change.
     if lines.iter().all(|(fate, _)| *fate == LineFate::Skipped) {
         return html! { p.muted { "The types, the references and the texts are the same." } };
     }

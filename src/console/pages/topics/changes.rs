@@ -1,8 +1,8 @@
 //! Adds partitions to a topic, and deletes a topic.
 //!
-//! The `Subject` is the topic that the address names. Each form carries its id in a hidden field, so that a
-//! topic that was created again since is not changed. After a change, `settle` waits until the brokers know
-//! of it, so that the next page shows it.
+//! The `Subject` is the topic in the URL's parameter `name`. Each form carries its id in a hidden field, so
+//! that a topic that was created again since is not changed. After a change, `settle` waits until the brokers
+//! know of it, so that the next page shows it.
 
 use std::collections::BTreeMap;
 

@@ -19,11 +19,13 @@ const HOUR_MS: i64 = 3_600_000;
 /// The bounds of the number of past times that are looked up, which are the points of the graph.
 const TIMES_MAX: usize = 60;
 const TIMES_MIN: usize = 4;
-/// Each look-up of a time in a partition makes its broker read from the log.
+/// Limits the number of times multiplied by that of partitions, because each such look-up makes a broker read
+/// from the log. Up to 40 partitions get all points, and more than 600 get no graph.
 const LOOK_UPS_MAX: usize = 2400;
 const REQUESTS_AT_ONCE: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
+/// `subject` is the topic that the page is about.
 pub(super) async fn card(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Markup {
     let shows_day = visit.query.text("span") == Some("day");
     let (title, span_ms) = match shows_day {

@@ -1,4 +1,6 @@
 //! One topic's figures and partitions, and its configs.
+//!
+//! The `Subject` is the topic that the URL names. A `live` part of the page is replaced at each refresh.
 
 use maud::{Markup, html};
 

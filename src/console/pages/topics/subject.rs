@@ -1,4 +1,5 @@
-//! The topic that an address names, and the frame of its pages.
+//! The topic that a page is about, called its *subject*, and the tabs and links that such pages share. The
+//! URL names the topic. This has nothing to do with the subjects of a schema registry.
 
 use maud::{Markup, html};
 

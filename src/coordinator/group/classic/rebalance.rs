@@ -61,8 +61,8 @@ impl ClassicOperation<'_> {
         }
         self.group.new_member_added = false;
         let next_delay_ms = self.config.group_initial_rebalance_delay_ms.min(remaining_ms);
-        // `delay_ms` is a full delay, because time was left after it. If less than a full one remains, the
-        // difference is negative, which makes the next delay the last.
+        // With a delay of 3 s and a timeout of 7 s, the group waits 3 s with 4 remaining, then 3 s with 1
+        // remaining, and then 1 s with -2 remaining, which makes that wait the last.
         self.wait_for_more_members(next_delay_ms, remaining_ms - delay_ms);
     }
 

@@ -35,7 +35,8 @@ pub struct Reconciliation<'a> {
     pub is_held: &'a dyn Fn(Uuid, i32) -> bool,
 }
 
-/// What becomes of the partitions that a member has, and of those in its target.
+/// What becomes of the partitions that a member has, and of those in its target. `PartitionEpochs` holds each
+/// partition with the epoch in which the member got it.
 #[derive(Default)]
 struct PartitionsByFate {
     kept: PartitionEpochs,

@@ -28,7 +28,8 @@ impl GroupShard {
         let default = StrBytes::from_static_str(self.config.default_assignor().name());
         let members = group.members().values();
         let members = members.map(|member| describe(group, member, &self.image));
-        // The assignor is the one that the present members prefer.
+        // The call can take a change of members into account. There is none here, so it returns the assignor
+        // that most of the present members ask for.
         let (leaving, coming) = (None, None);
         let assignor = group
             .preferred_server_assignor(leaving, coming)

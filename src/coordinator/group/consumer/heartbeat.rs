@@ -54,6 +54,8 @@ pub struct SubscriptionChange {
     pub is_homogeneous: Option<bool>,
 }
 
+/// As in Kafka, the response has no message if that is only the code's default text, or if the error is
+/// UNKNOWN_SERVER_ERROR.
 pub fn heartbeat_error(error: &ApiError) -> ConsumerGroupHeartbeatResponse {
     let message = error
         .telling_message()
@@ -347,6 +349,7 @@ impl ConsumerOperation<'_> {
         let record = records::current_assignment(self.group.group_id(), &next);
         self.records.push(record);
         if !next.uses_classic_protocol() {
+            // This starts the timer, or cancels it if the member has nothing to revoke.
             self.effects.push(self.group.revocation_deadline(&next));
         }
         Ok(next)

@@ -84,6 +84,7 @@ impl GroupKind for ConsumerGroup {
         config: &GroupConfig,
         image: &MetadataImage,
     ) -> Vec<GroupEffect> {
+        // These effects start the members' timers for their sessions and their revocations.
         self.deadlines_after_load(config.of_group(self.group_id(), image))
     }
 
@@ -108,6 +109,7 @@ impl ReplayedKind for ConsumerGroup {
         }
     }
 
+    /// True for the key whose tombstone removes the group.
     fn is_group_key(key: &GroupRecordKey) -> bool {
         matches!(key, GroupRecordKey::ConsumerGroupMetadata(_))
     }
@@ -129,6 +131,7 @@ impl ReplayedKind for ConsumerGroup {
         Some(self.member(member_id)?.member_epoch)
     }
 
+    /// Removes a member that has missed a deadline.
     fn expel(
         shard: &mut GroupShard,
         context: &OperationContext,

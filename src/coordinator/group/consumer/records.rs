@@ -76,7 +76,8 @@ pub fn group_epoch_tombstone(group_id: &StrBytes) -> GroupRecord {
     })
 }
 
-/// Deletes a record that only Kafka before 4.1 writes.
+/// Deletes a record that only Kafka before 4.1 writes. Its key calls it partition metadata. A group notes
+/// only whether it has one, through `GroupChange::SubscriptionMetadata`.
 pub fn subscription_metadata_tombstone(group_id: &StrBytes) -> GroupRecord {
     GroupRecord::tombstone(ConsumerGroupPartitionMetadataKey {
         group_id: group_id.clone(),

@@ -148,7 +148,7 @@ impl GroupShard {
         regexes: &[StrBytes],
         requester: Option<&Requester>,
     ) -> GroupOutcome<()> {
-        // This begins an operation on the group.
+        // `consumer` is an operation on the existing consumer group, and collects the records to write.
         let created_group = None;
         let Ok(mut consumer) = self.consumer(created_group, group_id, context.now_ms) else {
             return GroupOutcome::of(());

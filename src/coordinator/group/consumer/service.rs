@@ -107,6 +107,7 @@ impl GroupCoordinatorService {
         let client = HeartbeatClient {
             client_id,
             client_host,
+            // This is used if the request has no id. `directory_id_text` prints any uuid in Kafka's base64.
             new_member_id: StrBytes::from_string(directory_id_text(random_uuid())),
             requester,
         };

@@ -34,6 +34,7 @@ pub fn subscribed_topic_ids(
 impl AssignorInput for (Assignor, GroupSpec) {
     type Output = GroupAssignment;
 
+    /// Estimates the work, which decides whether the assignor runs on another thread.
     fn size(&self) -> usize {
         let (_, spec) = self;
         let subscriptions: usize = spec

@@ -31,6 +31,8 @@ use crate::protocol::messages::{JoinGroupResponse, LeaveGroupResponse, SyncGroup
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
 impl GroupShard {
+    /// The response is an effect for `join.token`, and a successful one waits for the commit. A new member's
+    /// id is a random uuid in Kafka's base64, which `directory_id_text` writes for any uuid.
     pub fn join_consumer_group(
         &mut self,
         context: &OperationContext,

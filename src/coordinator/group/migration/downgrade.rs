@@ -83,9 +83,9 @@ impl GroupShard {
         classic.adopt_consumers(group.group_epoch(), members.iter().copied().map(classic_member));
         assign_targets(&mut classic, group, &members, &self.image)?;
 
-        // The consumer group's records and timers go, and those of the classic group take their place.
-        // With `joining`, the caller writes the records of that join before these. They move the replaced
-        // member to its new id, which `group` does not show yet. So the member's tombstones need the new id.
+        // The consumer group's records and timers go, and those of the classic group take their place. Say
+        // that a static member with the id A is `joining` with the id B. `group` still shows A, but the
+        // caller puts records that replace A by B before these. So the tombstones must name B.
         let renamed = match (replaced, joining) {
             (Some(old), Some(new)) => Some((&old.member_id, &new.member_id)),
             _ => None,

@@ -10,7 +10,8 @@ use crate::protocol::messages::offset_delete_response::{
 use crate::protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
 impl GroupShard {
-    /// Deletes offsets of topics that the group does not consume. The handler has checked that they exist.
+    /// Deletes offsets of topics that the group does not consume. The handler has checked that the topics
+    /// exist.
     pub fn delete_offsets(
         &self,
         request: &OffsetDeleteRequest,

@@ -23,6 +23,8 @@ pub struct ExpiryRound {
 }
 
 impl GroupShard {
+    /// The outcome is `splittable`, so its tombstones may be written in several batches. Its `pending` is
+    /// called with the result of that write.
     pub fn expire_next_slice(&mut self, now_ms: i64) -> GroupOutcome<()> {
         let from = self.expiry.next.take();
         let (records, next) = self.expired_from(from, now_ms);

@@ -80,7 +80,8 @@ group_kinds! {
     Streams(StreamsGroup) "streams",
 }
 
-/// These two methods list the kinds that implement `ReplayedKind`, which are all but the classic one.
+/// These two methods dispatch to the kinds whose groups change only when a record is replayed
+/// (`ReplayedKind`), which are all but the classic one.
 impl GroupShard {
     /// Replays the record as the first kind that knows its key. Returns false, and does nothing, if the
     /// record is of a classic group or an offset.

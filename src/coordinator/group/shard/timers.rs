@@ -59,8 +59,8 @@ impl MemberDeadline {
 impl TimerEvent for GroupTimer {
     type Key = Self;
 
-    /// A shard has at most one timer for each key. The key is the timer without its arguments, and
-    /// `InitialRebalance` shares that of `CompleteJoin`.
+    /// A shard has at most one timer for each key. The key keeps the kind of the timer and the ids of its
+    /// group and member, and blanks all else. `InitialRebalance` shares the key of `CompleteJoin`.
     fn key(&self) -> Self {
         let mut key = self.clone();
         match &mut key {

@@ -83,9 +83,9 @@ impl GroupCoordinatorService {
             return Ok(first.response);
         }
         self.start_initialization(persister, &group_id);
-        // If the response is lost, the member retries with its old epoch, and the group accepts that only if
-        // it is the member's previous epoch. So if the first run has raised the epoch of a known member,
-        // there must be no second run, which could raise it again.
+        // If the first run has raised the epoch of a known member, say from 5 to 6, there is no second run,
+        // which could raise it to 7. After a lost response the member would retry with 5, but the group
+        // accepts only the present epoch and the one before.
         let sent_epoch = heartbeat.request.member_epoch;
         let is_known_member = sent_epoch != JOIN_GROUP_MEMBER_EPOCH;
         if is_known_member && sent_epoch != first.response.member_epoch {

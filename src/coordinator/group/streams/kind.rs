@@ -129,6 +129,7 @@ impl ReplayedKind for StreamsGroup {
         records::change_of(self, key, value)
     }
 
+    /// Returns the change that undoes this one.
     fn apply(&mut self, change: StreamsChange) -> StreamsChange {
         self.swap(change)
     }

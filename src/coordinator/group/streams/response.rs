@@ -43,6 +43,7 @@ pub struct HeartbeatResult {
     pub missing_topics: Vec<CreatableTopic>,
     /// The heartbeat interval of the group. That of the response is shorter while the member waits.
     pub usual_interval_ms: i32,
+    /// True if the heartbeat has raised the group epoch. The caller of `respond` sets it, for the metrics.
     pub is_new_epoch: bool,
 }
 

@@ -176,8 +176,8 @@ fn entry_count(subtopology: &Subtopology) -> usize {
     entries
 }
 
-/// The error of a failed append is translated into one of a coordinator. As in Kafka, the client then gets
-/// no message.
+/// The error of a failed append is translated into one of a coordinator. As in Kafka, the client then gets no
+/// message. `telling_message` also drops a code's default text, and the details of an internal error.
 fn code_and_message(error: &ApiError) -> (i16, Option<StrBytes>) {
     let code = coordinator_error(error.code);
     let message = if code == error.code {
@@ -206,6 +206,7 @@ impl GroupCoordinatorService {
         let written = async {
             validate_heartbeat(&request)?;
             let group_id = request.group_id.0.clone();
+            // A large assignment is computed on another thread, and the closure then runs again.
             let written = self.write_assigning(&group_id, move |shard, context| {
                 shard.streams_group_heartbeat(context, &client, &request)
             });

@@ -115,6 +115,7 @@ impl RaftDriver {
     /// Ends a turn in which an output is blocked. Until there is room, this node knows no leader and refuses
     /// all requests. Returns when to try again, or `None` if the node is shutting down.
     pub(super) fn end_turn_on_full_disk(&mut self) -> Result<Option<i64>, RaftError> {
+        // This drops the channels of the waiting requests, so their handlers stop waiting.
         self.unanswered.clear();
         self.publish_no_leader();
         let is_leader_change = |output: &Output| matches!(output, Output::LeaderChanged { .. });
@@ -150,6 +151,7 @@ impl RaftDriver {
             Output::CloseEpoch => {
                 self.unwritten.clear();
                 self.retry_ms = None;
+                // This drops the queued batches. Without a next offset, the queue accepts no more.
                 self.shared.appends.lock().reset(node.epoch, None);
             }
             Output::AppendFetched {

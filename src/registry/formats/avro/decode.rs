@@ -149,7 +149,8 @@ impl<'a> Decoder<'a, '_> {
         let looks_unusual = is_text != (branch.look == Look::Text);
         let has_other_branches = union.only.is_none();
         if looks_unusual && has_other_branches {
-            // The wrapper must not exceed the limit on nesting either.
+            // This turns `"NaN"` into `{"double":"NaN"}`. The wrapper must not exceed the limit on nesting
+            // either.
             deeper(level)?;
             self.out
                 .text
@@ -229,7 +230,8 @@ impl<'a> Decoder<'a, '_> {
         Ok(())
     }
 
-    /// A time that is out of the clock's range is written as its plain number.
+    /// `number` counts days for a date, and otherwise units of which a second has `per_second`. A time that
+    /// is out of the clock's range is written as its plain number.
     fn time(&mut self, number: i64, clock: Clock, per_second: i64) {
         let (seconds, units) = match clock {
             Clock::Date => (number * 86_400, 0),
@@ -266,7 +268,8 @@ fn write_uuid(out: &mut String, bytes: &[u8]) {
     out.push('"');
 }
 
-/// The 12 bytes are three little-endian numbers of 32 bits: months, days and milliseconds.
+/// The 12 bytes are three little-endian numbers of 32 bits: months, days and milliseconds. The numbers 1, 2
+/// and 3000 give `"P1M2DT3S"`.
 fn write_duration(out: &mut String, bytes: &[u8]) {
     let all = bytes
         .iter()

@@ -58,6 +58,8 @@ impl Avro {
         Ok(schema)
     }
 
+    /// Checks the defaults of the schema's own fields. The budget counts steps of work, and fails a check
+    /// that takes too many.
     fn check_defaults(&self) -> Outcome<()> {
         let mut budget = Budget::default();
         for each in self.types.iter().skip(self.first_own) {
@@ -122,7 +124,7 @@ impl Avro {
             | (_, "string" | "bytes" | "enum" | "fixed", Value::Text(_)) => {}
             _ => return Ok(false),
         }
-        // Listing the parts has taken work too, even if the first of them ends the check.
+        // Listing the parts costs a step for every eight, even if the first of them ends the check.
         budget.spend(parts.len() / 8)?;
         for (index, part) in parts {
             if !self.allows(index, part, budget)? {

@@ -65,7 +65,8 @@ impl Printer<'_> {
     }
 
     fn reference(&self, out: &mut String, name: &str, outer: &str) {
-        // A type without a namespace needs a dot where the outer namespace has one of the same name.
+        // A type without a namespace needs a dot where the outer namespace has one of the same name. Within
+        // the namespace `a`, `T` would mean `a.T`, so it is written `.T`.
         let is_hidden = !name.contains('.') && self.names.contains(&*format!("{outer}.{name}"));
         match is_hidden {
             true => quote(out, &format!(".{name}")),
@@ -153,7 +154,8 @@ fn relative<'a>(name: &'a str, namespace: &str) -> &'a str {
     }
 }
 
-/// Leaves an integer as it is, and spells any other number as Java's `Double.toString` does.
+/// Leaves an integer as it is, and spells any other number as Java's `Double.toString` does: `1e3` becomes
+/// `1000.0`, and `1e7` becomes `1.0E7`.
 fn java_number(text: &str) -> String {
     let is_integer = !text.contains(['.', 'e', 'E']);
     if is_integer {

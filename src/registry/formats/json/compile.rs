@@ -525,7 +525,9 @@ fn types(value: &Value) -> Option<u8> {
     })
 }
 
-/// Resolves a URI against a base, which may itself be just the name of a dependency.
+/// Resolves a URI against a base, which may itself be just the name of a dependency. With the base
+/// `https://host/a/b.json`, `c.json` gives `https://host/a/c.json`, and `/c.json` gives
+/// `https://host/c.json`.
 fn join(base: &str, path: &str) -> String {
     if path.is_empty() {
         return base.to_owned();

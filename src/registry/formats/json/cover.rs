@@ -8,7 +8,8 @@
 //! To know less about a document is always safe, so a writer's condition that is of no use is left out.
 //!
 //! The `Walk` keeps the messages and the budget of work. Its `fail` notes a message and returns false. During
-//! a *trial*, which tests one of several ways to a proof, no messages are noted.
+//! a *trial*, which tests one of several ways to a proof, no messages are noted. In a message, READER and
+//! WRITER stand for the names of the two schemas. The numbers given to `spend` are rough counts of steps.
 
 use std::collections::{HashMap, HashSet};
 use std::mem::replace;
@@ -25,6 +26,8 @@ const NO_HINT: usize = 0;
 /// So many bytes in the text of an enum's value cost one step of the budget.
 const VALUE_BYTES_PER_STEP: usize = 16;
 
+/// Returns why `reader` may refuse a document of `writer`, or nothing if it accepts all. `reader_is_new` only
+/// decides which schema the messages call the new one.
 pub(in super::super) fn compare(
     reader: &Json,
     writer: &Json,

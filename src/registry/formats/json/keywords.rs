@@ -1,11 +1,13 @@
 //! Proves that the keywords for numbers, strings, arrays and objects accept all values of a writer. Pure.
 //!
-//! A schema is a list of *nodes*, and a `usize` is the index of one. `wanted` has the reader's keywords.
-//! `given` is all that is known of the writer's value, and `known` lists the keywords that this value
+//! A schema is a list of *nodes*, and a `usize` is the index of one. The node `ANYTHING` accepts each value,
+//! and `NOTHING` none. `wanted` has the reader's keywords. `given` is all that is known of the writer's
+//! value, with one bit in `types` for each type that it may have, and `known` lists the keywords that it
 //! fulfils. Below a `not` the two schemas change roles, and `is_swapped` is then true.
 //!
 //! Each check returns true if it has a proof. Otherwise it calls `walk.fail`, which notes a message and
 //! returns false. Within a `trial`, no message is noted. `budget` bounds the work, and its error ends all.
+//! The charges are estimates, in steps of about one look-up in a map or 64 compared bytes.
 
 use std::cmp::Ordering;
 
@@ -460,6 +462,8 @@ impl<'a> Prover<'a> {
 
 /// Returns `None` for a pattern that is invalid or too large, or that JavaScript may read otherwise.
 fn compile(pattern: &str) -> Option<Regex> {
+    // In Rust, `[a[bc]]` nests classes, `[a-z&&b]` intersects them and `\A` is an anchor. JavaScript takes
+    // such marks for plain characters, and has the classes `[]` and `[^]`, which Rust lacks.
     let has_inner_class = pattern.split(']').any(|part| part.matches('[').count() > 1);
     let differing = ["&&", "--", "~~", "[]", "[^]", "\\<", "\\>", "\\A", "\\z"];
     if has_inner_class || differing.iter().any(|mark| pattern.contains(mark)) {

@@ -39,7 +39,8 @@ pub(super) struct Json {
     root: usize,
 }
 
-/// A condition. Each `usize` here and in `Rules` is the index of a node, so the default is `ANYTHING`.
+/// A condition. `All`, `Any` and `One` stand for `allOf`, `anyOf` and `oneOf`. Each `usize` here and in
+/// `Rules` is the index of a node, so the default of 0 is `ANYTHING`.
 #[derive(PartialEq)]
 enum Node {
     All(Vec<usize>),
@@ -91,6 +92,7 @@ impl Json {
     /// To normalize is to sort the keys.
     pub(super) fn print(&self, normalize: bool) -> String {
         let mut out = String::new();
+        // `str::to_owned` keeps each number spelled as it was read.
         self.document.write(&mut out, normalize, str::to_owned);
         out
     }

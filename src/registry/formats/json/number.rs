@@ -1,4 +1,4 @@
-//! Compares the numbers of JSON exactly, because a float cannot tell the bounds of 64 bits apart. Pure.
+//! Compares the numbers of JSON exactly. A float cannot tell `i64::MAX` from its neighbours. Pure.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -48,7 +48,7 @@ impl Number {
             .map_or_else(|text| text, |(digits, power)| format!("{digits}e{power}"))
     }
 
-    /// The bit of its type, or both bits if that is not known.
+    /// Its type in JSON Schema, as a set of bits. `NUMBER` has both other bits, for a type that is not known.
     pub(super) fn types(&self) -> u8 {
         match self.exact {
             Ok((_, ..0)) => FRACTION,
@@ -57,7 +57,7 @@ impl Number {
         }
     }
 
-    /// What it costs to compare the number.
+    /// What a comparison takes from the budget of work. Only a number that is kept as text costs anything.
     pub(super) fn steps(&self) -> usize {
         self.exact.as_ref().map_or_else(|text| text.len() / 64, |_| 0)
     }
@@ -73,6 +73,7 @@ impl Number {
         Some((scale(own)?, scale(other)?))
     }
 
+    /// Returns `None` if the floats do not tell the two apart, and the exact numbers are too long to compare.
     pub(super) fn compare(&self, other: &Self) -> Option<Ordering> {
         match self.rough.partial_cmp(&other.rough) {
             Some(Ordering::Equal) if self != other => self.aligned(other).map(|(own, other)| own.cmp(&other)),

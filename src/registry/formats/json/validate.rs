@@ -3,6 +3,9 @@
 //! A keyword that cannot be checked must never refuse a document, not even below `not` or `oneOf`. So a check
 //! has three results: `Err` if the value does not fit, `Ok(true)` if it surely fits, and `Ok(false)` if it
 //! may fit, because a keyword was not checked. A schema is a list of *nodes*, which name each other by index.
+//!
+//! `Work` is a budget of steps that bounds the time of a validation. The numbers given to `spend` are rough
+//! weights, such as one step for 64 bytes of a name. A set of JSON types is a `u8` with one bit for each.
 
 use std::cmp::Ordering;
 use std::collections::{HashMap, HashSet};
@@ -64,6 +67,7 @@ impl Json {
     pub(in super::super) fn validate(&self, value: &Value, work: Work) -> Fallible {
         let patterns = Patterns {
             compiled: HashMap::new(),
+            // This gives the largest budget, which is still limited.
             work: Work::for_input(usize::MAX),
         };
         Validator {
@@ -175,7 +179,7 @@ impl<'a> Validator<'a> {
         }
     }
 
-    /// The text that equal values share.
+    /// The text that equal values share: its keys are sorted, and each number has one spelling.
     fn spell(&mut self, value: &Value) -> Fallible<String> {
         let mut text = String::new();
         value.write(&mut text, true, Number::spell);
@@ -254,6 +258,7 @@ impl<'a> Validator<'a> {
             }
         }
         match &rules.multiple_of {
+            // `aligned` fails if the two numbers have too many digits for an exact division.
             Some(factor) if number.aligned(factor).is_none() => Ok(false),
             Some(factor) if !number.is_multiple_of(factor) => {
                 Err(DataError::needs(format_args!("a multiple of {factor}"), value))
@@ -388,7 +393,8 @@ struct Patterns<'a> {
 }
 
 impl<'a> Patterns<'a> {
-    /// Returns `None` if the pattern cannot be checked.
+    /// Returns `None` if the pattern cannot be checked: it is unsupported, too large or nested more than 24
+    /// deep, or the budget is spent. Compiling and matching are charged in advance, by the size limit.
     fn matches(&mut self, pattern: &'a str, text: &str) -> Option<bool> {
         let compile = |size: usize| {
             self.work.spend(size + 256 * pattern.len()).ok()?;

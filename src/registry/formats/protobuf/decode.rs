@@ -21,13 +21,15 @@ use super::layout::{
 };
 use super::wire::{self, Payload};
 
+/// Protobuf limits a Duration to 10,000 years.
 pub(super) const DURATION_SECONDS_MAX: u64 = 315_576_000_000;
 
 impl Protobuf {
     /// Returns the full name of the message.
     pub(in super::super) fn decode(&self, mut bytes: &[u8], out: &mut Output<'_>) -> Fallible<&str> {
         let (layouts, work) = (self.layouts(), Work::for_record(bytes.len()));
-        // Each index chooses among the messages that are nested in the one that was chosen before.
+        // A record begins with indexes that name its message. For example, [1, 0] is the first message that
+        // is nested in the schema's second one.
         let (mut among, mut found) = (layouts.tree.as_slice(), None);
         read_indexes(&mut bytes, |index| {
             found = among.get(index);
@@ -49,7 +51,7 @@ struct Decoder<'a, 'b> {
     work: Work,
 }
 
-/// Takes the next payload if it belongs to the field.
+/// Takes the next payload if the field `takes` it, which needs the field's number and a fitting wire type.
 fn take<'a>(field: &Field, bytes: &mut &'a [u8]) -> Option<Payload<'a>> {
     let mut rest = *bytes;
     let (_, payload) = next_field(&mut rest).filter(|(number, payload)| field.takes(*number, *payload))?;

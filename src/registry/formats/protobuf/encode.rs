@@ -1,7 +1,8 @@
 //! Turns JSON into a Protobuf message, with its fields in the order of their numbers. Pure.
 //!
 //! A `Layout` describes a message or an enum of the schema. It is `Special` if its JSON is not a plain
-//! object, as for a Timestamp. `level` counts the nesting of the JSON.
+//! object, as for a Timestamp. `level` counts the nesting of the JSON. Under the key `UNKNOWN`, an object has
+//! the encoded fields that the schema lacks, in Base64.
 
 use std::collections::HashMap;
 
@@ -29,7 +30,8 @@ impl Protobuf {
         let layouts = self.layouts();
         let (path, layout) = find_message(layouts, message)?;
         let mut message_indexes = Vec::new();
-        // The first message has a short form: a list of no indexes.
+        // Confluent's message indexes name the type: `[1, 0]` is the first message inside the second one.
+        // They are written behind their count, but `[0]` has a short form: a list of no indexes.
         let path = if path == [0] { &[] } else { path.as_slice() };
         put_varint(&mut message_indexes, zigzag(path.len() as i64));
         for index in path {
@@ -321,7 +323,7 @@ impl Encoder<'_> {
     }
 }
 
-/// The precision and the scale, if the object is Confluent's Decimal in its short form.
+/// The precision and the scale, if the object is Confluent's Decimal with its value given as digits.
 fn decimal_format(layout: &Layout, members: &Members) -> Option<Decimal> {
     if layout.special != Special::Decimal || members.contains_key(UNKNOWN) {
         return None;

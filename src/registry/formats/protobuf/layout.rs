@@ -12,7 +12,8 @@ pub(super) const UNKNOWN: &str = "@unknown";
 
 pub(super) struct Layouts {
     all: Vec<Layout>,
-    /// The file's own messages, as the message indexes count them.
+    /// The file's own messages. A record names its message by *message indexes*, which are a path in this
+    /// tree: `[1, 0]` is the first message inside the file's second one.
     pub tree: Vec<Nest>,
 }
 
@@ -281,7 +282,8 @@ fn field_type(member: &Member, indexes: &HashMap<&str, usize>) -> FieldType {
 /// may define a type of the same name itself.
 ///
 /// `expected` has one word for each field, from number 1 on. A word joins a `|` if the field lies in a oneof,
-/// the field's label if it has one, and its type.
+/// the field's label if it has one, and its type. So `repeated Value values = 1` gives `repeatedValue`, and a
+/// `double` in a oneof gives `|double`.
 fn special(name: &str, definition: &Definition) -> Special {
     const GOOGLE: &str = "google.protobuf.";
     let (special, expected) = match (name, name.strip_prefix(GOOGLE).unwrap_or("")) {
@@ -326,6 +328,7 @@ fn special(name: &str, definition: &Definition) -> Special {
 
 /// Takes the number and the payload of a field. Returns `None` if the bytes are cut off or malformed.
 pub(super) fn next_field<'a>(bytes: &mut &'a [u8]) -> Option<(i32, Payload<'a>)> {
+    // A tag has the wire type in its lowest three bits, and the field's number above them.
     let tag = varint(bytes)?;
     let number = i32::try_from(tag >> 3)
         .ok()

@@ -91,6 +91,7 @@ fn word(text: &str) -> &str {
     text.get(..length).unwrap_or(text)
 }
 
+/// `text` begins with `quote`. Returns what lies before the closing one, with its escapes still in it.
 fn quoted(text: &str, quote: u8) -> Option<&str> {
     let mut end = 1;
     loop {

@@ -88,6 +88,8 @@ impl Linker {
         if let Some(index) = self.files.get(name) {
             return Ok(*index);
         }
+        // Each file follows a line such as `== google/protobuf/descriptor.proto ==`. It lacks the lines for
+        // its syntax and its package, which is named after its folder: `google.protobuf`.
         let mut sections = BUILT_IN.split("\n== ").skip(1);
         let text = sections.find_map(|section| section.strip_prefix(name)?.strip_prefix(" ==\n"));
         let text = text.ok_or_else(|| invalid(format!("The import {name} is not among the references")))?;
@@ -103,7 +105,8 @@ impl Linker {
         Ok(self.current_file())
     }
 
-    /// Parses a file, loads its imports, and then links it as the current file.
+    /// Parses a file, loads its imports, and then links it as the current file. The `name` of a file's `Item`
+    /// is its package, and the `label` is its syntax.
     fn load(&mut self, name: &str, text: &str, role: Role) -> Outcome<Item> {
         let mut file = read(text, &mut self.budget)?;
         let (mut imported, mut public) = (Vec::new(), Vec::new());
@@ -286,7 +289,7 @@ impl Linker {
             is_built_in: self.role == Role::BuiltIn,
             ..Definition::default()
         };
-        // An option is looked for by its name and value in a text, and by their numbers in a descriptor.
+        // A text has `allow_alias = true`. A binary descriptor has the value 1 in the options' field 2.
         let allows_alias = item.kind == Kind::Enum && item.has_option(("allow_alias", "true"), (2, 1));
         for (field, oneof) in item.members() {
             self.budget.spend(oneof.map_or(0, |oneof| oneof.name.len() / 8))?;

@@ -88,7 +88,8 @@ struct Item {
     json_name: Option<String>,
     options: Vec<Setting>,
     encoded_options: Vec<u8>,
-    /// True for a message that the text spells out. Java's clients do that with the entries of maps.
+    /// True for a message that is written as `message X {...}`, and not implied by `map<K, V>`. Java's
+    /// clients write the entries of maps in that way too.
     is_spelled_out: bool,
     items: Vec<Item>,
 }
@@ -174,6 +175,7 @@ impl Protobuf {
         print::print(&self.file, style)
     }
 
+    /// The text by which two schemas are compared. It has only what the descriptors of all clients have.
     pub(super) fn identity(&self) -> String {
         print::print(&self.file, Style::Identity)
     }
@@ -258,12 +260,14 @@ fn camel_case(name: &str, mut is_upper: bool) -> String {
     camel
 }
 
+/// The message that a map field implies: `user_ids` gives `UserIdsEntry`.
 fn entry_name(field: &str) -> String {
     camel_case(field, true) + "Entry"
 }
 
-/// Sums up the hashes of the package, of the names of messages, and of the names and numbers of fields and
-/// enum values. A text is only scanned, but gives the same sum that `sum_of` gives for its tree.
+/// A rough hash, by which a look-up finds its candidates among the stored schemas. It sums up the hashes of
+/// the package, of the names of messages, and of the names and numbers of fields and enum values. A text is
+/// only scanned, but gives the same sum that `sum_of` gives for its tree.
 pub(super) fn fingerprint(text: &str) -> Outcome<u64> {
     if is_descriptor(text) {
         return Ok(sum_of(&read(text, &mut Budget::default())?));
@@ -317,7 +321,8 @@ fn sum_of(item: &Item) -> u64 {
 
 /// What one item adds to the fingerprint. It must be the same for each form of a file. A `map<K, V>` hides
 /// its message `...Entry` with the fields `key` and `value`, so such names add nothing. A group's field has
-/// the group's name in lower case, so the case of a field's name is ignored.
+/// the group's name in lower case, so the case of a field's name is ignored. The seeds 0 and 1, the factor
+/// 131 and the `=` serve only to make hashes differ.
 fn hash_of_item(kind: Kind, name: &str, number: u64) -> u64 {
     const LOWER_CASE_BIT: u8 = 32;
     match kind {

@@ -51,7 +51,8 @@ impl Linker {
         }
     }
 
-    /// Moves `options` into `encoded_options`, and returns those that cannot be encoded.
+    /// Moves `options` into `encoded_options`, and returns those that cannot be encoded. In a new schema, an
+    /// invalid value of a standard option is an error instead.
     fn encode_options(&mut self, item: &mut Item, scope: &str) -> Outcome<Vec<Setting>> {
         let message = options_message(item.kind);
         let mut unknown = Vec::new();
@@ -146,6 +147,7 @@ struct Codec<'a, 'b> {
 }
 
 impl<'a> Codec<'a, '_> {
+    /// Respells a field's default by encoding and decoding it, so that `0x10` becomes `16`.
     fn default(&mut self, field: &Item, value: &Literal) -> Option<Literal> {
         let member = Member {
             ty: field.ty,
@@ -162,6 +164,7 @@ impl<'a> Codec<'a, '_> {
         }
     }
 
+    /// Returns the number and the definition of a field of `message`, or of a value if that is an enum.
     fn member(&mut self, message: &str, name: &str) -> Option<(i32, &'a Member)> {
         self.budget.read(message).ok()?;
         let definition = self.definitions.get(message)?;
@@ -173,6 +176,7 @@ impl<'a> Codec<'a, '_> {
         Some((*number, definition.members.get(number)?))
     }
 
+    /// Encodes the option `a.b = 1`, whose `path` is `a` and `b`, as if it were `a = { b: 1 }`.
     fn encode_path(&mut self, message: &str, path: &[String], value: &Literal) -> Option<Vec<u8>> {
         let (name, rest) = path.split_first()?;
         let (number, member) = self.member(message, name)?;
@@ -410,6 +414,7 @@ fn nested<'a>(member: &Member, bytes: &'a [u8]) -> Option<Payload<'a>> {
     }
 }
 
+/// Turns Rust's `1.0` into `1`, and its `NaN` into `nan`.
 fn float_word(text: String) -> String {
     text.strip_suffix(".0").unwrap_or(&text).to_ascii_lowercase()
 }

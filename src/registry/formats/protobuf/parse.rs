@@ -286,6 +286,7 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Reads `(Request) returns (stream Response)` into the two `types`, and then a `;` or a block.
     fn method(&mut self, method: &mut Item) -> Outcome<()> {
         for (place, name) in method.types.iter_mut().enumerate() {
             let is_output = place == 1;
@@ -352,6 +353,8 @@ impl<'a> Parser<'a> {
         Ok(field)
     }
 
+    /// Reads the `K, V>` of `map<K, V>`. Returns a message with the fields `key` and `value`, and no name
+    /// yet.
     fn map_entry(&mut self) -> Outcome<Item> {
         let mut entry = self.item(Kind::Message, "")?;
         for (name, number, end) in [("key", 1, b','), ("value", 2, b'>')] {
@@ -450,6 +453,8 @@ impl<'a> Parser<'a> {
         Ok(literal)
     }
 
+    /// Reads an option's value such as `{ a: 1, [my.extension]: 2 }`, from after its opening sign up to
+    /// `end`.
     fn message_literal(&mut self, end: u8) -> Outcome<Literal> {
         let mut members = Vec::new();
         while !self.take_sign(end) {

@@ -24,6 +24,7 @@ pub(super) enum Style {
     Normalized,
 }
 
+/// The `name` of a file's `Item` is its package, and the `label` is its syntax.
 pub(super) fn print(file: &Item, style: Style) -> String {
     let mut printer = Printer {
         out: String::new(),

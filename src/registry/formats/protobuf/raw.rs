@@ -1,4 +1,5 @@
-//! Shows a Protobuf message without its schema, as JSON with the numbers of the fields as keys. Pure.
+//! Shows a Protobuf message without its schema, as JSON with the numbers of the fields as keys. Pure. For
+//! example, the bytes `08 01 08 02 12 02 68 69` become `{"1":[1,2],"2":"hi"}`.
 
 use std::fmt::Write;
 use std::iter::from_fn;
@@ -23,6 +24,7 @@ pub(crate) fn decode_raw_protobuf(
         read_indexes(&mut bytes, drop)?;
     }
     match try_write_message(&mut out, &mut work, bytes, 0)? {
+        // With 0, this fails only if the JSON is already longer than its limit.
         true => out.check_room(0),
         false => Err(DataError::new("is not a Protobuf message")),
     }

@@ -63,6 +63,7 @@ pub(in super::super) fn compare(
         }
         walk.leave(outer);
     }
+    // This returns the failures noted above. `false` would only add a general one if there were none.
     Ok(walk.finish(true))
 }
 

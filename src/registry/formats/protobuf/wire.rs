@@ -1,6 +1,7 @@
 //! Protobuf's binary encoding, and a FileDescriptorProto in it. Pure.
 //!
 //! `decode` and `encode` convert between a descriptor and the tree of `Item`s that a .proto text also gives.
+//! The code of a label or a type in a descriptor is its index in `LABELS` or `TYPES`.
 
 use std::collections::HashSet;
 use std::mem::take;
@@ -180,7 +181,8 @@ fn slots(kind: Kind) -> &'static [(i32, Slot)] {
 #[derive(Clone, Copy, Default)]
 struct Place {
     is_proto3: bool,
-    /// A descriptor gives an enum's range with its last number, and a message's with the one after that.
+    /// For `reserved 5 to 9`, a descriptor has the end 9 in an enum, but 10 in a message. `Item::last` is 9
+    /// in both.
     is_in_enum: bool,
     oneof: Option<usize>,
     depth: usize,

@@ -113,6 +113,7 @@ impl Address {
 impl OpenAddress {
     /// Asks in the path style for an object that does not exist, and judges the raw answer. The request that
     /// has failed before is of no use for this, because an error of `object_store` hides the answer's status.
+    /// An `AnswerCopy` in a request's extensions is filled with the status and the body.
     async fn refuses_path_style(&self, path: &Path) -> bool {
         let (answer, mut options) = (AnswerCopy::default(), GetOptions::default());
         options.extensions.insert(answer.clone());

@@ -71,7 +71,8 @@ impl Recipe {
             .collect()
     }
 
-    /// The values of the variables that look like credentials, which no error message may show.
+    /// The values of the variables that look like credentials, which no error message may show. `_STRING` is
+    /// for `AZURE_STORAGE_CONNECTION_STRING`.
     pub(super) fn secrets(&self) -> Secrets {
         let mut secrets = Secrets::default();
         let is_secret = |name: &str| {

@@ -77,6 +77,8 @@ impl RouteRules {
         }
     }
 
+    /// True for the address of a cloud's metadata service, which hands a machine its credentials. Examples
+    /// are `169.254.169.254`, which is link-local, and Amazon's `fd00:ec2::254`.
     fn is_metadata(&self, uri: &Uri) -> bool {
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let is_link_local = |address: Ipv4Addr| address.is_link_local();

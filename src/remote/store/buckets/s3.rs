@@ -34,6 +34,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     for (name, key, text) in recipe.variables::<Key>("AWS_") {
         // `Styles` sets the endpoint of S3, so of the endpoints only that of the token service is passed on.
         let is_for_s3_endpoint = name.starts_with("AWS_ENDPOINT") && name != "AWS_ENDPOINT_URL_STS";
+        // `admits` refuses the variables that would make `object_store` choose other credentials.
         if credential_source.admits(name) && !is_for_s3_endpoint {
             builder = builder.with_config(key, text);
         }
@@ -59,6 +60,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     if let Some(class) = keys.text("storage.s3.storage.class") {
         attributes.insert(Attribute::StorageClass, header_text(class)?.into());
     }
+    // `secrets` lists the texts to hide in error messages.
     let (mut secrets, mut credentials_file) = (recipe.secrets(), None);
     if let Source::Keys(credential, file) = &credential_source {
         secrets.add(&credential.key_id);

@@ -10,6 +10,8 @@
 //!    a profile. If kavka cannot use that profile, the start is refused, because the next source would be
 //!    another identity.
 //! 3. The container, and the instance.
+//!
+//! A `Recipe` has all that a client is built from: the settings, the variables and the properties.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -267,8 +269,8 @@ fn of_container(recipe: &Recipe) -> Result<Option<Source>, ConfigError> {
 
 fn of_credentials_file(path: &Path) -> Result<Source, ConfigError> {
     let file = CredentialsFile::read(path)?;
-    // The client is built again when the file differs from `file`. That was read first, so a change between
-    // the two reads is not missed.
+    // The file is read twice, and the client is built again whenever it differs from the text in `file`. That
+    // text is read first, so a change between the two reads is not missed.
     let values = properties::read(path).unwrap_or_default();
     let value = |key| {
         values

@@ -13,7 +13,7 @@ pub(super) struct Secrets(Vec<String>);
 
 impl Secrets {
     pub(super) fn add(&mut self, secret: &str) {
-        // To replace every occurrence of a few letters would garble the text, and so give them away.
+        // A shorter secret may occur inside ordinary words, where the gaps would give it away.
         if secret.len() >= 6 {
             self.0.push(secret.to_owned());
         }
@@ -36,7 +36,8 @@ impl Secrets {
         for secret in &self.0 {
             text = text.replace(secret, HIDDEN);
         }
-        // The store's answer is XML or JSON. It is cut off, and only the error code of the XML is kept.
+        // The store's answer is XML or JSON. It is cut off, and only the error code of the XML is kept. So
+        // `403: <Error><Code>AccessDenied</Code>...` becomes `403: AccessDenied`.
         let code = text
             .split_once("<Code>")
             .and_then(|(_, rest)| rest.split_once('<'));
@@ -51,7 +52,8 @@ impl Secrets {
     }
 }
 
-/// Hides the query of a URL, and the user and password before its host.
+/// Hides the query of a URL, and the user and password before its host: `https://me:pw@host/a?sig=1` becomes
+/// `https://[hidden]@host/a[hidden]`.
 fn clean_word(word: &str) -> String {
     let (word, query) = word
         .split_once('?')

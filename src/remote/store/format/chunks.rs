@@ -263,7 +263,8 @@ impl ChunkWriter {
 
 /// The sizes of the chunks as the manifest has them: all but the last as differences from the smallest.
 /// The layout is the count (u32), the smallest (u32), the bytes of a difference (u8), the differences, and
-/// the last size (u32). All of it is one zstd frame.
+/// the last size (u32). All of it is one zstd frame. For example, the sizes 500, 520 and 90 give the fields
+/// 3, 500, 1, 0, 20 and 90.
 pub(super) fn encode_sizes(index: &ChunkIndex) -> StoreResult<Vec<u8>> {
     let sizes: Vec<u64> = (0..index.count()).map(|chunk| index.stored_size(chunk)).collect();
     let mut bytes = Vec::new();

@@ -1,7 +1,8 @@
 //! Encrypts remote segments, chunk by chunk, with AES-256-GCM and a new key for each segment.
 //!
 //! That key is encrypted with RSA-OAEP under one of the node's key pairs, and stored in the manifest, the
-//! object that describes the segment. A stored chunk is its nonce, the encrypted bytes and the tag.
+//! object that describes the segment. A stored chunk is its nonce, the encrypted bytes and the tag. The
+//! format is that of Aiven's plug-in for tiered storage.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -39,9 +39,11 @@ pub(crate) fn is_plain_key(key: &str) -> bool {
 }
 
 impl ObjectKeys {
-    /// `prefix` is the configured one. The custom metadata may override it with that of the segment's copy.
+    /// A key reads `PREFIXorders-TOPIC_ID/0/00000000000000000100-SEGMENT_ID.log`. `prefix` is the configured
+    /// one. The custom metadata may override it with the one under which the segment was uploaded.
     pub(crate) fn of(segment: &RemoteSegment, prefix: &str) -> StoreResult<Self> {
         let (topic, partition) = (&segment.partition.topic, segment.partition.partition);
+        // Despite its name, `directory_id_text` prints any UUID as Kafka does, in base64.
         let (topic_id, id) = (directory_id_text(segment.topic_id), directory_id_text(segment.id));
         let start = segment.offsets.start;
         let mut keys = Self {

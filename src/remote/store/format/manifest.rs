@@ -123,6 +123,8 @@ fn parts_of(segment_indexes: &Value) -> Option<[Range<u64>; 5]> {
     Some(parts)
 }
 
+/// In the plug-in's words, a chunk is "original" in the segment's file, and "transformed" once it is
+/// compressed or encrypted for the store.
 fn chunks_json(chunks: &ChunkIndex) -> StoreResult<String> {
     let original = format!(
         r#""originalChunkSize":{},"originalFileSize":{}"#,
@@ -144,6 +146,7 @@ fn chunks_json(chunks: &ChunkIndex) -> StoreResult<String> {
     ))
 }
 
+/// `directory_id_text` prints any UUID as Kafka does. `endOffset` is inclusive.
 fn segment_json(segment: &RemoteSegment) -> String {
     let topic = Value::from(&*segment.partition.topic);
     let partition = segment.partition.partition;

@@ -1,4 +1,5 @@
-//! The plug-in's format. Whatever is parsed here comes from the store or from a topic, and is not trusted.
+//! The format of Aiven's plug-in for tiered storage. Whatever is parsed here comes from the store or from a
+//! topic, and is not trusted.
 //!
 //! ```text
 //! keys       the names of a segment's three objects, and the custom metadata that may hold them

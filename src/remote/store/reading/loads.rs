@@ -185,8 +185,8 @@ impl Reader {
         segment: &Arc<RemoteSegment>,
         patience: Duration,
     ) -> StoreResult<()> {
-        // With Kafka's default interval, the two indexes have a 200th of the segment's size. The guess adds a
-        // margin for the object's other parts, and takes at most a quarter of the pool.
+        // With Kafka's default interval, the offset and time indexes take 20 bytes for each 4 KiB, or a 200th
+        // of the segment. A 160th plus 32 KiB leaves a margin for the object's other parts.
         let guess = (segment.size_bytes / 160 + (32 << 10)).min(self.indexes.limit as u64 / 4) as usize;
         let Claim { flight, ticket } = claim_one(&self.indexes, segment, guess).await?;
         if let Some(mut ticket) = ticket {

@@ -5,7 +5,8 @@
 //!
 //! Between polls, a `Cursor` keeps the state of the read at one offset: the `Place` in the segment that the
 //! walk has reached, how many bytes are read ahead (`window`), and how many jobs have loaded bytes for that
-//! place (`loads`). A further job means that the bytes were evicted before the reader came back.
+//! place (`loads`). A further job means that the bytes were evicted before the reader came back. A read gives
+//! `Gap` if the segment has no batch within its offsets.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -204,7 +204,7 @@ impl<V> Pool<V> {
         }
     }
 
-    /// Replaces a loaded entry by `error`, or removes it if there is none. Other entries stay as they are.
+    /// Removes an entry if it is `Ready`. With an `error`, that failure is remembered in its place.
     pub(super) fn discard(&self, key: Key, error: Option<&StoreError>) {
         let mut slots = self.slots.lock();
         if slots

@@ -18,7 +18,7 @@ use super::{Reader, SegmentKey};
 use crate::remote::RemoteSegment;
 use crate::remote::store::ReadRequest;
 
-/// With 50 ms for each request, this allows about a GB each second.
+/// If the store takes 50 ms to answer, a window of this size lets a reader get about a GB each second.
 const WINDOW_BYTES_MAX: u64 = 64 << 20;
 /// The window grows by this many bytes for each byte that is read.
 const GROWTH: u64 = 8;

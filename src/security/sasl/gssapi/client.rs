@@ -16,6 +16,7 @@ pub fn client(
     modules: &[LoginModule],
 ) -> Result<Arc<dyn ClientMechanism>, ConfigError> {
     let login = KerberosLogin::new(settings, modules, CredentialUsage::Initiate)?;
+    // The inner `Arc` is the mechanism, so that `start` can share the login with each exchange.
     Ok(Arc::new(Arc::new(login)))
 }
 

@@ -14,8 +14,8 @@ use crate::security::Principal;
 use crate::security::sasl::mechanism::{LoginModule, SaslError, ServerExchange, ServerMechanism, ServerStep};
 
 const RULES: &str = "sasl.kerberos.principal.to.local.rules";
-/// The layers, and three bytes for the size of a buffer. Java announces 64 KiB although it offers no layer,
-/// and some clients send that back.
+/// One byte for the security layers, and three for the size of a buffer: `1, 0, 0` is 64 KiB, big-endian.
+/// Java announces that size although it offers no layer, and some clients send it back.
 const OFFER: [u8; 4] = [NO_SECURITY_LAYER, 1, 0, 0];
 
 pub fn server(

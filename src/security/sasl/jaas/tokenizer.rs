@@ -7,7 +7,8 @@ use std::str::Chars;
 pub(super) enum JaasToken {
     /// A word or a quoted string.
     Text(String),
-    /// Any other character. Java reads a number from a digit on, which is valid nowhere in JAAS.
+    /// Any other character. That includes a digit outside a word: Java would read a number there, which JAAS
+    /// allows nowhere.
     Symbol(char),
 }
 
@@ -33,6 +34,7 @@ impl<'a> JaasTokenizer<'a> {
 
     pub fn next_token(&mut self) -> Option<JaasToken> {
         let is_file = self.is_file;
+        // Java takes every character from U+00A0 on for a letter.
         let is_letter =
             |c: char| c.is_ascii_alphabetic() || matches!(c, '_' | '$' | '\u{a0}'..) || (is_file && c == '*');
         loop {

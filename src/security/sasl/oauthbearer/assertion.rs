@@ -76,7 +76,8 @@ impl AssertionSigner {
             valid_before_seconds: settings.get(&key("claim.nbf.seconds"))?,
             includes_id: settings.get(&key("claim.jti.include"))?,
         };
-        // A trial shows a bad file at the start instead of at the first login.
+        // One assertion is made for the time 0 and thrown away, so that a bad file shows at the start instead
+        // of at the first login.
         let trial = signer
             .signing_input(0)
             .map_err(|error| error.of_key(settings, TEMPLATE_FILE))?;
@@ -86,7 +87,9 @@ impl AssertionSigner {
         Ok(signer)
     }
 
-    /// The template overrides the configured claims, and what the node computes overrides the template.
+    /// Returns the part of the JWT that is signed: its encoded header and claims. The template, such as
+    /// `{"header":{"kid":"a"},"payload":{"sub":"b"}}`, overrides the configured claims, and what the node
+    /// computes overrides the template.
     fn signing_input(&self, now_ms: i64) -> Result<String, ProviderError> {
         let (mut header, mut claims) = (json!({}), self.claims.clone());
         if let Some(path) = &self.template_file {

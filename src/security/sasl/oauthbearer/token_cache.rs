@@ -100,7 +100,8 @@ impl TokenCache {
         valid.ok_or_else(|| failure.error.clone())
     }
 
-    /// Another node has refused the token. Its key may have been withdrawn, and then a new token helps.
+    /// Makes the renewal due within the longest retry pause, because another node has refused the token. The
+    /// provider may have withdrawn its signing key, and then a new token helps.
     pub fn renew_soon(&self, now_ms: i64) {
         if let Some(token) = self.current.lock().as_mut() {
             token.renew_at_ms = token.renew_at_ms.min(now_ms.saturating_add(self.retries.max_ms));

@@ -59,6 +59,7 @@ pub struct UnsecuredLogin {
 impl UnsecuredLogin {
     pub fn new(options: &ModuleOptions) -> Result<Self, ConfigError> {
         let mut claims = json!({});
+        // `unsecuredLoginStringClaim_sub=alice` comes as `StringClaim_sub`, and sets the claim `sub`.
         for (option, text) in options.with_prefix("unsecuredLogin") {
             let error = |complaint| options.error(&format!("unsecuredLogin{option}"), complaint);
             match option.split_once("Claim_") {
@@ -100,6 +101,7 @@ impl UnsecuredLogin {
     pub fn token(&self, now_ms: i64) -> String {
         let mut claims = self.claims.clone();
         claims["exp"] = json!(now_ms as f64 / 1000.0 + self.lifetime_seconds as f64);
+        // A token is `HEADER.CLAIMS.SIGNATURE`, and this one's signature is empty.
         jwt::signing_input(&json!({"alg": "none"}), &claims) + "."
     }
 }

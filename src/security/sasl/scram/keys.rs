@@ -96,6 +96,8 @@ impl ScramMechanism {
         xor(&client_key, &self.hmac(&self.hash(&client_key), auth_message))
     }
 
+    /// A proof is the client key XOR the signature (RFC 5802). So a second XOR gives the client key back,
+    /// whose hash must be the stored key.
     pub(super) fn is_valid_proof(
         self,
         credential: &ScramCredential,

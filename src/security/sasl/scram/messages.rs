@@ -76,6 +76,7 @@ impl<'a> ClientFinal<'a> {
     pub fn parse(message: &'a [u8]) -> Option<Self> {
         let (without_proof, proof) = ascii(message)?.rsplit_once(',')?;
         let mut parts = without_proof.split(',');
+        // The channel binding is only checked for being Base64.
         binary("c=", parts.next()?)?;
         let parsed = Self {
             nonce: nonce(parts.next()?)?,
@@ -95,6 +96,7 @@ pub(super) fn escape(username: &str) -> String {
     username.replace('=', "=3D").replace(',', "=2C")
 }
 
+/// Turns `a=2Cb=3Dc` into `a,b=c`. Returns `None` for an empty name, and for any other use of `=`.
 fn unescape(name: &str) -> Option<String> {
     let is_valid = name
         .split('=')

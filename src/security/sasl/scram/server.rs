@@ -25,6 +25,7 @@ pub trait CredentialStore: Send + Sync {
     fn token(&self, mechanism: ScramMechanism, token_id: &str) -> Option<ScramIdentity>;
 }
 
+/// The listener keeps one without a `challenge`, and each login works on a clone of that.
 #[derive(Clone)]
 pub struct ScramServer {
     mechanism: ScramMechanism,

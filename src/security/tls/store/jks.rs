@@ -88,6 +88,8 @@ fn hash(password: &str, parts: &[&[u8]]) -> Vec<u8> {
     digest(&SHA1_FOR_LEGACY_USE_ONLY, &input).as_ref().to_vec()
 }
 
+/// Decrypts a key by XOR with a chain of hashes: the first is SHA-1(password, salt), and each further one is
+/// SHA-1(password, the hash before). Returns `None` if the password is wrong.
 fn recover_key(protected: &[u8], password: &str) -> Option<Vec<u8>> {
     let [_algorithm, data] = der::fields(protected)?;
     let (salt, rest) = data.content.split_first_chunk::<SHA1_OUTPUT_LEN>()?;

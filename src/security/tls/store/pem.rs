@@ -25,6 +25,8 @@ fn certificates_and_keys(
     password: Option<&str>,
 ) -> Result<[Vec<Vec<u8>>; 2], StoreError> {
     let (mut certificates, mut keys) = (Vec::new(), Vec::new());
+    // In `-----BEGIN PRIVATE KEY-----MIIE-----END`, the label is `PRIVATEKEY` once its blanks are dropped.
+    // The body is `----MIIE----`, whose dashes `decode` trims.
     for block in text.split("-BEGIN").skip(1) {
         let (label, rest) = block.split_once('-').ok_or(StoreError::Damaged)?;
         let (body, _) = rest.split_once("-END").ok_or(StoreError::Damaged)?;

@@ -18,7 +18,8 @@ use crate::security::tls::signature::{AWS_LC_RSA_BITS_MIN, KeyType, SubjectKey};
 const PBE_SHA1_3DES: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x0c, 0x01, 0x03];
 /// Java has the same limit for key stores.
 const ITERATIONS_MAX: u32 = 5_000_000;
-/// ring signs with the RSA keys that aws-lc-rs refuses, down to this size.
+/// Some generators make an RSA key of 2047 bits when asked for 2048. aws-lc-rs refuses such a key, so ring
+/// signs with it. An RSA-PSS key always goes to aws-lc-rs, and so must have the full size.
 const RING_RSA_BITS_MIN: u32 = 2047;
 /// The tag of the public key within an ECPrivateKey (RFC 5915).
 const EC_PUBLIC_KEY: u8 = 0xa1;
@@ -101,8 +102,8 @@ fn ordinary_signer(key: &[u8], public_key_info: &[u8]) -> Result<Arc<dyn Signing
     belongs.then_some(signer).ok_or(StoreError::KeyMismatch)
 }
 
-/// Java stores an EC key without its public half. This returns such a key in SEC1 form, with the public half
-/// from the certificate. Loading the result checks that the halves match. Returns `None` for any other key.
+/// Java stores an EC key without its public half. So this returns each EC key in SEC1 form, with the public
+/// half from the certificate. Loading the result checks that the halves match. Other types give `None`.
 fn with_ec_public_key(pkcs8: &[u8], public_key_info: &[u8]) -> Option<Vec<u8>> {
     let [_version, _algorithm, wrapped] = der::fields(pkcs8)?;
     let [version, secret] = der::fields(wrapped.content)?;

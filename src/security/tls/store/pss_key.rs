@@ -26,6 +26,8 @@ impl PssKey {
             private
         };
         let pair = Arc::new(RsaKeyPair::from_der(pkcs1).ok()?);
+        // `signing` has a scheme's method and the type of key that it needs. This picks the schemes
+        // `rsa_pss_pss_*` whose parameters the certificate allows.
         let signers = SCHEMES.iter().filter_map(|scheme| match scheme.signing? {
             (SignatureMethod::RsaPss(pss), KeyType::RsaPss(_)) if public.allows_pss(pss) => Some(PssSigner {
                 pair: pair.clone(),

@@ -31,7 +31,7 @@ pub(super) fn parse(text: &str, repeated: &mut Vec<String>) -> Result<Yaml, Agen
     }
 }
 
-/// A place in the file, which may be empty.
+/// A place in the file, which may be empty. Its `path`, such as `rules.1.pattern`, counts items from 1.
 #[derive(Clone)]
 pub(super) struct Setting<'a> {
     path: String,
@@ -72,7 +72,7 @@ impl<'a> Setting<'a> {
         }
     }
 
-    /// A number is refused, because its digits may not be those that were typed.
+    /// A number is refused, because its digits may not be those that were typed: YAML reads `007` as 7.
     pub(super) fn text(&self) -> Result<Option<&'a str>, AgentError> {
         let text = self.filled().map(|value| {
             value

@@ -44,6 +44,7 @@ impl Login {
             "keyLength",
         ];
         basic.allow_only(&keys)?;
+        // `resolve` replaces a text of the form `${NAME}` by that variable of the environment.
         let resolved = |key| {
             let setting = basic.get(key);
             resolve(&setting, setting.required_text()?, variables)

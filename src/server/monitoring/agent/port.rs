@@ -165,7 +165,8 @@ impl AgentRoutes {
     }
 }
 
-/// Keeps the metrics that the query names with `name[]=`, or all if it names none.
+/// Keeps the metrics that the query names, or all if it names none. For example, `name[]=up` keeps the lines
+/// that begin with `# HELP up`, `# TYPE up` and `up`. The brackets and any colons may be percent-encoded.
 pub(super) fn only_named(page: String, query: &str) -> String {
     let query = query.replace("%5B%5D", "[]").replace("%3A", ":");
     let names = Vec::from_iter(query.split('&').filter_map(|part| part.strip_prefix("name[]=")));

@@ -87,7 +87,8 @@ impl RulePattern {
                 }
                 '$' => {
                     let mut number = digit(&letters.next()?).filter(is_group)?;
-                    // The longest number that names a group counts.
+                    // The longest number that names a group counts. With only two groups, `$12` is group 1
+                    // and then the letter `2`.
                     while let Some(longer) = letters.peek().and_then(digit).map(|next| number * 10 + next)
                         && is_group(&longer)
                     {

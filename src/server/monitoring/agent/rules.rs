@@ -2,7 +2,8 @@
 //! that agent does. Pure.
 //!
 //! The lists of included and excluded names come first. Then the first rule whose pattern matches counts. A
-//! pattern sees the text `domain<key=value, ...><>attribute: value`.
+//! pattern sees the text `domain<key=value, ...><>attribute: value`. An example is
+//! `kafka.server<type=ReplicaManager, name=LeaderCount><>Value: 3`.
 
 use std::collections::BTreeMap;
 
@@ -129,6 +130,7 @@ impl Rules {
         is_included && !has_attribute(&self.excluded_attributes)
     }
 
+    /// Fails with `GaveUp` if a pattern needs too many steps to match.
     pub(super) fn judge(&self, attribute: Attribute<'_>) -> Result<Verdict, GaveUp> {
         let mut verdict = Verdict::default();
         let bean = ObjectName::parse(attribute.object_name);
@@ -326,6 +328,7 @@ pub(super) fn bean_text(bean: &ObjectName<'_>) -> String {
     format!("{}<{}><>", bean.domain, keys.join(", "))
 }
 
+/// `OneMinuteRate` becomes `one_minute_rate`. A run of capitals is not split, so `IOWait` becomes `iowait`.
 fn snake_case(name: &str) -> String {
     let (mut snake, mut may_split) = (String::new(), false);
     for letter in name.chars() {

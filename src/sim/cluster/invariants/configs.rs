@@ -1,6 +1,9 @@
 //! A log follows its topic's configs. Its start rises only as far as DeleteRecords asks or a retention
-//! allows. A broker's metadata may be behind, so each retention counts that the topic has had from that
-//! metadata on. In the end each log has the newest configs.
+//! allows. In the end each log has the newest configs.
+//!
+//! A broker's metadata may be behind. If `retention.bytes` is raised at metadata offset 50, a broker that is
+//! at offset 40 may still delete by the old value. So the check accepts every retention that the topic has
+//! had from the broker's offset on.
 //!
 //! The start of a topic that is or was tiered is the subject of `tiers`.
 

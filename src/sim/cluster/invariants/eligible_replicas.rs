@@ -7,6 +7,7 @@ use super::PartitionInvariants;
 use crate::metadata::{LeaderRecoveryState, MetadataImage};
 
 pub(super) fn check(partition: &PartitionInvariants, image: &MetadataImage) {
+    // `promised_end` leaves out the committed records that a fault was allowed to destroy.
     let (name, committed_end) = (&partition.name, partition.committed.promised_end());
     let Some(registration) = super::registration(image, name) else {
         return;

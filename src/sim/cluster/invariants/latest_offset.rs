@@ -11,7 +11,8 @@ pub struct LatestOffset {
 impl LatestOffset {
     pub fn check(&mut self, replica: &Partition) {
         let (current_leader_epoch, only_from_leader) = (None, true);
-        // A consumer names the newest epoch that it knows, so a deposed leader refuses it (KIP-320).
+        // A leader of an older epoch than the newest seen is not asked. A real consumer would name the newest
+        // epoch that it knows, and that leader would refuse it (KIP-320).
         if replica.is_leader()
             && replica.leader_epoch() >= self.leader_epoch
             && let Ok(Some(latest)) = replica.list_offset(

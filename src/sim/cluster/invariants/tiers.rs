@@ -159,6 +159,8 @@ fn garbage_in_bucket(world: &World) -> Option<String> {
                 let outlines = Vec::from_iter(logs().map(|log| log.outline()));
                 return Some(format!("{segment:?} stays among {all:?} beside {outlines:?}"));
             }
+            // The key of each object of a segment contains the segment's id, printed as Kafka prints any
+            // UUID.
             let id = directory_id_text(segment.id);
             strays.retain(|key| !key.contains(&id));
         }

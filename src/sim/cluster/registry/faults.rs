@@ -75,6 +75,7 @@ impl Injector<'_> {
         if now_ms() < self.long_fault_ends_ms || fastrand::u8(..3) == 0 {
             return fastrand::i64(10..500);
         }
+        // In these runs a session lasts 1000 ms, and the topic's `delete.retention.ms` is 1200.
         let (past_session_ms, past_tombstone_ms) = (1500, 2800);
         let shortest_ms = pick(&[past_session_ms, past_session_ms, past_tombstone_ms]);
         let duration_ms = shortest_ms + fastrand::i64(0..500);
@@ -133,7 +134,7 @@ impl Injector<'_> {
         }
     }
 
-    /// A broker is away for a moment, or for longer than its session.
+    /// A broker is away for a moment, or for longer than its session. That lasts 1500 ms in these runs.
     fn strike_broker(&mut self) {
         let id = pick(&self.world.setup.brokers);
         let duration_ms = pick(&[10, 10, 1600]) + fastrand::i64(0..400);

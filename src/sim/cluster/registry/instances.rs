@@ -176,7 +176,7 @@ fn failure_after_sending() -> ForwardFailure {
     }
 }
 
-/// `patience` holds for the connection, and then for the answer.
+/// Sends a request to the instance at `ip`. It waits up to `patience` to connect, and as long for the answer.
 pub async fn exchange(
     ip: &str,
     request: ApiRequest,

@@ -1,7 +1,9 @@
-//! Replays every record that was ever committed to the topic, without the registry's code. Compaction takes
-//! nothing from this history, so it shows what each instance must know.
+//! Checks the instances of the schema registry in a simulation. It replays every record that was ever
+//! committed to the topic of schemas, without the registry's code. Compaction takes nothing from this
+//! history, so it shows what each instance must know.
 //!
-//! A record that rests on an outdated state fails the run. So does an answer without its record.
+//! The run fails if an instance has written a record from an outdated state, such as one that gives an id a
+//! second schema. It also fails if an instance has acknowledged a change that has no committed record.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -114,7 +116,8 @@ impl Judge {
         }
     }
 
-    /// Replays the new records, and returns their end. The invariants see a record before any instance can.
+    /// Replays the new records, and returns their end offset. They come from `invariants`, which collects
+    /// each committed batch before any instance can read it.
     pub fn catch_up(&mut self) -> i64 {
         let shared = self.invariants.clone();
         let invariants = shared.borrow();

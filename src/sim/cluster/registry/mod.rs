@@ -49,7 +49,8 @@ const SCHEMAS_CONFIGS: [(&str, &str); 2] = [
     ("delete.retention.ms", "1200"),
     ("internal.segment.bytes", "2000"),
 ];
-/// This instance starts only at the end, and so knows nothing but what compaction has left.
+/// The machine of the instance that starts only at the end, and so knows nothing but what compaction has
+/// left. The two or three other instances get the numbers after it.
 const FRESH: HostId = 10;
 const USERS: usize = 3;
 const AGREEMENT_MS_MAX: i64 = 10_000;
@@ -152,6 +153,8 @@ fn compaction_goes_as_far_as_to_remove_tombstones() {
 #[test]
 fn id_names_two_schemas_if_brokers_take_late_batches() {
     let simulation = Isolated::new(|seed| {
+        // The instances then send no sequence numbers, so a broker takes a batch that rests on an old state.
+        // The judge must notice the harm.
         switch_off(Some(Rule::RefuseLateSchemas));
         simulate(seed);
     });

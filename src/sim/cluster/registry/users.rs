@@ -30,6 +30,7 @@ const KNOWN_SCHEMAS: u32 = 3;
 /// Most schemas of this context are erased, so often only the registry's own record knows its highest id.
 const FLEETING_CONTEXT: &str = ":.fleeting:";
 
+/// Only subjects with "brief" in their name are ever deleted. The odds, here and below, just mix the cases.
 fn choose_subject() -> String {
     // A name goes out of use after a second, so that its tombstones stay the last records of their keys.
     let brief = format!("brief-{}", now_ms() / 1000);
@@ -41,6 +42,7 @@ fn choose_subject() -> String {
     }
 }
 
+/// A schema is known by the name of its one field, such as `f17`. `register` builds its text.
 fn new_schema() -> String {
     format!("f{}", fastrand::u32(KNOWN_SCHEMAS..))
 }

@@ -163,7 +163,7 @@ impl Client {
     /// Starts or cancels a move. It makes one attempt.
     pub async fn reassign(&mut self, partition: TopicPartition) {
         let brokers = shuffled(&self.setup.brokers);
-        // `None` cancels a move.
+        // One call in four has no target, which cancels a move.
         let target = (fastrand::u8(..4) > 0).then_some(&brokers[..self.setup.replicas]);
         note(format_args!("{partition} is reassigned to {target:?}"));
         let request = reassignment(&partition.topic, partition.partition, target);

@@ -15,7 +15,7 @@ pub const SWITCH_ON: &[(&str, &str)] = &[("remote.storage.enable", "true")];
 pub async fn keep_switching(mut admin: Client, activity: &Activity) {
     let topic = ConfigResource::topic(PLAIN.name);
     for configs in [SWITCH_OFF, SWITCH_ON].into_iter().cycle() {
-        // A switch may overtake any step of the one before.
+        // The pauses range from 20 ms to 6 s, so that a switch may come during any step of the one before.
         pause(20..pick(&[300, 2000, 6000])).await;
         if !activity.goes_on() {
             return;

@@ -61,9 +61,9 @@ async fn keep_fetching(mut client: Client, activity: &Activity) {
                     activity.count_success();
                 }
             }
-            // The leader must not call an offset out of range that has to survive. Those are the offsets up
-            // to `promised_end`. `has_lost` alone would not do: it is set once the replica that lacks records
-            // is seen to lead, and that replica may answer earlier.
+            // The offsets up to `promised_end` have to survive, so the leader must not call them out of
+            // range. A fault that allows a loss lowers `promised_end`. `has_lost` follows only when a replica
+            // that lacks records is seen to lead, and that replica may have answered by then.
             Err(ErrorCode::OffsetOutOfRange) => {
                 let must_exist = is_judged && offset <= seen.committed.promised_end();
                 assert!(
@@ -114,7 +114,7 @@ async fn keep_searching(mut client: Client, activity: &Activity) {
         let first = batches
             .find(|header| header.max_timestamp >= timestamp_ms)
             .map(|header| header.base_offset);
-        // The answer must not lie behind the first batch that is new enough. A negative one names no record.
+        // The answer must not lie after the first batch that is new enough. A negative one names no record.
         assert!(
             seen.committed.has_lost || found < 0 || first.is_none_or(|first| found <= first),
             "{name} passes over offset {first:?} for the time {timestamp_ms}, and answers {found}"

@@ -1,7 +1,8 @@
 //! Finds out which life of a group a member belongs to.
 //!
-//! As in Kafka, a member that joins an empty group of the other protocol replaces that group, and the epochs
-//! begin again. Epochs can therefore be compared only within one life.
+//! As in Kafka, a member that joins an empty group of the other protocol (classic or consumer) replaces that
+//! group. That begins a new *life*, in which the epochs begin again. Epochs can therefore be compared only
+//! within one life.
 
 use super::super::invariants::Invariants;
 use super::group_protocols::{GROUP, Protocol};

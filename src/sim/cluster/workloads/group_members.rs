@@ -58,7 +58,7 @@ struct Ledger {
 #[derive(Default)]
 struct Group {
     ledgers: BTreeMap<i32, Ledger>,
-    /// The partitions of each member's last commit, if it was accepted after the faults.
+    /// Each member's *share*: the partitions of its last commit, if that was accepted after the faults.
     shares: [Vec<i32>; MEMBERS],
     has_settled: bool,
 }
@@ -193,6 +193,7 @@ impl Member {
         if self.grants.is_empty() {
             return false;
         }
+        // `new_value` counts up through the whole run, so the offset identifies this commit.
         let offset = new_value() as i64;
         self.record_sent_commit(offset);
         let superseded = self.superseded_grant();

@@ -282,6 +282,7 @@ async fn ask<R: Request>(
         error if REFUSALS.contains(&error) => 0,
         error => error.code(),
     };
+    // `__consumer_offsets` has only one partition here, so its leader is the coordinator.
     let response = client
         .send(&OFFSETS.partition(0), version, request, failure_of)
         .await;

@@ -19,6 +19,7 @@ const IDLE: Topic = Topic {
 pub fn prepare(world: &mut World) {
     if world.setup.log_dir_count > 1 && fastrand::bool() {
         world.complete("moves are throttled", async |mut admin| {
+            // At this low rate a move lasts long enough to meet faults.
             let rate = [("replica.alter.log.dirs.io.max.bytes.per.second", "5000")];
             admin
                 .alter_configs_until_set(&ConfigResource::broker_default(), &rate)
@@ -45,6 +46,7 @@ fn crowd(world: &mut World) {
                 .move_to_dir(*id, IDLE.name, (0..IDLE.partitions).collect(), DATA_DIR)
                 .await;
         }
+        // Each partition gets this same order, and `create_topic` puts its replicas on the first brokers.
         admin.create_topic(IDLE, || brokers.clone()).await;
     });
 }

@@ -46,6 +46,7 @@ pub fn new_value() -> u64 {
 
 /// One record in three is a tombstone. Some keys are rare, so that their last record or tombstone grows old.
 pub fn keyed_record() -> NewRecord {
+    // Two records in three draw from 3 keys, and the third from 30.
     let key_count = pick(&[3, 3, 30]);
     let key = fastrand::u8(..key_count);
     let is_tombstone = fastrand::u8(..3) == 0;
@@ -157,6 +158,7 @@ impl Client {
             return 0;
         };
         let version = 11;
+        // In two attempts of three, the requests follow each other without a pause.
         let gap_ms_max = pick(&[1, 1, 20]);
         for (number, record) in (0..).zip(records) {
             let own = Sequence {

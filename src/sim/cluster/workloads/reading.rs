@@ -20,7 +20,7 @@ pub struct Fetched {
 }
 
 impl Client {
-    /// Makes one attempt.
+    /// Makes one attempt. It asks for only 1500 bytes, so that even a short log takes several fetches.
     pub async fn fetch(
         &mut self,
         partition: &TopicPartition,

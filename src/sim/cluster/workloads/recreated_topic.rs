@@ -1,7 +1,7 @@
 //! A topic that is deleted and made anew under the same name, again and again, while clients use it.
 //!
 //! The clients name the topic by its id, and each value begins with that id. So a record of a former topic is
-//! recognised wherever it turns up.
+//! recognised wherever it turns up. `pause` sleeps for a random number of milliseconds in its range.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -117,6 +117,7 @@ async fn keep_producing(mut client: Client, activity: &Activity, known: KnownId)
         let topic_id = known.get();
         let value = [topic_id.as_bytes(), &new_value().to_be_bytes()[..]].concat();
         let mut batch = BatchBuilder::new(BatchOptions::default());
+        // There are few keys, so that compaction has records to remove.
         let key = [fastrand::u8(..9)];
         batch.append(WALL_CLOCK_START_MS + now_ms(), Some(&key), Some(&value), &[]);
         let data = PartitionProduceData::default().with_records(Some(batch.build().unwrap()));

@@ -164,7 +164,8 @@ fn dead_letters(invariants: &mut Invariants) -> BTreeMap<RecordId, i16> {
 }
 
 /// A fetch of partition `index` that acknowledges `chosen`, which are offsets with their types of
-/// acknowledgement. It opens a session, unless the caller sets another epoch.
+/// acknowledgement. It opens a session, unless the caller sets another epoch. Its limits are random. The
+/// acquire mode 0 rounds `max_records` up to whole batches, and 1 keeps it exactly.
 pub fn fetch_request(client: &Client, member: &str, index: i32, chosen: &[(i64, i8)]) -> ShareFetchRequest {
     let batch = |(offset, kind): &(i64, i8)| {
         let batch = AcknowledgementBatch::default().with_acknowledge_types(vec![*kind]);

@@ -8,7 +8,8 @@
 //! A transactional client commits, aborts or simply vanishes. After any error a new one takes its id.
 //!
 //! `client.send(partition, version, request, error_of)` sends one request, in that version, to the leader of
-//! the partition. The leader of `STATE` is the transaction coordinator.
+//! the partition. The leader of `STATE` is the transaction coordinator. Version 5 of TxnOffsetCommit and of
+//! EndTxn selects version 2 of transactions (KIP-890).
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -385,7 +386,8 @@ impl<'a> Instance<'a> {
         }
     }
 
-    /// Reads input from the group's offset on, and returns the offset after the last record, if any came.
+    /// Reads input from the group's offset on, or from 0 if that is -1 for none, and returns the offset after
+    /// the last record, if any came.
     async fn consume(&mut self, transaction: &mut Transaction) -> Result<Option<i64>, ErrorCode> {
         let input = INPUT.partition(0);
         let offset = retry!(self, self.client.fetch_stable_offset(PROCESSOR, &input).await)?.max(0);

@@ -12,7 +12,8 @@ pub struct CommittedNeverChanges(BTreeMap<i64, AppliedState>);
 
 impl CommittedNeverChanges {
     pub fn check(&mut self, id: i32, state: AppliedState) {
-        // A state that is not beyond all known ones must be one of them: the first at or after its offset.
+        // If listeners have reached the offsets 5 and 9, a state at 5 or 9 must equal the known one. A state
+        // at 7 fails, because it is compared with that at 9. Only a state beyond 9 is new.
         if let Some((_, known)) = self.0.range(state.end.offset..).next() {
             assert_eq!(state, *known, "node {id} has committed other records");
         }

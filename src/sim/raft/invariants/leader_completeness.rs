@@ -55,6 +55,7 @@ impl LeaderCompleteness {
 
     pub fn check(&self, committed: OffsetAndEpoch) {
         for (id, candidate) in self.0.iter().filter(|(_, log)| !log.holds(committed)) {
+            // The ends compare by epoch and then by offset, as a voter compares logs.
             let would_grant =
                 |log: &&LogOutline| candidate.voters.is_voter(&log.key) && log.end <= candidate.end;
             let votes = self.0.values().filter(would_grant).count();

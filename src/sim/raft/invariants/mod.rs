@@ -29,8 +29,9 @@ impl RaftInvariants {
         self.completeness.forget(id);
     }
 
-    /// Checks a node after a turn, which is one round of work of its raft driver. `states` are those that its
-    /// listener has reached in the turn. A new leader and a new commit are added to `milestones`.
+    /// Checks a node after a turn, which is one round of work of its raft driver. `has_survived` is false if
+    /// the turn ended with an error. `states` are those that the node has reached by applying committed
+    /// records in the turn. A new leader and a new commit are added to `milestones`.
     pub fn check_turn(
         &mut self,
         replica: &SimReplica,

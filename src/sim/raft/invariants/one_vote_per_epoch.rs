@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::raft::ReplicaKey;
 
+/// Maps a voter and an epoch to the id of the candidate that got the vote.
 #[derive(Default)]
 pub struct OneVotePerEpoch(BTreeMap<(ReplicaKey, i32), i32>);
 

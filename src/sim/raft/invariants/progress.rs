@@ -11,6 +11,7 @@ pub fn heal_and_check(quorum: &mut SimQuorum) {
     quorum.network.faults = LinkFaults::default();
     quorum.network.mend_cuts();
     for id in quorum.ids() {
+        // This disk is still set to fail. Cutting the power also clears that fault.
         if quorum.replica(id).is_disk_doomed {
             quorum.cut_power(id);
         }

@@ -1,4 +1,7 @@
 //! Findings about log directories that have failed, stall, fill up or hold damaged records. Pure.
+//!
+//! `case.reported()` gives the troubles that the nodes report themselves. A finding's advice is a list of
+//! steps, and `run` only adds a command for the user to the last `step`.
 
 use serde_json::json;
 

@@ -1,4 +1,7 @@
 //! Findings about what could not be read or cannot be seen, so that silence is not taken for health. Pure.
+//!
+//! A finding has a title, an effect and advice. `step` adds a sentence of advice, and `run` adds to it a
+//! command line for the user to run.
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};

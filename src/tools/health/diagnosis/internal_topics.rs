@@ -1,4 +1,5 @@
-//! Findings about the cluster's own topics: one cannot be created, or has too few replicas. Pure.
+//! Findings about the cluster's own topics: one cannot be created, or has too few replicas. Pure. A finding's
+//! `step` adds a piece of advice, and `run` adds a command to it, which is only shown to the user.
 
 use std::collections::BTreeSet;
 

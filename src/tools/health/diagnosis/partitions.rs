@@ -1,4 +1,7 @@
 //! Findings about partitions that are offline or lack replicas. Pure.
+//!
+//! `case.reported()` gives the troubles that the nodes report themselves. A finding's advice is a list of
+//! steps, and `run` only adds a command for the user to the last `step`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -123,6 +123,7 @@ fn letters_wait(
     with_ways_to_letters(case, finding, group, topic, obstacle)
 }
 
+/// Adds two steps to choose from: remove the obstacle, or switch the group's dead letters off.
 fn with_ways_to_letters(
     case: &Case<'_>,
     mut finding: Finding,

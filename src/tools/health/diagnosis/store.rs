@@ -85,6 +85,7 @@ fn lost_object(
         .run(case.command_with_partitions("delete-records", "--offset-json-file", vec![cut]))
 }
 
+/// One finding for all partitions whose copies have waited for at least the time of `--patience`.
 fn lags(case: &Case<'_>) -> Option<Finding> {
     let (mut partitions, mut waiting, mut oldest_ms) = (Vec::new(), 0_u64, None);
     let mut brokers = BTreeSet::new();

@@ -1,4 +1,7 @@
 //! Findings about transactions that hang or are very old, with the groups that they block. Pure.
+//!
+//! The `Case` holds what is known of the cluster. A finding's `step` adds a piece of advice, and its `run`
+//! adds a command for the user to run.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

@@ -1,7 +1,8 @@
 //! `--execute` starts the moves of a plan, and `--cancel` takes them back.
 //!
 //! A plan has two kinds of moves: reassignments of partitions to other brokers, and moves of replicas between
-//! the log directories of one broker.
+//! the log directories of one broker. `refusal` prints a message without a prefix, as Kafka's tool does, and
+//! returns the error that exits with 1.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

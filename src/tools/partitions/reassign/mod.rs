@@ -151,8 +151,8 @@ async fn act(call: &Call, action: &str) -> ToolResult {
     }
 }
 
-/// Prints a failure that Kafka's tool expects, and so shows without a prefix. If stdout is redirected, the
-/// message goes to stderr as well.
+/// Prints a failure to stdout without the `Error: ` that `run` puts before the others, as Kafka's tool does
+/// for the failures that it expects. If stdout is redirected, the message goes to stderr as well.
 fn refusal(call: &Call, message: &str) -> ToolError {
     let error = call.out.last_problem("", &ToolError::Failed(message.to_owned()));
     // `last_problem` has printed to stdout, and returns `Failed` if stderr should get the message too.

@@ -131,6 +131,7 @@ pub(super) async fn clear(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolRe
     Ok(result?)
 }
 
+/// The brokers here and the topics below are printed in the order of Java's hash sets, as by Kafka's tool.
 fn announce_brokers(call: &Call, brokers: Vec<i32>) {
     let (ending, ids) = (plural(brokers.len()), joined(as_java_set(brokers), ","));
     say!(call, "Clearing broker-level throttles on broker{ending} {ids}");

@@ -14,8 +14,9 @@ pub(crate) use self::reading::read;
 pub(crate) use self::writing::write;
 use super::json_text::{TokenKind, shortest, tokens};
 
-/// `members` are the JSON of `format`, `schema`, `message`, and `data` or `view`. What jq changes by itself
-/// does not count: blanks, the escapes in a string, and zeros at the end of a fraction.
+/// `members` are the JSON of `format`, `schema`, `message` and `data`. JSON that cannot be encoded again is
+/// named `view` instead of `data`. What jq changes by itself does not count: blanks, the escapes in a string,
+/// and zeros at the end of a fraction.
 fn checksum_of(members: [Option<&str>; 4]) -> String {
     let mut spelled = Vec::new();
     for token in members

@@ -1,6 +1,8 @@
 //! Reads a record from a line of JSON. Pure.
 //!
-//! A line that could give another record than its user means is refused.
+//! The line has the form that `--output json` prints, and the user may have edited it. A short one is
+//! `{"key": "a", "value": {"format": "json", "data": {"id": 7}}}`. A line is refused if it could give another
+//! record than its user means.
 
 use std::collections::{HashMap, HashSet};
 
@@ -76,6 +78,7 @@ struct Line<'a> {
     _delivery_count: IgnoredAny,
     /// This is printed only for a record whose transaction is not known to be committed.
     transaction: Option<String>,
+    /// The checksum of the original key. It shows whether the key was edited.
     key_checksum: Option<u32>,
 }
 

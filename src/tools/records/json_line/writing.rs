@@ -1,4 +1,5 @@
-//! Writes a record as a line of JSON. Pure.
+//! Writes a record as a line of JSON. Pure. "The reader" is `reading.rs`, which turns such a line into a
+//! record again, after a user may have edited it.
 
 use std::io::{self, Write};
 
