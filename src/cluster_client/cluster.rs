@@ -1,7 +1,7 @@
 //! Routes a request to the node that is in charge of it, and repeats it until it arrives or its time is up.
 //!
 //! A request may arrive twice, as it may from Kafka's admin client. Calls may run side by side: each takes a
-//! connection of its own.
+//! connection of its own. After the error `Unanswered` a request is sent again, but not after `Invalid`.
 //!
 //! A *client of the controllers* (`uses_controllers`) has their addresses as its bootstrap, and not those of
 //! brokers (KIP-919).

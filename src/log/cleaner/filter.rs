@@ -265,7 +265,8 @@ fn is_legacy(header: &BatchHeader) -> bool {
 
 /// Tries the rebuild with all records, not with the selected ones, so that every cleaning comes to the same
 /// result. Otherwise one cleaning could leave old values in an oversized batch, and a later one could find
-/// that the batch fits and drop the tombstones of those values.
+/// that the batch fits and drop the tombstones of those values. The values would stay, because a cleaning
+/// looks only for the keys that were written since the last one.
 fn fits_when_rebuilt(header: &BatchHeader, batch: &Bytes, batch_offset: i64, size_max: usize) -> bool {
     let writer = BatchWriter::new(options_for_rebuild(header, batch_offset), size_max);
     matches!(rebuild(header, batch, writer, |_| true), Ok(Written::Batch(_)))

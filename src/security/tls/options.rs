@@ -37,6 +37,7 @@ pub fn crypto_provider() -> CryptoProvider {
 
 /// Checks a listener's settings apart from its stores, and names the configured suites that kavka lacks.
 pub(crate) fn lacking_suites(settings: &ListenerSettings<'_>) -> Result<Option<String>, ConfigError> {
+    // The suites are the same with and without SASL.
     let has_sasl = false;
     Ok(TlsOptions::new(settings, has_sasl)?.lacking_suites)
 }

@@ -103,8 +103,8 @@ pub(super) async fn run_session(
     let code = match outcome {
         Ok(code) => code,
         Err(failure) => {
+            // Kafka's tool catches its exceptions and prints them to stdout. Other failures go to stderr.
             let Some(exception) = failure.exception(kind) else {
-                // Kafka's tool throws no exception for this failure, so it goes to stderr.
                 return Err(failure.into());
             };
             let name = kind.name();

@@ -35,6 +35,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     findings.chain(unfit_topics(case)).collect()
 }
 
+/// Warns of the dead-letter topics that could not take a letter, while no letter waits for them yet.
 fn unfit_topics(case: &Case<'_>) -> Vec<Finding> {
     // Each group gets only one finding, although all brokers report it. A group whose letters wait already
     // has its finding from `letters_wait`.
