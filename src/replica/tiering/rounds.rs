@@ -144,7 +144,9 @@ impl Rounds<'_> {
     /// 1. It starts the job of a new leader that waits for the store.
     /// 2. It makes a log that has a policy count as tiered, unless the log does already.
     /// 3. It visits the partition if that has a trace of tiering, and was not visited in the same state in
-    /// this interval. Once a visit has timed out, the other visits in that directory wait for the next call.
+    ///    this interval.
+    ///
+    /// Once a visit has timed out, the other visits in that directory wait for the next call.
     async fn visit_partitions(&mut self) {
         let mut partitions = self.manager.online_partitions();
         partitions.stable_sort_by_key(|partition| partition.id().key());
