@@ -124,11 +124,12 @@ def produce(
         megabytes, warm_up = megabytes / peers.SHARE_OF_BYTES, 0
     if warm_up:
         round.warm_up("run", topic=topic, bytes=round.bytes(warm_up), **options)
-    free_pages.touch(round.bytes(megabytes))
-    done = system.load("run", topic=topic, bytes=round.bytes(megabytes), **options)
-    size = done["produced_bytes"]
-    round.lower(f"produce {label}: CPU", "s/GB", done["broker_cpu_seconds"] / (size / GB))
-    round.higher(f"produce {label}: throughput", "MB/s", size / MB / done["seconds"])
+    for _ in range(round.samples):
+        free_pages.touch(round.bytes(megabytes))
+        done = system.load("run", topic=topic, bytes=round.bytes(megabytes), **options)
+        size = done["produced_bytes"]
+        round.lower(f"produce {label}: CPU", "s/GB", done["broker_cpu_seconds"] / (size / GB))
+        round.higher(f"produce {label}: throughput", "MB/s", size / MB / done["seconds"])
     return topic
 
 
@@ -141,10 +142,11 @@ def fetch(
         return
     if warm_up:
         round.warm_up("run", topic=topic, bytes=round.bytes(warm_up), **options)
-    done = system.load("run", topic=topic, bytes=round.bytes(megabytes), **options)
-    size = done["fetched_bytes"]
-    round.lower(f"fetch {label}: CPU", "s/GB", done["broker_cpu_seconds"] / (size / GB))
-    round.higher(f"fetch {label}: throughput", "MB/s", size / MB / done["seconds"])
+    for _ in range(round.samples):
+        done = system.load("run", topic=topic, bytes=round.bytes(megabytes), **options)
+        size = done["fetched_bytes"]
+        round.lower(f"fetch {label}: CPU", "s/GB", done["broker_cpu_seconds"] / (size / GB))
+        round.higher(f"fetch {label}: throughput", "MB/s", size / MB / done["seconds"])
 
 
 def first_record(system: System, spawn: Callable[[], object], timeout: float = 120) -> float:
@@ -608,6 +610,8 @@ def cold(round: Round, system: System) -> None:
     system.load("run", topic=topic, producers=4, partitions=6, bytes=round.bytes(1000))
     if not drop_page_cache():
         return
+    # A second sample would come from the page cache.
+    round.samples = 1
     fetch(round, system, "1 KiB from disk", topic, 1000)
 
 
