@@ -260,6 +260,15 @@ pub(crate) fn duration_seconds(text: &str) -> Option<f64> {
     Some(if &parts["sign"] == "-" { -seconds } else { seconds })
 }
 
+/// Like Java's `split`, this drops empty parts at the end. So `a,` has one part and `,` has none, but an
+/// empty text has one empty part.
+pub(crate) fn split_at_commas(list: &str) -> impl Iterator<Item = &str> {
+    let trimmed = list.trim_end_matches(',');
+    let has_only_commas = !list.is_empty() && trimmed.is_empty();
+    // `split` gives one empty part for the empty `trimmed`, which must then be skipped.
+    trimmed.split(',').skip(usize::from(has_only_commas))
+}
+
 /// Prints a double like Java: always with a fraction, and with an exponent outside 10^-3 to 10^7.
 pub fn java_double(number: f64) -> String {
     let magnitude = number.abs();

@@ -10,6 +10,7 @@ use crate::config::client_metrics_config::{ClientMetricsError, validate_client_m
 use crate::config::definition::ConfigKey;
 use crate::config::group_config::validate_group_config;
 use crate::config::topic_config::validate_topic_config;
+use crate::config::value::split_at_commas;
 use crate::config::{ConfigDefinition, ConfigError, ConfigType};
 use crate::controller::state::{ControllerResult, ControllerState, check_batch_size};
 use crate::controller::topic_admin::topic_name;
@@ -398,7 +399,7 @@ fn altered_value(
     };
     let current = current.map(String::as_str).or(key.default).unwrap_or_default();
     let mut entries: Vec<&str> = current.split(',').filter(|entry| !entry.is_empty()).collect();
-    let asked = java_split(asked.value.as_deref().unwrap_or_default());
+    let asked = split_at_commas(asked.value.as_deref().unwrap_or_default()).collect();
     if is_append {
         append_missing(&mut entries, asked);
     } else {
@@ -429,15 +430,6 @@ fn subtract<'a>(entries: &mut Vec<&'a str>, asked: Vec<&'a str>) {
             _ => entries.push(entry),
         }
     }
-}
-
-/// Java's `split(",")`: empty entries at the end are dropped, but an empty text is one empty entry.
-fn java_split(text: &str) -> Vec<&str> {
-    let mut entries: Vec<&str> = text.split(',').collect();
-    while !text.is_empty() && entries.last().is_some_and(|entry| entry.is_empty()) {
-        entries.pop();
-    }
-    entries
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use regex::bytes::Regex;
 
+use crate::config::value::split_at_commas;
 use crate::tools::shell::ToolResult;
 use crate::tools::shell::java_style::topic_pattern;
 
@@ -95,15 +96,6 @@ impl Indexes {
             None => Some(Self::Listed(vec![number(text)?])),
         }
     }
-}
-
-/// Like Java's `split`, this drops empty parts at the end. So `a,` has one part and `,` has none, but an
-/// empty text has one empty part.
-fn split_at_commas(list: &str) -> impl Iterator<Item = &str> {
-    let trimmed = list.trim_end_matches(',');
-    let has_only_commas = !list.is_empty() && trimmed.is_empty();
-    // `split` gives one empty part for the empty `trimmed`, which must then be skipped.
-    trimmed.split(',').skip(usize::from(has_only_commas))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use super::super::simple_name;
 use super::super::value::{quote, write_key, write_list, write_members};
 use super::{Avro, Field, PRIMITIVES, Shape, Type, namespace_of};
+use crate::config::value::java_double;
 
 impl Avro {
     /// To normalize is to sort the properties and the aliases.
@@ -161,16 +162,5 @@ fn java_number(text: &str) -> String {
     if is_integer {
         return if text == "-0" { "0" } else { text }.to_owned();
     }
-    let Ok(number) = text.parse::<f64>() else {
-        return text.to_owned();
-    };
-    if number == 0.0 || (1e-3..1e7).contains(&number.abs()) {
-        return format!("{number:?}");
-    }
-    let text = format!("{number:E}");
-    if text.contains('.') {
-        text
-    } else {
-        text.replace('E', ".0E")
-    }
+    text.parse().map_or_else(|_| text.to_owned(), java_double)
 }
