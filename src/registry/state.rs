@@ -488,7 +488,7 @@ impl State {
 
     /// A `DeleteSubject` record marks versions as deleted, and a `ClearSubject` then removes them from the
     /// state, but their own records stay in the topic. A replay without the `DeleteSubject` would bring them
-    /// back. So these tombstones must be written before that record is replaced or removed.
+    /// back. So these tombstones must be in the batch that replaces or removes that record.
     pub(super) fn tombstones_of_cleared(&self, name: &str) -> Vec<StoreRecord> {
         let cleared = self
             .cleared
