@@ -10,7 +10,7 @@ use std::sync::Arc;
 use regex::bytes::Regex;
 use uuid::Uuid;
 
-use crate::common::ids::directory_id_text;
+use crate::common::ids::uuid_text;
 use crate::config::java::java_order::sort_as_java_hash_map;
 use crate::config::java::java_pattern;
 use crate::config::value::split_list;
@@ -37,8 +37,7 @@ impl Client<'_> {
     /// The value of a property that a subscription's `match` config can name.
     pub(super) fn property(&self, name: &str) -> Option<String> {
         match name {
-            // Despite its name, `directory_id_text` writes any UUID in Kafka's Base64 form.
-            "client_instance_id" => Some(directory_id_text(self.instance_id)),
+            "client_instance_id" => Some(uuid_text(self.instance_id)),
             "client_id" => self.client_id.map(str::to_owned),
             "client_software_name" => Some(self.software_name.to_owned()),
             "client_software_version" => Some(self.software_version.to_owned()),

@@ -1,16 +1,15 @@
-//! The ids of clusters, log directories and topics, and their text. All of them have the same text, so
-//! `directory_id_text` and `parse_directory_id` serve each kind.
+//! The ids of clusters, log directories and topics, and their text.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use uuid::Uuid;
 
 /// 22 characters of URL-safe base64, as Kafka prints every uuid.
-pub fn directory_id_text(id: Uuid) -> String {
+pub fn uuid_text(id: Uuid) -> String {
     URL_SAFE_NO_PAD.encode(id.as_bytes())
 }
 
-/// The inverse of [`directory_id_text`].
+/// The inverse of [`uuid_text`].
 pub fn parse_directory_id(text: &str) -> Option<Uuid> {
     // Java's decoder takes the padded form too.
     let bytes = URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()?;
@@ -26,7 +25,7 @@ pub fn is_reserved_directory_id(id: Uuid) -> bool {
 pub fn generate_directory_id(mut random: impl FnMut() -> u128) -> Uuid {
     loop {
         let id = uuid::Builder::from_random_bytes(random().to_be_bytes()).into_uuid();
-        if !is_reserved_directory_id(id) && !directory_id_text(id).starts_with('-') {
+        if !is_reserved_directory_id(id) && !uuid_text(id).starts_with('-') {
             return id;
         }
     }
@@ -34,5 +33,5 @@ pub fn generate_directory_id(mut random: impl FnMut() -> u128) -> Uuid {
 
 /// A new id as text, as `kavka random-uuid` prints it.
 pub(crate) fn random_uuid() -> String {
-    directory_id_text(generate_directory_id(crate::io::random))
+    uuid_text(generate_directory_id(crate::io::random))
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use uuid::Uuid;
 
-use super::ids::{directory_id_text, parse_directory_id};
+use super::ids::{parse_directory_id, uuid_text};
 use crate::config::properties;
 
 pub const META_PROPERTIES_NAME: &str = "meta.properties";
@@ -57,10 +57,7 @@ impl MetaProperties {
     pub fn to_text(&self) -> String {
         let mut text = format!("#\nnode.id={}\n", self.node_id);
         if let Some(directory_id) = self.directory_id {
-            text.push_str(&properties::format_line(
-                "directory.id",
-                &directory_id_text(directory_id),
-            ));
+            text.push_str(&properties::format_line("directory.id", &uuid_text(directory_id)));
             text.push('\n');
         }
         text.push_str("version=1\n");
@@ -75,7 +72,7 @@ impl fmt::Display for MetaProperties {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{{cluster.id={}, ", self.cluster_id)?;
         if let Some(directory_id) = self.directory_id {
-            write!(formatter, "directory.id={}, ", directory_id_text(directory_id))?;
+            write!(formatter, "directory.id={}, ", uuid_text(directory_id))?;
         }
         write!(formatter, "node.id={}, version=1}}", self.node_id)
     }

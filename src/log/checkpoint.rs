@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::TopicPartition;
 use super::leader_epoch_cache::EpochEntry;
-use crate::common::ids::directory_id_text;
+use crate::common::ids::uuid_text;
 
 pub const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkpoint";
 pub const HIGH_WATERMARK_CHECKPOINT: &str = "replication-offset-checkpoint";
@@ -133,13 +133,9 @@ pub fn format_epochs(epochs: &[EpochEntry]) -> String {
     )
 }
 
-/// As in Kafka, the text does not end with a newline. `directory_id_text` spells any id in base64, also that
-/// of a topic.
+/// As in Kafka, the text does not end with a newline.
 pub fn format_partition_metadata(topic_id: Uuid) -> String {
-    format!(
-        "version: {CURRENT_VERSION}\ntopic_id: {}",
-        directory_id_text(topic_id)
-    )
+    format!("version: {CURRENT_VERSION}\ntopic_id: {}", uuid_text(topic_id))
 }
 
 /// Returns `None` for a file that a power loss left empty or filled with zeros.

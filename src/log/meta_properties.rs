@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::io::disk::Disk;
 
 pub use crate::common::ids::{
-    directory_id_text, generate_directory_id, is_reserved_directory_id, parse_directory_id,
+    generate_directory_id, is_reserved_directory_id, parse_directory_id, uuid_text as directory_id_text,
 };
 pub use crate::common::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
 

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::common::ids::directory_id_text;
+use crate::common::ids::uuid_text;
 use crate::config::value::java_double;
 
 /// This is the build script's parser. It panics on a bad schema, which would have failed the build already.
@@ -341,8 +341,7 @@ fn read_primitive(name: &str, is_flexible: bool, reader: &mut FieldReader<'_>) -
         "uint32" => Json::Number(i64::from(u32::from_be_bytes(reader.array()?))),
         "int64" => Json::Number(i64::from_be_bytes(reader.array()?)),
         "float64" => Json::Double(f64::from_be_bytes(reader.array()?)),
-        // Despite its name, this gives Kafka's base64 text of any uuid.
-        "uuid" => Json::Text(directory_id_text(uuid::Uuid::from_bytes(reader.array()?))),
+        "uuid" => Json::Text(uuid_text(uuid::Uuid::from_bytes(reader.array()?))),
         "string" => match reader.string_length(is_flexible)? {
             Some(length) => {
                 let text = std::str::from_utf8(reader.take(length)?).map_err(|_| DecodeError::Utf8)?;

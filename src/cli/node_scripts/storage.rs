@@ -4,7 +4,7 @@ use clap::Command;
 use serde_json::json;
 
 use crate::cli::{CliError, storage};
-use crate::common::ids::directory_id_text;
+use crate::common::ids::uuid_text;
 use crate::tools::cluster::features;
 use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
 
@@ -58,7 +58,7 @@ fn print_json(call: &Call, subcommand: &str) -> ToolResult {
         "log_dirs": found.map(|path| path.to_string_lossy()).collect::<Vec<_>>(),
         "cluster_id": ids.map(|ids| &ids.cluster_id),
         "node_id": ids.map(|ids| ids.node_id),
-        "directory_id": ids.and_then(|ids| ids.directory_id).map(directory_id_text),
+        "directory_id": ids.and_then(|ids| ids.directory_id).map(uuid_text),
         "problems": info.problems,
     }));
     match info.problems.is_empty() {

@@ -12,10 +12,10 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use uuid::Uuid;
 
 use super::heartbeats::{BrokerControlState, BrokerIdAndEpoch, HeartbeatReport};
+use crate::common::ids::uuid_text;
 use crate::controller::partitions::elections::{BrokerChange, registration_change};
 use crate::controller::runtime::context::ControllerContext;
 use crate::controller::state::{ControllerEffect, ControllerResult, ControllerState, Inputs};
-use crate::log::meta_properties::directory_id_text;
 use crate::metadata::metadata_version::{KRAFT_VERSION, MetadataVersion};
 use crate::metadata::partition::directory_id;
 use crate::metadata::{BrokerRegistration, VersionRange};
@@ -169,7 +169,7 @@ impl ControllerState {
                 return invalid(format!(
                     "Broker {} is already registered with directory {}",
                     owner.id,
-                    directory_id_text(*directory)
+                    uuid_text(*directory)
                 ));
             }
         }

@@ -6,7 +6,7 @@ use std::fmt;
 use uuid::Uuid;
 
 use super::StateBatch;
-use crate::common::ids::directory_id_text;
+use crate::common::ids::uuid_text;
 use crate::protocol::{ApiKey, StrBytes};
 
 /// The start offset that the partition's leader has yet to choose by `share.auto.offset.reset`.
@@ -22,8 +22,7 @@ pub(crate) struct SharePartitionKey {
 /// The key of FindCoordinator, whose hash selects the partition of `__share_group_state`.
 impl fmt::Display for SharePartitionKey {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Despite its name, this gives Kafka's base64 text of any uuid.
-        let topic_id = directory_id_text(self.topic_id);
+        let topic_id = uuid_text(self.topic_id);
         write!(formatter, "{}:{topic_id}:{}", self.group_id, self.partition)
     }
 }

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
 use uuid::Uuid;
 
-use crate::common::ids::directory_id_text;
+use crate::common::ids::uuid_text;
 use crate::io::disk::Disk;
 use crate::raft::RaftError;
 use crate::raft::machine::roles::ElectionState;
@@ -81,7 +81,7 @@ fn encode(state: &ElectionState, kraft_version: i16, voter_ids: &[i32]) -> Vec<u
         let directory = state
             .voted
             .map_or(Uuid::nil(), |voted| voted.directory_id_or_nil());
-        let directory = directory_id_text(directory);
+        let directory = uuid_text(directory);
         format!(
             "{{\"leaderId\":{leader_id},\"leaderEpoch\":{epoch},\"votedId\":{voted_id},\
              \"votedDirectoryId\":\"{directory}\",\"data_version\":1}}"

@@ -9,7 +9,7 @@ use std::fmt;
 
 use uuid::Uuid;
 
-use crate::common::ids::directory_id_text;
+use crate::common::ids::uuid_text;
 use crate::raft::files::control::ControlRecord;
 use crate::raft::{OffsetAndEpoch, RaftEndpoint};
 
@@ -57,7 +57,7 @@ impl VoterNode {
 /// Prints as in Kafka's error messages.
 impl fmt::Display for ReplicaKey {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let directory = self.directory_id.map(directory_id_text);
+        let directory = self.directory_id.map(uuid_text);
         write!(
             formatter,
             "ReplicaKey(id={}, directoryId={})",

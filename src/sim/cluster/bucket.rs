@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::log_files::StoredBatch;
-use crate::common::ids::directory_id_text;
+use crate::common::ids::uuid_text;
 use crate::log::TopicPartition;
 use crate::remote::store::{Bucket, StoreError, StoreResult, Upload};
 use crate::sim::isolation::now_ms;
@@ -72,8 +72,7 @@ impl SimBucket {
         topic_id: Uuid,
         offsets: Range<i64>,
     ) -> BTreeMap<(i64, i32), StoredBatch> {
-        // A key spells the topic id in Base64, which is also the form of a directory id.
-        let topic_id = directory_id_text(topic_id);
+        let topic_id = uuid_text(topic_id);
         let state = self.0.lock();
         let is_within = |batch: &&StoredBatch| {
             batch.header.next_offset() > offsets.start && batch.header.base_offset < offsets.end

@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::{quorum_description, required_number};
 use crate::client::Address;
 use crate::cluster_client::{ClusterError, Properties};
-use crate::common::ids::{directory_id_text, parse_directory_id};
+use crate::common::ids::{parse_directory_id, uuid_text};
 use crate::common::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
 use crate::config::SecurityProtocol;
 use crate::config::listeners::parse_endpoints;
@@ -105,7 +105,7 @@ async fn add_controller(call: &Call) -> ToolResult {
             .map(|(name, address)| format!("{name}://{address}")),
         ", ",
     );
-    let directory_id = directory_id_text(directory_id);
+    let directory_id = uuid_text(directory_id);
     say!(
         call,
         "{verb} controller {id} with directory id {directory_id} and endpoints: {endpoints}"
@@ -194,7 +194,7 @@ async fn remove_controller(call: &Call) -> ToolResult {
     };
     let controller = format!(
         "KRaft controller {id} with directory id {}",
-        directory_id_text(directory_id)
+        uuid_text(directory_id)
     );
     let unregisters = call.flags.has("unregister");
     if call.flags.has("dry-run") {

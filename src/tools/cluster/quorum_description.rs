@@ -9,7 +9,7 @@ use super::{now_ms, present};
 use crate::client::Address;
 use crate::cluster_client::NO_QUORUM_ADVICE;
 use crate::cluster_client::admin::quorum::Quorum;
-use crate::common::ids::directory_id_text;
+use crate::common::ids::uuid_text;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_quorum_response::ReplicaState;
 use crate::tools::shell::java_style::list;
@@ -123,7 +123,7 @@ fn endpoints(quorum: &Quorum, replica: &ReplicaState) -> Vec<String> {
 fn directory_id(replica: &ReplicaState) -> Option<String> {
     Some(replica.replica_directory_id)
         .filter(|id| !id.is_nil())
-        .map(directory_id_text)
+        .map(uuid_text)
 }
 
 fn replica_text(quorum: &Quorum, replica: &ReplicaState) -> String {
@@ -163,7 +163,7 @@ fn replication_text(quorum: &Quorum, leader: &ReplicaState, now_ms: Option<i64>)
     let rows = replicas.map(|(replica, status)| {
         [
             replica.replica_id.0.to_string(),
-            directory_id_text(replica.replica_directory_id),
+            uuid_text(replica.replica_directory_id),
             replica.log_end_offset.to_string(),
             lag(leader, replica).to_string(),
             time(replica.last_fetch_timestamp),

@@ -1,4 +1,4 @@
-//! Lists and describes topics. Despite its name, `directory_id_text` gives Kafka's base64 text of any uuid.
+//! Lists and describes topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::cluster_client::admin::configs::ConfigEntry;
 use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::cluster_client::admin::topics::{PARTITIONS_PER_RESPONSE, PartitionDescription, TopicDescription};
 use crate::cluster_client::{Cluster, Metadata};
-use crate::common::ids::directory_id_text;
+use crate::common::ids::uuid_text;
 use crate::common::{ConfigResource, TopicPartition};
 use crate::config::describe::ConfigSource;
 use crate::protocol::ErrorCode;
@@ -43,7 +43,7 @@ pub(super) async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
             let topic = metadata.topic(name).ok();
             json!({
                 "name": name,
-                "topic_id": topic.map(|topic| directory_id_text(topic.id)),
+                "topic_id": topic.map(|topic| uuid_text(topic.id)),
                 "is_internal": is_internal(name),
                 "partition_count": topic.map(|topic| topic.partitions.len()),
             })
@@ -127,7 +127,7 @@ async fn descriptions(
         let mut topics = metadata.known_topics();
         let found = topics.find(|(name, topic)| topic.id == id && !is_excluded(call, name));
         if found.is_none() && !call.flags.has("if-exists") {
-            fail!("TopicId '{}' does not exist as expected", directory_id_text(id));
+            fail!("TopicId '{}' does not exist as expected", uuid_text(id));
         }
         let found = found.map(|(name, topic)| (name.to_owned(), topic.clone().into()));
         return Ok((Vec::from_iter(found), running));
@@ -216,7 +216,7 @@ impl<'a> ShownTopic<'a> {
         if self.has_heading {
             text += &format!("Topic: {}", self.name);
             if !self.topic.id.is_nil() {
-                text += &format!("\tTopicId: {}", directory_id_text(self.topic.id));
+                text += &format!("\tTopicId: {}", uuid_text(self.topic.id));
             }
             let mut configs = Vec::from_iter(&self.configs);
             // The order in a Java map depends on its size, so the defaults are dropped only after the sort.
@@ -243,7 +243,7 @@ impl<'a> ShownTopic<'a> {
             .map(|config| (config.name.as_str(), config.value.as_deref()));
         json!({
             "name": self.name,
-            "topic_id": directory_id_text(self.topic.id),
+            "topic_id": uuid_text(self.topic.id),
             "is_internal": self.topic.is_internal,
             "partition_count": self.topic.partitions.len(),
             "replication_factor": self.replication_factor,

@@ -25,7 +25,7 @@ use super::settings::{GroupProtocol, GroupSettings, milliseconds};
 use super::{Consumer, about_group, is_transient};
 use crate::cluster_client::{ClusterError, ClusterResult, CoordinatorKind, Route, by_topic, check, text};
 use crate::common::TopicPartition;
-use crate::common::ids::directory_id_text;
+use crate::common::ids::uuid_text;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -98,9 +98,9 @@ impl GroupSettings {
     }
 }
 
-/// A random UUID in base64. Despite its name, `directory_id_text` prints any UUID as Kafka does.
+/// A random UUID in base64.
 pub(super) fn new_member_id() -> String {
-    directory_id_text(Uuid::from_u128(fastrand::u128(..)))
+    uuid_text(Uuid::from_u128(fastrand::u128(..)))
 }
 
 /// The time until the next heartbeat of a member without partitions, or `None` once it expects none.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::heartbeat::{HeartbeatClient, heartbeat_error};
-use crate::common::ids::directory_id_text;
+use crate::common::ids::uuid_text;
 use crate::coordinator::group::assignor::Assignor;
 use crate::coordinator::group::config::GroupConfig;
 use crate::coordinator::group::membership::{
@@ -107,8 +107,8 @@ impl GroupCoordinatorService {
         let client = HeartbeatClient {
             client_id,
             client_host,
-            // This is used if the request has no id. `directory_id_text` prints any uuid in Kafka's base64.
-            new_member_id: StrBytes::from_string(directory_id_text(random_uuid())),
+            // This is used if the request has no id.
+            new_member_id: StrBytes::from_string(uuid_text(random_uuid())),
             requester,
         };
         // The closure may run several times, because a large assignment is computed outside the shard.

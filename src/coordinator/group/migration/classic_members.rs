@@ -11,7 +11,7 @@ use indexmap::IndexMap;
 
 use super::downgrade::may_downgrade_with_replaced;
 use super::embedded_protocol as embedded;
-use crate::common::ids::directory_id_text;
+use crate::common::ids::uuid_text;
 use crate::coordinator::group::classic::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroupMember, MemberProtocol};
 use crate::coordinator::group::classic::join::ParkedJoin;
 use crate::coordinator::group::classic::session::leave_each;
@@ -32,7 +32,7 @@ use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
 impl GroupShard {
     /// The response is an effect for `join.token`, and a successful one waits for the commit. A new member's
-    /// id is a random uuid in Kafka's base64, which `directory_id_text` writes for any uuid.
+    /// id is a random uuid in Kafka's base64.
     pub fn join_consumer_group(
         &mut self,
         context: &OperationContext,
@@ -41,7 +41,7 @@ impl GroupShard {
         let (group_id, mut joining) = (owned(&join.request.group_id), join.member());
         let is_new = joining.member_id.is_empty();
         if is_new {
-            joining.member_id = StrBytes::from_string(directory_id_text(join.client.random));
+            joining.member_id = StrBytes::from_string(uuid_text(join.client.random));
         }
         let (member_id, instance_id) = (&joining.member_id, joining.group_instance_id.as_ref());
         // `consumer` is an operation on the group, which collects records until `finish`.

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::common::ids::directory_id_text;
+use crate::common::ids::uuid_text;
 use crate::config::store_settings::CustomFields;
 use crate::record::varint::put_varlong;
 use crate::remote::RemoteSegment;
@@ -43,8 +43,7 @@ impl ObjectKeys {
     /// one. The custom metadata may override it with the one under which the segment was uploaded.
     pub(crate) fn of(segment: &RemoteSegment, prefix: &str) -> StoreResult<Self> {
         let (topic, partition) = (&segment.partition.topic, segment.partition.partition);
-        // Despite its name, `directory_id_text` prints any UUID as Kafka does, in base64.
-        let (topic_id, id) = (directory_id_text(segment.topic_id), directory_id_text(segment.id));
+        let (topic_id, id) = (uuid_text(segment.topic_id), uuid_text(segment.id));
         let start = segment.offsets.start;
         let mut keys = Self {
             prefix: prefix.to_owned(),

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::chunks::{ChunkIndex, decode_ends, encode_sizes};
 use super::cipher::WrappedKey;
-use crate::common::ids::directory_id_text;
+use crate::common::ids::uuid_text;
 use crate::remote::RemoteSegment;
 use crate::remote::store::{StoreResult, damaged};
 
@@ -146,13 +146,13 @@ fn chunks_json(chunks: &ChunkIndex) -> StoreResult<String> {
     ))
 }
 
-/// `directory_id_text` prints any UUID as Kafka does. `endOffset` is inclusive.
+/// `endOffset` is inclusive.
 fn segment_json(segment: &RemoteSegment) -> String {
     let topic = Value::from(&*segment.partition.topic);
     let partition = segment.partition.partition;
     let partition = format!(
         r#"{{"topicId":"{}","topicPartition":{{"topic":{topic},"partition":{partition}}}}}"#,
-        directory_id_text(segment.topic_id)
+        uuid_text(segment.topic_id)
     );
     let epochs = segment
         .epochs
@@ -161,7 +161,7 @@ fn segment_json(segment: &RemoteSegment) -> String {
     let fields = [
         format!(
             r#""remoteLogSegmentId":{{"topicIdPartition":{partition},"id":"{}"}}"#,
-            directory_id_text(segment.id)
+            uuid_text(segment.id)
         ),
         format!(r#""startOffset":{}"#, segment.offsets.start),
         format!(r#""endOffset":{}"#, segment.offsets.end.saturating_sub(1)),

@@ -10,7 +10,7 @@ use super::super::setup::TIERED_RETENTION_BYTES;
 use super::super::workloads::producers::PLAIN;
 use super::super::world::World;
 use super::{Invariants, PartitionInvariants};
-use crate::common::ids::directory_id_text;
+use crate::common::ids::uuid_text;
 use crate::log::UnifiedLog;
 use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use crate::record::records_of;
@@ -159,9 +159,8 @@ fn garbage_in_bucket(world: &World) -> Option<String> {
                 let outlines = Vec::from_iter(logs().map(|log| log.outline()));
                 return Some(format!("{segment:?} stays among {all:?} beside {outlines:?}"));
             }
-            // The key of each object of a segment contains the segment's id, printed as Kafka prints any
-            // UUID.
-            let id = directory_id_text(segment.id);
+            // The key of each object of a segment contains the segment's id.
+            let id = uuid_text(segment.id);
             strays.retain(|key| !key.contains(&id));
         }
     }

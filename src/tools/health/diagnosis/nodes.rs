@@ -8,7 +8,7 @@ use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::moves::cancellation;
 use super::wording::{flag, listed};
-use crate::common::ids::directory_id_text;
+use crate::common::ids::uuid_text;
 use crate::common::node_report::TroubleKind;
 use crate::tools::health::overview::{Broker, BrokerState, Part, Voter};
 use crate::tools::shell::units::counted;
@@ -211,7 +211,7 @@ fn silent_voter(case: &Case<'_>, voter: &Voter, to_spare: usize) -> Finding {
     let title = format!("Controller {id} does not follow the quorum.");
     let finding =
         Finding::new(Kind::VoterSilent, Level::Trouble, title, effect).since(voter.last_fetch_ms_ago);
-    let directory = flag("controller-directory-id", &directory_id_text(voter.directory_id));
+    let directory = flag("controller-directory-id", &uuid_text(voter.directory_id));
     let remove = case.command(
         "metadata-quorum",
         &format!("remove-controller --controller-id {id} {directory}"),
