@@ -15,6 +15,7 @@ const VERSION: i16 = 8;
 /// A request that waits for its response.
 pub(super) struct Asked {
     pub(super) key: ApiKey,
+    pub(super) request: Vec<u8>,
     /// The port of the fake node.
     pub(super) port: u16,
     /// How many requests came before it on its connection, apart from ApiVersions.
@@ -69,6 +70,7 @@ async fn serve(mut stream: TcpStream, answer: impl Fn(&Asked) -> Option<BytesMut
         let key = SERVED.into_iter().find(|key| key.code() == code)?;
         let asked = Asked {
             key,
+            request,
             port,
             number,
             version,
@@ -87,7 +89,7 @@ async fn serve(mut stream: TcpStream, answer: impl Fn(&Asked) -> Option<BytesMut
     }
 }
 
-const SERVED: [ApiKey; 12] = [
+const SERVED: [ApiKey; 16] = [
     ApiKey::Produce,
     ApiKey::Metadata,
     ApiKey::ApiVersions,
@@ -98,7 +100,11 @@ const SERVED: [ApiKey; 12] = [
     ApiKey::DeleteTopics,
     ApiKey::DescribeQuorum,
     ApiKey::ElectLeaders,
+    ApiKey::FindCoordinator,
     ApiKey::IncrementalAlterConfigs,
+    ApiKey::ListGroups,
+    ApiKey::ListOffsets,
+    ApiKey::OffsetFetch,
     ApiKey::WriteTxnMarkers,
 ];
 

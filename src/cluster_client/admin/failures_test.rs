@@ -1,4 +1,4 @@
-//! What the typed calls make of nodes that fail halfway, or whose answers lack something.
+//! What the typed calls make of nodes that fail halfway, or whose answers lack something or are outdated.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,9 +14,17 @@ use crate::protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use crate::protocol::messages::describe_quorum_response::{PartitionData, ReplicaState, TopicData};
+use crate::protocol::messages::find_coordinator_response::Coordinator;
 use crate::protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
+use crate::protocol::messages::list_groups_response::ListedGroup;
+use crate::protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
 use crate::protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use crate::protocol::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
 use crate::protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
@@ -24,8 +32,10 @@ use crate::protocol::messages::write_txn_markers_response::{
 use crate::protocol::messages::{
     AlterPartitionReassignmentsResponse, AlterUserScramCredentialsResponse, BrokerId, CreateAclsResponse,
     DeleteRecordsResponse, DeleteTopicsResponse, DescribeQuorumResponse, ElectLeadersResponse,
-    IncrementalAlterConfigsResponse, MetadataResponse, WriteTxnMarkersResponse,
+    FindCoordinatorResponse, GroupId, IncrementalAlterConfigsResponse, ListGroupsResponse,
+    ListOffsetsResponse, MetadataResponse, OffsetFetchResponse, WriteTxnMarkersResponse,
 };
+use crate::protocol::special_timestamps::EARLIEST;
 use crate::protocol::{ApiKey, ErrorCode};
 use crate::security::acl::AccessControlEntry;
 use crate::security::sasl::scram::ScramMechanism;
@@ -218,4 +228,49 @@ async fn a_change_that_the_response_leaves_out_is_no_success() {
     let is_left_out =
         |result: ClusterResult<()>| result.is_err_and(|it| it.to_string().contains("says nothing"));
     assert_eq!(results.map(is_left_out), [true; 6]);
+}
+
+/// The group `g` commits 130 just after its offset 10 was read, and the log then holds 100 to 150.
+#[tokio::test]
+async fn lag_follows_a_commit_that_was_read_again() {
+    let cluster = cluster(|asked, earlier| match asked.key {
+        ApiKey::ListGroups => {
+            let group = ListedGroup::default().with_group_id(GroupId(text("g")));
+            asked.answer(ListGroupsResponse::default().with_groups(vec![group]))
+        }
+        ApiKey::OffsetFetch => {
+            let offset = if earlier == 1 { 10 } else { 130 };
+            let commit = OffsetFetchResponsePartitions::default().with_committed_offset(offset);
+            let topic = OffsetFetchResponseTopics::default().with_name(topic_name("t"));
+            let group = OffsetFetchResponseGroup::default()
+                .with_group_id(GroupId(text("g")))
+                .with_topics(vec![topic.with_partitions(vec![commit])]);
+            asked.answer(OffsetFetchResponse::default().with_groups(vec![group]))
+        }
+        ApiKey::ListOffsets => {
+            let wants_start = asked
+                .request
+                .windows(8)
+                .any(|bytes| bytes == EARLIEST.to_be_bytes());
+            let found =
+                ListOffsetsPartitionResponse::default().with_offset(if wants_start { 100 } else { 150 });
+            let topic = ListOffsetsTopicResponse::default().with_name(topic_name("t"));
+            asked.answer(ListOffsetsResponse::default().with_topics(vec![topic.with_partitions(vec![found])]))
+        }
+        ApiKey::FindCoordinator => {
+            let coordinator = Coordinator::default()
+                .with_key(text("g"))
+                .with_node_id(BrokerId(1))
+                .with_host(text("127.0.0.1"))
+                .with_port(asked.port.into());
+            let response = FindCoordinatorResponse::default().with_coordinators(vec![coordinator]);
+            asked.answer(response)
+        }
+        _ => metadata(asked),
+    })
+    .await;
+    let metadata = cluster.metadata(None).await.unwrap();
+    let commits = cluster.commits_of_all_groups(&metadata.brokers).await;
+    let lags = cluster.lags(&commits, &metadata, |_| true).await.unwrap();
+    assert_eq!((lags[0].positions[0].committed, lags[0].lag), (130, 20));
 }

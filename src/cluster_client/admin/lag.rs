@@ -180,8 +180,18 @@ impl Cluster {
                     position.committed = newer.offset.min(position.log_end);
                 }
             }
+            group.lag = unread_records(&group.positions);
         }
     }
+}
+
+fn unread_records(positions: &[Position]) -> i64 {
+    let unread = positions.iter().map(|position| {
+        // Records before the start of the log are deleted, so they are not left to read.
+        let first_unread = position.committed.max(position.log_start);
+        position.log_end.saturating_sub(first_unread).max(0)
+    });
+    unread.fold(0, i64::saturating_add)
 }
 
 fn commits_in(group: &OffsetFetchResponseGroup) -> Vec<(TopicPartition, i64)> {
@@ -223,10 +233,6 @@ impl GroupCommits {
                 group.partitions_without_end += 1;
                 continue;
             };
-            // Records before the start of the log are deleted, so they are not left to read.
-            let first_unread = *committed.max(start);
-            let unread = end.saturating_sub(first_unread).max(0);
-            group.lag = group.lag.saturating_add(unread);
             group.positions.push(Position {
                 partition: partition.clone(),
                 committed: *committed,
@@ -234,6 +240,7 @@ impl GroupCommits {
                 log_end: *end,
             });
         }
+        group.lag = unread_records(&group.positions);
         group
     }
 }
