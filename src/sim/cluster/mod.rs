@@ -38,23 +38,31 @@ use crate::protocol::internal_topics::is_internal;
 use bucket::Mood;
 use invariants::{progress, tiers};
 use setup::{Setup, pick, shuffled};
-use workloads::Activities;
 use workloads::admin::Topic;
+use workloads::{Activities, Workload};
 use world::World;
 
 /// `Isolated` has already seeded `fastrand`, from which the run draws its choices.
 fn simulate(_seed: u64) {
-    run(Setup::random());
+    run(Setup::random(), workloads::choose);
 }
 
 fn simulate_with_tiers(_seed: u64) {
-    run(Setup::random_with_tiers());
+    run(Setup::random_with_tiers(), workloads::choose);
 }
 
-fn run(setup: Setup) {
+fn simulate_fetch_sessions(_seed: u64) {
+    let setup = match fastrand::u8(..4) {
+        0 => Setup::random_with_tiers(),
+        _ => Setup::random(),
+    };
+    run(setup, workloads::choose_fetch_sessions);
+}
+
+fn run(setup: Setup, choose: fn(bool) -> Vec<Box<dyn Workload>>) {
     let mut world = World::start(setup);
     let has_tiers = world.setup.tiers.is_some();
-    let (workloads, mut activities) = (workloads::choose(has_tiers), Activities::default());
+    let (workloads, mut activities) = (choose(has_tiers), Activities::default());
     for topic in workloads.iter().flat_map(|workload| workload.topics()) {
         let brokers = world.setup.brokers.clone();
         world.complete("a topic is created", async move |mut admin| {
@@ -120,6 +128,12 @@ fn cluster_keeps_its_invariants_and_recovers() {
 fn tiered_cluster_keeps_each_record_in_some_tier() {
     let simulation = Isolated::new(simulate_with_tiers);
     run_seeds(10, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn fetch_sessions_deliver_each_committed_record() {
+    let simulation = Isolated::new(simulate_fetch_sessions);
+    run_seeds(6, |seed| simulation.expect_success(seed));
 }
 
 #[test]

@@ -77,7 +77,7 @@ async fn keep_fetching(mut client: Client, activity: &Activity) {
 }
 
 /// The first `count` committed records from `offset` on, each as its offset and the number in its value.
-fn committed_values(seen: &PartitionInvariants, offset: i64, count: usize) -> Vec<(i64, u64)> {
+pub fn committed_values(seen: &PartitionInvariants, offset: i64, count: usize) -> Vec<(i64, u64)> {
     // The batch that holds the offset may begin before it.
     let batches = seen
         .committed

@@ -7,6 +7,7 @@ pub mod changing_tiers;
 mod changing_topic;
 pub mod client;
 mod cold_reads;
+mod fetch_sessions;
 mod group_lives;
 mod group_members;
 mod group_protocols;
@@ -42,6 +43,11 @@ pub fn choose(has_tiers: bool) -> Vec<Box<dyn Workload>> {
         chosen.push(Box::new(recreated_topic::RecreatedTopic));
     }
     chosen
+}
+
+/// Each run with this choice has consumers with fetch sessions.
+pub fn choose_fetch_sessions(_has_tiers: bool) -> Vec<Box<dyn Workload>> {
+    vec![Box::new(fetch_sessions::FetchSessions)]
 }
 
 fn choose_with_lasting_topics(has_tiers: bool) -> Vec<Box<dyn Workload>> {

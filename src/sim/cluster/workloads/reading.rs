@@ -9,6 +9,7 @@ use super::client::{Client, topic_of};
 use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use crate::protocol::messages::fetch_response::PartitionData;
 use crate::protocol::messages::{FetchRequest, FetchResponse};
 use crate::record::records_of;
 
@@ -42,8 +43,18 @@ impl Client {
         let error_of = |response: &FetchResponse| response.responses[0].partitions[0].error_code;
         // Version 12 is the last that names topics by their names.
         let response = self.send(partition, 12, request, error_of).await?;
-        let data = &response.responses[0].partitions[0];
-        let mut fetched = Fetched {
+        Fetched::of(&response.responses[0].partitions[0], offset).ok_or_else(|| {
+            // The next attempt then chooses its broker anew.
+            self.forget_leaders();
+            ErrorCode::CorruptMessage
+        })
+    }
+}
+
+impl Fetched {
+    /// Returns `None` if a batch is damaged.
+    pub fn of(data: &PartitionData, offset: i64) -> Option<Self> {
+        let mut fetched = Self {
             records: Vec::new(),
             next_offset: offset,
             high_watermark: data.high_watermark,
@@ -54,9 +65,7 @@ impl Client {
         let mut aborting = BTreeSet::new();
         for batch in StoredBatch::all_in(&data.records.clone().unwrap_or_default()) {
             if !batch.is_intact() {
-                // The next attempt then chooses its broker anew.
-                self.forget_leaders();
-                return Err(ErrorCode::CorruptMessage);
+                return None;
             }
             let header = &batch.header;
             let begun = not_begun.extract_if(.., |aborted| aborted.first_offset <= header.last_offset());
@@ -72,6 +81,6 @@ impl Client {
             }
             fetched.next_offset = header.next_offset();
         }
-        Ok(fetched)
+        Some(fetched)
     }
 }
