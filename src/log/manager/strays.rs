@@ -42,7 +42,7 @@ impl LogManager {
     }
 
     /// Marks a log as *spared*: its coming deletion makes it a stray instead. This is used if a
-    /// snapshot of the metadata lacks the log's topic, because that does not prove the topic's deletion.
+    /// snapshot of the metadata does not assign the log to this broker, which proves no removal.
     pub(crate) fn spare(&self, log: &UnifiedLog) {
         self.spared.lock().insert(log.dir());
     }

@@ -123,18 +123,14 @@ impl ReplicaManager {
     }
 
     /// A broker that has fallen far behind gets a snapshot, which proves no removal (see `removals`). The
-    /// delta still lists the topics that the snapshot lacks as deleted. So this marks their logs as spared,
-    /// and the coming deletion keeps each of those logs as a stray.
+    /// delta still lists a replica as deleted if the snapshot lacks its topic, or has it on other brokers. So
+    /// this marks such logs as spared, and the coming deletion keeps each as a stray.
     pub(super) fn spare_logs_that_a_snapshot_lacks(&self, delta: &MetadataDelta) {
         if !delta.is_snapshot() {
             return;
         }
-        for topic in delta.topics_delta().deleted_topics() {
-            let names = topic
-                .partitions
-                .keys()
-                .map(|index| TopicPartition::new(topic.name.clone(), *index));
-            for log in names.filter_map(|name| self.log_manager().get(&name)) {
+        for (topic, _, partition) in delta.topics_delta().local_changes(self.config.node_id).deletes {
+            if let Some(log) = self.log_manager().get(&TopicPartition { topic, partition }) {
                 self.log_manager().spare(&log);
             }
         }
@@ -238,8 +234,8 @@ mod log_placement_test {
 
     #[test]
     fn running_broker_deletes_a_removed_log_but_keeps_one_that_a_snapshot_lacks() {
-        let (fixture, [removed, absent]) = (Fixture::new(), [100, 101].map(Uuid::from_u128));
-        for (name, id) in [("removed", removed), ("absent", absent)] {
+        let (fixture, [removed, absent, moved]) = (Fixture::new(), [100, 101, 102].map(Uuid::from_u128));
+        for (name, id) in [("removed", removed), ("absent", absent), ("moved", moved)] {
             fixture.publish(&topic(name, id, &[NODE], &[NODE]));
             fixture.fill(name, b"value");
         }
@@ -247,6 +243,9 @@ mod log_placement_test {
         removal.topic_id = removed;
         fixture.publish(&[MetadataRecord::RemoveTopic(removal)]);
         let mut snapshot = MetadataDelta::for_snapshot(fixture.manager.metadata.image());
+        for record in topic("moved", moved, &[NODE + 1], &[NODE + 1]) {
+            snapshot.replay(&record).unwrap();
+        }
         snapshot.finish_snapshot();
         let image = Arc::new(snapshot.apply(MetadataProvenance::default()));
         fixture.manager.metadata.store(image.clone());
@@ -254,9 +253,10 @@ mod log_placement_test {
 
         let folders = fixture.disk.list(Path::new("/data")).unwrap();
         let names = folders.iter().map(|(name, _)| name.to_string_lossy());
-        let strays: Vec<_> = names.filter(|name| name.ends_with("-stray")).collect();
+        let mut strays: Vec<_> = names.filter(|name| name.ends_with("-stray")).collect();
+        strays.sort_unstable();
         assert!(
-            matches!(&strays[..], [only] if only.starts_with("absent-0.")),
+            matches!(&strays[..], [one, other] if one.starts_with("absent-0.") && other.starts_with("moved-0.")),
             "{folders:?}"
         );
     }

@@ -41,8 +41,7 @@ impl MetadataPublisher for ReplicaManager {
         if matches!(&*self.started.borrow(), Some(Err(_))) {
             return;
         }
-        // The delta of a snapshot lists the topics that it lacks as deleted, but proves no deletion. So their
-        // logs are marked, and the deletion below keeps each as a `-stray` folder.
+        // A snapshot proves no deletion, so the one below must keep these logs as `-stray` folders.
         self.spare_logs_that_a_snapshot_lacks(delta);
         let mut changed = changed_partitions_of(delta, self.config.node_id);
         for resource in delta.changed_configs() {
