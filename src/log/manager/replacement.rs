@@ -79,10 +79,11 @@ impl LogManager {
         let forget_cleanings = || dir.update_cleaner_checkpoint(|offsets| _ = offsets.remove(partition));
         forget_cleanings()?;
         let rename = |name: &str| replacement.without_flushes(|| self.move_folder(replacement, name));
-        // With one of the longest topic names the suffix does not fit, and step 2 is skipped. A crash between
-        // the other two renames then loses this replica's copy.
+        // With one of the longest topic names the suffix does not fit, and step 2 is skipped. The old log is
+        // then a stray until step 4 is done, or a crash would leave two folders that a start removes.
         let complete = format!("{partition}{COMPLETE_SUFFIX}");
-        if complete.len() <= NAME_LENGTH_MAX {
+        let suffix_fits = complete.len() <= NAME_LENGTH_MAX;
+        if suffix_fits {
             rename(&complete)?;
         }
         current.mark_closed();
@@ -95,13 +96,22 @@ impl LogManager {
                 "{partition}: the leader lacks offsets, so the old log stays in {}",
                 stray.display()
             );
-        } else {
+        } else if suffix_fits {
             self.set_aside_for_deletion(current)?;
+        } else {
+            self.rename_to_stray(current)?;
         }
         rename(&partition.to_string())?;
         replacement.update_config((*current.config()).clone());
         self.set_current(partition, Some(replacement));
         self.cleaner.manager.forget(partition);
+        // The swap is done, so the caller must not take an error for its failure.
+        if !keeps_old
+            && !suffix_fits
+            && let Err(error) = self.set_aside_for_deletion(current)
+        {
+            tracing::warn!(%error, "{partition}: the old log may stay in a -stray folder");
+        }
         Ok(())
     }
 
@@ -140,3 +150,7 @@ impl LogManager {
         finish().map_err(|error| dir.dir.fail(dir.path(), "listing", error))
     }
 }
+
+#[cfg(test)]
+#[path = "replacement_test.rs"]
+mod replacement_test;
