@@ -885,3 +885,22 @@ fn waiting_fetch_learns_of_the_new_leader_which_goes_on_where_the_old_one_was() 
     });
     assert_eq!(acquired(&partition), [(0, 0, 1), (2, 2, 1)]);
 }
+
+#[test]
+fn reset_overcomes_the_state_that_an_earlier_group_has_left() {
+    use initialize_share_group_state_request::{InitializeStateData, PartitionData};
+    let mut queue = Queue::start(&[], &[]);
+    queue.produce(5);
+    let state = InitializeStateData::default()
+        .with_topic_id(queue.topic_id)
+        .with_partitions(vec![PartitionData::default().with_state_epoch(40)]);
+    let request = InitializeShareGroupStateRequest::default()
+        .with_group_id(text(GROUP))
+        .with_topics(vec![state]);
+    assert_eq!(
+        queue.admin.call(0, &request).results[0].partitions[0].error_code,
+        0
+    );
+    assert!(queue.reset(3));
+    queue.wait_for_lag(2);
+}

@@ -147,8 +147,18 @@ impl StateChange {
         summaries.map(|summary| summary.state_epoch).max()
     }
 
-    /// Sets start offsets by initializing the partitions again.
+    /// Sets start offsets. State that an earlier group of this name has left can fence the first attempt.
     async fn alter(self, topics: Vec<TopicStartOffsets>) -> Result<Results, ApiError> {
+        let results = self.initialize_at(topics.clone()).await?;
+        let Some(fencing_epoch) = self.read_fencing_epoch(&results).await else {
+            return Ok(results);
+        };
+        self.step(move |shard, group_id| shard.end_initialization(group_id, &[], Some(fencing_epoch)))
+            .await?;
+        self.initialize_at(topics).await
+    }
+
+    async fn initialize_at(&self, topics: Vec<TopicStartOffsets>) -> Result<Results, ApiError> {
         let initialization = self
             .step(move |shard, group_id| shard.begin_altering(group_id, &topics))
             .await?;
