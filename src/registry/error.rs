@@ -46,7 +46,7 @@ impl Code {
         }
     }
 
-    /// True if records that this instance has not read yet could make the request succeed.
+    /// True if this error may be given only by an instance that has read all records.
     pub(super) fn depends_on_state(self) -> bool {
         !matches!(
             self,

@@ -26,7 +26,7 @@ use crate::metrics::lower_priority;
 
 /// This many requests parse, compare or list at a time, each on a thread of low priority.
 const SLOW_REQUESTS_MAX: usize = 2;
-/// How long a look-up that has found its schema waits for the topic's end before it answers anyway.
+/// How long a request waits for the topic's end, if it can be answered without that.
 const LOOK_UP_PATIENCE: Duration = Duration::from_secs(1);
 /// All instances write as one idempotent producer, so that the broker refuses a batch that rests on an old
 /// state. But a broker forgets a sequence number after a day without a batch. So the writer sends one
@@ -196,17 +196,18 @@ impl Registry {
     ) -> RegistryResult<Decided> {
         let mut state = self.store.loaded().await?;
         let mut outcome = self.decide(&state, call).await;
+        let try_to_catch_up = || async { timeout(LOOK_UP_PATIENCE, self.store.caught_up()).await.ok()?.ok() };
         let newest = match &outcome {
+            // A schema may just have got a subject that the caller may read. Most refusals do not depend on
+            // the state, so this one stands if no broker answers.
+            Err(error) if error.code == Code::Forbidden => try_to_catch_up().await,
             // Another instance may just have acknowledged what the request misses.
             Err(error) if error.code.depends_on_state() => Some(self.store.caught_up().await?),
             // A POST that writes nothing has, for example, found a schema's id for a producer. That must not
             // be the id of a schema that was just deleted. But if no broker answers, the known id is better
             // than none, so a failure to catch up is ignored.
             Ok(found) if found.records.is_empty() && request.method == Method::POST => {
-                timeout(LOOK_UP_PATIENCE, self.store.caught_up())
-                    .await
-                    .ok()
-                    .and_then(Result::ok)
+                try_to_catch_up().await
             }
             _ => None,
         };

@@ -90,11 +90,14 @@ impl Clock for TelltaleClock {
     }
 }
 
-struct SuperUser;
+/// A user who may do everything, or only what concerns one topic.
+struct Login {
+    only_topic: Option<String>,
+}
 
-impl Permissions for SuperUser {
-    fn allow(&self, _: AclOperation, _: Option<&str>) -> bool {
-        true
+impl Permissions for Login {
+    fn allow(&self, _: AclOperation, topic: Option<&str>) -> bool {
+        self.only_topic.is_none() || self.only_topic.as_deref() == topic
     }
 }
 
@@ -130,13 +133,19 @@ async fn serve(registry: Arc<Registry>, stream: SimStream, has_login: bool) {
     let text = String::from_utf8_lossy(&frame);
     // `exchange` has joined these four parts with spaces.
     let parts = Vec::from_iter(text.splitn(4, ' '));
+    // A target that ends with `#orders` comes from a user who has only the topic `orders`.
+    let (target, only_topic) = match parts[1].split_once('#') {
+        Some((target, topic)) => (target, Some(topic.to_owned())),
+        None => (parts[1], None),
+    };
     let request = ApiRequest {
         method: Method::from_bytes(parts[0].as_bytes()).unwrap(),
-        target: parts[1].to_owned(),
+        target: target.to_owned(),
         is_forwarded: parts[2] == "true",
         body: Bytes::copy_from_slice(parts[3].as_bytes()),
     };
-    let caller = has_login.then(|| Arc::new(SuperUser) as Arc<dyn Permissions>);
+    let caller =
+        (has_login || only_topic.is_some()).then(|| Arc::new(Login { only_topic }) as Arc<dyn Permissions>);
     // A server drops a request whose client has gone, but only if it notices.
     let notices_end = fastrand::bool();
     tokio::select! {

@@ -110,6 +110,12 @@ fn simulate(_seed: u64) {
             user.make_it_write().await;
         });
     }
+    for _ in 0..10 {
+        let [writer, reader] = [pick(&all), pick(&all)].map(|host| User::new(&judge, host));
+        world.complete("a schema is shared", async move |_| {
+            writer.share_schema_with(&reader).await
+        });
+    }
     for host in all {
         await_agreement(&mut world, &judge, host);
     }

@@ -60,6 +60,7 @@ pub async fn keep_asking(judge: &Rc<RefCell<Judge>>, hosts: &[HostId], activity:
                     _ => new_schema(),
                 };
                 let version = user().register(&subject, &schema).await.ok();
+                let version = version.map(|(number, _)| number);
                 if version.is_some() && may_be_deleted(&subject) && fastrand::u8(..3) > 0 {
                     // `None` deletes all versions of the subject.
                     let doomed = if fastrand::bool() { version } else { None };
@@ -149,8 +150,8 @@ impl User {
         Ok((status == 200).then_some(answer))
     }
 
-    /// Returns the version's number. All schemas are compatible, because their one field has a default.
-    async fn register(&self, subject: &str, schema: &str) -> Result<i64, Unanswered> {
+    /// Returns the version and the id. All schemas are compatible, because their one field has a default.
+    async fn register(&self, subject: &str, schema: &str) -> Result<(i64, Id), Unanswered> {
         let field = json!({ "name": schema, "type": "int", "default": 0 });
         let text = json!({ "type": "record", "name": "R", "fields": [field] }).to_string();
         let (target, body) = (format!("/subjects/{subject}/versions"), json!({ "schema": text }));
@@ -160,8 +161,19 @@ impl User {
         let mut judge = self.judge.borrow_mut();
         judge.check_answer(&id, schema);
         // The answer may name a version that was there before, so its record may lie anywhere from offset 0.
-        judge.check_acknowledgement(&Change::Registered((subject.to_owned(), number), id), 0);
-        Ok(number)
+        judge.check_acknowledgement(&Change::Registered((subject.to_owned(), number), id.clone()), 0);
+        Ok((number, id))
+    }
+
+    /// Gives a schema a second subject. At once `reader` asks for it, as a user who may read only that one.
+    pub async fn share_schema_with(&self, reader: &Self) {
+        let schema = new_schema();
+        let _ = self.register("kept-a", &schema).await;
+        if let Ok((_, (_, id))) = self.register("kept-b", &schema).await {
+            let _ = reader
+                .demand(Method::GET, format!("/schemas/ids/{id}#kept-b"), Value::Null)
+                .await;
+        }
     }
 
     /// Deletes one version or all. What other users have done meanwhile may make that fail.
