@@ -170,6 +170,7 @@ def groups(it: Comparison) -> None:
             assert tool.stdout and tool.stdout.readline()
             outcome = it.kavka(idle if commits else f"{idle} --timeout-ms 1000")
             assert (outcome.stdout, b"No record came" in outcome.stderr) == (b"", not commits), outcome
+            assert outcome.code == (0 if commits else 1), outcome
             tool.terminate()
             tool.wait()
 

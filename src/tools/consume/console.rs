@@ -93,6 +93,8 @@ pub(super) fn group_id(call: &Call, merged: &Properties) -> ToolResult<Option<St
 #[derive(Debug)]
 enum Ending {
     Complete,
+    /// All was read, but the last commit has failed.
+    NotCommitted,
     NoContact,
     Idle,
     Signal(u8),
@@ -187,6 +189,9 @@ impl<'a> Console<'a> {
         if let Err(error) = committed {
             call.out
                 .problem_on_stderr(&format!("Some records may be delivered again: {error}"));
+            if matches!(ending, Ending::Complete) {
+                return self.end(Ending::NotCommitted);
+            }
         }
         self.end(ending)
     }
@@ -196,20 +201,23 @@ impl<'a> Console<'a> {
     fn end(&self, ending: Ending) -> ToolResult {
         let call = self.call;
         let problem = |text: &str| call.out.problem_on_stderr(text);
+        // `--exit-at-end` is kavka's own flag. With it, a script must not take a part for the whole.
+        let unfinished = u8::from(call.flags.has_if_declared("exit-at-end"));
         let exit_code = match ending {
             Ending::ReaderLeft => return Ok(()),
             Ending::Complete => 0,
+            Ending::NotCommitted => unfinished,
             Ending::Signal(code) => code,
             Ending::NoContact => {
                 problem("No broker has answered within --timeout-ms.");
-                0
+                unfinished
             }
             Ending::Idle => {
                 problem(&format!(
                     "No record came for {} ms.",
                     self.idle_timeout.as_millis()
                 ));
-                0
+                unfinished
             }
             Ending::CannotWrite(error) => {
                 problem(&format!("Cannot write to stdout: {error}"));
@@ -221,8 +229,7 @@ impl<'a> Console<'a> {
             }
             Ending::Failed(error) => {
                 problem(&error.to_string());
-                // `--exit-at-end` is kavka's own flag, so with it a failure of the consumer may exit with 1.
-                u8::from(call.flags.has_if_declared("exit-at-end"))
+                unfinished
             }
         };
         if self.undecided.count > 0 {
