@@ -201,6 +201,12 @@ def image_mib(system: System) -> float:
 
 @bench("startup", seconds=21, systems=("apache", "kavka"), starts=True)
 def startup(round: Round, system: System) -> None:
+    for _ in range(round.samples):
+        one_start(round, system)
+        system.fresh()
+
+
+def one_start(round: Round, system: System) -> None:
     elapsed = first_record(system, system.spawn)
     round.lower("start to first acknowledged record", "ms", elapsed)
     round.lower("start: CPU", "s", system.cpu_seconds())

@@ -316,6 +316,12 @@ def on_a_directory(round: Round, system: System) -> None:
 
     warm_up.until_steady(system.kind, [system.pid], step, round.scale)
     first_records(round, unread_topics(round, system), DIRECTORY)
+    for _ in range(round.samples):
+        sample_directory(round, system, local)
+
+
+def sample_directory(round: Round, system: System, local: str) -> None:
+    """`local` is the topic of the producers whose latency is measured."""
     cold = upload(round, system, DIRECTORY)
     cold_read(round, cold, DIRECTORY)
     seconds = round.seconds(4)
