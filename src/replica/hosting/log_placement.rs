@@ -122,16 +122,18 @@ impl ReplicaManager {
         Some(topic_id)
     }
 
-    /// A broker that has fallen far behind gets a snapshot, which proves no removal (see `removals`). The
-    /// delta still lists a replica as deleted if the snapshot lacks its topic, or has it on other brokers. So
-    /// this marks such logs as spared, and the coming deletion keeps each as a stray.
-    pub(super) fn spare_logs_that_a_snapshot_lacks(&self, delta: &MetadataDelta) {
+    /// A broker that has fallen far behind gets a snapshot, which proves no removal (see `removals`). So this
+    /// marks each log that the snapshot does not assign here as spared, and a deletion keeps it as a stray.
+    pub(super) fn spare_logs_that_a_snapshot_lacks(&self, delta: &MetadataDelta, image: &MetadataImage) {
         if !delta.is_snapshot() {
             return;
         }
-        for (topic, _, partition) in delta.topics_delta().local_changes(self.config.node_id).deletes {
-            if let Some(log) = self.log_manager().get(&TopicPartition { topic, partition }) {
-                self.log_manager().spare(&log);
+        for log in self.log_manager().all_logs().iter() {
+            let index = log.topic_partition().partition;
+            let registration = log.topic_id().and_then(|id| image.topics.partition(id, index));
+            if !registration.is_some_and(|registration| registration.replicas.contains(&self.config.node_id))
+            {
+                self.log_manager().spare(log);
             }
         }
     }
