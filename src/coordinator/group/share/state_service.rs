@@ -155,7 +155,11 @@ impl StateChange {
         };
         self.step(move |shard, group_id| shard.end_initialization(group_id, &[], Some(fencing_epoch)))
             .await?;
-        self.initialize_at(topics).await
+        match self.initialize_at(topics).await {
+            // A member has joined meanwhile. The client must still learn which partitions were reset.
+            Err(error) if error.code == ErrorCode::NonEmptyGroup => Ok(results),
+            repeated => repeated,
+        }
     }
 
     async fn initialize_at(&self, topics: Vec<TopicStartOffsets>) -> Result<Results, ApiError> {
