@@ -31,7 +31,7 @@ fn crash_during_a_swap_leaves_a_copy_of_a_log_with_the_longest_name() {
             .map(|(name, _)| name.to_string_lossy().into_owned());
         let kept = Vec::from_iter(names.filter(|name| name.starts_with("ttt") && !name.ends_with("-delete")));
         assert!(!kept.is_empty(), "no copy is left after {changes} changes");
-        if has_finished {
+        if has_finished && old.log_dir().is_online() {
             assert_eq!(kept, [partition.to_string()]);
             break;
         }
