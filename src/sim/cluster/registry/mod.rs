@@ -110,14 +110,30 @@ fn simulate(_seed: u64) {
             user.make_it_write().await;
         });
     }
-    for _ in 0..10 {
-        let [writer, reader] = [pick(&all), pick(&all)].map(|host| User::new(&judge, host));
-        world.complete("a schema is shared", async move |_| {
-            writer.share_schema_with(&reader).await
-        });
-    }
+    share_schema_behind_a_pause(&mut world, &judge);
     for host in all {
         await_agreement(&mut world, &judge, host);
+    }
+}
+
+/// A schema gets more subjects while one instance is paused. When that instance goes on, its open fetch
+/// brings only the first of them, but it must serve a user who may read only the last.
+fn share_schema_behind_a_pause(world: &mut World, judge: &Rc<RefCell<Judge>>) {
+    let register = |world: &mut World, subject: &'static str| {
+        let writer = User::new(judge, FRESH + 1);
+        world.complete("a schema gets a subject", async move |_| {
+            writer.register_here(subject, "shared").await
+        })
+    };
+    register(world, "kept-first");
+    world.run_for(100);
+    world.guests.get_mut(&FRESH).unwrap().paused_until_ms = now_ms() + 300;
+    register(world, "kept-second");
+    if let Some(id) = register(world, "kept-last") {
+        let reader = User::new(judge, FRESH);
+        world.complete("the schema is read", async move |_| {
+            reader.read_as_user_of("kept-last", id).await
+        });
     }
 }
 

@@ -165,15 +165,17 @@ impl User {
         Ok((number, id))
     }
 
-    /// Gives a schema a second subject. At once `reader` asks for it, as a user who may read only that one.
-    pub async fn share_schema_with(&self, reader: &Self) {
-        let schema = new_schema();
-        let _ = self.register("kept-a", &schema).await;
-        if let Ok((_, (_, id))) = self.register("kept-b", &schema).await {
-            let _ = reader
-                .demand(Method::GET, format!("/schemas/ids/{id}#kept-b"), Value::Null)
-                .await;
-        }
+    /// Has this instance itself give the schema to the subject. Returns its id, if an answer comes.
+    pub async fn register_here(mut self, subject: &str, schema: &str) -> Option<i64> {
+        self.claims_forwarding = true;
+        let (_, (_, id)) = self.register(subject, schema).await.ok()?;
+        Some(id)
+    }
+
+    /// Asks for an id of the subject, as a user who may read nothing else.
+    pub async fn read_as_user_of(&self, subject: &str, id: i64) {
+        let target = format!("/schemas/ids/{id}#{subject}");
+        let _ = self.demand(Method::GET, target, Value::Null).await;
     }
 
     /// Deletes one version or all. What other users have done meanwhile may make that fail.
