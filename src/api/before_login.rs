@@ -1,7 +1,7 @@
 //! Makes the only two answers of this layer that a client gets before its SASL login is complete.
 //!
 //! They bypass the handlers, so nothing is authorized or charged to a quota under a provisional principal.
-//! `route` finds the request's *row* in the table of all APIs, and the version in which to answer it.
+//! `route` finds the request's row in the table of all APIs, and the version in which to answer it.
 
 use std::sync::Arc;
 

@@ -3,8 +3,8 @@
 //! An instance ends with the connection that made it, or when it has been silent for too long. No timer runs
 //! for that: an instance that has ended counts as absent until a request or the metrics page removes it.
 //!
-//! A client *subscribes* (GetTelemetrySubscriptions) to learn its *terms*: which metrics to push, and how
-//! often. Each push then replaces its *series*, which are its lines on the metrics page (KIP-714).
+//! A client learns from GetTelemetrySubscriptions which metrics to push, and how often (`Terms`). Each push
+//! then replaces its series on the metrics page (KIP-714).
 
 use std::any::Any;
 use std::collections::BTreeMap;

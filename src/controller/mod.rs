@@ -15,6 +15,9 @@
 //! and a response.
 //!
 //! The image changes only by replaying records, with the same code on active and standby controllers.
+//!
+//! A node is *signed* if its incarnation id begins with the bytes `kavka\x01`. It then supports the election
+//! that compares the replicas' logs, and as a broker it reports its logs of partitions without a leader.
 
 pub(crate) mod nodes;
 pub(crate) mod partitions;

@@ -1,7 +1,6 @@
 //! The controller's state: the metadata image and, on the active controller, the brokers' sessions.
 //!
-//! Pure. A *decision* handles one request: it reads the state and returns a [`ControllerResult`]. Only
-//! records change the image.
+//! Pure. A decision returns a [`ControllerResult`]. Only records change the image.
 //!
 //! The state keeps the committed image and one image for each batch that is not committed yet. Losing the
 //! leadership drops the latter. Images share their structure, so each costs only what its batch changed.

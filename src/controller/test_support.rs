@@ -1,7 +1,7 @@
 //! A controller's state with brokers, for tests that need no raft.
 //!
-//! A *decision* reads the state, and returns records and a response. [`Fixture::run`] makes one, and writes
-//! and commits its records at once. The number beside a record is its version.
+//! [`Fixture::run`] makes a decision, and writes and commits its records at once. The number beside a record
+//! is its version.
 
 use std::sync::Arc;
 
@@ -368,9 +368,7 @@ impl Fixture {
     }
 }
 
-/// The registration of a kavka broker. Its incarnation id is *signed*: it begins with fixed bytes, which tell
-/// the controller that the broker reports its logs of partitions without a leader. Each process of a broker
-/// needs another `start`.
+/// The registration of a kavka broker, which is signed. Each process of a broker needs another `start`.
 pub fn kavka_registration(broker_id: i32, start: u128) -> BrokerRegistrationRequest {
     // Signing clears the lowest bit, so `start` is shifted past it.
     let incarnation = crate::metadata::lifecycle::incarnation::signed(Uuid::from_u128(start << 1));

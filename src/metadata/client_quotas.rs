@@ -1,6 +1,6 @@
 //! The quotas of users, client ids and addresses. Pure.
 //!
-//! An *entity* says whom a quota is for. It maps each of its types (`user`, `client-id`, `ip`) to a name, or
+//! An entity says whom a quota is for. It maps each of its types (`user`, `client-id`, `ip`) to a name, or
 //! to `None` for that type's default.
 
 use std::collections::BTreeMap;

@@ -1,8 +1,7 @@
 //! Limits what an accept loop takes in: the rates of new connections, and the connections of one listener.
 //!
-//! The inter-broker listener is *protected* if its broker has other listeners too. The connections of a
-//! protected listener do not count towards the total rate of the node. As in Kafka, any listener without a
-//! limit of its own takes the node's value as its limit, even a protected one.
+//! The connections of a protected listener do not count towards the total rate of the node. As in Kafka, any
+//! listener without a limit of its own takes the node's value as its limit, even a protected one.
 
 use std::collections::HashMap;
 use std::io;

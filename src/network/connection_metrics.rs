@@ -38,7 +38,7 @@ pub(super) struct ListenerMetrics {
     close_rate: RecentRate,
     blocked_nanoseconds: AtomicU64,
     /// The responses that are not yet sent in full, summed over the connections. Each thread has its own
-    /// counter, a *stripe*. One may count a response and another its end, so only their sum has a meaning.
+    /// counter. One may count a response and another its end, so only their sum has a meaning.
     responses_in_writing: Striped<AtomicI64>,
     open_by_software: Mutex<BTreeMap<Software, u64>>,
 }

@@ -7,8 +7,7 @@
 //! | file descriptors | The least recently used connection is evicted, so that logs can still open files. |
 //! | request memory | The oldest partial request is evicted, or else the largest complete one. |
 //!
-//! The connections of the inter-broker listener are *protected* if there are other listeners. To *evict* a
-//! connection is to tell it to close. A *partial* request is still being read, and a *complete* one is being
+//! An evicted connection is told to close. A partial request is still being read, and a complete one is being
 //! handled. Kafka lacks the last two limits. If descriptors run out while many connections are still logging
 //! in, the oldest unfinished login is evicted first, even if its connection is protected.
 

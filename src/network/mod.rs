@@ -14,6 +14,8 @@
 //! ```
 //!
 //! An invalid frame, or an error of its handler, closes that connection and no other.
+//!
+//! The inter-broker listener and its connections are *protected* if the broker has other listeners too.
 
 mod accept_limits;
 mod buffer_pool;

@@ -2,7 +2,7 @@
 //!
 //! If the leader changes while a produce is appended but not answered, its records may survive although the
 //! client sends them again. To limit such duplicates, only a few requests wait at a time. A request that has
-//! waited unusually long is *late*: a leader change has become likely, so no request is begun behind it.
+//! waited unusually long is late: a leader change has become likely, so no request is begun behind it.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;

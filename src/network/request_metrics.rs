@@ -7,7 +7,7 @@
 //! The local time is that in which the handler runs, and the remote time that in which it waits. A request
 //! costs a few readings of the clock and atomic additions. Nothing is measured on a node that serves no page.
 //!
-//! The metrics of one API are kept in a *slot*, whose number is the API key. Each thread has slots of its own
+//! The metrics of one API are kept in a slot, whose number is the API key. Each thread has slots of its own
 //! for produces and fetches, which are frequent. Their counts move to the shared slots when they are read.
 
 use std::sync::OnceLock;

@@ -1,6 +1,6 @@
 //! One type of quota for all clients (Kafka's `ClientQuotaManager`). Pure.
 //!
-//! One limit may cover several clients, such as all those of a user. They then share one *sensor*, which
+//! One limit may cover several clients, such as all those of a user. They then share one sensor, which
 //! measures their use. A user or a client id that the limit does not name is empty in the sensor's names.
 
 use std::hash::{BuildHasher, BuildHasherDefault, RandomState};
@@ -110,7 +110,7 @@ impl ClientQuota {
     /// Charges a request that creates or deletes this many partitions (KIP-599). Returns the throttle time,
     /// as an error if the request is refused.
     ///
-    /// Newer versions of these requests are *strict*: they are refused if the bucket was in debt before, and
+    /// Newer versions of these requests are strict: they are refused if the bucket was in debt before, and
     /// else are not throttled. Older versions are never refused, only throttled.
     pub(super) fn record_mutation(
         &mut self,

@@ -1,7 +1,7 @@
 //! A map of what clients have used, which stays bounded although clients choose its keys. Pure.
 //!
-//! A value is a *sensor*, as in Kafka: what one client has used. The map has two generations, and a use moves
-//! a sensor into the current one. So a sensor that nobody uses during a whole generation is forgotten.
+//! The map has two generations, and a use moves a sensor into the current one. So a sensor that nobody uses
+//! during a whole generation is forgotten.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, Hasher, RandomState};

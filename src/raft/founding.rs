@@ -1,6 +1,6 @@
 //! Decides whether a controller with a new, empty disk founds a quorum or joins one. Pure.
 //!
-//! The *first controller* is the one that `controller.quorum.bootstrap.servers` names first. Only it ever
+//! The first controller is the one that `controller.quorum.bootstrap.servers` names first. Only it ever
 //! founds, and it names all controllers as voters. So no leader is elected without the vote of another
 //! controller, which keeps that epoch on its disk. If all others are still blank, there has been no leader,
 //! and founding cannot make a second quorum.

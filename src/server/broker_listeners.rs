@@ -1,8 +1,6 @@
 //! Serves the broker's listeners, and opens and closes them as the stored `listeners` says.
 //!
-//! The *file* is the node's `server.properties`, and *stored* configs are the dynamic ones in the metadata
-//! log. A listener is *fixed* if the file advertises it or names it as a controller listener. No stored
-//! config changes a fixed one.
+//! "The file" is the node's `server.properties`. No stored config changes a fixed listener.
 //!
 //! A listener is served with all the protection that was asked for, or not at all. One that cannot be opened
 //! never stops the node, so that a request can correct it. Each change of the node's configs tries it again.

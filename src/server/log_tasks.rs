@@ -1,5 +1,4 @@
 //! Starts the periodic work on the logs: retention, checkpoints, cleaner, scrub and the check of free space.
-//! The *scrub* reads closed segments again, to find damage early.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -53,8 +53,7 @@ impl NodeSecurity {
     }
 }
 
-/// Reads the key stores and the JAAS settings as a start would, for `kavka check`. *Stored* configs are the
-/// dynamic ones in the metadata.
+/// Reads the key stores and the JAAS settings as a start would, for `kavka check`.
 pub(crate) fn check(config: &KafkaConfig, may_have_stored_configs: bool) -> Result<NodeTls, ConfigError> {
     jvm_options::check()?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());

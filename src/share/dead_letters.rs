@@ -5,8 +5,7 @@
 //! up only if the group no longer names a topic, or if the topic refuses even a letter without the record.
 //! After a failure or a fail-over a letter may be written twice.
 //!
-//! The *window* holds the states of a share partition's records in flight. The *keeper* is the task that
-//! stores its changes. A *copy* is the key and the value of the original record, which a letter may carry.
+//! A letter may carry a copy of the original record's key and value.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

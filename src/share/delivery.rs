@@ -3,9 +3,6 @@
 //! Only batches with an acquired record are sent, straight from their file. In `record_limit` mode a member
 //! may get a few records of a large batch. The batch is then inflated once and kept until its last record is
 //! acquired, and each member gets an excerpt.
-//!
-//! A `Turn` is one fetch's work on one partition. The partition's *window* has the state of each record in
-//! flight, and its *keeper* is the task that expires locks and writes the window's changes.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -222,7 +219,7 @@ impl Turn {
         {
             let mut state = source.state.lock();
             let lock_deadline_ms = now_ms + i64::from(rules.lock_duration_ms);
-            let is_before_alarm = lock_deadline_ms < state.alarm_ms;
+            let is_before_check = lock_deadline_ms < state.lock_check_ms;
             // A session is marked as over before its records are released under this lock. So with this
             // check, no record is acquired after that release.
             if self.session.is_over() {
@@ -232,11 +229,11 @@ impl Turn {
                 return Ok(false);
             };
             window.acquire(acquisition, (wanted.start, &spans), rules, now_ms);
-            // The keeper sleeps until `alarm_ms`, so it is woken if the new locks end earlier. It is also
-            // woken if a write is due and nothing was acquired, because no acknowledgement will then carry
-            // that write.
+            // The keeper sleeps until `lock_check_ms`, so it is woken if the new locks end earlier. It is
+            // also woken if a write is due and nothing was acquired, because no acknowledgement will then
+            // carry that write.
             let has_acquired_nothing = acquisition.ranges.len() == first_new;
-            if is_before_alarm || (has_acquired_nothing && window.has_write()) {
+            if is_before_check || (has_acquired_nothing && window.has_write()) {
                 source.wake_keeper.notify_one();
             }
             state

@@ -1,8 +1,6 @@
 //! A share fetch over several partitions: it acquires what is available, or waits for it.
 //!
-//! A *source* is one of its share partitions. The *window* of a source has the state of the records in
-//! flight, and must first be loaded from the share coordinator. A `Turn` is one attempt to acquire and read
-//! records of one source.
+//! Its sources are its share partitions, whose windows must first be loaded from the share coordinator.
 //!
 //! A fetch joins the wait lists of its partitions when it has found nothing, and then looks once more, so no
 //! wake-up is lost. It leaves all lists when it ends or is dropped, as it is when its connection closes.

@@ -1,9 +1,5 @@
 //! The task of one share partition. It loads the window, writes its changes and lets its locks expire.
 //!
-//! The *window* has the state of each record in flight. A record is *given up* if the group is done with it
-//! although no member has accepted it, for example at the delivery limit. The group may want a copy of such a
-//! record in a topic: a *dead letter*.
-//!
 //! The keeper alone talks to the share coordinator about its partition, one request at a time. The next
 //! keeper of the same share partition reads only after this one's last write, so that no delivery count is
 //! forgotten.
@@ -321,29 +317,29 @@ impl Keeper {
         if state.must_verify {
             return Step::Verify;
         }
-        let until_alarm_ms = state.alarm_ms.saturating_sub(now_ms).max(0);
-        Step::Sleep(Duration::from_millis(until_alarm_ms as u64))
+        let until_check_ms = state.lock_check_ms.saturating_sub(now_ms).max(0);
+        Step::Sleep(Duration::from_millis(until_check_ms as u64))
     }
 
-    /// Ends the overdue locks, and sets the *alarm*: the time at which the keeper looks for them again.
+    /// Ends the overdue locks, and sets the time at which the keeper looks for them again.
     fn expire_locks(&self, state: &mut State, now_ms: i64) {
         // Records that were never sent are taken back first, so that their expiry counts no delivery.
         state.take_back(|unsent| unsent.lock_deadline_ms <= now_ms);
         let Some(window) = &mut state.window else { return };
         let next_expiry_ms = |window: &Window| window.next_expiry_ms().unwrap_or(i64::MAX);
-        state.alarm_ms = state.alarm_ms.min(next_expiry_ms(window));
-        if now_ms < state.alarm_ms {
+        state.lock_check_ms = state.lock_check_ms.min(next_expiry_ms(window));
+        if now_ms < state.lock_check_ms {
             return;
         }
         let rules = self.service.settings_of(&self.shared.key.group_id).rules;
         let expired = usize::try_from(window.expire(now_ms, &rules)).unwrap_or(0);
         self.shared.expired_locks.add(expired);
         // A retired share partition lives on only for its dead letters. If they cannot be written, it must
-        // still notice when the group is deleted, so it checks at each alarm.
+        // still notice when the group is deleted, so it looks at each lock check.
         state.must_verify |= state.is_retired && state.is_writing_letters;
-        // The alarm is at most one lock duration away. A lock that is taken from now on ends no earlier, so
+        // The check is at most one lock duration away. A lock that is taken from now on ends no earlier, so
         // the fetch that takes it need not wake this task.
-        state.alarm_ms = next_expiry_ms(window).min(now_ms + i64::from(rules.lock_duration_ms));
+        state.lock_check_ms = next_expiry_ms(window).min(now_ms + i64::from(rules.lock_duration_ms));
     }
 
     fn end_write(&self, outcome: &Outcome) {

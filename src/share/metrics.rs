@@ -38,7 +38,6 @@ pub(super) struct Meters {
 }
 
 /// The meters of one group, which live as long as the group has a share partition on this broker.
-/// A *letter* is the copy of a record that a group has given up, for its dead-letter topic.
 #[derive(Debug, Default)]
 pub(super) struct GroupMeters {
     pub letters: Meter,

@@ -1,8 +1,12 @@
 //! The partition leaders' side of share groups (KIP-932): which member holds which record, and for how long.
 //!
-//! A *window* holds the states of the records that one group has in flight in one partition. A share
-//! coordinator stores it. The group's members live at the group coordinator, so this layer knows no member
-//! list: whoever has a session may fetch.
+//! A *window* holds the states of the records that one group has in flight in one partition. Its *keeper* is
+//! the task that loads it from a share coordinator, expires its locks and writes its changes back. The
+//! group's members live at the group coordinator, so this layer knows no member list: whoever has a session
+//! may fetch. A session's *holder* stands for its member in the locks on records.
+//!
+//! A record is *given up* if the group is done with it although no member has accepted it. A *dead letter*
+//! tells of such a record in a topic that the group has chosen.
 //!
 //! | file | job |
 //! | --- | --- |

@@ -4,10 +4,6 @@
 //! when a write is refused, and when the group's last session here ends. The last case is needed because a
 //! group without members can be reset or deleted. That changes only the stored state, so a share partition
 //! that stayed in memory would go stale.
-//!
-//! A share partition has a *window*, which holds the states of its records in flight. Its *keeper* is the
-//! task that loads the window from the share coordinator and stores its changes. A session's `holder` stands
-//! for its member in the locks on records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -87,7 +87,7 @@ pub(super) struct State {
     /// The acknowledgements that wait to hear whether the next write has stored them.
     pub unconfirmed: Vec<oneshot::Sender<Outcome>>,
     /// When the keeper looks for expired locks next.
-    pub alarm_ms: i64,
+    pub lock_check_ms: i64,
     /// A task is copying records that were given up to the group's dead-letter topic.
     pub is_writing_letters: bool,
     /// While the writing of dead letters fails: the monotonic time of the first failure, and the last cause.

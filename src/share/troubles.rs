@@ -1,6 +1,6 @@
 //! Reports the share groups that lose records at the delivery limit, and those whose dead letters wait.
 //!
-//! A *loss* is a record that is given up at that limit in a group without a dead-letter topic. Losses outlive
+//! A record is lost if it is given up at that limit in a group without a dead-letter topic. Losses outlive
 //! the group's sessions. All times are from the monotonic clock.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -21,8 +21,8 @@ use crate::protocol::StrBytes;
 
 /// A loss is reported for this long.
 const MEMORY_MS: i64 = 3_600_000;
-/// The losses within this time are counted together, as one *step*.
-const STEP_MS: i64 = 60_000;
+/// The losses within this time are counted together.
+const BUCKET_MS: i64 = 60_000;
 /// Dead letters are reported only after waiting this long. A short wait for a new topic or leader is normal.
 const LETTER_PATIENCE_MS: i64 = 2000;
 
@@ -32,8 +32,8 @@ pub(super) struct TopicLosses {
     partition: i32,
     /// That partition's state epoch at the time. A reset of the group raises it.
     state_epoch: i32,
-    /// The beginning of each step with the number of its records, the oldest first.
-    steps: VecDeque<(i64, u64)>,
+    /// The beginning of each bucket with the number of its records, the oldest first.
+    buckets: VecDeque<(i64, u64)>,
 }
 
 /// The losses by group and topic id.
@@ -42,8 +42,8 @@ pub(super) type RecentLosses = BTreeMap<(StrBytes, Uuid), TopicLosses>;
 impl TopicLosses {
     /// Returns false if no loss is left.
     fn forget_old(&mut self, now_ms: i64) -> bool {
-        self.steps.retain(|(time_ms, _)| now_ms - time_ms < MEMORY_MS);
-        !self.steps.is_empty()
+        self.buckets.retain(|(time_ms, _)| now_ms - time_ms < MEMORY_MS);
+        !self.buckets.is_empty()
     }
 }
 
@@ -77,14 +77,14 @@ impl SharePartitionService {
         // Another state epoch shows that the group has been reset, so its earlier losses no longer count.
         // Each partition has its own state epoch, so only those of the same partition can be compared.
         if losses.partition == key.partition && losses.state_epoch != state_epoch {
-            losses.steps.clear();
+            losses.buckets.clear();
         }
         (losses.partition, losses.state_epoch) = (key.partition, state_epoch);
         losses.forget_old(now_ms);
         let count = records.offsets.end.abs_diff(records.offsets.start);
-        match losses.steps.back_mut() {
-            Some((time_ms, sum)) if now_ms - *time_ms < STEP_MS => *sum += count,
-            _ => losses.steps.push_back((now_ms, count)),
+        match losses.buckets.back_mut() {
+            Some((time_ms, sum)) if now_ms - *time_ms < BUCKET_MS => *sum += count,
+            _ => losses.buckets.push_back((now_ms, count)),
         }
     }
 
@@ -110,9 +110,9 @@ impl SharePartitionService {
             let kind = TroubleKind::ShareGivesUp {
                 group: group_id.to_string(),
                 topic: topic.name.to_string(),
-                records: losses.steps.iter().map(|(_, count)| count).sum(),
+                records: losses.buckets.iter().map(|(_, count)| count).sum(),
             };
-            list.add(losses.steps.front().map(|(time_ms, _)| *time_ms), kind);
+            list.add(losses.buckets.front().map(|(time_ms, _)| *time_ms), kind);
             true
         });
     }

@@ -1,4 +1,4 @@
-//! Asks each part of the node for its *troubles*: conditions that an operator should know of, such as a full
+//! Asks each part of the node for its troubles: conditions that an operator should know of, such as a full
 //! disk or a lost quorum. `kavka status`, the console and the metrics show them.
 //!
 //! This must work best when the node is worst off. So it touches no disk, needs neither the quorum nor remote

@@ -8,7 +8,7 @@ use crate::api::ApiError;
 use crate::protocol::messages::GroupId;
 use crate::protocol::{ErrorCode, StrBytes};
 
-/// Repeats are measured in *entries*, such as a member or a config. This is the rough size of one.
+/// Repeats are measured in entries, such as a member or a config. This is the rough size of one.
 pub(in crate::api) const ENTRY_BYTES: usize = 200;
 /// One response may repeat this many entries.
 const REPEATED_ENTRIES_MAX: usize = 100_000;

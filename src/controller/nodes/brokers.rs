@@ -2,10 +2,8 @@
 //!
 //! Pure. The order of the checks and their messages are Kafka's.
 //!
-//! A decision returns records, each with its version, and *effects*. The effects change the brokers'
-//! sessions, which are not in the metadata log. They are applied once raft has accepted the records.
-//!
-//! An *incarnation* is one run of a broker's process. It has an id of its own, and gets a new broker epoch.
+//! A decision returns records, each with its version, and effects on the brokers' sessions, which are not in
+//! the metadata log. The effects are applied once raft has accepted the records.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 

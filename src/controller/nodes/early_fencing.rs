@@ -5,9 +5,8 @@
 //!
 //! Sessions that time out end in the order of the deaths, so the broker that lived longest stays in the ISR
 //! longest. Early fencing must keep that order. A follower whose machine has lost power is silent and still
-//! unfenced; if its leader were fenced before it, it would be elected and waited for. So each *peer* of a
-//! dead broker, one that shares an ISR or an ELR with it, must first show life, or be found dead too.
-//! A heartbeat or a fetch of the metadata log shows life. Until then the peer is *silent*.
+//! unfenced; if its leader were fenced before it, it would be elected and waited for. So each peer of a dead
+//! broker must first show life, or be found dead too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -10,12 +10,11 @@
 //! | fenced, unfenced | wants to shut down and leads nothing | shut down now |
 //! | controlled shutdown | any, once all active brokers have seen the new leaders | shut down now |
 //!
-//! Unlike in Apache Kafka, a broker can be fenced before its session expires. It is *found dead* if it has no
-//! connection to this controller and its listeners accept none. Its *silent peers* are the brokers that share
-//! an ISR or an ELR with it and have shown no life since it was found dead. The controller fences the dead
-//! broker only once each of those peers has shown life, is fenced, or is known to have died later. Otherwise
-//! a peer that has died even earlier could be elected in the dead broker's place. For example, if follower B
-//! dies unnoticed and leader A is then found dead, fencing A at once would make B the leader.
+//! Unlike in Apache Kafka, a broker that is found dead can be fenced before its session expires. The
+//! controller does so only once each of its silent peers has shown life, is fenced, or is known to have died
+//! later. Otherwise a peer that has died even earlier could be elected in the dead broker's place. For
+//! example, if follower B dies unnoticed and leader A is then found dead, fencing A at once would make B the
+//! leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -280,7 +279,7 @@ impl Heartbeats {
         self.sessions.remove(&broker);
     }
 
-    /// The lowest metadata offset among the *active* brokers, which are neither fenced nor shutting down.
+    /// The lowest metadata offset among the active brokers, which are neither fenced nor shutting down.
     fn lowest_active_offset(&self) -> i64 {
         self.brokers
             .values()

@@ -2,20 +2,19 @@
 //!
 //! One fault at the controller must not look like many deaths, so all of this must hold:
 //!
-//! 1. The broker is *disconnected*: the connection of its last heartbeat has closed, or it has sent no
+//! 1. The broker is disconnected: the connection of its last heartbeat has closed, or it has sent no
 //!    heartbeat since this controller became active.
 //! 2. None of its listeners accepts a connection at the address where it once did. Advertised addresses need
 //!    not be reachable from controllers, so every controller, also a standby, tries them when the broker is
 //!    unfenced. If none is reachable, only the session timeout applies.
-//! 3. Another node (a *witness*), if there is one, accepts a connection before and after that probe.
+//! 3. Another node (a bystander), if there is one, accepts a connection before and after that probe.
 //!
-//! No witness is needed if a new process wants to register with the broker's id, and all the old listeners
+//! No bystander is needed if a new process wants to register with the broker's id, and all the old listeners
 //! refuse connections.
 //!
 //! A broker that is found dead may still be alive, and it leaves the ISR earlier than in Apache Kafka. That
 //! is safe only if the controller compares the replicas' logs when none is known to be complete. So the
-//! broker and all voters must support that. A node shows it by a *signed* incarnation id, which begins with
-//! the fixed bytes `kavka\x01`. `early_fencing.rs` decides what follows from the evidence.
+//! broker and all voters must be signed. `early_fencing.rs` decides what follows from the evidence.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -48,7 +47,7 @@ const LEARNING_ROUNDS: usize = 8;
 const LEARNING_BACKOFF: Backoff = Backoff::new(50, 60_000);
 /// The pauses between the probes of a disconnected broker grow from 2 ms to 250 ms.
 const SUSPECT_BACKOFF: Backoff = Backoff::new(2, 250);
-const WITNESSES_MAX: usize = 3;
+const BYSTANDERS_MAX: usize = 3;
 /// A registration waits this long for the fencing of the old process. After that, the broker asks again.
 const FENCING_PATIENCE: Duration = Duration::from_millis(500);
 
@@ -164,7 +163,7 @@ impl Liveness {
 
     /// The addresses of the nodes that are probed to see whether this node's network works. Other brokers are
     /// preferred to voters, because only they show that the way to the brokers is open.
-    pub(in crate::controller) fn witnesses(&self, suspect: i32, status: &ControllerStatus) -> Vec<Address> {
+    pub(in crate::controller) fn bystanders(&self, suspect: i32, status: &ControllerStatus) -> Vec<Address> {
         let brokers = status.image.cluster.brokers.values();
         let others = brokers.filter(|broker| !broker.fenced && broker.id != suspect);
         let mut others: Vec<_> = others.map(|broker| (broker.id, broker.epoch)).collect();
@@ -173,7 +172,7 @@ impl Liveness {
         let of_brokers = others
             .into_iter()
             .filter_map(|key| self.addresses_of(key).into_iter().next());
-        let of_brokers: Vec<_> = of_brokers.take(WITNESSES_MAX).collect();
+        let of_brokers: Vec<_> = of_brokers.take(BYSTANDERS_MAX).collect();
         if !of_brokers.is_empty() {
             return of_brokers;
         }
@@ -195,15 +194,15 @@ impl Liveness {
         probes.collect()
     }
 
-    /// True if a witness accepts a connection, or if there is no witness to ask.
-    async fn does_network_work(&self, witnesses: &[Address]) -> bool {
-        let mut probes = self.probe_all(witnesses.to_vec());
+    /// True if a bystander accepts a connection, or if there is no bystander to ask.
+    async fn does_network_work(&self, bystanders: &[Address]) -> bool {
+        let mut probes = self.probe_all(bystanders.to_vec());
         while let Some(probe) = probes.join_next().await {
             if matches!(probe, Ok(Probe::Accepted(_))) {
                 return true;
             }
         }
-        witnesses.is_empty()
+        bystanders.is_empty()
     }
 
     async fn probe_listeners(&self, addresses: Vec<Address>) -> ListenerFinding {
@@ -228,14 +227,14 @@ impl Liveness {
     pub(in crate::controller) async fn find_dead(
         &self,
         broker: BrokerIdAndEpoch,
-        witnesses: &[Address],
+        bystanders: &[Address],
     ) -> Option<bool> {
         let addresses = self.addresses_of(broker);
-        if addresses.is_empty() || !self.does_network_work(witnesses).await {
+        if addresses.is_empty() || !self.does_network_work(bystanders).await {
             return None;
         }
         let finding = self.probe_listeners(addresses).await;
-        if finding == ListenerFinding::MayBeAlive || !self.does_network_work(witnesses).await {
+        if finding == ListenerFinding::MayBeAlive || !self.does_network_work(bystanders).await {
             return None;
         }
         Some(finding == ListenerFinding::AllRefuse)
@@ -309,9 +308,9 @@ impl ControllerService {
                     if !is_suspect(&status) {
                         break;
                     }
-                    let witnesses = liveness.witnesses(broker.id, &status);
+                    let bystanders = liveness.bystanders(broker.id, &status);
                     if liveness.may_fence_early(&status.image)
-                        && let Some(has_refused) = liveness.find_dead(key, &witnesses).await
+                        && let Some(has_refused) = liveness.find_dead(key, &bystanders).await
                     {
                         self.tell(move |worker| worker.note_death(key, has_refused)).await;
                     }

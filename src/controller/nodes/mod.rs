@@ -7,6 +7,12 @@
 //! directories               which log directory holds each replica
 //! registration              the task by which a standby registers with the active controller
 //! ```
+//!
+//! An *incarnation* is one run of a broker's process. It has an id of its own, and gets a new broker epoch.
+//!
+//! A broker is *found dead* if it has no connection to this controller and its listeners accept none. Its
+//! *peers* are the brokers that share an ISR or an ELR with it. A peer is *silent* until it shows life after
+//! that finding, by a heartbeat or a fetch of the metadata log.
 
 pub mod brokers;
 pub mod controllers;

@@ -30,7 +30,7 @@ pub(super) type PartitionRef<'a> = (&'a TopicImage, i32, &'a PartitionRegistrati
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::controller) enum BrokerChange {
     None,
-    /// No broker changes, but the election is *forced*: an unclean one does not wait for further reports of
+    /// No broker changes, but the election is forced: an unclean one does not wait for further reports of
     /// logs, and goes by those that have arrived. This is for ElectLeaders and the periodic elections.
     NoneAndForced,
     /// The broker may lead again.

@@ -104,7 +104,6 @@ impl PresentLogs<'_> {
 /// True for a kavka broker that sends reports in its heartbeats. An Apache Kafka broker sends none.
 fn reports_itself(image: &MetadataImage, broker_id: i32) -> bool {
     let broker = image.cluster.broker(broker_id);
-    // Such a broker *signs* its incarnation id, which means that the id begins with certain fixed bytes.
     broker.is_some_and(|broker| broker.is_signed())
 }
 
@@ -268,7 +267,7 @@ impl ControllerState {
             .collect()
     }
 
-    /// Returns `None` if Apache Kafka's rules apply to the partition. A replica is *live* if it
+    /// Returns `None` if Apache Kafka's rules apply to the partition. A replica counts as live if it
     /// `is_acceptable_leader`. The verdict has no `best_present` while a live kavka replica has not reported,
     /// unless the election `is_forced`, only one replica is live, or the wait has lasted a session timeout.
     pub(super) fn log_verdict(

@@ -6,7 +6,7 @@
 //! The high watermark stands still while the ISR is below its minimum. A replica that leaves the ISR in that
 //! time still has all committed records, so it joins the ELR and may be elected once the ISR is empty.
 //!
-//! If the ISR and the ELR are both empty, no replica is known to be complete. The controller then *compares*
+//! If the ISR and the ELR are both empty, no replica is known to be complete. The controller then compares
 //! the logs that the brokers report (`log_reports.rs`). The result is a `LogVerdict`:
 //! - `winner` is a replica that has all records that are left.
 //! - `best_present` is the live replica with the best log. It leads only with `Election::Unclean`.

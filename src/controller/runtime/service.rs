@@ -1,9 +1,6 @@
 //! The handle through which requests reach the controller, and the task that feeds its worker.
 //!
-//! The task takes raft's events first, then timers, then requests. Handling one of them is a *turn*.
-//!
-//! A request is handled by a *decision*: a function that reads the controller's state, and returns the
-//! records to write and the response.
+//! The task takes raft's events first, then timers, then requests, one in each turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;

@@ -1088,16 +1088,16 @@ fn broker_is_not_fenced_while_the_controller_reaches_no_other_broker_either() {
     runtime.block_on(async {
         raft.lead(1);
         let ([socket], connection) = remote_broker(&service, 2).await;
-        let ([witness], _connection) = remote_broker(&service, 3).await;
+        let ([bystander], _connection) = remote_broker(&service, 3).await;
         let (key, address) = (
             connection.get().unwrap().last_heartbeat.lock().0,
-            witness.local_addr(),
+            bystander.local_addr(),
         );
         let liveness = service.liveness.get().unwrap();
-        let witnesses = liveness.witnesses(2, &service.status.borrow());
-        drop((socket, witness));
-        assert_eq!(liveness.find_dead(key, &witnesses).await, None);
-        let _witness = TcpListener::bind(address.unwrap()).await.unwrap();
+        let bystanders = liveness.bystanders(2, &service.status.borrow());
+        drop((socket, bystander));
+        assert_eq!(liveness.find_dead(key, &bystanders).await, None);
+        let _bystander = TcpListener::bind(address.unwrap()).await.unwrap();
         drop(connection);
         until(|| !service.status.borrow().image.cluster.is_active(2)).await;
     });

@@ -6,12 +6,10 @@
 //! active  --another epoch----> standby    answers NOT_CONTROLLER to all that wait, drops uncommitted state
 //! ```
 //!
-//! A request is handled by a *decision*, which reads the state and returns records and a response. The state
-//! includes records that are not committed yet. So the response waits until all of them are committed, even
-//! if the decision wrote none itself.
+//! The state that a decision reads includes records that are not committed yet. So the response waits until
+//! all of them are committed, even if the decision wrote none itself.
 //!
-//! A broker is fenced when its session expires, or earlier if it is *found dead*: it has no connection, and
-//! its listeners are gone. A record to write is paired with its version, as in `(NoOpRecord, 0)`.
+//! A record to write is paired with its version, as in `(NoOpRecord, 0)`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

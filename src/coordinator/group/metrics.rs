@@ -1,7 +1,5 @@
 //! The metrics of the group coordinator, under the names of Kafka's `group-coordinator-metrics`, and the
 //! groups that it reports as troubles of the node, which are those that keep rebalancing.
-//!
-//! A *shard* holds the groups of one partition of `__consumer_offsets`, and runs one operation at a time.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;

@@ -18,6 +18,8 @@
 //! | `subscription_regex` | regular expressions in Kafka's syntax |
 //! | `metrics` | counts the groups by type and state, and names those that keep rebalancing |
 //! | `config` | the settings |
+//!
+//! A member's *target* is what the assignor has chosen for it. Its assignment moves towards that.
 
 mod assignor;
 mod classic;

@@ -1,11 +1,11 @@
 //! Runs large assignments on the blocking pool, so that they do not hold up the other groups of a shard.
 //!
-//! An operation that needs a large assignment writes nothing, and leaves a *job* in the shard's
-//! `AssignorSlot`. The job runs on the pool, and the next *attempt* at the operation finds its result in that
-//! slot. The result is used only if the group has not changed in between.
+//! An operation that needs a large assignment writes nothing, and leaves an `AssignorJob` in the shard's
+//! `AssignorSlot`. That runs on the pool, and the next attempt at the operation finds its result in the slot.
+//! The result is used only if the group has not changed in between.
 //!
-//! If other heartbeats of the group ran meanwhile, each join would make the result stale. So they wait in the
-//! group's *line*: a semaphore with one permit, which the request with the job holds. That wait counts
+//! If other heartbeats of the group ran meanwhile, each join would make the result stale. So they wait in
+//! line at the group's semaphore, whose one permit the request with the assignor job holds. That wait counts
 //! against a member's session, as a delay in the network does.
 //!
 //! A heartbeat is thus answered only after its assignment is computed, as in Kafka 4.4, whose

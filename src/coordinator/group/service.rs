@@ -3,9 +3,8 @@
 //! The handlers in `api/` deal with request versions and with topics that do not exist. An `Err` from here
 //! applies to the whole request, or in OffsetFetch to the whole group.
 //!
-//! A *shard* holds the groups of one partition of `__consumer_offsets`, and runs one operation at a time. A
-//! JoinGroup or SyncGroup is *parked* there under a token, until a later operation answers it. A parameter
-//! such as `knows_member_epochs` says that the request's version is new enough for what the name mentions.
+//! A parameter such as `knows_member_epochs` says that the request's version is new enough for what the name
+//! mentions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

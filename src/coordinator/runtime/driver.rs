@@ -7,9 +7,7 @@
 //!           high watermark      end of the log
 //! ```
 //!
-//! A *shard* is the state machine of one partition of a coordinator's topic. A *parked* reply is one that a
-//! later operation sends, as for a JoinGroup. A *turn* is one round of the task: the events that have
-//! arrived, the timers that are due, and `settle`.
+//! A turn handles the events that have arrived and the timers that are due, and ends with `settle`.
 //!
 //! What an operation leaves to do after the commit is its `CommitWaiter`. The waiter moves from `batch` to
 //! `deferred` when the batch is appended, and to `finished` when its result is known. A failed append is

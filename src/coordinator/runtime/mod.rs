@@ -1,4 +1,4 @@
-//! Runs a state machine, called a shard, for each partition of an internal topic that this node leads.
+//! Runs a shard for each partition of an internal topic that this node leads.
 //!
 //! | module | job |
 //! | --- | --- |

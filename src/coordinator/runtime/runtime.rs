@@ -1,8 +1,5 @@
 //! The partitions that this node coordinates. Starts and stops a task for each as its leadership comes and
 //! goes, and hands operations to those tasks.
-//!
-//! Each task owns a *shard*: the state machine `S`, which is built by replaying one partition of the
-//! coordinator's internal topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -192,9 +189,8 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
         receiver.await.map_err(|_| ErrorCode::NotCoordinator)?
     }
 
-    /// Runs an operation whose reply may have to wait, as that of JoinGroup does. The reply is *parked*: the
-    /// shard keeps a token for it, and sends it with `Effect::Reply`, possibly during a later operation. If
-    /// the operation fails before that, its error is returned.
+    /// Runs an operation whose request may be parked, as a JoinGroup is. The shard sends the reply with
+    /// `Effect::Reply`. If the operation fails before that, its error is returned.
     pub async fn write_parked(
         &self,
         partition: i32,

@@ -1,8 +1,7 @@
 //! The interface between the runtime and a coordinator's state machine. Pure.
 //!
-//! A *shard* is that state machine for one partition of the coordinator's topic. An operation on it returns
-//! an `Outcome`. The runtime applies its records to the shard at once, appends them, and responds when they
-//! are committed.
+//! An operation on a shard returns an `Outcome`. The runtime applies its records to the shard at once,
+//! appends them, and responds when they are committed.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

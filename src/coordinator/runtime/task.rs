@@ -1,5 +1,4 @@
-//! The task that coordinates one partition. It loads the partition's state machine, the *shard*, from the log
-//! and then runs its operations.
+//! The task that coordinates one partition. It loads the shard from the log and then runs its operations.
 //!
 //! | state | lasts | operations get |
 //! | --- | --- | --- |
@@ -10,7 +9,7 @@
 //! The task ends only when the runtime stops it. It retries a failed load by itself, whereas Apache Kafka
 //! leaves such a partition without a coordinator until the next election.
 //!
-//! An active task works in *turns*. A turn applies new metadata, runs the operations that have arrived and
+//! An active task works in turns. A turn applies new metadata, runs the operations that have arrived and
 //! the timers that are due, and then appends all their records.
 
 use std::pin::pin;
@@ -393,9 +392,9 @@ impl<S: CoordinatorShard> PartitionTask<S> {
         }
     }
 
-    /// A turn appends, so it may hang on a disk and block this tokio worker. The *disk gate* watches the log
-    /// directory. While that makes progress, the turn runs inline. Otherwise it runs in `block_in_place`,
-    /// which moves the worker's other tasks to another thread.
+    /// A turn appends, so it may hang on a disk and block this tokio worker. While the log directory makes
+    /// progress, the turn runs inline. Otherwise it runs in `block_in_place`, which moves the worker's other
+    /// tasks to another thread.
     ///
     /// `turn` gets a callback to report progress between operations, so that the gate does not take a long
     /// turn for a stalled disk. A single long operation still looks like one.

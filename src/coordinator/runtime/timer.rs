@@ -3,7 +3,7 @@
 //! Heartbeats postpone timers far more often than timers fire. Postponing therefore only updates the map. The
 //! entry in the heap keeps its old deadline, and is queued again when that is reached.
 //!
-//! An entry of the heap is *stale* if its timer was cancelled, or was queued again for an earlier deadline.
+//! An entry of the heap is stale if its timer was cancelled, or was queued again for an earlier deadline.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};

@@ -1,6 +1,5 @@
-//! The async entry to the share coordinator: finds a key's partition and runs an operation on its *shard*,
-//! the state machine of that partition of `__share_group_state`. It also prunes the logs, which means that it
-//! deletes the records before the oldest snapshot that is still needed.
+//! The async entry to the share coordinator: finds a key's partition and runs an operation on its shard. It
+//! also prunes the logs: it deletes the records before the oldest snapshot that is still needed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 //!
 //! A state begins with a snapshot. Updates follow, and after a number of them another snapshot. The topic is
 //! never compacted, since that would drop updates. Instead its start is raised to the oldest snapshot that is
-//! still needed. An idle share partition would hold that start back, so a timer, the *upkeep*, writes its
-//! unchanged state again as a *cold* snapshot.
+//! still needed. An idle share partition would hold that start back, so the upkeep timer writes its unchanged
+//! state again, as what Kafka calls a cold snapshot.
 //!
 //! Two epochs fence writers. The group coordinator sets the state epoch when it initializes the state. A
 //! partition's leader raises the leader epoch when it reads the state.

@@ -1,9 +1,8 @@
 //! Finishes decided transactions: writes a marker to each of their partitions, retrying until all have one,
-//! and then tells the shard that the transaction is complete. A *shard* is the coordinator's state machine
-//! for one partition of `__transaction_state`.
+//! and then tells the shard that the transaction is complete.
 //!
 //! Each transaction has a task, which ends with the shard that started it and keeps that shard's coordinator
-//! epoch. A task that outlived its shard could end the producer's *next* transaction, because another
+//! epoch. A task that outlived its shard could end the producer's next transaction, because another
 //! coordinator may have finished this one meanwhile.
 //!
 //! A transaction whose partition has no leader stays prepared until the partition has one or its topic is

@@ -1,6 +1,5 @@
 //! The async entry to the transaction coordinator: finds an id's partition and runs an operation on its
-//! *shard*, the state machine of that partition of `__transaction_state`. It also aborts the transactions
-//! that exceed their timeout.
+//! shard. It also aborts the transactions that exceed their timeout.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -49,8 +48,8 @@ pub struct TransactionCoordinatorService {
     runtime: Arc<CoordinatorRuntime<TransactionShard>>,
     /// The transactions whose markers are being written.
     ending: Arc<EndingTransactions>,
-    /// For each partition that this node has just taken over, its *predecessor*: the former coordinator,
-    /// which may not know yet that it was replaced. It has *resigned* once it knows, or after a time limit.
+    /// For each partition that this node has just taken over, its predecessor: the former coordinator,
+    /// which may not know yet that it was replaced. It has resigned once it knows, or after a time limit.
     succession: Mutex<Succession>,
     /// The channel on which predecessors are asked. Without it, only the time limit applies.
     predecessors: OnceLock<BrokerChannel<VerificationEntry>>,

@@ -16,7 +16,7 @@
 //! (`client_version`). An abort by the coordinator uses the cluster's version (`server_version`).
 //!
 //! A producer is fenced by raising its epoch. So that this is always possible, no producer is given the epoch
-//! `i16::MAX`. The epoch below it is *exhausted*: instead of a higher one, the producer gets a new producer
+//! `i16::MAX`. The epoch below it is exhausted: instead of a higher one, the producer gets a new producer
 //! id in epoch 0. The caller supplies that id as `new_producer_id`, after a first call has asked for it.
 
 use std::collections::BTreeSet;

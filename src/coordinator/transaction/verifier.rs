@@ -5,8 +5,8 @@
 //! 3. Hand the guards to the append. A marker removes the producer's guard, so the log refuses a write
 //!    whose transaction ended after step 2.
 //!
-//! A *guard* is a number that the log holds for the producer until its next marker. Version 2 means
-//! `transaction.version` 2, which is also what `supports_epoch_bump` asks about.
+//! Kafka's verification guard is a number that the log holds for the producer until its next marker. Version
+//! 2 means `transaction.version` 2, which is also what `supports_epoch_bump` asks about.
 
 use std::collections::HashMap;
 use std::sync::Arc;

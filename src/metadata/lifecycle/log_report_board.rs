@@ -1,10 +1,9 @@
 //! Holds the reports that this broker repeats in its heartbeats until their partitions have leaders.
 //!
-//! A *report* describes one replica's log of a partition without a leader, so that the controller can elect
-//! the best. Partitions put their reports here, so a heartbeat never waits for a disk.
+//! Partitions put their reports here, so a heartbeat never waits for a disk.
 //!
-//! Each regular heartbeat starts a *round* of all reports, because a new controller has none. A *page* is the
-//! part of a round that one heartbeat carries. The pages of a round follow each other at once.
+//! Each regular heartbeat starts to send all reports again, because a new controller has none. One heartbeat
+//! carries one `ReportPage` of such a report round, and the next follows at once.
 
 use std::collections::BTreeMap;
 

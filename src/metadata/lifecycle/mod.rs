@@ -6,6 +6,9 @@
 //! log_report, log_report_board   one report, and those that the heartbeats repeat
 //! incarnation                    what an incarnation id says about its process
 //! ```
+//!
+//! A *report* describes one replica's log of a partition without a leader, so that the controller can elect
+//! the best.
 
 pub mod broker_lifecycle;
 pub mod broker_lifecycle_manager;

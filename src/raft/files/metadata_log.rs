@@ -6,8 +6,8 @@
 //! A snapshot is deleted only if a later one exists, and the log then starts where the next one ends. Only
 //! the raft thread changes the log. One other thread may write snapshots.
 //!
-//! A snapshot's id is the offset and the epoch at which it ends. To *forget* one is to rename it to
-//! `.deleted`, and `clean` removes that file later. The *bootstrap checkpoint* is the snapshot that
+//! A snapshot's id is the offset and the epoch at which it ends. To forget one is to rename it to
+//! `.deleted`, and `clean` removes that file later. The bootstrap checkpoint is the snapshot that
 //! formatting writes.
 
 use std::collections::BTreeMap;

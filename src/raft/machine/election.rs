@@ -4,10 +4,9 @@
 //! its start or sees the leader's connection refused. That cannot unseat a working leader: an election begins
 //! with pre-votes, and a voter whose fetches succeed refuses them.
 //!
-//! To *stand* is to begin an election. A node stands when `role_deadline_ms` passes, and `stand_early` moves
-//! that time earlier. `regular_election_ms` is when Kafka's timeouts would have let it stand. A `Ballot`
-//! counts the answers of one round. An *unattached* node follows no leader, and a *prospective* one asks for
-//! pre-votes.
+//! A node stands for election when `role_deadline_ms` passes, and `stand_early` moves that time earlier.
+//! `regular_election_ms` is when Kafka's timeouts would have let it stand. A `Ballot` counts the answers of
+//! one round of voting.
 
 use super::node::{LogView, Output, RaftNode};
 use super::outbox::RequestPurpose;

@@ -1,8 +1,7 @@
 //! What the leader does: it opens its epoch, commits, and answers Fetch, FetchSnapshot and DescribeQuorum.
 //! Pure.
 //!
-//! A fetch for which there is nothing new is *parked*: it is answered after the next append or commit, or
-//! when its wait ends.
+//! A fetch for which there is nothing new is parked until the next append or commit, or until its wait ends.
 
 use std::sync::Arc;
 

@@ -4,6 +4,8 @@
 //! election, follower, leader, voter_changes       its rules
 //! roles, replica_progress, voters, outbox, rpc    its data
 //! ```
+//!
+//! As in Kafka, an unattached replica follows no leader, and a prospective one asks for pre-votes (KIP-996).
 
 pub(super) mod election;
 pub(super) mod follower;

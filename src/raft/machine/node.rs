@@ -3,8 +3,6 @@
 //! It reads the log through [`LogView`] and changes nothing but itself. The driver executes the outputs in
 //! order, each only after the previous one has succeeded. This file holds the state and dispatches the
 //! inputs; the rules are in `election.rs`, `follower.rs`, `leader.rs` and `voter_changes.rs`.
-//!
-//! An *unattached* node follows no leader, and a *prospective* one asks for pre-votes.
 
 use std::sync::Arc;
 

@@ -3,8 +3,8 @@
 //! The outbox is cleared at every change of role or epoch. An answer is therefore always handled in the role
 //! and epoch in which its request was sent; late and repeated answers find no entry and are dropped.
 //!
-//! Requests are not queued. In each *round*, the replica calls `begin_round` and then `try_send` for every
-//! request that it wants to send. `next_deadline_ms` says when a request times out or a held-back one may go.
+//! Requests are not queued. The replica calls `begin_round`, and then `try_send` for every request that it
+//! wants to send. `next_deadline_ms` says when a request times out or a held-back one may go.
 
 use std::collections::BTreeMap;
 

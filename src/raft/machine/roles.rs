@@ -11,7 +11,6 @@
 //! | Leader | Resigned | it is asked to, shuts down, loses its majority, or its removal is committed |
 //! | Resigned | Unattached (epoch + 1) | its timer expires |
 //!
-//! An *unattached* replica follows no leader, and a *prospective* one asks for pre-votes (KIP-996).
 //! An observer never stands for election, so it stays Unattached or Follower.
 
 use std::collections::BTreeMap;

@@ -1,8 +1,4 @@
 //! Checks and applies a member's acknowledgements for one partition, all of them or none. Pure.
-//!
-//! The *window* has the records in flight, as *runs* of neighbours with the same status. Its start is the
-//! first record that is not finished. A *holder* stands for a member. A *write* stores changed states at the
-//! share coordinator.
 
 use std::ops::Range;
 

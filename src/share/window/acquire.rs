@@ -3,9 +3,8 @@
 //! A fetch asks where to read, reads the headers of batches there without holding the window, and offers
 //! them. Another fetch may have taken the records by then, so it asks again until it has enough.
 //!
-//! The *window* has the records in flight, as *runs* of neighbours with the same status. A *holder* stands
-//! for a member. Two limits of the group apply: how often a record is delivered, and how far beyond the
-//! window's start new records are delivered (`limit`).
+//! Two limits of the group apply: how often a record is delivered, and how far beyond the window's start new
+//! records are delivered (`limit`).
 
 use std::ops::Range;
 
@@ -69,7 +68,7 @@ impl Acquisition {
     /// Decides whether records with this status may join the acquisition, which `is_first` says is empty.
     ///
     /// A record that keeps failing may take others with it. So after half of the allowed deliveries, the
-    /// *portion* of records that go out with it is halved each time, and the last delivery is the only record
+    /// portion of records that go out with it is halved each time, and the last delivery is the only record
     /// of its response. With a limit of 5 and a first portion of 100, the fourth delivery has at most 50
     /// records, and the fifth has a single record. Admitting such a record narrows the acquisition to that
     /// portion and that delivery count.

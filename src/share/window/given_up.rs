@@ -1,6 +1,6 @@
 //! Notes the records that a share group gives up although no member has accepted them. Pure.
 //!
-//! The notes become log lines and reports of trouble. A *run* is a range of offsets with the same status.
+//! The notes become log lines and reports of trouble.
 
 use std::ops::Range;
 

@@ -9,8 +9,10 @@
 //!     the session ends               at the delivery limit    is written
 //! ```
 //!
-//! A group without a dead-letter topic skips "archiving". An offset without a record is archived at once. A
-//! record is *given up* if it is finished although no member has accepted it.
+//! A group without a dead-letter topic skips "archiving". An offset without a record is archived at once.
+//!
+//! A *run* is a range of offsets with the same status. A record is *finished* when it is acknowledged or
+//! archived. The window starts at the first record that is not.
 //!
 //! Acquiring a record raises its delivery count, but is not stored. Every way out of "acquired" is stored.
 //! Until that write has succeeded, the record cannot be acquired again, and the window's start does not pass

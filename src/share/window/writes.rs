@@ -1,10 +1,8 @@
 //! Turns stored state into a window, and a window's changes into writes. Pure.
 //!
-//! A window has the records of one partition that are in flight in one share group, as *runs* of neighbouring
-//! offsets with the same status. A record is *finished* when it is acknowledged or archived. A run's
-//! `Storage` says how far its state is on the way to the share coordinator: `Due` for the next write, `Sent`
-//! in the write in flight, or `Settled`. After an acknowledgement, `Due` and `Sent` carry the member's lock,
-//! which is put back if the write fails.
+//! A run's `Storage` says how far its state is on the way to the share coordinator: `Due` for the next write,
+//! `Sent` in the write in flight, or `Settled`. After an acknowledgement, `Due` and `Sent` carry the member's
+//! lock, which is put back if the write fails.
 //!
 //! One write is in flight at a time, and it carries all changes that have waited. It names the start offset
 //! that holds once it is applied. So if the start is 10 and the records 10 to 19 are accepted, the write has

@@ -13,8 +13,6 @@
 //! the members start it again. Kafka's state Dead is not needed: once a coordinator has given up a partition
 //! of `__consumer_offsets`, no request reaches the groups of that partition.
 //!
-//! A *downgrade* turns a consumer group (KIP-848) into a classic group, and an *upgrade* does the reverse.
-//!
 //! `awaiting_join_count`, `static_members` and `supported_protocols` always agree with `members`.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -96,7 +94,7 @@ pub struct ClassicGroupMember {
     pub held: Option<TopicPartitions>,
     /// True until the member's first JoinGroup is answered.
     pub is_new: bool,
-    /// Set while the member's JoinGroup is *parked*: it waits for a response, which is sent under this token.
+    /// Set while the member's JoinGroup is parked. Its response is sent under this token.
     pub awaiting_join: Option<Token>,
     /// Set while the member's SyncGroup is parked.
     pub awaiting_sync: Option<Token>,

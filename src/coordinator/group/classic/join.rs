@@ -2,7 +2,6 @@
 //! member, and start a rebalance. The request then stays parked until `rebalance` completes the join phase.
 //! Pure.
 //!
-//! A *parked* request has no response yet. The member keeps its token, by which a later operation answers it.
 //! A `ClassicOperation` changes one group, and collects the records, timers and replies that follow.
 
 use std::sync::Arc;
@@ -135,8 +134,7 @@ impl ClassicOperation<'_> {
             self.join_without_id(join, member);
         } else if self.group.is_pending_member(member_id) {
             if instance_id.is_some() {
-                // A *pending* member has got an id and has yet to join with it. That happens only to dynamic
-                // members. Kafka throws an exception here.
+                // Only a dynamic member can be pending. Kafka throws an exception here.
                 return Err(ErrorCode::UnknownServerError);
             }
             self.add_member(join, member);
@@ -166,7 +164,7 @@ impl ClassicOperation<'_> {
         }
     }
 
-    /// Gives the sender a member id. A dynamic member may have to join again with it, and is *pending* until
+    /// Gives the sender a member id. A dynamic member may have to join again with it, and is pending until
     /// then. A static member whose instance is known takes the place of the old member.
     fn join_without_id(&mut self, join: ParkedJoin, mut member: ClassicGroupMember) {
         let instance_id = member.group_instance_id.as_ref();

@@ -1,7 +1,6 @@
 //! A classic group as the shard sees it. Pure.
 //!
-//! The shard holds the groups of one partition of `__consumer_offsets`. It undoes the creation or removal of
-//! a group if the records for that cannot be committed. A *parked* request is one that waits for a response.
+//! The shard undoes the creation or removal of a group if the records for that cannot be committed.
 
 use super::group::ClassicGroup;
 use super::group::ClassicGroupState::{Empty, Stable};

@@ -8,7 +8,7 @@
 //!
 //! `group` holds the data of one group, and `kind` shows it to the shard. This file has what the steps share.
 //!
-//! A *parked* request has no response yet. The member keeps its token, by which a later operation answers it.
+//! A *pending* member has got its id (KIP-394), and has yet to join with it.
 
 pub mod group;
 pub mod join;

@@ -94,7 +94,7 @@ impl ClassicOperation<'_> {
             let found = instance_id.and_then(|id| self.group.static_member_id(id));
             member_id = found.ok_or(ErrorCode::UnknownMemberId)?.clone();
         } else if !self.group.is_pending_member(&member_id) {
-            // A *pending* member has got its id (KIP-394) but has not joined with it, and is not checked.
+            // A pending member is not checked.
             self.group.validate_member(&member_id, instance_id)?;
         }
         self.remove_member(&member_id, "it has left");

@@ -17,7 +17,7 @@ use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
 impl GroupShard {
     /// The reply is not returned. It is sent under `token`, at once or when the leader's assignment is
-    /// committed. Until then the request is *parked*.
+    /// committed. Until then the request is parked.
     pub fn sync_group(
         &mut self,
         context: &OperationContext,

@@ -1,7 +1,5 @@
 //! One member of a consumer group (KIP-848): its subscription, its epoch and its partitions. Pure.
 //!
-//! The member's *target* is what the assignor has given it. The member moves towards that step by step.
-//!
 //! | state | meaning |
 //! | --- | --- |
 //! | Stable | it has all the partitions that the target of its epoch gives it |

@@ -3,9 +3,6 @@
 //! Such a member sees its member epoch as the generation, never becomes the leader and waits for no other
 //! member. JoinGroup does the work of a ConsumerGroupHeartbeat, SyncGroup returns the resulting assignment,
 //! and Heartbeat tells the member to join again whenever its assignment can move on.
-//!
-//! A member's *target* is what the assignor has given it. To *reconcile* is to move the member's assignment
-//! one step towards that target.
 
 use indexmap::IndexMap;
 

@@ -1,7 +1,7 @@
 //! Removes expired offsets and groups. Pure.
 //!
-//! A *round* goes over all groups and offsets in the order of their keys. It does so in *slices* of
-//! `EXPIRY_SLICE` entries, each of which is one operation, so that requests are served in between.
+//! An `ExpiryRound` goes over all groups and offsets in the order of their keys. One operation takes a slice
+//! of `EXPIRY_SLICE` entries, so that requests are served in between.
 //!
 //! Each kind of group says when the retention of an offset starts: `GroupKind::retention_start_ms`.
 

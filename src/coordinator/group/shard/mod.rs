@@ -40,7 +40,7 @@ pub type GroupEffect = Effect<GroupTimer, GroupReply>;
 pub type GroupPending =
     Box<dyn FnOnce(&mut GroupShard, &OperationContext, Result<(), ErrorCode>) -> GroupOutcome<()> + Send>;
 
-/// The response to a JoinGroup or SyncGroup. These are *parked*: they wait until an operation answers them.
+/// The response to a parked JoinGroup or SyncGroup.
 #[derive(Debug, Clone, PartialEq)]
 pub enum GroupReply {
     Join(JoinGroupResponse),

@@ -5,7 +5,7 @@
 //! and 2 partitions, that is 3. The numbers of partitions that the members get from one pool differ by one at
 //! most.
 //!
-//! Members are named by their index in the group, and a pool's partitions by their *position* in the pool.
+//! Members are named by their index in the group, and a pool's partitions by their position in the pool.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -102,7 +102,7 @@ fn positions_in(pool: &[(Uuid, i32)], target: &TopicPartitions) -> Vec<usize> {
 }
 
 /// Spreads the partitions `0..count` over members. `previous` has the former partitions of each member, and
-/// the result its new ones. A partition has one *place* for each member that it gets.
+/// the result its new ones. A partition has one place for each member that it gets.
 fn spread(count: usize, previous: Vec<Vec<usize>>) -> Vec<Vec<usize>> {
     let members = previous.len();
     let places_per_partition = members.div_ceil(count);

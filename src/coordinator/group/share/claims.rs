@@ -1,5 +1,4 @@
-//! Lets one change of a share group's state run at a time. The *state* is the group's progress in each
-//! partition, which the share coordinators keep. A change holds the group's *claim*, a lock, while it runs.
+//! Lets one change of a share group's state run at a time.
 //!
 //! Without this, a deletion that is still on its way could remove the state that a new member has just had
 //! initialized, and the group would list state that does not exist.

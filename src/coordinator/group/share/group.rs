@@ -1,9 +1,6 @@
 //! A share group and its members, and the group as the shard sees it. Pure.
 //!
 //! The group is Empty or Stable. It never expires, and its name is free only once it has been deleted.
-//!
-//! A member's *target* is the set of partitions that the assignor has chosen for it. A partition *has state*
-//! once a share coordinator has begun to keep the group's progress in that partition.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Deref;

@@ -2,9 +2,6 @@
 //!
 //! A heartbeat updates the member, raises the group epoch if anything has changed, computes a new target if
 //! one is due, and gives the member its target at once.
-//!
-//! A *target* is the assignment that the assignor has computed for a member. A partition can be assigned only
-//! when it has *state*, which means that the share coordinator has initialized it for this group.
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};

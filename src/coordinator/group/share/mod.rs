@@ -1,9 +1,13 @@
 //! The members of share groups (KIP-932). They work as those of consumer groups do, but several may have one
 //! partition, so nothing is ever revoked.
 //!
-//! A partition is assigned only when the share coordinator has state for it. A shard cannot wait for another
-//! coordinator, so the service changes that state in three steps: it notes its intent in the group's record,
-//! calls the share coordinator, and notes the result. After a crash the record says what has to be repeated.
+//! A group's *state* is its progress in each partition, which the share coordinators keep. A partition is
+//! assigned only when it has state. An initialization carries the group epoch as the state epoch, and a share
+//! coordinator refuses (fences) one whose epoch is older than that of the state.
+//!
+//! A shard cannot wait for another coordinator, so the service changes the state in three steps: it notes its
+//! intent in the group's record, calls the share coordinator, and notes the result. Meanwhile it holds the
+//! group's *claim*, a lock. After a crash the record says what has to be repeated.
 //!
 //! | module | job |
 //! | --- | --- |

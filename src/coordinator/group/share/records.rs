@@ -1,7 +1,6 @@
 //! The records of share groups (types 10 to 15): how they are built, and what they change. Pure.
 //!
-//! A member's *target* is what the assignor has chosen for it, and its current assignment what it has now.
-//! The *state partitions* are those for which the share coordinators keep the group's progress.
+//! A member's current assignment is what it has now. The state partitions are those that have state.
 
 use std::sync::Arc;
 

@@ -1,7 +1,6 @@
 //! The async entry of ShareGroupHeartbeat and ShareGroupDescribe.
 //!
-//! A partition is assigned only after the share coordinator has created the group's *state* for it. A
-//! heartbeat that finds state missing starts its creation, waits a little, and runs once more.
+//! A heartbeat that finds a partition's state missing starts its creation, waits a little, and runs again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

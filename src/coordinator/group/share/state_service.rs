@@ -1,10 +1,7 @@
 //! The async entry that initializes, alters and deletes the state of a share group at the share coordinators.
 //!
-//! The *state* is the group's progress in each partition. It has a *state epoch*, and a share coordinator
-//! refuses (fences) an initialization with an older one.
-//!
 //! A change writes its intent on the group's shard, calls the share coordinators, and writes the result. It
-//! holds the group's claim, a lock that lets one change run at a time. It runs in a task of its own, so that
+//! holds the group's claim, so that one change runs at a time. It runs in a task of its own, so that
 //! it does not stop halfway when its client disconnects.
 
 use std::collections::BTreeMap;

@@ -1,9 +1,6 @@
 //! The steps on a shard before and after the share coordinators initialize or delete a group's state. Pure.
 //!
-//! The *state* is the group's progress in each partition. An initialization carries the group epoch as its
-//! *state epoch*, and a share coordinator refuses (fences) one whose epoch is older than that of the state.
-//!
-//! One record of the group has three *lists* of topics: `initializing`, `initialized` and `deleting`.
+//! One record of the group has three lists of topics: `initializing`, `initialized` and `deleting`.
 //!
 //! A `begin` step writes the intent and returns the work. An `end` step writes what has succeeded. What has
 //! failed stays listed, so that it is repeated or deleted later.

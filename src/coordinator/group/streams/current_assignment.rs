@@ -6,7 +6,7 @@
 //! A task that only changes its role stays with the member, so that its state stores stay open. An active
 //! task becomes a standby at once, and a standby goes on until it can become active.
 //!
-//! A `Task` is a role with a task id. A *copy* is a task in the role of a standby or of a warm-up task.
+//! A `Task` is a role with a task id. Standby and warm-up tasks keep copies of an active task's state.
 
 use std::sync::Arc;
 

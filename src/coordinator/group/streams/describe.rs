@@ -16,7 +16,7 @@ use crate::protocol::messages::streams_group_describe_response::{
 use crate::protocol::messages::{GroupId, TopicName};
 use crate::stable_sort::StableSort;
 
-/// The values of `topology_description_status`. A topology's *description* lists its processors and stores,
+/// The values of `topology_description_status`. A topology's description lists its processors and stores,
 /// and a member pushes it to the coordinator (KIP-1331).
 const DESCRIPTION_NOT_STORED: i8 = 1;
 const DESCRIPTION_AVAILABLE: i8 = 3;

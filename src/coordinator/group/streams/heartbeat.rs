@@ -9,7 +9,7 @@
 //! The steps only read the group and collect records. The group changes when the runtime replays those.
 //! The exception is its `memory`, which has what is not stored in the log and is changed at once.
 //!
-//! A member's *owned* tasks are those that its request lists. The function `owned` is unrelated: it copies a
+//! A member's owned tasks are those that its request lists. The function `owned` is unrelated: it copies a
 //! string, so that storing it does not keep the request alive.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -23,7 +23,7 @@ use crate::stable_sort::CollectByInsert;
 pub const TASKS_MAX: usize = 250_000;
 /// A status names at most this many topics.
 const TOPICS_SHOWN: usize = 3;
-/// An internal topic with these `partitions` leaves its count to be decided. Any other has a *fixed* count.
+/// An internal topic with these `partitions` leaves its count to be decided. Any other has a fixed count.
 const UNDECIDED: i32 = 0;
 
 #[derive(Debug, Clone, PartialEq, Default)]

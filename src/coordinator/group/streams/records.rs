@@ -1,8 +1,8 @@
 //! Writes and reads the records of streams groups, as Kafka 4.4 does. Pure.
 //!
-//! A member's *target* is the tasks that the assignor has chosen for it. It *holds* those that it is assigned
-//! now or has yet to revoke. Records have a list of tasks for each role, in the order of `TaskRole::ALL`:
-//! active, standby and warm-up. `by_subtopology` makes such a list, with one entry for each subtopology.
+//! A member holds the tasks that it is assigned now or has yet to revoke. Records have a list of tasks for
+//! each role, in the order of `TaskRole::ALL`: active, standby and warm-up. `by_subtopology` makes such a
+//! list, with one entry for each subtopology.
 
 use std::sync::Arc;
 

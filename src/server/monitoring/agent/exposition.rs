@@ -1,6 +1,6 @@
 //! Writes the page that the Prometheus JMX agent would serve, for which kavka stands in.
 //!
-//! The *rules* of the agent's file turn the attributes of MBeans into series. Their outcome is remembered,
+//! The rules of the agent's file turn the attributes of MBeans into series. Their outcome is remembered,
 //! because a broker with 10,000 partitions has over 100,000 attributes, and a pattern takes microseconds.
 
 use std::collections::{HashMap, HashSet};

@@ -1,6 +1,6 @@
 //! The port on which kavka stands in for the Prometheus JMX agent: who gets in, and which path leads where.
 //!
-//! The agent's file has the *rules* that turn MBeans into metrics, and the settings of the port under
+//! The agent's file has the rules that turn MBeans into metrics, and the settings of the port under
 //! `httpServer`. As with the agent, changed rules apply from the next page on, and changed settings after a
 //! restart.
 
