@@ -287,6 +287,11 @@ impl RequestContext {
         }
     }
 
+    /// For a request that has no timeout, or whose timeout Kafka ignores.
+    pub(super) fn for_controller_untimed(&self) -> ControllerContext {
+        self.for_controller(0).without_deadline()
+    }
+
     pub(super) fn quota_client(&self) -> QuotaClient<'_> {
         QuotaClient {
             user: &self.principal.name,

@@ -15,8 +15,7 @@ pub async fn handle(
     if request.topics.is_empty() {
         return Ok(Reply::Value(AlterPartitionResponse::default()));
     }
-    // The request has no timeout, so `without_deadline` discards the 0 ms.
-    let caller = context.for_controller(0).without_deadline();
+    let caller = context.for_controller_untimed();
     let response = context
         .controller()?
         .submit(&caller, move |state, _| state.alter_partition(&request))

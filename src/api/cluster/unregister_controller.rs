@@ -10,8 +10,7 @@ pub async fn handle(
     request: UnregisterControllerRequest,
 ) -> Result<Reply<UnregisterControllerResponse>, ApiError> {
     context.authorize_cluster(AclOperation::Alter)?;
-    // The request has no timeout, so `without_deadline` discards the 0 ms.
-    let caller = context.for_controller(0).without_deadline();
+    let caller = context.for_controller_untimed();
     let response = context
         .controller()?
         .submit(&caller, move |state, _| {

@@ -13,12 +13,9 @@ pub async fn handle(
     request: UpdateFeaturesRequest,
 ) -> Result<Reply<UpdateFeaturesResponse>, ApiError> {
     context.authorize_cluster(AclOperation::Alter)?;
-    // As in Kafka, the timeout of the request is ignored: `without_deadline` discards it.
-    let asker = context.for_controller(request.timeout_ms);
-    let response = context
-        .controller()?
-        .update_features(&asker.without_deadline(), request)
-        .await?;
+    // As in Kafka, the timeout of the request is ignored.
+    let asker = context.for_controller_untimed();
+    let response = context.controller()?.update_features(&asker, request).await?;
     context.broker.wait_until_published().await;
     Ok(Reply::Value(response))
 }

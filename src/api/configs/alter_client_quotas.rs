@@ -18,8 +18,7 @@ pub async fn handle(
     context.authorize_cluster(AclOperation::AlterConfigs)?;
     let controller = context.controller()?;
     let unknown_hosts = unknown_hosts(&request).await?;
-    // The request has no timeout, so `without_deadline` discards the 0 ms.
-    let caller = context.for_controller(0).without_deadline();
+    let caller = context.for_controller_untimed();
     let response = controller
         .submit(&caller, move |state, _| {
             state.alter_client_quotas(&request, &unknown_hosts)

@@ -150,8 +150,7 @@ async fn store(
         // response UNKNOWN_SERVER_ERROR.
         return Ok(Vec::new());
     };
-    // The request has no timeout, so `without_deadline` discards the 0 ms.
-    let asker = context.for_controller(0).without_deadline();
+    let asker = context.for_controller_untimed();
     let route = match context.is_forwarded {
         true => RequestRoute::Forwarded,
         false => RequestRoute::Direct,

@@ -29,8 +29,7 @@ where
             "No Authorizer is configured.",
         ));
     }
-    // The request has no timeout, so `without_deadline` discards the 0 ms.
-    let caller = context.for_controller(0).without_deadline();
+    let caller = context.for_controller_untimed();
     let response = context.controller()?.submit(&caller, decide).await?;
     context.broker.wait_until_published().await;
     Ok(Reply::Value(response))

@@ -13,10 +13,9 @@ pub async fn handle(
     request: AlterUserScramCredentialsRequest,
 ) -> Result<Reply<AlterUserScramCredentialsResponse>, ApiError> {
     context.authorize_cluster(AclOperation::Alter)?;
-    // The request has no timeout, so `without_deadline` discards the 0 ms.
     let response = context
         .controller()?
-        .submit(&context.for_controller(0).without_deadline(), move |state, _| {
+        .submit(&context.for_controller_untimed(), move |state, _| {
             state.alter_user_scram_credentials(&request)
         })
         .await?;

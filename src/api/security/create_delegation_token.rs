@@ -53,10 +53,9 @@ pub async fn handle(
             .collect(),
         max_lifetime_ms: request.max_lifetime_ms,
     };
-    // The request has no timeout, so `without_deadline` discards the 0 ms.
     let (token, hmac) = context
         .controller()?
-        .submit(&context.for_controller(0).without_deadline(), move |state, _| {
+        .submit(&context.for_controller_untimed(), move |state, _| {
             state.create_delegation_token(creation, now_ms)
         })
         .await?;

@@ -38,10 +38,9 @@ pub(super) async fn change_expiry<R: Request + Send + 'static>(
         return Ok(Reply::Value(response));
     }
     let (caller, now_ms) = (context.principal.to_string(), context.now_ms);
-    // These requests have no timeout, so `without_deadline` discards the 0 ms.
     let expiry_ms = context
         .controller()?
-        .submit(&context.for_controller(0).without_deadline(), move |state, _| {
+        .submit(&context.for_controller_untimed(), move |state, _| {
             decide(state, &request, &caller, now_ms)
         })
         .await?;

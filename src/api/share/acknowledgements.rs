@@ -102,7 +102,8 @@ impl PendingAcknowledgements {
     /// stored. Without `may_renew`, an acknowledgement of the type `Renew` counts as malformed.
     pub(super) fn apply(
         context: &RequestContext,
-        (session, settings): (&Session, &GroupSettings),
+        session: &Session,
+        settings: &GroupSettings,
         requested: BTreeMap<PartitionKey, Vec<Acknowledgement>>,
         may_renew: bool,
     ) -> Self {

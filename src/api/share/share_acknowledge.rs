@@ -44,7 +44,7 @@ pub(crate) async fn handle(
     // The acknowledgements are applied before a last request closes the session. Their outcomes come later,
     // because they may have to wait for a write.
     let pending =
-        PendingAcknowledgements::apply(context, (&session, &settings), requested, request.is_renew_ack);
+        PendingAcknowledgements::apply(context, &session, &settings, requested, request.is_renew_ack);
     if request.share_session_epoch == FINAL_EPOCH {
         service.close_session(&session);
     }

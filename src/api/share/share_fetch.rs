@@ -59,16 +59,14 @@ pub(crate) async fn handle(
     let settings = service.settings_of(group_id);
     let partitions = update_partitions(context, &request, &session, requested.keys().copied());
     let pending = match has_acknowledgements {
-        true => {
-            PendingAcknowledgements::apply(context, (&session, &settings), requested, request.is_renew_ack)
-        }
+        true => PendingAcknowledgements::apply(context, &session, &settings, requested, request.is_renew_ack),
         false => PendingAcknowledgements::default(),
     };
     let mut answers = Answers::new();
     if request.share_session_epoch == FINAL_EPOCH {
         service.close_session(&session);
     } else if !request.is_renew_ack {
-        answers = fetch(context, &request, (&session, &settings), partitions).await?;
+        answers = fetch(context, &request, &session, &settings, partitions).await?;
     }
     let outcomes = await_acknowledgements(context, &settings, pending, &mut answers).await;
     // This charges the client's fetch quota. The closure encodes the response only to measure its size.
@@ -224,7 +222,8 @@ fn update_partitions(
 async fn fetch(
     context: &RequestContext,
     request: &ShareFetchRequest,
-    (session, settings): (&Arc<Session>, &GroupSettings),
+    session: &Arc<Session>,
+    settings: &GroupSettings,
     partitions: Vec<PartitionKey>,
 ) -> Result<Answers, ErrorCode> {
     let (mut answers, mut known) = (Answers::new(), Vec::with_capacity(partitions.len()));

@@ -20,7 +20,7 @@ pub async fn handle(
         ));
     }
     // The request's timeout is ignored, as in Kafka.
-    let caller = context.for_controller(0).without_deadline();
+    let caller = context.for_controller_untimed();
     let response = context
         .controller()?
         .submit(&caller, move |state, _| {

@@ -60,9 +60,7 @@ impl GroupShard {
         if members.is_empty() {
             return Ok(GroupOutcome::of(()));
         }
-        // `consumer` is not a client, but an operation on the group, which gathers records and effects.
-        let created_group = None;
-        let mut consumer = self.consumer(created_group, group_id, context.now_ms)?;
+        let mut consumer = self.consumer_operation(group_id, context.now_ms)?;
         if may_downgrade_without(consumer.group, members, consumer.config) {
             let joining_member = None;
             let rebalance_reason = Some("the last member of the consumer protocol has left");

@@ -115,14 +115,23 @@ impl GroupShard {
             Some(creation) => (Some(creation.response), creation.records, creation.effects),
             None => (None, Vec::new(), Vec::new()),
         };
-        let mut consumer = self.consumer(created.as_ref(), group_id, context.now_ms)?;
+        let mut consumer = self.consumer_operation_on(created.as_ref(), group_id, context.now_ms)?;
         (consumer.records, consumer.effects) = (records, effects);
         let response = consumer.heartbeat(client, request)?;
         Ok(consumer.finish(response))
     }
 
+    /// Begins an operation on an existing group. It gathers records and effects until `finish`.
+    pub fn consumer_operation(
+        &mut self,
+        group_id: &StrBytes,
+        now_ms: i64,
+    ) -> Result<ConsumerOperation<'_>, ApiError> {
+        self.consumer_operation_on(None, group_id, now_ms)
+    }
+
     /// Begins an operation on the group with this id, or on `created`, whose records are not replayed yet.
-    pub fn consumer<'a>(
+    fn consumer_operation_on<'a>(
         &'a mut self,
         created: Option<&'a ConsumerGroup>,
         group_id: &StrBytes,

@@ -148,9 +148,7 @@ impl GroupShard {
         regexes: &[StrBytes],
         requester: Option<&Requester>,
     ) -> GroupOutcome<()> {
-        // `consumer` is an operation on the existing consumer group, and collects the records to write.
-        let created_group = None;
-        let Ok(mut consumer) = self.consumer(created_group, group_id, context.now_ms) else {
+        let Ok(mut consumer) = self.consumer_operation(group_id, context.now_ms) else {
             return GroupOutcome::of(());
         };
         let group = consumer.group;

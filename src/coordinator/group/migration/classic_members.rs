@@ -41,9 +41,7 @@ impl GroupShard {
             joining.member_id = StrBytes::from_string(uuid_text(join.client.random));
         }
         let (member_id, instance_id) = (&joining.member_id, joining.group_instance_id.as_ref());
-        // `consumer` is an operation on the group, which collects records until `finish`.
-        let created_group = None;
-        let mut consumer = self.consumer(created_group, &group_id, context.now_ms)?;
+        let mut consumer = self.consumer_operation(&group_id, context.now_ms)?;
         let group = consumer.group;
         let protocol = consumer.admit_classic_member(&joining, &join.request.protocol_type)?;
         // A new dynamic member is only told its id, and must join again with it (KIP-394).

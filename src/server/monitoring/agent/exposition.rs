@@ -39,21 +39,21 @@ struct Line {
     factor: f64,
 }
 
-struct Remembered {
+/// What the rules make of one attribute.
+#[derive(Clone)]
+struct AttributeOutcome {
     /// `None` if the attribute gives no series.
     line: Option<Arc<Line>>,
-    /// If this is set, the line is right only as long as the attribute has this value.
-    only_for: Option<Box<AttributeValue>>,
     /// A pattern needed too many steps on this attribute.
     has_given_up: bool,
-    /// The number of the last page that had the attribute.
-    last_page: u64,
 }
 
-/// What the rules make of one attribute. The fields mean the same as in `Remembered`.
-struct AttributeOutcome {
-    line: Option<Arc<Line>>,
-    has_given_up: bool,
+struct Remembered {
+    outcome: AttributeOutcome,
+    /// If this is set, the outcome is right only as long as the attribute has this value.
+    only_for: Option<Box<AttributeValue>>,
+    /// The number of the last page that had the attribute.
+    last_page: u64,
 }
 
 /// A line with its value on this page.
@@ -135,27 +135,24 @@ impl Exposition {
                 .is_none_or(|value| value == attribute.value)
         {
             known.last_page = self.pages;
-            return AttributeOutcome {
-                line: known.line.clone(),
-                has_given_up: known.has_given_up,
-            };
+            return known.outcome.clone();
         }
         let verdict = self.rules.judge(attribute);
         let has_given_up = matches!(verdict, Err(GaveUp));
         let verdict = verdict.unwrap_or_default();
         let line = verdict.series.map(|series| Arc::new(self.prepare(series)));
+        let outcome = AttributeOutcome { line, has_given_up };
         if self.remembered.len() < REMEMBERED_MAX {
             let known = Remembered {
-                line: line.clone(),
+                outcome: outcome.clone(),
                 only_for: verdict
                     .depends_on_value
                     .then(|| Box::new(attribute.value.clone())),
-                has_given_up,
                 last_page: self.pages,
             };
             self.remembered.insert(key, known);
         }
-        AttributeOutcome { line, has_given_up }
+        outcome
     }
 
     fn prepare(&mut self, series: Series) -> Line {
