@@ -2,7 +2,7 @@
 //!
 //! Version 1 adds the protocol of each member (KIP-1099). The request needs `group.version` 1.
 
-use crate::api::groups::describing::{Description, describe};
+use crate::api::groups::describing::{Description, common_description_methods, describe};
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::consumer_group_describe_response::DescribedGroup;
 use crate::protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, GroupId};
@@ -16,8 +16,6 @@ pub async fn handle(
     if !coordinator.serves_consumer_protocol() {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
-    // `describe` checks the ACLs. It also refuses a group if the client may not describe one of its
-    // `assigned_topics`.
     let ask = |group_ids| coordinator.describe_consumer_groups(group_ids);
     let groups = describe(
         context,
@@ -32,20 +30,7 @@ pub async fn handle(
 }
 
 impl Description for DescribedGroup {
-    fn failed(group_id: &GroupId, error: ErrorCode, message: Option<StrBytes>) -> Self {
-        Self::default()
-            .with_group_id(group_id.clone())
-            .with_error_code(error.code())
-            .with_error_message(message)
-    }
-
-    fn id(&self) -> &GroupId {
-        &self.group_id
-    }
-
-    fn member_count(&self) -> usize {
-        self.members.len()
-    }
+    common_description_methods!();
 
     fn assigned_topics(&self) -> impl Iterator<Item = &str> {
         let assignments = self
@@ -55,10 +40,6 @@ impl Description for DescribedGroup {
         assignments
             .flat_map(|assignment| &assignment.topic_partitions)
             .map(|topic| topic.topic_name.as_str())
-    }
-
-    fn operations_mut(&mut self) -> Option<&mut i32> {
-        (self.error_code == 0).then_some(&mut self.authorized_operations)
     }
 }
 

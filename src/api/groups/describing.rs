@@ -19,8 +19,34 @@ pub(in crate::api) trait Description: Clone {
     fn operations_mut(&mut self) -> Option<&mut i32>;
 }
 
+/// The methods of `Description` that are alike for both generated types, whose fields have the same names.
+macro_rules! common_description_methods {
+    () => {
+        fn failed(group_id: &GroupId, error: ErrorCode, message: Option<StrBytes>) -> Self {
+            Self::default()
+                .with_group_id(group_id.clone())
+                .with_error_code(error.code())
+                .with_error_message(message)
+        }
+
+        fn id(&self) -> &GroupId {
+            &self.group_id
+        }
+
+        fn member_count(&self) -> usize {
+            self.members.len()
+        }
+
+        fn operations_mut(&mut self) -> Option<&mut i32> {
+            (self.error_code == 0).then_some(&mut self.authorized_operations)
+        }
+    };
+}
+pub(in crate::api) use common_description_methods;
+
 /// Describes the groups. `ask` gets the descriptions from the coordinator, and is given only the ids that the
-/// client may describe, without repeats. The denied groups come first in the result.
+/// client may describe, without repeats. The denied groups come first in the result. A group is also
+/// refused if the client may not describe one of its `assigned_topics`.
 pub(in crate::api) async fn describe<T: Description, Asking: Future<Output = Vec<T>>>(
     context: &RequestContext,
     mut group_ids: Vec<GroupId>,

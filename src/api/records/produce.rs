@@ -39,17 +39,16 @@ use crate::metadata::{MetadataImage, TopicImage};
 use crate::protocol::ErrorCode;
 use crate::protocol::StrBytes;
 use crate::protocol::messages::{ProduceRequest, ProduceResponse};
+use crate::record::record_batch::{ATTRIBUTES_OFFSET, COMPRESSION_CODEC_MASK, TRANSACTIONAL_MASK};
+use crate::record::{Compression, LOG_OVERHEAD, MAGIC_OFFSET, legacy};
 use crate::replica::waiting::delayed_produce::SentBatches;
 use crate::replica::{Appended, TopicIdPartition, VerificationGuards};
 use crate::security::acl::{AclOperation, ResourceType};
 
 /// `AdminUtils.ADMIN_CLIENT_ID`: the one client that may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
-/// Where a batch has its attributes, whose lowest three bits are the id of its codec.
-const ATTRIBUTES_OFFSET: usize = 21;
-const CODEC_MASK: i16 = 0x07;
 /// The highest id of a codec.
-const ZSTD: i16 = 4;
+const ZSTD: i16 = Compression::Zstd as i16;
 const FIRST_VERSION_WITH_ZSTD: i16 = 7;
 
 pub async fn handle(
@@ -363,7 +362,7 @@ fn check_records(version: i16, records: Option<Bytes>) -> Result<Bytes, Refusal>
     }
     // Later versions allow every codec, so the codec is read here only to keep zstd from the older ones.
     if version < FIRST_VERSION_WITH_ZSTD {
-        match attributes(&records) & CODEC_MASK {
+        match attributes(&records) & COMPRESSION_CODEC_MASK {
             ..ZSTD => {}
             ZSTD => return Err((ErrorCode::UnsupportedCompressionType, None)),
             // Kafka has no specific error for an unknown codec.
@@ -381,14 +380,11 @@ fn check_records(version: i16, records: Option<Bytes>) -> Result<Bytes, Refusal>
 /// The size and magic of the first batch, or `None` if it is incomplete (`ByteBufferLogInputStream`).
 fn first_batch(records: &[u8]) -> Result<Option<(usize, u8)>, MalformedBatch> {
     const SIZE_OFFSET: usize = 8;
-    const LOG_OVERHEAD: usize = 12;
-    const RECORD_OVERHEAD_V0: i32 = 14;
-    const MAGIC_OFFSET: usize = 16;
     let Some(&[a, b, c, d]) = records.get(SIZE_OFFSET..LOG_OVERHEAD) else {
         return Ok(None);
     };
     let length = i32::from_be_bytes([a, b, c, d]);
-    if length < RECORD_OVERHEAD_V0 {
+    if length < legacy::RECORD_OVERHEAD_V0 as i32 {
         return Err(MalformedBatch::Length(length));
     }
     let Some(magic) = records.get(MAGIC_OFFSET) else {
@@ -410,8 +406,7 @@ fn attributes(batch: &[u8]) -> i16 {
 }
 
 fn is_transactional(batch: &[u8]) -> bool {
-    const TRANSACTIONAL: i16 = 0x10;
-    attributes(batch) & TRANSACTIONAL != 0
+    attributes(batch) & TRANSACTIONAL_MASK != 0
 }
 
 /// Transactional records need a transactional id that the client may use. As in Kafka, this is checked before

@@ -1,7 +1,7 @@
 //! ShareGroupDescribe (key 77), version 1: returns the state and members of share groups (KIP-932).
 
 use super::check_share_version;
-use crate::api::groups::describing::{Description, describe};
+use crate::api::groups::describing::{Description, common_description_methods, describe};
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::share_group_describe_response::DescribedGroup;
 use crate::protocol::messages::{GroupId, ShareGroupDescribeRequest, ShareGroupDescribeResponse};
@@ -13,8 +13,6 @@ pub async fn handle(
 ) -> Result<Reply<ShareGroupDescribeResponse>, ApiError> {
     check_share_version(context)?;
     let coordinator = &context.broker.group_coordinator;
-    // `describe` checks the ACLs. It also refuses a group if the client may not describe one of its
-    // `assigned_topics`.
     let ask = |group_ids| coordinator.describe_share_groups(group_ids);
     let groups = describe(
         context,
@@ -29,30 +27,13 @@ pub async fn handle(
 }
 
 impl Description for DescribedGroup {
-    fn failed(group_id: &GroupId, error: ErrorCode, message: Option<StrBytes>) -> Self {
-        Self::default()
-            .with_group_id(group_id.clone())
-            .with_error_code(error.code())
-            .with_error_message(message)
-    }
-
-    fn id(&self) -> &GroupId {
-        &self.group_id
-    }
-
-    fn member_count(&self) -> usize {
-        self.members.len()
-    }
+    common_description_methods!();
 
     fn assigned_topics(&self) -> impl Iterator<Item = &str> {
         self.members
             .iter()
             .flat_map(|member| &member.assignment.topic_partitions)
             .map(|topic| topic.topic_name.as_str())
-    }
-
-    fn operations_mut(&mut self) -> Option<&mut i32> {
-        (self.error_code == 0).then_some(&mut self.authorized_operations)
     }
 }
 
