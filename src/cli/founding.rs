@@ -1,7 +1,7 @@
 //! With `kavka.quorum.auto.found.enable`, the first controller asks the others before it formats a new disk.
 //!
-//! The first controller is the one that `controller.quorum.bootstrap.servers` names first. A controller is
-//! *blank* if it has never been part of a quorum. By the answers, the first controller (`raft/founding.rs`):
+//! The first controller is the one that `controller.quorum.bootstrap.servers` names first. A blank controller
+//! has never been part of a quorum. By the answers, the first controller (`raft/founding.rs`):
 //!
 //! - joins the existing quorum, if any other controller is not blank;
 //! - founds a quorum with all controllers as voters, if all others are blank;

@@ -72,8 +72,8 @@ pub(super) fn run_node(
     first_start::prepare_log_dirs(&disk, &config, launch)?;
     // Measuring requests costs time, and only the console's graphs need it.
     let measures_requests = console.is_some();
-    // The console and the schema registry run beside the node. Each gives an *observer*: a callback that gets
-    // a view of the node once that serves.
+    // The console and the schema registry run beside the node. Each gives a callback that gets a view of the
+    // node once that serves.
     let mut observers = Vec::new();
     if let Some(console) = console {
         let own_registry = registry.as_ref().map(NodeRegistry::for_console);

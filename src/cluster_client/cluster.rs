@@ -3,11 +3,11 @@
 //! A request may arrive twice, as it may from Kafka's admin client. Calls may run side by side: each takes a
 //! connection of its own. After the error `Unanswered` a request is sent again, but not after `Invalid`.
 //!
-//! A *client of the controllers* (`uses_controllers`) has their addresses as its bootstrap, and not those of
+//! With `uses_controllers`, a client has the addresses of controllers as its bootstrap, and not those of
 //! brokers (KIP-919).
 //!
-//! The *first contact* lasts until any node has described the cluster. It has a timeout of its own. Later,
-//! the `delay_reporter` of the settings tells the user about requests that are slow.
+//! Until any node has described the cluster, `first_contact_timeout` applies. Later, the `delay_reporter` of
+//! the settings tells the user about requests that are slow.
 
 use std::sync::Arc;
 use std::time::Duration;

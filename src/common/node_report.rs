@@ -111,8 +111,7 @@ pub(crate) enum TroubleKind {
         topic: String,
         records: u64,
     },
-    /// Records that a share group has given up, its *dead letters*, cannot be written to its dead-letter
-    /// topic.
+    /// The dead letters of a share group cannot be written to its dead-letter topic.
     DeadLettersWait {
         group: String,
         topic: String,

@@ -52,8 +52,8 @@ pub fn place(
         .collect())
 }
 
-/// A ring of brokers. An *epoch* is the placing of one partition, in which each broker is given at most once.
-/// Each epoch that uses the ring starts one position after the previous one.
+/// A ring of brokers. As in Kafka's placer, `epoch` numbers the placing of one partition, in which each
+/// broker is given at most once. Each epoch that uses the ring starts one position after the previous one.
 #[derive(Default)]
 struct BrokerList {
     brokers: Vec<i32>,

@@ -1,5 +1,5 @@
-//! The table of all keys of Apache Kafka 4.4, parsed from `configs.tsv` at first use. Types, defaults and
-//! valid values are written nowhere else.
+//! The table of all keys of Apache Kafka 4.4, parsed from `configs.tsv` at first use. Only
+//! `client_metrics_config` defines its three keys itself.
 
 use std::collections::HashMap;
 use std::sync::OnceLock;

@@ -4,7 +4,6 @@
 //! checks it again. A key that asks for a feature which kavka lacks is refused here, as it is at the start.
 //!
 //! Stored configs may still be unusable on this node, so `effective` leaves those out when it applies them.
-//! They have two *levels*: the cluster's default, and those of one broker (`for_one_broker`), which win.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -19,8 +19,8 @@ pub enum ProcessRole {
     Controller,
 }
 
-/// Defines `KafkaConfig`. Each field that the macro is given is *plain*: it holds the value of one key. The
-/// fields that are written out here are *derived* from several keys, by `derive_fields`.
+/// Defines `KafkaConfig`. Each field that the macro is given holds the value of one key. The fields that are
+/// written out here are derived from several keys, by `derive_fields`.
 macro_rules! typed_fields {
     ($($field:ident: $type:ty,)*) => {
         /// The node's configuration. A plain field is named by its key, with `_` for `.`.

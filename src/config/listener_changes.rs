@@ -1,10 +1,6 @@
 //! The rules for a change of `listeners` on a running broker (Kafka's `DynamicListenerConfig`). Pure.
 //!
-//! Listeners are told apart by name. The advertised listeners and the quorum's listeners are *fixed*: they
-//! stay as the properties file has them.
-//!
-//! The *stored* configs are the broker's dynamic configs in the metadata. A stored config is *in force*
-//! unless the broker has left it out of its running configuration.
+//! Listeners are told apart by name. The advertised listeners and those of the quorum are fixed.
 
 use std::collections::BTreeMap;
 

@@ -4,6 +4,10 @@
 //! [`KafkaConfig`]. `support` says which keys kavka acts on. `dynamic_config` applies the changes that are
 //! stored in the metadata log, and `describe` reports the result. `tiering`, `tiering_checks` and
 //! `store_settings` are about tiered storage.
+//!
+//! The *stored* configs are a broker's dynamic configs in the metadata. They have two *levels*: the cluster's
+//! default, and those of one broker, which win. A stored config is in force unless the broker has left it out
+//! of its running configuration. A *fixed* listener stays as the properties file has it.
 
 pub mod authorizer_config;
 pub mod client_metrics_config;

@@ -543,8 +543,8 @@ pub(super) fn refusal_of(name: &str, text: &str) -> Option<&'static RefusedKey> 
     (!is_harmless(refused, base, text)).then_some(refused)
 }
 
-/// Names the *waiver* of a refused key, if it has one: the setting by which the operator lets the node run
-/// although the key has no effect.
+/// Names the setting, if any, by which the operator lets the node run although this refused key has no
+/// effect.
 pub(crate) fn waiver_of(name: &str) -> Option<&'static str> {
     REPORTER_KEYS
         .contains(&base_key(name)?.name)

@@ -8,8 +8,8 @@ use super::store_settings::{self, StoreSettings};
 use super::topic_config::topic_value;
 use super::{ConfigError, KafkaConfig, tiering};
 
-/// Kafka's tiered storage has two plug-ins, the *managers*. Each pair is the key that names a manager's
-/// class, and the one class for which kavka stands in.
+/// Kafka's tiered storage has two managers as plug-ins. Each pair is the key that names a manager's class,
+/// and the one class for which kavka stands in.
 const STORAGE_MANAGER: (&str, &str) = (
     "remote.log.storage.manager.class.name",
     "io.aiven.kafka.tieredstorage.RemoteStorageManager",

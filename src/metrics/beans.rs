@@ -5,8 +5,8 @@
 //! | Yammer | `kafka.log:type=Log,name=Size,topic=t` | `Value`, or those of a meter or a histogram |
 //! | its own | `kafka.server:type=raft-metrics` | the name of each metric, such as `current-epoch` |
 //!
-//! The tuple `MBean` is a domain, a type and a name. A *page* is one reading of all metrics. The rates of a
-//! meter are computed from its counts on successive pages.
+//! The tuple `MBean` is a domain, a type and a name. The rates of a meter are computed from its counts on
+//! successive pages.
 
 use std::collections::HashMap;
 use std::fmt::{self, Write};

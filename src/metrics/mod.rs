@@ -1,6 +1,7 @@
 //! Metrics under the names of Kafka's MBeans, served as Prometheus text at `kavka.metrics.listener`.
 //!
-//! Each layer registers a collector, which writes its current values to a [`Page`] when one is requested.
+//! A *page* is one reading of all metrics. Each layer registers a collector, which writes its current values
+//! to a [`Page`] when one is requested.
 //!
 //! ```text
 //! server      the route of kavka's own page, and the threads that make pages

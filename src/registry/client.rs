@@ -24,8 +24,8 @@ use crate::io::threads;
 
 /// A change may have to wait for the election of a writer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
-/// A *look-up* fetches the schema that a record names. This is short, because a page of the console or a
-/// consumer stands still meanwhile.
+/// The time to fetch the schema that a record names. It is short, because a page of the console or a consumer
+/// stands still meanwhile.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(4);
 /// After a look-up has waited in vain, others fail at once for this long. Else each page would wait again.
 const LOOK_UP_PAUSE: Duration = Duration::from_secs(30);

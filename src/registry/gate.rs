@@ -29,8 +29,8 @@ use crate::telemetry::log_limiter::LogLimiter;
 const LOGIN_LIFETIME: Duration = Duration::from_secs(60);
 const KNOWN_LOGINS_MAX: usize = 10_000;
 const LOGINS_AT_A_TIME: usize = 16;
-const LANES: usize = 256;
-const LOGINS_PER_LANE: usize = 2;
+const ADDRESS_GROUPS: usize = 256;
+const LOGINS_PER_ADDRESS_GROUP: usize = 2;
 pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lets ten lines through in ten seconds.
 static REFUSALS: LogLimiter = LogLimiter::new(10, 10_000);
@@ -51,9 +51,9 @@ pub(super) struct Gate {
     /// The user and the time of each good login, by a salted digest of its `Authorization` header.
     known: Mutex<HashMap<[u8; 32], (Principal, Instant)>>,
     logins: Semaphore,
-    /// A login first takes a permit of the *lane* to which its client's address hashes, and then one of
+    /// A login first takes a permit of the group to which its client's address hashes, and then one of
     /// `logins`. So the wrong passwords of one address cannot keep all others waiting.
-    lanes: [Semaphore; LANES],
+    address_groups: [Semaphore; ADDRESS_GROUPS],
 }
 
 impl Gate {
@@ -65,7 +65,7 @@ impl Gate {
             salt: crate::io::random(),
             known: Mutex::default(),
             logins: Semaphore::new(LOGINS_AT_A_TIME),
-            lanes: std::array::from_fn(|_| Semaphore::new(LOGINS_PER_LANE)),
+            address_groups: std::array::from_fn(|_| Semaphore::new(LOGINS_PER_ADDRESS_GROUP)),
         }
     }
 
@@ -125,8 +125,11 @@ impl Gate {
         client: IpAddr,
     ) -> RegistryResult<Principal> {
         // The map is locked only to borrow its hasher, which has a random key.
-        let lane = self.known.lock().hasher().hash_one(client) as usize % LANES;
-        let _permits = (self.lanes[lane].acquire().await, self.logins.acquire().await);
+        let group = self.known.lock().hasher().hash_one(client) as usize % ADDRESS_GROUPS;
+        let _permits = (
+            self.address_groups[group].acquire().await,
+            self.logins.acquire().await,
+        );
         // Another client with the same header may have logged in while this one waited.
         if let Some(principal) = self.known_login(&digest) {
             return Ok(principal);

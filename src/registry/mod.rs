@@ -17,6 +17,12 @@
 //! No id may ever name two schemas. The election alone cannot ensure that, because a paused writer does not
 //! know that it has lost it. `cluster/writer.rs` has the broker refuse every write that rests on an old
 //! state.
+//!
+//! A *context* is a namespace of subjects, with ids of its own. A *scope* is what has a config and a mode: a
+//! subject, or a whole context. A *live version* is not deleted, softly or for good. The instances elect one
+//! *writer* in a consumer group, and a *term* is the time between two elections. A *marker* is the record
+//! with which kavka ends each of its batches. A *former registry* is another implementation, such as
+//! Confluent's, that shares the group and the topic.
 
 pub(crate) mod alone;
 mod api;

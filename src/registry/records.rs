@@ -21,8 +21,8 @@ pub(crate) struct StoreRecord {
     pub(super) value: Option<Vec<u8>>,
 }
 
-/// `Config`, `Mode` and `ClearSubject` name a *scope*: a subject, or a whole context. That of the default
-/// context is empty, and null in JSON. The other keys name a subject, and `Schema` also a version.
+/// `Config`, `Mode` and `ClearSubject` name a scope. That of the default context is empty, and null in JSON.
+/// The other keys name a subject, and `Schema` also a version.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RecordKey {
     Schema(String, i32),

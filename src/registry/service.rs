@@ -1,9 +1,5 @@
 //! One instance of the registry, without its port. It answers a request from its own state, or forwards it to
 //! the elected writer, or writes it.
-//!
-//! The instances elect one *writer* in a consumer group, and a *term* is the time between two elections. A
-//! *former registry* is another implementation, such as Confluent's, that shares the group and the topic.
-//! To *decide* a call is to compute, from one state, its response and the records that must be written first.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -346,9 +342,9 @@ impl Registry {
         }
     }
 
-    /// Appends a *marker*, a batch that changes nothing, and returns the state after it. A former registry's
-    /// batches have no sequence numbers, so the broker cannot report a conflict with them. Reading the topic
-    /// up to the marker makes sure that this instance has seen them.
+    /// Appends a batch that has only its marker, and returns the state after it. A former registry's batches
+    /// have no sequence numbers, so the broker cannot report a conflict with them. Reading the topic up to
+    /// the marker makes sure that this instance has seen them.
     async fn write_marker(&self, term: u64) -> RegistryResult<Arc<State>> {
         let mut state = self.store.loaded().await?;
         while let Appended::Overtaken(later) = self.store.append(&state, &[], self.clock.now_ms()).await? {

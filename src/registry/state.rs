@@ -3,9 +3,8 @@
 //! A clone is cheap, so each request works on a state that no longer changes. Applying a record parses no
 //! schema, which keeps the start quick, and lets a text be served even if kavka cannot parse it.
 //!
-//! A *context* is a namespace of subjects, with ids of its own. A *scope* is a subject or a whole context. A
-//! *marker* is the record with which kavka ends each of its batches. A *spelling* is the bytes of a key: two
-//! writers may spell the JSON of one key differently, and compaction then takes them for two keys.
+//! Two writers may spell the JSON of one key differently, and compaction then takes them for two keys. So the
+//! state keeps all spellings of a key.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};

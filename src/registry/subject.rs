@@ -1,8 +1,7 @@
 //! The names of subjects and their contexts. Pure.
 //!
-//! `:.name:subject` lies in the context `.name`, and a plain subject in the default context, which is `.`. A
-//! *scope* is what has a config and a mode: a subject, or a whole context, which is written `:.name:`. The
-//! scope of the default context is the empty text.
+//! `:.name:subject` lies in the context `.name`, and a plain subject in the default context, which is `.`.
+//! The scope of a whole context is written `:.name:`. The scope of the default context is the empty text.
 
 pub(super) const DEFAULT_CONTEXT: &str = ".";
 

@@ -1,7 +1,5 @@
 //! Checks the log directories without locking or writing them. Files may vanish meanwhile, because Apache
 //! Kafka is running on them.
-//!
-//! In the report, an *obstacle* keeps kavka from taking the node over, and a *note* only informs.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};

@@ -1,7 +1,7 @@
 //! Lists, describes and aborts transactions, and describes the producers that a partition knows.
 //!
 //! A call has one closure that builds the request for the negotiated version, and one that reads the
-//! response. A client that is *bound* to a broker by `only_at` sends everything there, whatever the route.
+//! response. A client made by `only_at` sends everything to its one broker, whatever the route.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -16,6 +16,10 @@
 //!
 //! All parts run on the caller's thread, within [`RecordSource::drive`]. The caller must therefore leave
 //! whatever can block, such as a write to stdout, to another thread, or the heartbeats stop.
+//!
+//! The application reads records, and *confirms* them once they have reached their destination, such as
+//! stdout. Only confirmed records are committed or acknowledged. A partition's *end* is the offset at which
+//! reading stops, if the `Plan` has one.
 
 mod bounds;
 mod fetcher;

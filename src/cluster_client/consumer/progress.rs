@@ -5,11 +5,7 @@
 //! consumed <= read, but not confirmed <= fetched, and waiting in the queue <= next
 //! ```
 //!
-//! The application reads records from the queue, and *confirms* them once they have reached their
-//! destination, such as stdout. Only then are they consumed, and only `consumed` is ever committed.
-//!
-//! The *plan* says what to read: a subscription, and perhaps start offsets and *ends*, the offsets at which
-//! reading stops. A *denial* is a Metadata response that lacks a topic or a partition.
+//! Records are consumed once they are confirmed, and only `consumed` is ever committed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

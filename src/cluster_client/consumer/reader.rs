@@ -2,8 +2,7 @@
 //!
 //! The parts are the loops that `run` starts. They share `Progress`: `get` reads it, `update` changes it, and
 //! `until` and `found` wait until a closure returns true or `Some`. A `Pace` adds a growing pause between
-//! rounds of a loop that follow each other closely. A partition's *end* is the offset at which reading stops,
-//! if the `Plan` has one.
+//! rounds of a loop that follow each other closely.
 //!
 //! `unless_transient` turns an error that may pass into `None`, and the loop then tries again.
 

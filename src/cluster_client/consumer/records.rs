@@ -3,7 +3,7 @@
 //! Control batches, aborted records and records outside the wanted offsets are left out. Records borrow the
 //! bytes of the response, and only one batch at a time is inflated.
 //!
-//! There are two readers. A consumer calls `read`. A *slice*, which is one fetch without a consumer, calls
+//! There are two readers. A consumer calls `read`. A `Slice`, which is one fetch without a consumer, calls
 //! `read_next_batch`. It may also show aborted records and those of open transactions, each marked with its
 //! `TransactionDoubt`.
 

@@ -33,8 +33,8 @@ pub(crate) struct Slice {
     /// The first offset and the producer id of each aborted transaction.
     pub(crate) aborted: Vec<(i64, i64)>,
     pub(crate) last_stable_offset: i64,
-    /// True if `read` shows the records of aborted and of open transactions, each marked with that *doubt*.
-    /// Otherwise it hides them.
+    /// True if `read` shows the records of aborted and of open transactions, each marked with its
+    /// `TransactionDoubt`. Otherwise it hides them.
     pub(crate) marks_doubts: bool,
 }
 

@@ -89,7 +89,7 @@ pub(super) struct Identity {
 
 #[derive(Debug)]
 pub(super) struct Batch {
-    /// Takes records until `encode` *closes* the batch. From then on this is `None`, and `bytes` holds them.
+    /// Takes records until `encode` closes the batch. From then on this is `None`, and `bytes` holds them.
     builder: Option<BatchBuilder>,
     bytes: Bytes,
     pub(super) count: i32,

@@ -1,10 +1,7 @@
 //! Gathers the batches that are due into requests for their leaders, and hands the responses to the queues.
 //!
-//! Each partition has a queue of batches. Each broker has a *link*, a task that owns the connection, gets the
-//! contents of each request as a *shipment*, and reports back to the `on_` methods here.
-//!
-//! With `acks=0` there is no response, so written batches are *unconfirmed* until the link has had a response
-//! to a later request of another kind. If the connection ends before that, they may be lost.
+//! Each partition has a queue of batches. Each broker has a `Link`, a task that gets a `Shipment` for each
+//! request and reports back to the `on_` methods here.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -2,8 +2,8 @@
 //!
 //! It never repeats a request. At the first failure it ends, and each request without a response has failed.
 //!
-//! With `acks=0` there are no responses. The link then *confirms* its requests by the round trip of another
-//! one, which shows that the broker has taken them.
+//! With `acks=0` there are no responses. Only the round trip of a later request of another kind shows that
+//! the broker has taken the batches. If the connection ends before that, they may be lost.
 
 use std::collections::VecDeque;
 use std::time::Duration;

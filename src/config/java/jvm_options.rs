@@ -265,8 +265,8 @@ fn mentions_used_property(text: &str) -> bool {
 /// Replaces each word that names a file by the options in that file.
 ///
 /// A shell does not remove the quotes within a variable. So in `KAFKA_OPTS=-Da=1 "-Db=2"` the second word
-/// begins with a quote, and defines no property. This is a *quote fault*. The first one is noted, and is an
-/// error only if some option names a property that kavka acts on.
+/// begins with a quote, and defines no property. The first such fault is noted, and is an error only if some
+/// option names a property that kavka acts on.
 fn expand_words(words: &[String], reader: OptionReader) -> Result<Vec<String>, String> {
     let (mut options, mut quote_fault) = (Vec::new(), None);
     let mut is_in_quotes = false;

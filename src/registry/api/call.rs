@@ -1,7 +1,4 @@
 //! A request, taken apart, and what its sender may do. Pure.
-//!
-//! A *context* is a namespace of subjects: `:.name:subject` lies in the context `.name`. A *scope* is either
-//! a subject or a whole context, which is written without a subject, as `:.name:`.
 
 use std::sync::Arc;
 

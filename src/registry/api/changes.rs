@@ -1,10 +1,7 @@
 //! Registers and deletes versions. Pure.
 //!
 //! A soft delete hides a version, but its id is still served. Only a softly deleted version can be deleted
-//! for good. A *live* version is one that is not deleted in either way. A *context* is a namespace of
-//! subjects with its own ids, and an `Offer` is the schema that a request brings. A `Case` is one request
-//! with the state from which it is answered, and `Outcome::after` sends an answer once its records are
-//! written.
+//! for good.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -185,8 +182,9 @@ impl Case<'_> {
                 )));
             }
         };
-        // A former registry may have *cleared* softly deleted versions: they are gone from the state, but
-        // their records are still in the topic. Each deletion in their subject removes those records too.
+        // A former registry may have removed softly deleted versions by `ClearSubject`: they are gone from
+        // the state, but their records are still in the topic. Each deletion in their subject removes those
+        // records too.
         records.extend(self.state.tombstones_of_cleared(subject));
         Ok(Outcome::after(records, number.into()))
     }

@@ -1,10 +1,8 @@
 //! The requests that change nothing. Lists leave out the subjects that the caller may not read. Pure.
 //!
-//! A *context* is a namespace of subjects with its own ids. The *users* of a schema are the versions that
-//! have it, each with its subject. A call *shows* a version according to its parameters `deleted` and
-//! `deletedOnly`. `rest` is what follows in the path after the id or the version.
-//!
-//! A `Case` is one call with the state from which it is answered. An *offer* is the schema in a call's body.
+//! `users_of` lists the versions that have a schema, each with its subject. The parameters `deleted` and
+//! `deletedOnly` say which versions a call shows. `rest` is what follows in the path after the id or the
+//! version.
 
 use std::collections::BTreeSet;
 

@@ -1,10 +1,9 @@
-//! Resolves references, finds a schema that is stored already, and checks a new one against earlier ones.
-//! Pure. A `Case` is one REST call together with the registry's state.
+//! Resolves references, finds a stored schema again, and checks a new one against earlier ones. Pure.
 //!
 //! Two schemas are compared by forms that kavka computes for both, and never by the stored bytes alone,
-//! because a former registry has printed its texts in its own way. The *form* of a schema is its
-//! `identity()`, a text that is equal for all spellings that must get one id. If normalization is asked for,
-//! the form is its normalized text instead. The *contract* of a schema is its metadata and its rules.
+//! because a former registry has printed its texts in its own way. `form_of` returns a schema's `identity()`,
+//! a text that is equal for all spellings that must get one id. If normalization is asked for, the form is
+//! its normalized text instead. A schema's metadata and rules are its data contract.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;

@@ -1,10 +1,6 @@
 //! The config and the mode of a subject or a context. Pure.
 //!
-//! A *scope* is what has these settings: a subject, or a whole context (a namespace of subjects), which is
-//! written `:.name:`. The scope of the default context is the empty text.
-//!
-//! What a subject does not set comes from its context, and then from the registry's defaults. A `Case` is one
-//! call with the state from which it is answered. Its `Outcome` is an answer, and the records to write first.
+//! What a subject does not set comes from its context, and then from the registry's defaults.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;

@@ -1,6 +1,4 @@
 //! The JSON in which schemas and versions are shown, and the errors for those that are missing. Pure.
-//!
-//! A `Case` is one HTTP request (`call`) with the registry's `state`. A *context* is a namespace of subjects.
 
 use serde_json::{Value, json};
 

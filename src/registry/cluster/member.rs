@@ -1,5 +1,5 @@
 //! Keeps this instance in the classic group that all instances of its registry form. Each rebalance of that
-//! group is an *election*: its assignment names the one instance that writes.
+//! group is an election: its assignment names the writer.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -5,8 +5,8 @@
 //! broker then drops A's batch, as a duplicate or as out of order.
 //!
 //! The broker's answer to a duplicate may look like a success, so a writer reads the topic to learn the
-//! outcome. Each batch ends with a *marker*: a record with the batch's sequence number and a random nonce.
-//! Writer A finds B's nonce in the marker for 7, and decides on its request again.
+//! outcome. The marker of each batch has the batch's sequence number and a random nonce. Writer A finds B's
+//! nonce in the marker for 7, and decides on its request again.
 //!
 //! A transactional id would fence A too. But its commit markers and aborted records would lie in the topic,
 //! and the readers of other registries expect neither.

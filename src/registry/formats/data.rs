@@ -28,7 +28,8 @@ pub(crate) struct DataError(Box<Fault>);
 #[derive(Debug, Clone)]
 struct Fault {
     /// Where the faulty value lies, such as `.items[2]`, or empty for the outermost value. `text` then
-    /// continues a sentence about that value. A *fatal* error has no path, and its `text` is a sentence.
+    /// continues a sentence about that value. An error made by `fatal` has no path, and its `text` is a
+    /// sentence.
     path: Option<String>,
     text: String,
 }

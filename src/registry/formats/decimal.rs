@@ -1,6 +1,6 @@
 //! Converts exactly between decimal texts and integers, which may be long and in two's complement. Pure.
 //!
-//! A long integer is held as *limbs*: its digits in some large base, with the lowest first.
+//! A long integer is held as its digits in some large base (`limbs`), with the lowest first.
 
 use std::iter::repeat_n;
 

@@ -3,6 +3,9 @@
 //! `value` reads the JSON in which Avro and JSON Schema are written. `walk` has what all comparisons share.
 //! `data`, `clock` and `decimal` serve to turn records into JSON and back. Schemas and records come from
 //! clients, so all nesting and all work is bounded. Nothing here opens a file or a URL.
+//!
+//! A reader's schema and a writer's *fit* if the first accepts all data of the second. A *trial* is a part of
+//! such a comparison that tests one of several alternatives, and notes no messages.
 
 mod avro;
 mod clock;

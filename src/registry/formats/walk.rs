@@ -1,6 +1,4 @@
 //! What the comparisons of all formats share: their budget, their messages and their cached verdicts. Pure.
-//!
-//! A comparison checks whether a reader's schema accepts all data of a writer's. If so, the two *fit*.
 
 use std::collections::HashMap;
 use std::fmt::{Display, Write};

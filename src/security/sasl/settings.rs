@@ -46,9 +46,8 @@ impl MechanismKind {
             .map_or(Ok(()), Err)
     }
 
-    /// Returns an error for each setting that names a *foreign* class. kavka has the work of Kafka's own Java
-    /// classes built in, and any other class is foreign. OAUTHBEARER and GSSAPI check their classes in their
-    /// own modules.
+    /// Returns an error for each setting that names a Java class other than Kafka's own, whose work kavka has
+    /// built in. OAUTHBEARER and GSSAPI check their classes in their own modules.
     fn foreign_classes(self, settings: &ListenerSettings<'_>) -> Vec<ConfigError> {
         let mut faults = Vec::new();
         let server_handler = match self {

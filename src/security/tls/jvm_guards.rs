@@ -1,8 +1,8 @@
 //! What the operator has forbidden to Java's TLS by system and security properties.
 //!
-//! Such a property is called a *guard*. kavka either obeys it, or refuses to start and names it. None may be
-//! dropped silently. A function whose name begins with `against` returns the text of the guard that forbids
-//! something, for use in a message, or `None` if it is permitted.
+//! kavka either obeys such a JVM guard, or refuses to start and names it. None may be dropped silently. A
+//! function whose name begins with `against` returns the text of the guard that forbids something, for use in
+//! a message, or `None` if it is permitted.
 
 use std::fmt;
 use std::sync::{Arc, LazyLock};

@@ -42,8 +42,8 @@ pub(super) fn set_key(tcp: &TcpStream, key: &RecordKey) -> io::Result<()> {
         Cipher::Aes256Gcm => (52, 4),
         Cipher::ChaCha20Poly1305 => (54, 0),
     };
-    // AES-GCM in TLS 1.2 sends an *explicit* nonce with each record. The kernel counts up from the one that
-    // it is given, so it gets that of the next record. Otherwise it derives each nonce from the fixed IV.
+    // AES-GCM in TLS 1.2 sends an explicit nonce with each record. The kernel counts up from the one that it
+    // is given, so it gets that of the next record. Otherwise it derives each nonce from the fixed IV.
     let nonce = if key.has_explicit_nonce() {
         key.nonce()
     } else {

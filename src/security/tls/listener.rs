@@ -1,8 +1,8 @@
 //! The TLS of one listener, for the connections that it accepts and for those that are made to it elsewhere.
 //!
-//! New stores apply to new connections. Stores that fail a check never replace those in force.
-//! The *stores* are the key store and the trust store. A thread *looks* at their files at intervals, and
-//! notices a change by their *stamps*: the inode, the size and the time of the last change.
+//! New stores apply to new connections. Stores that fail a check never replace those in force. A thread looks
+//! at the files of the key store and the trust store at intervals, and notices a change by their
+//! `FileStamps`: the inode, the size and the time of the last change.
 //!
 //! `is_start` is true for the stores of the node's file, and for those of the dynamic configs that the node
 //! finds in its first metadata. Neither has to be compatible with the stores before it.

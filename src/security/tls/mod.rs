@@ -18,6 +18,9 @@
 //!
 //! rustls makes the handshake and derives all keys. The records are encrypted here, with aws-lc-rs or by
 //! the kernel, because rustls would allocate and copy each of them.
+//!
+//! A *JVM guard* is a system or security property by which the operator restricts Java's TLS. An *anchor* is
+//! a certificate of a trust store.
 
 #[cfg(test)]
 mod certificates_test;

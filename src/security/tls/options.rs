@@ -1,7 +1,4 @@
 //! The protocols, ciphers and client authentication of a listener, and the configurations of rustls for them.
-//!
-//! The *guards* are the JVM's system and security properties by which an operator restricts TLS. kavka obeys
-//! them.
 
 use std::sync::Arc;
 
@@ -52,7 +49,7 @@ pub(super) enum ClientAuth {
 #[derive(Debug, Clone)]
 struct SharedGuards(Arc<JvmGuards>);
 
-/// A process has one set of guards, which never changes. So comparing the pointers is enough.
+/// A process has one set of JVM guards, which never changes. So comparing the pointers is enough.
 impl PartialEq for SharedGuards {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)

@@ -1,7 +1,7 @@
 //! Reads public keys and signature algorithms by what they mean, not by their bytes, and verifies. Pure.
 //!
 //! aws-lc-rs verifies all that it can. It refuses RSA keys of less than 2048 bits, but some generators leave
-//! the top bits of a 2048-bit key empty. Where aws-lc-rs has no algorithm for such a *short* key, the crate
+//! the top bits of a 2048-bit key empty. Where aws-lc-rs has no algorithm for such a short key, the crate
 //! `rsa` verifies. That crate never signs.
 
 use aws_lc_rs::digest;
@@ -17,7 +17,7 @@ use super::der::{self, DerElement};
 pub(super) const SUPPORTED_KEYS: &str =
     "RSA of 2048 to 8192 bits, ECDSA on P-256, P-384 or P-521, and Ed25519";
 
-/// A key of 2041 bits is the smallest that has as many bytes as one of 2048. Keys below 2048 are *short*.
+/// A key of 2041 bits is the smallest that has as many bytes as one of 2048.
 const RSA_BITS: std::ops::RangeInclusive<u32> = 2041..=8192;
 pub(super) const AWS_LC_RSA_BITS_MIN: u32 = 2048;
 

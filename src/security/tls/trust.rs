@@ -105,7 +105,7 @@ pub(super) struct TrustDemands<'a> {
     pub public_anchors: Option<&'a TrustAnchors>,
 }
 
-/// The certificates of a trust store, which are called *anchors*.
+/// The certificates of a trust store.
 #[derive(Debug, Default)]
 pub(super) struct TrustAnchors {
     /// Each certificate comes with its canonical subject.

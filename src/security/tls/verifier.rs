@@ -1,6 +1,5 @@
 //! Plugs the trust store and the permitted signature schemes into the handshakes of rustls.
 //!
-//! *Anchors* are the trusted certificates. The *guards* are the limits that Java's security properties set.
 //! `guards.client` holds when this node is the client, and `guards.server` when it is the server.
 
 use std::sync::{Arc, LazyLock};

@@ -1,10 +1,10 @@
 //! A member of a group with the consumer protocol (KIP-848).
 //!
-//! One loop sends heartbeats, which report the owned partitions and bring the target. Another makes the owned
-//! partitions follow the target, and may have to wait for the application.
+//! One loop sends heartbeats, which report the owned partitions and bring the target assignment. Another
+//! makes the owned partitions follow the target, and may have to wait for the application.
 //!
-//! The *target* is the assignment that the coordinator has sent. Both loops share the consumer's `Progress`,
-//! whose `is_assigned` is false while more partitions are expected.
+//! Both loops share the consumer's `Progress`, whose `is_assigned` is false while more partitions are
+//! expected.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

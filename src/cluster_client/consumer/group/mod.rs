@@ -7,8 +7,7 @@
 //! ```
 //!
 //! A member gives up a partition in three steps: it reads no more of it, waits until what was read is
-//! confirmed, and commits that. Heartbeats go on meanwhile. The application *confirms* records when they
-//! have reached their destination, and only such offsets are committed.
+//! confirmed, and commits that. Heartbeats go on meanwhile.
 
 mod classic;
 mod heartbeats;

@@ -1,7 +1,6 @@
 //! The records that a share consumer has acquired of one partition, and what it will say about them. Pure.
 //!
-//! The application first *reads* the records, and gives each a `Verdict`. Later it *confirms* that all it has
-//! read has reached its destination. Only confirmed offsets are acknowledged to the broker.
+//! The application gives each record a `Verdict` as it reads it, and later confirms all that it has read.
 
 use std::collections::VecDeque;
 
@@ -22,6 +21,7 @@ pub(crate) enum Acknowledgement {
 /// The first offset, the last offset, and what is said about them.
 pub(super) type AcknowledgedRun = (i64, i64, Acknowledgement);
 
+/// The records that one response has acquired of one partition.
 #[derive(Debug)]
 pub(super) struct Delivery {
     pub(super) leader: i32,

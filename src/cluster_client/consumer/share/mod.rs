@@ -5,9 +5,8 @@
 //! delivery   the acquired records of one partition, and their acknowledgements
 //! ```
 //!
-//! The application *reads* records, and gives a verdict on each: taken, rejected, or left for the next read.
-//! The application then *confirms* that the records have reached their destination, and only confirmed
-//! records are acknowledged. A delivery `is_read` when it has been read to its end.
+//! The application reads records, and gives a verdict on each: taken, rejected, or left for the next read. A
+//! delivery `is_read` when it has been read to its end.
 //!
 //! Three loops run side by side: for metadata, for heartbeats and for the sessions. They share a
 //! `ShareState` in a `Watched`, whose methods `until` and `found` wait until the state meets a condition. A

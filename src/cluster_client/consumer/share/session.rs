@@ -1,8 +1,5 @@
 //! A share session with one leader: it fetches, waits until the records are confirmed, and acknowledges them.
 //!
-//! The tool that uses the consumer *confirms* records when they have reached their destination, such as
-//! stdout. A *delivery* holds the records that one response has acquired of one partition.
-//!
 //! Acknowledgements travel in requests of their own, so a fetch can be cancelled without losing any. The
 //! leader releases whatever is not acknowledged when the session closes.
 

@@ -1,8 +1,6 @@
 //! Decides once for each type of an Avro schema how its values look in JSON. Pure.
 //!
-//! The value of a union is written *bare* if its kind of JSON tells the branch: `"a"` for `["null",
-//! "string"]`. Otherwise it is *wrapped* in the name of its branch: `{"int": 1}` for `["int", "long"]`.
-//! Types are referred to by their index in the schema's list, and branches by their *place* in the union.
+//! Types are referred to by their index in the schema's list, and branches by their position in the union.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,7 @@
 //! Avro's schemas, as a list of types that refer to each other by their index. Pure.
+//!
+//! In JSON, the value of a union is *bare* if its kind tells the branch: `"a"` for `["null", "string"]`.
+//! Otherwise it is *wrapped* in the name of its branch: `{"int": 1}` for `["int", "long"]`.
 
 mod decode;
 mod encode;

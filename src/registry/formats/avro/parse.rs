@@ -1,7 +1,7 @@
 //! Reads an Avro schema, and accepts what Avro's library for Java accepts. Pure.
 //!
 //! The result is one list of types, which refer to each other by their index. It has the primitives, then the
-//! types of the *dependencies* (the schemas that this one refers to), and from `first_own` on its own types.
+//! types of the schemas that this one refers to, and from `first_own` on its own types.
 
 use std::collections::{HashMap, HashSet};
 

@@ -3,9 +3,8 @@
 //! Types are named by their index in their schema. `own` is always the reader's, and `other` the writer's.
 //!
 //! The `Walk` keeps the path, the messages and the budget of work. Its `fail` notes a message and returns
-//! false, and so do `fail_at` and `mismatch` here. During a *trial*, which tests one of several branches, no
-//! messages are noted. In a message, `fail` replaces READER and WRITER by "the new schema" and "the old
-//! schema", as they apply. `budget.read` pays for comparing a text.
+//! false, and so do `fail_at` and `mismatch` here. In a message, `fail` replaces READER and WRITER by "the
+//! new schema" and "the old schema", as they apply. `budget.read` pays for comparing a text.
 
 use std::collections::HashMap;
 use std::mem::{discriminant, replace};

@@ -1,15 +1,15 @@
 //! Proves that a JSON Schema accepts all documents of another, through its combinations. Pure.
 //!
-//! A schema is a list of nodes that refer to each other by their index. `All`, `Any` and `One` stand for
-//! `allOf`, `anyOf` and `oneOf`, and `Rules` holds the plain keywords. A `Given` is what one schema, at first
-//! the writer's, guarantees about a value. A node of the other schema *covers* it if all such values fulfil
-//! that node. Where this cannot be shown for all at once, the `Given` is divided into *cases*.
+//! `All`, `Any` and `One` stand for `allOf`, `anyOf` and `oneOf`, and `Rules` holds the plain keywords. A
+//! `Given` is what one schema, at first the writer's, guarantees about a value. `covers` is true if all such
+//! values fulfil a node of the other schema. Where this cannot be shown for all at once, the `Given` is
+//! divided into cases.
 //!
 //! To know less about a document is always safe, so a writer's condition that is of no use is left out.
 //!
-//! The `Walk` keeps the messages and the budget of work. Its `fail` notes a message and returns false. During
-//! a *trial*, which tests one of several ways to a proof, no messages are noted. In a message, READER and
-//! WRITER stand for the names of the two schemas. The numbers given to `spend` are rough counts of steps.
+//! The `Walk` keeps the messages and the budget of work. Its `fail` notes a message and returns false. In a
+//! message, READER and WRITER stand for the names of the two schemas. The numbers given to `spend` are rough
+//! counts of steps.
 
 use std::collections::{HashMap, HashSet};
 use std::mem::replace;

@@ -1,13 +1,13 @@
 //! Proves that the keywords for numbers, strings, arrays and objects accept all values of a writer. Pure.
 //!
-//! A schema is a list of *nodes*, and a `usize` is the index of one. The node `ANYTHING` accepts each value,
-//! and `NOTHING` none. `wanted` has the reader's keywords. `given` is all that is known of the writer's
-//! value, with one bit in `types` for each type that it may have, and `known` lists the keywords that it
-//! fulfils. Below a `not` the two schemas change roles, and `is_swapped` is then true.
+//! A `usize` is the index of a `Node`. The node `ANYTHING` accepts each value, and `NOTHING` none. `wanted`
+//! has the reader's keywords. `given` is all that is known of the writer's value, with one bit in `types` for
+//! each type that it may have, and `known` lists the keywords that it fulfils. Below a `not` the two schemas
+//! change roles, and `is_swapped` is then true.
 //!
 //! Each check returns true if it has a proof. Otherwise it calls `walk.fail`, which notes a message and
-//! returns false. Within a `trial`, no message is noted. `budget` bounds the work, and its error ends all.
-//! The charges are estimates, in steps of about one look-up in a map or 64 compared bytes.
+//! returns false. `budget` bounds the work, and its error ends all. The charges are estimates, in steps of
+//! about one look-up in a map or 64 compared bytes.
 
 use std::cmp::Ordering;
 

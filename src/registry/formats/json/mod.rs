@@ -1,4 +1,4 @@
-//! JSON Schema from draft 4 to 2020-12, as a list of conditions that refer to each other by index. Pure.
+//! JSON Schema from draft 4 to 2020-12, as a list of `Node`s that refer to each other by index. Pure.
 //!
 //! `compile` makes the list and removes the differences between the drafts. `cover` proves that one schema
 //! accepts all documents of another, and `keywords` has its rules for each type of value. What they cannot

@@ -2,7 +2,7 @@
 //!
 //! A keyword that cannot be checked must never refuse a document, not even below `not` or `oneOf`. So a check
 //! has three results: `Err` if the value does not fit, `Ok(true)` if it surely fits, and `Ok(false)` if it
-//! may fit, because a keyword was not checked. A schema is a list of *nodes*, which name each other by index.
+//! may fit, because a keyword was not checked.
 //!
 //! `Work` is a budget of steps that bounds the time of a validation. The numbers given to `spend` are rough
 //! weights, such as one step for 64 bytes of a name. A set of JSON types is a `u8` with one bit for each.

@@ -12,8 +12,8 @@ pub(super) const UNKNOWN: &str = "@unknown";
 
 pub(super) struct Layouts {
     all: Vec<Layout>,
-    /// The file's own messages. A record names its message by *message indexes*, which are a path in this
-    /// tree: `[1, 0]` is the first message inside the file's second one.
+    /// The file's own messages. A record names its message by message indexes, which are a path in this tree:
+    /// `[1, 0]` is the first message inside the file's second one.
     pub tree: Vec<Nest>,
 }
 

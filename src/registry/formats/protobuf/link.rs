@@ -1,7 +1,8 @@
 //! Finds what the names in a Protobuf file mean, and checks what `protoc` would check. Pure.
 //!
 //! An import is either a dependency or one of the files in `built_in.txt`. A file is a tree of `Item`s. A
-//! *scope* is the full name of a package or of a declaration, and files are numbered as they are loaded.
+//! Protobuf scope is given by the full name of its package or declaration, and files are numbered as they are
+//! loaded.
 //!
 //! A `Budget` bounds the work on a hostile file. Its steps are about one look-up in a map each. The charges
 //! here are estimates, which grow with the length of the names and lists that are handled.
@@ -404,7 +405,7 @@ impl Linker {
         Ok(())
     }
 
-    /// A map is a repeated field of an *entry*: a message that is named after it, with the key as field 1.
+    /// A map is a repeated field of a message that is named after it, with the key as field 1.
     fn check_map_rules(&self, field: &Item, message: &str, is_in_entry: bool) -> Outcome<()> {
         let is_key = is_in_entry && field.number == 1;
         let is_bad_key = is_key && matches!(field.ty, "float" | "double" | "bytes" | "message" | "enum");

@@ -1,11 +1,11 @@
 //! Prints a Protobuf file as text. Pure.
 //!
-//! A message's *index* is its place among the messages of its scope, where the entries of maps count too. A
-//! Kafka record names its message by such indexes: one for each enclosing message, and one for the message
-//! itself. Printing must therefore change no index, in any style.
+//! A message's index is its position among the messages of its Protobuf scope, where the entries of maps
+//! count too. A Kafka record names its message by such indexes: one for each enclosing message, and one for
+//! the message itself. Printing must therefore change no index, in any style.
 //!
-//! Each part of the file is an `Item`. A message is *inline* if a field declares it: a group, or the entry
-//! behind `map<K, V>`. Such a message takes its index at the place where that field is printed.
+//! Each part of the file is an `Item`. A field may declare a message inline: a group, or the entry behind
+//! `map<K, V>`. Such a message takes its index at the place where that field is printed.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 

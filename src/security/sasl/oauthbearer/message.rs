@@ -1,7 +1,7 @@
 //! The client's first message (`OAuthBearerClientInitialResponse`). Pure.
 //!
 //! An example is `n,a=alice,^auth=Bearer TOKEN^key=value^^`, where `^` stands for the byte 1 (RFC 7628). The
-//! authorization id `a=alice` may be left out, and so may the *extensions* such as `key=value`.
+//! authorization id `a=alice` may be left out, and so may the extensions such as `key=value`.
 
 /// A client sends this alone to acknowledge the server's error challenge.
 pub const SEPARATOR: &str = "\x01";
