@@ -39,6 +39,12 @@ pub struct LogLevels {
     pub unknown: Vec<String>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum HeededLoggers {
+    All,
+    OfKavka,
+}
+
 impl LogLevels {
     /// Parses directives such as `info,kavka::raft=debug`.
     pub fn parse(directives: &str) -> Self {
@@ -106,16 +112,14 @@ impl LogLevels {
     }
 
     fn level_of_module(&self, module: &str) -> &str {
-        let with_kafkas_loggers = true;
-        self.level_among(module, with_kafkas_loggers)
+        self.level_among(module, HeededLoggers::All)
     }
 
     /// Returns the level of the module's own loggers, of which the one that shows the most counts. If none is
-    /// set, the module inherits from its parent, up to the root. Without `with_kafkas_loggers`, only kavka's
-    /// own loggers and the root are heeded.
-    fn level_among(&self, module: &str, with_kafkas_loggers: bool) -> &str {
+    /// set, the module inherits from its parent, up to the root.
+    fn level_among(&self, module: &str, heeded: HeededLoggers) -> &str {
         let own = loggers::all()
-            .filter(|(name, _)| with_kafkas_loggers || !loggers::is_of_kafka(name))
+            .filter(|(name, _)| heeded == HeededLoggers::All || !loggers::is_of_kafka(name))
             .filter(|(_, modules)| modules.contains(&module))
             .filter_map(|(name, _)| self.by_logger.get(&name))
             .max_by_key(|level| verbosity(level));
@@ -124,9 +128,12 @@ impl LogLevels {
         }
         // Some modules have their own level in Kafka's default file, so they do not inherit from Kafka's
         // loggers. For example, `kafka=debug` does not reach the controller, but `kavka=debug` does.
-        let with_kafkas_loggers = with_kafkas_loggers && !loggers::WITH_OWN_LEVEL.contains(&module);
+        let heeded = match loggers::WITH_OWN_LEVEL.contains(&module) {
+            true => HeededLoggers::OfKavka,
+            false => heeded,
+        };
         let inherited = match module.rsplit_once("::") {
-            Some((parent, _)) => self.level_among(parent, with_kafkas_loggers),
+            Some((parent, _)) => self.level_among(parent, heeded),
             None => self.root.as_str(),
         };
         match INHERITED_LEVELS_MAX

@@ -136,10 +136,8 @@ fn describe_topic_key(
     overrides: &BTreeMap<String, String>,
     key: &ConfigKey,
 ) -> Result<DescribedConfig, ConfigError> {
-    // No key of a topic is sensitive.
-    let is_sensitive = false;
     let mut synonyms = match definition::topic_synonym(key.name) {
-        Some(synonym) => synonyms_of(config, synonym, is_sensitive),
+        Some(synonym) => synonyms_of(config, synonym),
         None => Vec::new(),
     };
     let in_force = to_text(&topic_config::value_in_force(config, overrides, key)?);
@@ -154,7 +152,7 @@ fn describe_topic_key(
         source: synonyms
             .first()
             .map_or(ConfigSource::DefaultConfig, |synonym| synonym.source),
-        is_sensitive,
+        is_sensitive: false,
         synonyms,
         config_type: Some(key.config_type),
     })
@@ -192,8 +190,7 @@ fn group_synonyms(config: &KafkaConfig, key: &ConfigKey) -> Vec<ConfigSynonym> {
         name => format!("group.{name}"),
     };
     if ConfigDefinition::broker().get(&broker_key).is_some() {
-        let is_sensitive = false;
-        return synonyms_of(config, &broker_key, is_sensitive);
+        return synonyms_of(config, &broker_key);
     }
     let value = key.default.map(str::to_owned);
     vec![ConfigSynonym::new(key.name, value, ConfigSource::DefaultConfig)]
@@ -232,7 +229,10 @@ fn broker_config(
     is_shown: impl Fn(&ConfigSynonym) -> bool,
 ) -> DescribedConfig {
     let is_sensitive = is_sensitive(name);
-    let mut synonyms = synonyms_of(config, name, is_sensitive);
+    let mut synonyms = synonyms_of(config, name);
+    if is_sensitive {
+        synonyms.iter_mut().for_each(|synonym| synonym.value = None);
+    }
     synonyms.retain(is_shown);
     let read_only = match key {
         Some(key) => {
@@ -257,9 +257,8 @@ fn broker_config(
 
 /// Lists each source that sets `name` or a synonym of it. Like Kafka, it drops the entries before the first
 /// one for `name` itself, so an unset `log.retention.ms` does not show `log.retention.hours`.
-fn synonyms_of(config: &KafkaConfig, name: &str, is_sensitive: bool) -> Vec<ConfigSynonym> {
+fn synonyms_of(config: &KafkaConfig, name: &str) -> Vec<ConfigSynonym> {
     let names = broker_synonyms(name);
-    let shown = |text: &str| if is_sensitive { None } else { Some(text.to_owned()) };
     let mut synonyms = Vec::new();
     for (source, values) in [
         (ConfigSource::DynamicBrokerConfig, config.dynamic_broker()),
@@ -268,7 +267,7 @@ fn synonyms_of(config: &KafkaConfig, name: &str, is_sensitive: bool) -> Vec<Conf
     ] {
         for name in &names {
             if let Some(text) = values.get(*name) {
-                synonyms.push(ConfigSynonym::new(name, shown(text.as_str()), source));
+                synonyms.push(ConfigSynonym::new(name, Some(text.clone()), source));
             }
         }
     }
@@ -277,11 +276,7 @@ fn synonyms_of(config: &KafkaConfig, name: &str, is_sensitive: bool) -> Vec<Conf
             .get(name)
             .and_then(|key| value::default_of(key).ok());
         if let Some(text) = default.as_ref().and_then(to_text) {
-            synonyms.push(ConfigSynonym::new(
-                name,
-                shown(text.as_str()),
-                ConfigSource::DefaultConfig,
-            ));
+            synonyms.push(ConfigSynonym::new(name, Some(text), ConfigSource::DefaultConfig));
         }
     }
     let first = synonyms

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-use super::api::{ApiRequest, ApiResponse, Call, Caller, Case, Defaults, Outcome};
+use super::api::{ApiRequest, ApiResponse, Call, Caller, Decider, Defaults, Outcome};
 use super::cluster::{Appended, Identity, Member, Store, TopicSettings, Writer};
 use super::error::{Code, RegistryResult};
 use super::state::State;
@@ -237,7 +237,7 @@ impl Registry {
 
     async fn decide(self: &Arc<Self>, state: &Arc<State>, call: &Arc<Call>) -> RegistryResult<Outcome> {
         if call.is_quick() {
-            return Case {
+            return Decider {
                 state,
                 defaults: &self.defaults,
                 call,
@@ -253,7 +253,7 @@ impl Registry {
             if !cfg!(test) {
                 lower_priority();
             }
-            Case {
+            Decider {
                 state: &state,
                 defaults: &registry.defaults,
                 call: &call,

@@ -35,7 +35,7 @@ impl Topic {
             is_forwarded: false,
         };
         let decide = |call| {
-            Case {
+            Decider {
                 state: &self.state,
                 defaults: &Defaults::default(),
                 call: &call,

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::schemas::{Offer, SchemaRequest};
 use super::scopes::Mode;
 use super::views::{choose, no_such_subject, version_number};
-use super::{Case, Outcome};
+use super::{Decider, Outcome};
 use crate::registry::error::{Code, RegistryResult};
 use crate::registry::records::{RecordKey, StoreRecord};
 use crate::registry::state::Version;
@@ -21,7 +21,7 @@ use crate::security::acl::AclOperation;
 const CONTEXTS_MAX: usize = 1000;
 const CONTEXT_BYTES_MAX: usize = 100;
 
-impl Case<'_> {
+impl Decider<'_> {
     pub(super) fn register(self, subject: &str) -> RegistryResult<Outcome> {
         self.call.require(AclOperation::Write, subject)?;
         let request: SchemaRequest = self.call.body()?;
@@ -117,8 +117,7 @@ impl Case<'_> {
         }
         let id = self.state.highest_id(context).checked_add(1);
         let id = id.ok_or_else(|| Code::NotPermitted.because("The context has no id left."))?;
-        let keeps_text = false;
-        Ok(Version::new(number, id, Arc::new(offer.to_stored(keeps_text)?)))
+        Ok(Version::new(number, id, Arc::new(offer.to_stored()?)))
     }
 
     fn imported_version(
@@ -139,11 +138,9 @@ impl Case<'_> {
             );
             return Err(Code::NotPermitted.because(reason));
         }
-        // An import keeps the text, so that the schema's GUID, a digest of its content, stays the same.
-        let keeps_text = true;
         // The id must be free, or else name this very schema.
         match self.state.users_of(subject::context_of(subject), id).next() {
-            None => Ok(Version::new(number, id, Arc::new(offer.to_stored(keeps_text)?))),
+            None => Ok(Version::new(number, id, Arc::new(offer.to_imported()?))),
             Some((_, known)) if offer.is_same_as(&known.schema)? => Ok(known.under_number(number)),
             Some(_) => {
                 Err(Code::NotPermitted

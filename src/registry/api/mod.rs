@@ -88,17 +88,17 @@ impl From<Value> for Outcome {
     }
 }
 
-/// A call together with the state and the defaults from which it is answered. The modules above add the
-/// methods to which `decide` routes it. Among them, `aliased` returns the named subject, or the one for which
-/// its config makes it an alias.
+/// Computes the outcome of one call from one state. The modules above add the methods to which `decide`
+/// routes it. Among them, `aliased` returns the named subject, or the one for which its config makes it an
+/// alias.
 #[derive(Clone, Copy)]
-pub(super) struct Case<'a> {
+pub(super) struct Decider<'a> {
     pub(super) state: &'a State,
     pub(super) defaults: &'a Defaults,
     pub(super) call: &'a Call,
 }
 
-impl Case<'_> {
+impl Decider<'_> {
     pub(super) fn decide(self) -> RegistryResult<Outcome> {
         let segments = Vec::from_iter(self.call.segments.iter().map(String::as_str));
         match (self.call.method.as_str(), segments.as_slice()) {

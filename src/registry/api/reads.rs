@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::views::{choose, version_number};
-use super::{Case, Outcome, no_such_route};
+use super::{Decider, Outcome, no_such_route};
 use crate::registry::error::{Code, RegistryError, RegistryResult};
 use crate::registry::state::Version;
 use crate::registry::subject::{self, DEFAULT_CONTEXT};
@@ -21,7 +21,7 @@ const SCHEMAS_IN_LIST_MAX: usize = 1000;
 const LIST_BYTES_MAX: usize = 32 * 1024 * 1024;
 const NO_LIMIT: usize = usize::MAX;
 
-impl<'a> Case<'a> {
+impl<'a> Decider<'a> {
     pub(super) fn list_contexts(self) -> RegistryResult<Outcome> {
         let is_shown = |context: &&str| {
             if *context == DEFAULT_CONTEXT {

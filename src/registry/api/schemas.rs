@@ -13,7 +13,7 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use twox_hash::XxHash3_64;
 
-use super::Case;
+use super::Decider;
 use super::call::tree_of;
 use super::scopes::Level;
 use crate::registry::error::{Code, RegistryError, RegistryResult};
@@ -48,7 +48,7 @@ pub(super) struct SchemaRequest {
 
 /// The schema of a request. It is parsed only if its text alone does not settle the matter.
 pub(super) struct Offer<'a> {
-    case: Case<'a>,
+    decider: Decider<'a>,
     subject: &'a str,
     kind: SchemaType,
     given: StoredSchema,
@@ -71,7 +71,7 @@ struct Resolved<'a> {
     bytes: usize,
 }
 
-impl<'a> Case<'a> {
+impl<'a> Decider<'a> {
     pub(super) fn offer(self, subject: &'a str, request: &SchemaRequest) -> RegistryResult<Offer<'a>> {
         let mut value = self.requested_schema(subject, request)?;
         if value.references.len() > REFERENCES_MAX {
@@ -89,7 +89,7 @@ impl<'a> Case<'a> {
         value.schema_type = value.schema_type.filter(|name| !name.is_empty());
         let given = StoredSchema::new(value);
         Ok(Offer {
-            case: self,
+            decider: self,
             subject,
             kind: kind_of(&given)?,
             given,
@@ -189,7 +189,7 @@ impl<'a> Offer<'a> {
     fn parsed(&self) -> RegistryResult<&ParsedOffer> {
         let parse = || {
             let is_new = true;
-            let (schema, _) = self.case.parse(self.subject, &self.given, is_new)?;
+            let (schema, _) = self.decider.parse(self.subject, &self.given, is_new)?;
             let form = self.form_of(&schema);
             Ok(ParsedOffer {
                 form_hash: hash_of(&form),
@@ -208,26 +208,33 @@ impl<'a> Offer<'a> {
         }
     }
 
-    /// What is stored for this offer. An import sets `keeps_text`, so that the schema's GUID, a digest of its
-    /// content, stays the same. A Protobuf schema, which may have come as a descriptor in Base64, is always
-    /// stored as a printed .proto text.
-    pub(super) fn to_stored(&self, keeps_text: bool) -> RegistryResult<StoredSchema> {
+    pub(super) fn to_stored(&self) -> RegistryResult<StoredSchema> {
         let schema = &self.parsed()?.schema;
-        let text = if self.normalizes {
-            schema.normalized()
-        } else if keeps_text && self.kind != SchemaType::Protobuf {
-            self.given.text.to_string()
-        } else {
-            schema.canonical()
-        };
-        Ok(StoredSchema::new(SchemaValue {
+        Ok(self.with_text(match self.normalizes {
+            true => schema.normalized(),
+            false => schema.canonical(),
+        }))
+    }
+
+    /// An import keeps the text, so that the schema's GUID, a digest of its content, stays the same. A
+    /// Protobuf schema, which may have come as a descriptor in Base64, is always stored as a printed text.
+    pub(super) fn to_imported(&self) -> RegistryResult<StoredSchema> {
+        if self.normalizes || self.kind == SchemaType::Protobuf {
+            return self.to_stored();
+        }
+        self.parsed()?;
+        Ok(self.with_text(self.given.text.to_string()))
+    }
+
+    fn with_text(&self, text: String) -> StoredSchema {
+        StoredSchema::new(SchemaValue {
             schema_type: self.given.type_name().map(str::to_owned),
             references: self.given.references.to_vec(),
             metadata: self.given.metadata().cloned(),
             rule_set: self.given.rule_set().cloned(),
             text,
             ..SchemaValue::default()
-        }))
+        })
     }
 
     /// The newest of these versions of its subject that has this schema. An offer without a contract, as
@@ -292,7 +299,7 @@ impl<'a> Offer<'a> {
     /// rule out a collision. A stored schema that cannot be parsed matches nothing.
     fn has_form_of(&self, stored: &StoredSchema) -> RegistryResult<bool> {
         let offered = self.parsed()?;
-        let parse = || self.case.parse_stored(self.subject, stored);
+        let parse = || self.decider.parse_stored(self.subject, stored);
         let [identity_hash, normalized_hash] = *stored.hashes.get_or_init(|| match parse() {
             Ok(schema) => [hash_of(&schema.identity()), hash_of(&schema.normalized())],
             Err(_) => [0; 2],
@@ -315,7 +322,7 @@ impl<'a> Offer<'a> {
         // This setting names a property of the metadata. If it is set, only versions that have the same value
         // there are compared.
         let property = self
-            .case
+            .decider
             .config_field(self.subject, "compatibilityGroup")
             .and_then(Value::as_str);
         let group_of = move |schema: &StoredSchema| essence(&schema.metadata()?["properties"][property?]);
@@ -328,7 +335,7 @@ impl<'a> Offer<'a> {
     /// whose last is the newest. There are none if it is compatible.
     pub(super) fn incompatibilities(&self, earlier: &[&'a Version]) -> RegistryResult<Vec<String>> {
         let new = &self.parsed()?.schema;
-        let level = self.case.level_of(self.subject)?;
+        let level = self.decider.level_of(self.subject)?;
         if level == Level::NONE {
             return Ok(Vec::new());
         }
@@ -336,7 +343,7 @@ impl<'a> Offer<'a> {
         let (mut budget, mut bytes) = (Budget::default(), 0);
         for version in self.versions_to_compare(earlier, level) {
             let (number, is_new) = (version.number, false);
-            let parsed = self.case.parse(self.subject, &version.schema, is_new);
+            let parsed = self.decider.parse(self.subject, &version.schema, is_new);
             let (old, parsed_bytes) = parsed.map_err(|error| {
                 error.code.because(format!(
                     "The stored version {number} cannot be compared with. {error}"

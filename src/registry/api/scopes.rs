@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::call::{context_named, tree_of};
 use super::views::no_such_subject;
-use super::{Case, Outcome};
+use super::{Decider, Outcome};
 use crate::registry::error::{Code, RegistryResult};
 use crate::registry::json::essence;
 use crate::registry::records::{RecordKey, StoreRecord};
@@ -153,7 +153,7 @@ fn is_context(scope: &str) -> bool {
     name.is_empty()
 }
 
-impl<'a> Case<'a> {
+impl<'a> Decider<'a> {
     fn own_config(self, scope: &str) -> Option<&'a Fields> {
         self.state.value(&RecordKey::Config(scope.to_owned()))
     }

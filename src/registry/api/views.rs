@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use super::Case;
+use super::Decider;
 use crate::registry::error::{Code, RegistryError, RegistryResult};
 use crate::registry::formats::SchemaType;
 use crate::registry::state::Version;
 use crate::registry::subject;
 
-impl<'a> Case<'a> {
+impl<'a> Decider<'a> {
     /// With `format=serialized`, Protobuf is shown as a descriptor in Base64.
     pub(super) fn text_of(self, subject: &str, version: &Version) -> RegistryResult<String> {
         let is_protobuf = version.schema.kind == Some(SchemaType::Protobuf);

@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 
 use super::record::{self, HEADER_BYTES, RECORD_BYTES_MAX, RecordError};
 use super::session::{KeySchedule, TlsSession};
-use super::writer::send_all;
+use super::writer::send_now;
 
 /// A peer may send this much in one handshake. Java allows 32 KiB for each message.
 const RECEIVED_BYTES_MAX: usize = 96 * 1024;
@@ -179,11 +179,6 @@ async fn read_record(
     }
     read_until(tcp, received, start + length).await?;
     Ok(length)
-}
-
-async fn send_now(tcp: &TcpStream, bytes: &[u8]) -> io::Result<()> {
-    let (has_more, byte_counter) = (false, None);
-    send_all(tcp, bytes, has_more, byte_counter).await
 }
 
 /// Lets rustls process what has been received. After a failure, `outgoing` ends with the alert.

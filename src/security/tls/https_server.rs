@@ -33,11 +33,8 @@ impl HttpsServerTls {
         // Despite its name, `of_client` serves here too: it holds the properties without a node's checks.
         let config = KafkaConfig::of_client(properties)?;
         let settings = ListenerSettings::new(&config, "HTTPS");
-        let has_sasl = false;
-        let (options, stores) = (
-            TlsOptions::new(&settings, has_sasl)?,
-            StoreSettings::new(&settings)?,
-        );
+        let options = TlsOptions::without_sasl(&settings)?;
+        let stores = StoreSettings::new(&settings)?;
         let in_force = Mutex::new(LoadedStores {
             stamps: stores.stamps(),
             config: load(&options, &stores, alias.as_deref())?,

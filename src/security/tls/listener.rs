@@ -32,8 +32,6 @@ use crate::security::{Principal, Socket};
 const LOOKS_BETWEEN_RETRIES: u64 = 60;
 /// The warning of `warn_of_anonymous` is logged for at most this many hosts.
 const ANONYMOUS_HOSTS_MAX: usize = 1_000;
-/// SASL changes only whether a listener asks for certificates, so the options of a client ignore it.
-const CLIENT_HAS_SASL: bool = false;
 /// A client always verifies its server, so its trust store must not be empty.
 const CLIENT_VERIFIES_PEERS: bool = true;
 
@@ -51,15 +49,12 @@ impl fmt::Debug for TlsClient {
 impl TlsClient {
     /// Returns a client whose stores are read once.
     pub fn new(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
-        Self::with_options(settings, &TlsOptions::new(settings, CLIENT_HAS_SASL)?)
+        Self::with_options(settings, &TlsOptions::without_sasl(settings)?)
     }
 
     /// Returns a client that also obeys the JVM's `https.protocols` and `https.cipherSuites`.
     pub(crate) fn for_https(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
-        Self::with_options(
-            settings,
-            &TlsOptions::new(settings, CLIENT_HAS_SASL)?.for_https()?,
-        )
+        Self::with_options(settings, &TlsOptions::without_sasl(settings)?.for_https()?)
     }
 
     /// Returns a client that trusts as these settings say, but shows none of their certificates.
@@ -67,9 +62,7 @@ impl TlsClient {
         let mut stores = StoreSettings::new(settings)?.load(CLIENT_VERIFIES_PEERS)?;
         stores.keys.clear();
         Ok(Self {
-            config: TlsOptions::new(settings, CLIENT_HAS_SASL)?
-                .client_config(&stores)?
-                .into(),
+            config: TlsOptions::without_sasl(settings)?.client_config(&stores)?.into(),
         })
     }
 

@@ -34,9 +34,7 @@ pub fn crypto_provider() -> CryptoProvider {
 
 /// Checks a listener's settings apart from its stores, and names the configured suites that kavka lacks.
 pub(crate) fn lacking_suites(settings: &ListenerSettings<'_>) -> Result<Option<String>, ConfigError> {
-    // The suites are the same with and without SASL.
-    let has_sasl = false;
-    Ok(TlsOptions::new(settings, has_sasl)?.lacking_suites)
+    Ok(TlsOptions::without_sasl(settings)?.lacking_suites)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,6 +70,11 @@ pub(super) struct TlsOptions {
 impl TlsOptions {
     pub(super) fn new(settings: &ListenerSettings<'_>, has_sasl: bool) -> Result<Self, ConfigError> {
         Self::with_guards(settings, has_sasl, JvmGuards::of_process()?)
+    }
+
+    /// SASL changes only whether a listener asks for certificates, so all else uses these options.
+    pub(super) fn without_sasl(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
+        Self::new(settings, false)
     }
 
     pub(super) fn with_guards(

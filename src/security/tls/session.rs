@@ -317,8 +317,7 @@ impl TlsSession {
             kernel::set_key(tcp, &next).map_err(|_| RecordError::NoKey)?;
         } else {
             let sealed = self.with_write_key(|key| key.seal_to_vec(record::HANDSHAKE, key_update))?;
-            let (has_more, bytes_moved) = (false, None);
-            writer::send_all(tcp, &sealed, has_more, bytes_moved).await?;
+            writer::send_now(tcp, &sealed).await?;
         }
         self.state.lock().write_key = next;
         Ok(())

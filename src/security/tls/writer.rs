@@ -110,8 +110,12 @@ impl<'a> RecordWriter<'a> {
     }
 }
 
+pub(super) async fn send_now(tcp: &TcpStream, bytes: &[u8]) -> io::Result<()> {
+    send_all(tcp, bytes, false, None).await
+}
+
 /// With `has_more`, the bytes may wait to share a packet with the next ones (`MSG_MORE`).
-pub(super) async fn send_all(
+async fn send_all(
     tcp: &TcpStream,
     mut bytes: &[u8],
     has_more: bool,

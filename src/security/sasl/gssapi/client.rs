@@ -16,16 +16,17 @@ pub fn client(
     modules: &[LoginModule],
 ) -> Result<Arc<dyn ClientMechanism>, ConfigError> {
     let login = KerberosLogin::new(settings, modules, CredentialUsage::Initiate)?;
-    // The inner `Arc` is the mechanism, so that `start` can share the login with each exchange.
-    Ok(Arc::new(Arc::new(login)))
+    Ok(Arc::new(KerberosClient(Arc::new(login))))
 }
 
-impl ClientMechanism for Arc<KerberosLogin> {
+struct KerberosClient(Arc<KerberosLogin>);
+
+impl ClientMechanism for KerberosClient {
     fn start(&self, server_host: &str) -> Box<dyn ClientExchange> {
         Box::new(KerberosClientExchange {
-            login: self.clone(),
+            login: self.0.clone(),
             server_host: server_host.trim_end_matches('.').to_lowercase(),
-            context: self.gss.context(),
+            context: self.0.gss.context(),
             sent: SentToken::Nothing,
         })
     }

@@ -34,21 +34,21 @@ pub fn server(
             format!("its replay cache needs MIT Kerberos 1.18 or later: {error}"),
         )
     })?;
-    // The inner `Arc` is the mechanism, because `start` gives each exchange a clone of it.
-    Ok(Arc::new(Arc::new(KerberosServer {
-        login,
-        short_namer,
+    Ok(Arc::new(KerberosServer {
+        login: Arc::new(login),
+        short_namer: Arc::new(short_namer),
         replay_cache,
-    })))
+    }))
 }
 
+#[derive(Clone)]
 struct KerberosServer {
-    login: KerberosLogin,
-    short_namer: ShortNamer,
+    login: Arc<KerberosLogin>,
+    short_namer: Arc<ShortNamer>,
     replay_cache: String,
 }
 
-impl ServerMechanism for Arc<KerberosServer> {
+impl ServerMechanism for KerberosServer {
     fn start(&self) -> Box<dyn ServerExchange> {
         Box::new(KerberosServerExchange {
             server: self.clone(),
@@ -64,7 +64,7 @@ impl ServerMechanism for Arc<KerberosServer> {
 }
 
 struct KerberosServerExchange {
-    server: Arc<KerberosServer>,
+    server: KerberosServer,
     context: GssContext,
     /// The principal of the ticket, once that has been accepted.
     client: Option<String>,

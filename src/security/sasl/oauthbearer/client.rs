@@ -46,9 +46,8 @@ pub fn client(
         )
     };
     let extensions = read_extensions(&options, extension_prefix)?;
-    // The mechanism is itself an `Arc`, so that `start` can give each exchange a share of the client.
-    let mechanism = Arc::new(OAuthClient { source, extensions });
-    Ok(Arc::new(mechanism))
+    let source = Arc::new(source);
+    Ok(Arc::new(OAuthClient { source, extensions }))
 }
 
 fn read_extensions(
@@ -92,12 +91,13 @@ fn read_token(path: &Path) -> Result<String, ProviderError> {
     Ok(token)
 }
 
+#[derive(Clone)]
 struct OAuthClient {
-    source: TokenSource,
+    source: Arc<TokenSource>,
     extensions: Vec<(String, String)>,
 }
 
-impl ClientMechanism for Arc<OAuthClient> {
+impl ClientMechanism for OAuthClient {
     fn start(&self, _server_host: &str) -> Box<dyn ClientExchange> {
         Box::new(OAuthClientExchange {
             client: self.clone(),
@@ -113,13 +113,13 @@ enum SentMessage {
 }
 
 struct OAuthClientExchange {
-    client: Arc<OAuthClient>,
+    client: OAuthClient,
     sent: SentMessage,
 }
 
 impl ClientExchange for OAuthClientExchange {
     fn step(&mut self, challenge: &[u8], now_ms: i64) -> Result<Option<Vec<u8>>, SaslError> {
-        let OAuthClient { source, extensions } = &*self.client;
+        let (source, extensions) = (&*self.client.source, &self.client.extensions);
         match self.sent {
             SentMessage::Nothing => {
                 let token = source.token(now_ms).map_err(|error| {

@@ -36,12 +36,11 @@ pub fn server(
         );
         TokenValidator::Unsecured(UnsecuredValidator::new(&options)?)
     };
-    // The mechanism is itself an `Arc`, because each exchange that it starts keeps a clone of it.
-    Ok(Arc::new(Arc::new(OAuthServer {
+    Ok(Arc::new(OAuthServer {
         listener_name,
-        validator,
-        last_logged_second: AtomicI64::new(0),
-    })))
+        validator: Arc::new(validator),
+        last_logged_second: Arc::default(),
+    }))
 }
 
 /// The part of the checks of [`server`] that needs no network, for a listener that has a JWKS.
@@ -59,15 +58,16 @@ enum TokenValidator {
     Unsecured(UnsecuredValidator),
 }
 
+#[derive(Clone)]
 struct OAuthServer {
     listener_name: String,
-    validator: TokenValidator,
-    last_logged_second: AtomicI64,
+    validator: Arc<TokenValidator>,
+    last_logged_second: Arc<AtomicI64>,
 }
 
 impl OAuthServer {
     fn validate(&self, token: &str, now_ms: i64) -> Result<Bearer, TokenError> {
-        match &self.validator {
+        match &*self.validator {
             TokenValidator::Signed(rules, keys) => {
                 let token = Jwt::parse_with(token, RepeatedNames::Refuse)?;
                 keys.verify(&token).and_then(|()| rules.check(&token, now_ms))
@@ -88,7 +88,7 @@ impl OAuthServer {
     }
 }
 
-impl ServerMechanism for Arc<OAuthServer> {
+impl ServerMechanism for OAuthServer {
     fn start(&self) -> Box<dyn ServerExchange> {
         Box::new(OAuthServerExchange {
             server: self.clone(),
@@ -98,12 +98,12 @@ impl ServerMechanism for Arc<OAuthServer> {
 
     /// The check of a signature may read the JWKS from a file.
     fn may_block(&self) -> bool {
-        matches!(self.validator, TokenValidator::Signed(..))
+        matches!(*self.validator, TokenValidator::Signed(..))
     }
 }
 
 struct OAuthServerExchange {
-    server: Arc<OAuthServer>,
+    server: OAuthServer,
     /// A bad token is first answered with this text (RFC 7628). When the client acknowledges that with a lone
     /// separator, the login fails with the same text. Any other message counts as a new attempt.
     error_challenge: Option<String>,
