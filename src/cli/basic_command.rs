@@ -4,7 +4,7 @@
 
 use std::ffi::OsString;
 
-use clap::{Arg, Command, value_parser};
+use clap::{Arg, Command, ValueHint, value_parser};
 
 use super::CliError;
 use crate::config::error::hide_password;
@@ -40,6 +40,12 @@ pub(super) fn titled(name: &'static str, summary: &str) -> Command {
         .bin_name(format!("kavka {name}"))
         .about(format!("kavka {name} {summary}."))
         .max_term_width(110)
+}
+
+/// A file that is named without a flag.
+pub(super) fn file_argument(help: &'static str) -> Arg {
+    let file = Arg::new("file").value_name("FILE").help(help);
+    file.value_hint(ValueHint::FilePath)
 }
 
 /// The error is one line that says what is wrong.

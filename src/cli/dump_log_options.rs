@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
-use clap::{Arg, ArgAction, ValueHint};
+use clap::{Arg, ArgAction};
 
 use super::CliError;
+use super::basic_command::file_argument;
 use super::dump_log_decoders::{FieldDecoder, RecordDecoder};
 use crate::stable_sort::StableSort;
 use crate::tools::shell::Flags;
@@ -92,8 +93,7 @@ pub(super) fn flags() -> Vec<Arg> {
 
 /// `kavka dump-log` also takes files without a flag, so that a shell can expand `*.log`.
 pub(super) fn plain_files() -> Arg {
-    let files = Arg::new("file").value_name("FILE").action(ArgAction::Append);
-    files.help("A file to print.").value_hint(ValueHint::FilePath)
+    file_argument("A file to print.").action(ArgAction::Append)
 }
 
 pub(super) fn listed_files(list: &str) -> Vec<PathBuf> {

@@ -2,9 +2,9 @@
 
 use std::ffi::OsString;
 
-use clap::{Arg, Command, ValueHint};
+use clap::Command;
 
-use super::basic_command::BasicCommand;
+use super::basic_command::{BasicCommand, file_argument};
 use super::docker::{Settings, key_after_prefix};
 use super::{CliError, start};
 use crate::config::java::jvm_options;
@@ -24,11 +24,8 @@ pub(super) const COMMAND: BasicCommand = BasicCommand {
 };
 
 fn flags(command: Command) -> Command {
-    let properties = Arg::new("file")
-        .value_name("FILE")
-        .value_hint(ValueHint::FilePath);
     let command = command.args([
-        properties.help("The properties of Confluent's registry."),
+        file_argument("The properties of Confluent's registry."),
         value("override", "KEY=VALUE", "Overrides one of those properties."),
         value("bootstrap-server", "HOST:PORT,...", "The brokers."),
         file(

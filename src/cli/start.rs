@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{Arg, Command, ValueHint};
+use clap::{Arg, Command};
 
 use crate::config::KafkaConfig;
 use crate::io::disk::{Disk, SystemDisk};
@@ -101,10 +101,8 @@ pub(super) fn parse_arguments(arguments: &[OsString]) -> Result<StartArguments, 
 }
 
 pub(super) fn flags() -> [Arg; 2] {
-    let file = Arg::new("file")
-        .value_name("FILE")
-        .value_hint(ValueHint::FilePath);
-    [file.help("The node's server.properties."), override_flag()]
+    let file = basic_command::file_argument("The node's server.properties.");
+    [file, override_flag()]
 }
 
 pub(super) fn override_flag() -> Arg {

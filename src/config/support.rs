@@ -480,6 +480,9 @@ pub(crate) fn is_sasl_key(name: &str) -> bool {
     name.starts_with("sasl.") || name == "connections.max.reauth.ms"
 }
 
+pub(crate) const ZOOKEEPER_REFUSAL: &str = "This configuration is for ZooKeeper: it has zookeeper.connect and \
+                                            no process.roles. kavka uses KRaft, as Apache Kafka 4 does.";
+
 /// True if the file is for a broker that uses ZooKeeper. A node with `process.roles` ignores the keys for
 /// ZooKeeper, as in Apache Kafka.
 pub(crate) fn is_for_zookeeper(properties: &BTreeMap<String, String>) -> bool {
@@ -489,12 +492,11 @@ pub(crate) fn is_for_zookeeper(properties: &BTreeMap<String, String>) -> bool {
 
 pub(super) fn refuse_zookeeper(properties: &BTreeMap<String, String>) -> Result<(), ConfigError> {
     if is_for_zookeeper(properties) {
-        return Err(ConfigError::rule(
-            "This configuration is for ZooKeeper: it has zookeeper.connect and no process.roles. kavka uses KRaft, \
-             as Apache Kafka 4 does. For a new cluster, set process.roles, node.id, controller.quorum.voters, \
+        return Err(ConfigError::rule(format!(
+            "{ZOOKEEPER_REFUSAL} For a new cluster, set process.roles, node.id, controller.quorum.voters, \
              controller.listener.names and a controller listener. Migrate a cluster that has data to KRaft with \
-             Apache Kafka 3.9 first.",
-        ));
+             Apache Kafka 3.9 first."
+        )));
     }
     Ok(())
 }

@@ -22,7 +22,7 @@ use super::service::Registry;
 use super::{ApiRequest, ApiResponse, FORWARDED_HEADER, MEDIA_TYPE};
 use crate::common::web_port::ListenAddress;
 use crate::config::ConfigError;
-use crate::io::http::{ConnectionEnds, HttpServer, TlsSource};
+use crate::io::http::{ConnectionEnds, HttpServer};
 use crate::metrics;
 use crate::security::tls::HttpsServerTls;
 
@@ -91,7 +91,7 @@ impl RegistryPort {
         let respond = move |request| async move {
             to_http(handler.answer(request).await.unwrap_or_else(ApiResponse::from))
         };
-        let tls = self.tls.map(|tls| Box::new(move || tls.config()) as TlsSource);
+        let tls = self.tls.map(HttpsServerTls::into_source);
         HttpServer::start_for_programs(
             self.listener,
             tls,

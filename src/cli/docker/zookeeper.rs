@@ -10,10 +10,8 @@ use super::new_cluster::NewCluster;
 use super::{Settings, bitnami, data_folder, official};
 use crate::cli::CliError;
 use crate::config::error::hide_password;
-use crate::config::support;
+use crate::config::support::{self, ZOOKEEPER_REFUSAL};
 
-const REFUSAL: &str = "This configuration is for ZooKeeper: it has zookeeper.connect and no process.roles. kavka \
-                       uses KRaft, as Apache Kafka 4 does.";
 /// With one of these, the variables were written for Bitnami's image. Others with its prefix may be strays.
 const BITNAMIS_OWN: [&str; 4] = [
     "KAFKA_CFG_ADVERTISED_LISTENERS",
@@ -31,8 +29,9 @@ pub(super) fn check(container: &Container, node: &Description, has_flags: bool) 
     }
     if let Some(folder) = data_folder::possible_data(container, &node.properties) {
         refuse!(
-            "{REFUSAL} {} may hold this broker's data: it is not empty, is hidden, or cannot be read. Keep the old \
-             image and ZooKeeper, and migrate the cluster to KRaft with Apache Kafka 3.9 first.",
+            "{ZOOKEEPER_REFUSAL} {} may hold this broker's data: it is not empty, is hidden, or cannot be \
+             read. Keep the old image and ZooKeeper, and migrate the cluster to KRaft with Apache Kafka 3.9 \
+             first.",
             folder.display()
         );
     }
@@ -129,7 +128,7 @@ impl Advice {
 
     fn text(&self) -> String {
         let mut text = format!(
-            "{REFUSAL}\n\n\
+            "{ZOOKEEPER_REFUSAL}\n\n\
              This container has no data, so the changes below can start it as a NEW, EMPTY cluster of ONE node.\n\
              It gets no topics, records, offsets, ACLs or SCRAM users from the old cluster. To keep those, migrate\n\
              that cluster to KRaft with Apache Kafka 3.9 instead.\n"

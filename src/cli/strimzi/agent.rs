@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use crate::cli::CliError;
 use crate::cli::docker::Settings;
 use crate::config::{properties, secrets};
-use crate::io::http::{HttpServer, TlsSource};
+use crate::io::http::HttpServer;
 use crate::metadata::BrokerState;
 use crate::metrics;
 use crate::security::tls::HttpsServerTls;
@@ -60,7 +60,7 @@ impl AgentPorts<'_> {
                 false => StatusCode::SERVICE_UNAVAILABLE,
             }
         };
-        let tls = self.tls.map(|tls| Box::new(move || tls.config()) as TlsSource);
+        let tls = self.tls.map(HttpsServerTls::into_source);
         Ok([
             open(
                 self.operator,

@@ -10,6 +10,7 @@ use rustls::ServerConfig;
 use super::options::{ClientAuth, TlsOptions};
 use super::store::{FileStamps, StoreSettings};
 use crate::config::{ConfigError, KafkaConfig, ListenerSettings};
+use crate::io::http::TlsSource;
 
 pub(crate) struct HttpsServerTls {
     options: TlsOptions,
@@ -45,6 +46,10 @@ impl HttpsServerTls {
             alias,
             in_force,
         })
+    }
+
+    pub(crate) fn into_source(self) -> TlsSource {
+        Box::new(move || self.config())
     }
 
     /// Reads the stores again if their files have changed. Those that cannot be read replace nothing.
