@@ -1,9 +1,7 @@
 //! The course of a run of `kavka balance` or `kavka drain`, and what it tells the user.
 //!
-//! A run *looks* at the cluster, which gives a `Layout`, plans moves from it, and has the `Executor` carry
-//! them out. The `Site` is the executor's access to the cluster and the terminal, and its `stop` tells
-//! whether the user has interrupted. The `Journal`, in the state file, lists the throttles, cordons and moves
-//! that are ours, so that a later run can undo them.
+//! A run looks at the cluster, plans moves, and has the `Executor` carry them out. The `Site` is the
+//! executor's access to the cluster and the terminal, and its `stop` tells whether the user has interrupted.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -31,7 +29,7 @@ const BALANCE_PLANS_MAX: usize = 3;
 /// A drain gives up after this many plans in a row of which nothing could be started.
 const FRUITLESS_PLANS_MAX: usize = 5;
 /// How long a broker may take to delete the replicas that have left it, and to create its new ones. Until
-/// then there is a *doubt*: the metadata shows the drain as complete, but the broker's own report does not.
+/// then the metadata shows the drain as complete, but the broker's own report does not.
 const DOUBT_TIMEOUT: Duration = Duration::from_secs(10);
 const DOUBT_PAUSE: Duration = Duration::from_millis(200);
 

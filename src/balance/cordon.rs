@@ -1,7 +1,6 @@
 //! Cordons what is drained, so that it gets no new replicas, and lifts that again.
 //!
-//! The executor keeps a journal, which outlasts this process. The journal lists the directories that a drain
-//! has added to a broker's `cordoned.log.dirs`. Only these cordons are *ours*, and no others are ever lifted.
+//! Only the directories that the journal lists as added to `cordoned.log.dirs` are ever lifted.
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};

@@ -11,6 +11,10 @@
 //! emptiness       decides whether a drain is complete
 //! survey, layout  ask where the replicas are, and hold the answer
 //! ```
+//!
+//! A *look* reads the `Layout` of the whole cluster. A *move* takes replicas of a partition to other brokers,
+//! as a reassignment, or to other disks. The *journal*, in the state file, lists the throttles, cordons and
+//! moves that are ours, so that the next run can undo them if this one is killed.
 
 mod command;
 mod cordon;

@@ -1,8 +1,4 @@
 //! Connects the executor of moves to a real cluster, the state file, the terminal and signals.
-//!
-//! A *look* reads the layout of the whole cluster. The *journal*, in the state file, has what the next run
-//! needs if this one is killed. The *owner* of a throttle config is its topic or broker. `Cluster::settle`
-//! waits until the brokers show the changes of metadata that were made so far.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

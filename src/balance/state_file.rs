@@ -1,5 +1,4 @@
-//! Keeps the journal of one cluster in a file, and locks it against a second run. The journal is what a run
-//! of `kavka balance` or `kavka drain` must leave to the next one if it is killed.
+//! Keeps the journal of one cluster in a file, and locks it against a second run.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};

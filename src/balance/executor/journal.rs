@@ -1,7 +1,6 @@
-//! What a run of `kavka balance` or `kavka drain` must leave to the next one if it is killed, and its form as
-//! JSON. Pure.
+//! The journal, and its form as JSON. Pure.
 //!
-//! An entry is saved before its change is sent, so it names what we *may* have done.
+//! An entry is saved before its change is sent, so it names what we may have done.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +25,7 @@ pub(crate) type Configs = BTreeMap<Key, Option<String>>;
 
 /// Our part in a config that others may change too.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Claim {
+pub(crate) struct Stake {
     /// The value that it would have without us.
     pub(super) earlier: Option<String>,
     /// The rates that we may have set, or the entries that we may have added to a list.
@@ -36,7 +35,7 @@ pub(crate) struct Claim {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Journal {
     /// The configs that we may have changed.
-    pub(crate) throttles: BTreeMap<Key, Claim>,
+    pub(crate) throttles: BTreeMap<Key, Stake>,
     /// The directories of each broker that we may have cordoned, spelt as in its `log.dirs`.
     pub(crate) cordons: BTreeMap<i32, BTreeSet<String>>,
     /// The targets of the moves that we may have started.
@@ -59,8 +58,8 @@ impl Journal {
     }
 
     pub(crate) fn to_json(&self) -> Value {
-        let throttle = |((owner, name), claim): (&Key, &Claim)| {
-            let mut entry = json!({"name": name, "earlier": claim.earlier, "ours": claim.ours});
+        let throttle = |((owner, name), stake): (&Key, &Stake)| {
+            let mut entry = json!({"name": name, "earlier": stake.earlier, "ours": stake.ours});
             match owner {
                 Owner::Broker(id) => entry["broker"] = json!(id),
                 Owner::Topic(topic) => entry["topic"] = json!(&**topic),
@@ -90,7 +89,7 @@ impl Journal {
                 value => Some(text(value)?),
             };
             let ours = list(it, "ours", text)?;
-            Some(((owner, text(it.get("name")?)?), Claim { earlier, ours }))
+            Some(((owner, text(it.get("name")?)?), Stake { earlier, ours }))
         };
         let cordon = |it: &Value| Some((number(it.get("broker")?)?, list(it, "log_dirs", text)?));
         let started = |it: &Value| {

@@ -10,10 +10,6 @@
 //! The journal is saved before the cluster is changed, and forgets a config only after it was restored. So a
 //! run may die at any point, and the next one still puts everything back. The controller removes an old
 //! replica only when the new one is in sync; nothing here shortens that.
-//!
-//! A *need* is the rate, or the list of replicas, that the running moves require in one throttle config. A
-//! *claim* is the journal's note of our part in such a config, and of the value that the config would have
-//! without us. Claims are needed because others may change the same config.
 
 pub(super) mod journal;
 pub(super) mod progress;
@@ -23,7 +19,7 @@ mod throttle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use journal::{Claim, Configs, Journal, Key, Owner};
+use journal::{Configs, Journal, Key, Owner, Stake};
 use progress::{Meter, Progress};
 use schedule::Schedule;
 use throttle::Needs;
@@ -106,8 +102,8 @@ struct ConfigUpdate {
     key: Key,
     /// Its value before the update.
     before: Option<String>,
-    /// Our claim once the update has succeeded.
-    claim: Claim,
+    /// Our stake once the update has succeeded.
+    stake: Stake,
 }
 
 pub(super) struct Executor<'a, S> {
@@ -240,16 +236,16 @@ impl<'a, S: Site> Executor<'a, S> {
         if !writes.is_empty() {
             failures.extend(self.site.write_configs(&writes).await);
         }
-        for ConfigUpdate { key, before, claim } in updates {
+        for ConfigUpdate { key, before, stake } in updates {
             if let Some(after) = writes.remove(&key) {
                 let (owner, _) = &key;
-                // After a failed write the config may have either value, so its claim keeps both.
+                // After a failed write the config may have either value, so its stake keeps both.
                 if failures.contains_key(owner) {
                     continue;
                 }
                 self.last_writes.insert(key.clone(), LastWrite { before, after });
             }
-            self.finish_update(key, claim, needs);
+            self.finish_update(key, stake, needs);
         }
         self.save()?;
         Ok(failures)
@@ -284,13 +280,13 @@ impl<'a, S: Site> Executor<'a, S> {
             _ => shown.clone(),
         };
         let (owner, _) = &key;
-        let claim = self.journal.throttles.entry(key.clone()).or_default();
+        let stake = self.journal.throttles.entry(key.clone()).or_default();
         let nothing = BTreeSet::new();
         let needed = needs.get(&key).unwrap_or(&nothing);
-        let (value, next_claim) = throttle::next(owner, current.as_deref(), claim, needed);
-        // Until the cluster has answered, the config may have either value, so the claim is widened to both.
-        claim.earlier.clone_from(&next_claim.earlier);
-        claim.ours.extend(next_claim.ours.iter().cloned());
+        let (value, next_stake) = throttle::next(owner, current.as_deref(), stake, needed);
+        // Until the cluster has answered, the config may have either value, so the stake is widened to both.
+        stake.earlier.clone_from(&next_stake.earlier);
+        stake.ours.extend(next_stake.ours.iter().cloned());
         // It is not certain which of `current` and `shown` the cluster has, so both must match to skip.
         if value != current || value != shown {
             writes.insert(key.clone(), value);
@@ -298,15 +294,15 @@ impl<'a, S: Site> Executor<'a, S> {
         ConfigUpdate {
             key,
             before: current,
-            claim: next_claim,
+            stake: next_stake,
         }
     }
 
-    /// The config has its new value, so the claim is narrowed to that, or dropped if there is no need.
-    fn finish_update(&mut self, key: Key, claim: Claim, needs: &Needs) {
+    /// The config has its new value, so the stake is narrowed to that, or dropped if there is no need.
+    fn finish_update(&mut self, key: Key, stake: Stake, needs: &Needs) {
         if let Some(needed) = needs.get(&key) {
             self.met.insert(key.clone(), needed.clone());
-            self.journal.throttles.insert(key, claim);
+            self.journal.throttles.insert(key, stake);
         } else {
             self.journal.throttles.remove(&key);
         }

@@ -1,7 +1,6 @@
 //! Decides which moves start now, which are waited for, and which can be reverted. Pure.
 //!
-//! The layout is the cluster as it was last seen. A change is all that the plan does to one partition, and
-//! the journal lists the moves that this tool has started.
+//! A change is all that the plan does to one partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,9 +11,9 @@ use crate::balance::planner::{Change, Place};
 use crate::common::TopicPartition;
 use crate::stable_sort::CollectByInsert;
 
-/// A move of fewer bytes is *small*: it is over before the next look at the cluster.
+/// A move of fewer bytes is small: it is over before the next look at the cluster.
 const SMALL_BYTES: u64 = 1 << 20;
-/// This many small moves count as one move. So a small move has the *weight* 1, and any other this weight.
+/// This many small moves count as one move. So a small move has the weight 1, and any other this weight.
 const SMALL_MOVES_IN_ONE: usize = 16;
 
 pub(super) const NO_OLD_COPY: &str = "none of its old replicas is in sync, so reverting could lose records";

@@ -4,12 +4,11 @@
 //! listed replica counts towards the rate, even while it is in sync. So a partition is listed only while it
 //! moves.
 //!
-//! Others may set the same configs. So the journal, which outlives a killed run, keeps a `Claim` for each:
-//! `ours` is what we have put in, and `earlier` is the value that the config would have without us.
+//! Others may set the same configs, so the journal keeps our `Stake` in each.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::journal::{Claim, Journal, Key, Owner};
+use super::journal::{Journal, Key, Owner, Stake};
 use crate::balance::layout::Layout;
 use crate::cluster_client::admin::configs::{
     FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, LOG_DIR_RATE,
@@ -18,7 +17,7 @@ use crate::stable_sort::CollectByInsert;
 
 const RATES: [&str; 3] = [LEADER_RATE, FOLLOWER_RATE, LOG_DIR_RATE];
 
-/// For each config, its rate or the entries of its list.
+/// For each config, the rate or the entries of its list that the running moves need.
 pub(super) type Needs = BTreeMap<Key, BTreeSet<String>>;
 
 /// What the moves in the journal need, whether they run already or are about to.
@@ -59,41 +58,41 @@ pub(super) fn configs(layout: &Layout, journal: &Journal, bytes_per_second: u64)
     configs
 }
 
-/// The value that a config must get if it has `current` now, and our claim on it afterwards. What is not in
-/// our claim belongs to others, who may have changed the config since we did.
+/// The value that a config must get if it has `current` now, and our stake in it afterwards. What is not in
+/// our stake belongs to others, who may have changed the config since we did.
 pub(super) fn next(
     owner: &Owner,
     current: Option<&str>,
-    claim: &Claim,
+    stake: &Stake,
     needed: &BTreeSet<String>,
-) -> (Option<String>, Claim) {
+) -> (Option<String>, Stake) {
     match owner {
-        Owner::Broker(_) => next_rate(current, claim, needed),
-        Owner::Topic(_) => next_list(current, claim, needed),
+        Owner::Broker(_) => next_rate(current, stake, needed),
+        Owner::Topic(_) => next_list(current, stake, needed),
     }
 }
 
 /// A broker's config is one rate. Ours replaces it, and the earlier one returns when none is needed.
-fn next_rate(current: Option<&str>, claim: &Claim, needed: &BTreeSet<String>) -> (Option<String>, Claim) {
-    let is_ours = current.is_some_and(|rate| claim.ours.contains(rate));
+fn next_rate(current: Option<&str>, stake: &Stake, needed: &BTreeSet<String>) -> (Option<String>, Stake) {
+    let is_ours = current.is_some_and(|rate| stake.ours.contains(rate));
     let earlier = match is_ours {
-        true => claim.earlier.clone(),
+        true => stake.earlier.clone(),
         false => current.map(str::to_owned),
     };
     let value = needed.first().cloned().or(earlier.clone());
     let ours = needed.clone();
-    (value, Claim { earlier, ours })
+    (value, Stake { earlier, ours })
 }
 
 /// A topic's config is a list of `partition:broker` entries, in which ours stand beside those of others. If
-/// it is `0:1,5:2`, of which we claim `5:2` and now need `6:3`, it becomes `0:1,6:3`, and `earlier` is `0:1`.
-fn next_list(current: Option<&str>, claim: &Claim, needed: &BTreeSet<String>) -> (Option<String>, Claim) {
+/// it is `0:1,5:2`, of which we own `5:2` and now need `6:3`, it becomes `0:1,6:3`, and `earlier` is `0:1`.
+fn next_list(current: Option<&str>, stake: &Stake, needed: &BTreeSet<String>) -> (Option<String>, Stake) {
     let present = entries(current);
-    let theirs = &present - &claim.ours;
+    let theirs = &present - &stake.ours;
     // Without us, the list would have only their entries.
     let earlier = match present == theirs {
         true => current.map(str::to_owned),
-        false => list_text(&theirs, claim.earlier.as_deref()),
+        false => list_text(&theirs, stake.earlier.as_deref()),
     };
     // `*` throttles every replica already.
     let ours = match theirs.contains("*") {
@@ -101,7 +100,7 @@ fn next_list(current: Option<&str>, claim: &Claim, needed: &BTreeSet<String>) ->
         false => needed - &theirs,
     };
     let value = list_text(&(&theirs | &ours), earlier.as_deref());
-    (value, Claim { earlier, ours })
+    (value, Stake { earlier, ours })
 }
 
 /// The config's value for the `wanted` entries. If the text `known` has just these entries, it is kept as it

@@ -1,10 +1,6 @@
 //! Evens out the replicas of each topic, and then those of each broker. Pure.
 //!
-//! This goal ranks below drains, racks and full disks, and above bytes and leaders. Brokers and partitions
-//! are named by their positions in the `State`, and only *open* brokers, those that may receive replicas,
-//! take part. A `Slot` is one replica, and a `Spot` is a broker with one of its disks.
-//!
-//! The two `even_out` functions return true if they have moved a replica.
+//! Only open brokers take part. The two `even_out` functions return true if they have moved a replica.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -1,15 +1,13 @@
 //! Evens out the disks of each broker, by moving replicas between them. Pure.
 //!
-//! Only *open* disks take part, which are online and not cordoned. A disk's *share* is the part of their
-//! replicas' bytes that is due to it by its size: of 400 GB on disks of 1 TB and 3 TB, it is 100 GB and
-//! 300 GB. The other files on a disk are ignored here, because they may be replicas too: those that have just
-//! left, and those of another log directory on the same file system.
+//! Only open disks take part. Each is due a share of their replicas' bytes by its size: of 400 GB on disks of
+//! 1 TB and 3 TB, that is 100 GB and 300 GB. The other files on a disk are ignored here, because they may be
+//! replicas too: those that have just left, and those of another log directory on the same file system.
 //!
 //! A move goes from a disk above its share to one below, and is smaller than the gap between the two. So each
 //! move lessens the sum of the squared deviations, and the moves come to an end.
 //!
-//! Partitions, brokers and disks are named by their positions. A slot is one replica: `home` is where it was
-//! before the plan, and `at` is where the plan has it. `Strictness` is 1 or 2, and divides the thresholds.
+//! `Strictness` is 1 or 2, and divides the thresholds.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -1,13 +1,8 @@
 //! The last goal: evens out preferred leaders by reordering replicas. Pure.
 //!
-//! A broker that leads too many partitions, the *giver*, may share none with a broker that leads too few, the
-//! *taker*. So leaderships are passed along a chain from the giver to the taker, in which each broker in
-//! between takes one and gives one. When no chain is left, no better order exists.
-//!
-//! Brokers and partitions are named by their positions. `state.slots` has the replicas of each partition, the
-//! preferred leader first. A slot is `at` the broker where the plan puts it, and `has_left` if it was on
-//! another before. A broker is *open* if it may receive replicas, and a *hold* is a reason to leave a replica
-//! alone.
+//! A broker that must give leaderships away may share no partition with one that leads too few. So they are
+//! passed along a chain from the giver to the taker, in which each broker in between takes one and gives one.
+//! When no chain is left, no better order exists.
 
 use std::collections::{BTreeMap, VecDeque};
 

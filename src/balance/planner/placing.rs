@@ -1,9 +1,7 @@
 //! The planner's three most important goals: it empties what is drained, spreads partitions over racks, and
 //! relieves full disks. Pure.
 //!
-//! The function of each goal returns true if it has moved a replica. Partitions, brokers, disks and racks are
-//! named by their positions. A `Slot` is one replica, and a `Spot` is a broker with one of its disks. An open
-//! broker is one that may receive replicas, and a partition with a hold has to stay as it is.
+//! The function of each goal returns true if it has moved a replica.
 //!
 //! A disk has three marks, from low to high. Moves fill it up to `FILL_PERCENT`. Above `FULL_PERCENT` it
 //! gives replicas away, down to the first mark. A drain that finds no other room fills it up to

@@ -1,8 +1,4 @@
 //! The placement that the planner improves, its sums, and the rules for what may move where. Pure.
-//!
-//! Partitions, brokers and disks are named by their positions in the `Layout`, which is the cluster as it was
-//! read. `Wishes` is what the user has asked for. A disk is *open* if it may receive replicas: it is online,
-//! and neither cordoned nor being drained. A broker is open if one of its disks is.
 
 use std::ops::Range;
 
@@ -77,7 +73,7 @@ pub(super) struct State<'a> {
     pub(super) open: Vec<usize>,
     /// The replicas of each partition, the preferred leader first.
     pub(super) slots: Vec<Vec<Slot>>,
-    /// The *hold* of each partition: the reason why it stays as it is, if there is one.
+    /// The hold of each partition, if it has one.
     pub(super) holds: Vec<Option<Obstacle>>,
     /// The partitions of each topic.
     pub(super) topics: Vec<Range<usize>>,

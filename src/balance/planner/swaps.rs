@@ -1,12 +1,10 @@
 //! Evens out the bytes of brokers by swapping replicas, which keeps their counts. Pure.
 //!
-//! Brokers, topics and partitions are positions in the layout. A broker is *open* if it may receive replicas.
-//! `State::way` says where a replica would land on another broker, or which obstacle forbids that move. A
-//! *trade* is a series of swaps between a heavy broker and a light one. In each, the heavy broker gives a
-//! large replica and gets a small one back, so the difference of their sizes *shifts* to the light broker.
+//! A heavy broker and a light one trade in a series of swaps. In each, the heavy broker gives a large replica
+//! and gets a small one back, so the difference of their sizes shifts to the light broker.
 //!
-//! A swap's *gain* is the lesser of its shift and of what the shift leaves of the gap between the two. With a
-//! gap of 100, shifts of 30 and of 70 both gain 30, because both leave the brokers 40 apart.
+//! A swap gains the lesser of its shift and of what the shift leaves of the gap between the two. With a gap
+//! of 100, shifts of 30 and of 70 both gain 30, because both leave the brokers 40 apart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +17,7 @@ pub(super) const TOLERANCE_PERCENT: u64 = 10;
 pub(super) const GAINS_IN_SIZE: u64 = 10;
 /// A swap must also gain the user's `min_difference_bytes` divided by this.
 const GAINS_IN_MIN_DIFFERENCE: u64 = 64;
-/// Only replicas of the same *class* are swapped, so that no topic gets less even. A class is a topic's
+/// Only replicas of the same class are swapped, so that no topic gets less even. A class is a topic's
 /// position, or this one for the replicas that can be swapped for one of another topic.
 const ANY_TOPIC: usize = usize::MAX;
 /// A trade between two brokers first looks at only this many of the most promising replicas of each.

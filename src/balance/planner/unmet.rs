@@ -1,9 +1,5 @@
 //! Explains the goals that a placement misses. Pure.
 //!
-//! Partitions, brokers and disks are named by their positions in the layout. A `Slot` is one replica, and
-//! `at` is where the plan puts it. A slot `is_drained` if its replica may not stay where it was. A broker is
-//! *open* if it may receive replicas, and a *hold* is the reason why a partition stays as it is.
-//!
 //! A disk above `FULL_PERCENT` gives replicas away. A move may fill its target disk up to `FILL_PERCENT`,
 //! and the move of a drain up to `BRIM_PERCENT`.
 

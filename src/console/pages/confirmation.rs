@@ -1,7 +1,7 @@
 //! Makes sure that a confirmed change does what its preview has shown, and no more. Pure.
 //!
-//! The preview's form has hidden fields that say what was shown: a *fingerprint*, which is a hash of the
-//! state, or an *entry* for each partition that is to change, or both.
+//! The preview's form has hidden fields that say what was shown: a hash of the state as its fingerprint, or
+//! an entry for each partition that is to change, or both.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -1,4 +1,4 @@
-//! How a group's offset stands to the *span* of a log, which runs from its first record to its end. Pure.
+//! How a group's offset stands to the span of a log. Pure.
 //!
 //! Read the offset before the span. Otherwise a group that keeps up would seem to be beyond the end.
 

@@ -1,5 +1,4 @@
-//! Shows a table of which some columns take further requests for each row. To *measure* a row is to make
-//! these requests.
+//! Shows a table that has measured columns.
 //!
 //! Only the rows of the present page are measured, unless the table is sorted by such a column. Then all are,
 //! a batch at a time, and only the sort key of each is kept.

@@ -3,6 +3,9 @@
 //! A page asks the cluster only about the rows that it shows, unless it needs all rows to sort them
 //! (`measuring`). If one part of a page cannot be read, the others are still shown. If the brokers deny a
 //! request, the page names the permission that the user lacks (`refusal`).
+//!
+//! To *measure* a row is to make the further requests that some columns of its table need. The *span* of a
+//! log is the offsets from its first record to its end.
 
 mod access;
 mod cluster;

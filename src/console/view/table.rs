@@ -102,7 +102,7 @@ impl TableColumn {
         Self::number("")
     }
 
-    /// Makes the column a *measure*: its values must be fetched with further requests.
+    /// Says that the column's values must be fetched with further requests.
     pub(crate) fn measured_on_demand(self) -> Self {
         Self {
             is_measured: true,

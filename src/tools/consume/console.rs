@@ -1,7 +1,6 @@
 //! What the two console consumers share: their flags, and the loop that prints records.
 //!
 //! A record is confirmed to its source, and so committed or accepted, only after stdout has taken it.
-//! Records are formatted into a buffer, the *piece*, which is written and confirmed as a whole.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -286,13 +285,13 @@ impl<'a> Console<'a> {
         Ending::Complete
     }
 
-    /// Writes the piece, and confirms its records if stdout has taken it. An error says why the tool ends.
+    /// Writes the buffer, and confirms its records if stdout has taken it. An error says why the tool ends.
     async fn write_and_confirm(
         &mut self,
         source: &impl RecordSource,
         signals: &mut Signals,
     ) -> Result<(), Ending> {
-        let mut write = pin!(self.stdout.write_piece());
+        let mut write = pin!(self.stdout.write_buffer());
         tokio::select! {
             written = &mut write => match written {
                 Ok(()) => source.confirm(),
@@ -309,10 +308,10 @@ impl<'a> Console<'a> {
         Ok(())
     }
 
-    /// Adds a record to the piece. `Leave` keeps it unread and ends the piece. If the record ends the tool,
+    /// Adds a record to the buffer. `Leave` keeps it unread and ends the buffer. If the record ends the tool,
     /// `failure` gets the reason. As in Java, the fields before one that fails are printed.
     fn format(&mut self, record: &ConsumerRecord<'_>, failure: &mut Option<String>) -> Verdict {
-        if self.stdout.is_piece_full() || Some(self.record_count) == self.max_records {
+        if self.stdout.is_buffer_full() || Some(self.record_count) == self.max_records {
             return Verdict::Leave;
         }
         if !self.apply_query(record) {
@@ -322,7 +321,7 @@ impl<'a> Console<'a> {
         self.record_count += 1;
         let Err(reason) = self
             .formatter
-            .write(record, &mut self.decoder, &mut self.stdout.piece)
+            .write(record, &mut self.decoder, &mut self.stdout.buffer)
         else {
             return Verdict::Take;
         };

@@ -1,7 +1,7 @@
 //! Writes records to stdout on another thread, because a reader may block a write for any time.
 //!
-//! The caller formats records into a buffer, the *piece*, and has it written as a whole. Only then do its
-//! records count as printed, so that they may be committed.
+//! The caller formats records into a buffer, and has it written as a whole. Only then do its records count as
+//! printed, so that they may be committed.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -13,46 +13,46 @@ use rustix::event::{PollFd, PollFlags, poll};
 
 use crate::io::threads::spawn_blocking;
 
-/// A fast reader gets large pieces, which are cheaper. A slow one gets small ones, so that a rebalance does
+/// A fast reader gets large buffers, which are cheaper. A slow one gets small ones, so that a rebalance does
 /// not wait long and an interruption repeats little.
-const PIECE_BYTES_MIN: usize = 4 << 10;
-const PIECE_BYTES_MAX: usize = 256 << 10;
+const BUFFER_BYTES_MIN: usize = 4 << 10;
+const BUFFER_BYTES_MAX: usize = 256 << 10;
 const SLOW_WRITE: Duration = Duration::from_millis(50);
 
 pub(super) struct Stdout {
     /// The standard library's stdout would split each write at its last line feed.
     file: Arc<File>,
-    pub(super) piece: Vec<u8>,
-    /// The size at which a piece is full. It adapts to the speed of the reader.
-    piece_bytes: usize,
+    pub(super) buffer: Vec<u8>,
+    /// The size at which a buffer is full. It adapts to the speed of the reader.
+    buffer_bytes: usize,
 }
 
 impl Stdout {
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self {
             file: Arc::new(io::stdout().as_fd().try_clone_to_owned()?.into()),
-            piece: Vec::new(),
-            piece_bytes: PIECE_BYTES_MIN,
+            buffer: Vec::new(),
+            buffer_bytes: BUFFER_BYTES_MIN,
         })
     }
 
-    pub(super) fn is_piece_full(&self) -> bool {
-        self.piece.len() >= self.piece_bytes
+    pub(super) fn is_buffer_full(&self) -> bool {
+        self.buffer.len() >= self.buffer_bytes
     }
 
-    pub(super) async fn write_piece(&mut self) -> io::Result<()> {
-        if self.piece.is_empty() {
+    pub(super) async fn write_buffer(&mut self) -> io::Result<()> {
+        if self.buffer.is_empty() {
             return Ok(());
         }
-        let (was_full, began) = (self.is_piece_full(), Instant::now());
-        let (file, piece) = (self.file.clone(), std::mem::take(&mut self.piece));
+        let (was_full, began) = (self.is_buffer_full(), Instant::now());
+        let (file, buffer) = (self.file.clone(), std::mem::take(&mut self.buffer));
         // The thread hands the buffer back, so that its memory is used again.
-        self.piece = spawn_blocking(move || (&*file).write_all(&piece).map(|()| piece)).await??;
-        self.piece.clear();
+        self.buffer = spawn_blocking(move || (&*file).write_all(&buffer).map(|()| buffer)).await??;
+        self.buffer.clear();
         if began.elapsed() >= SLOW_WRITE {
-            self.piece_bytes = PIECE_BYTES_MIN;
+            self.buffer_bytes = BUFFER_BYTES_MIN;
         } else if was_full {
-            self.piece_bytes = PIECE_BYTES_MAX.min(self.piece_bytes * 2);
+            self.buffer_bytes = BUFFER_BYTES_MAX.min(self.buffer_bytes * 2);
         }
         Ok(())
     }

@@ -11,6 +11,9 @@
 //! restart_check       asks whether a node can stop, also until it can
 //! verdict             judges the answers, and names what is in the way
 //! ```
+//!
+//! A node's report is kavka's own addition to a response, in which the node lists its troubles. Apache Kafka
+//! sends none.
 
 pub(crate) mod diagnosis;
 mod json;

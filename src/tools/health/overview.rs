@@ -1,7 +1,4 @@
 //! Makes one value of what the parts of a cluster have answered. Pure.
-//!
-//! A *report* is kavka's own addition to a response, in which a node lists its troubles. Apache Kafka sends
-//! none. A *move* is the reassignment of a partition.
 
 use std::collections::BTreeMap;
 

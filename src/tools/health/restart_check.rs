@@ -119,8 +119,8 @@ fn cannot_tell(node: i32, error: &ClusterError) -> String {
     format!("Cannot tell whether node {node} can stop. {error}")
 }
 
-/// Gathers what the verdict on `node` needs: first the sound brokers, then the replicas and min ISRs, and
-/// last the topics that this user cannot see. A broker is *sound* if it answers with the present metadata.
+/// Gathers what the verdict on `node` needs: first the brokers that answer with up-to-date metadata, then the
+/// replicas and min ISRs, and last the topics that this user cannot see.
 pub(crate) async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<Findings> {
     let brokers = cluster.nodes().await?;
     let quorum = cluster.describe_committed_quorum().await.map_err(|error| {
@@ -148,19 +148,19 @@ pub(crate) async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<F
         }
     };
     let (probes, voters, own_log_dirs) = try_join3(probes, voters, own_log_dirs).await?;
-    let (mut findings, mut sound) = (Findings::default(), Vec::new());
+    let (mut findings, mut up_to_date) = (Findings::default(), Vec::new());
     for (broker, probe) in brokers.iter().zip(probes) {
         match probe {
-            Ok(()) => sound.push(broker),
+            Ok(()) => up_to_date.push(broker),
             Err(reason) => drop(findings.doubtful_brokers.insert(broker.id, reason.to_string())),
         }
     }
-    findings.sound_brokers = sound.iter().map(|broker| broker.id).collect();
+    findings.up_to_date_brokers = up_to_date.iter().map(|broker| broker.id).collect();
 
     // The partitions are read last, and from a broker whose view has just proved fresh.
-    let none_is_sound =
+    let none_is_up_to_date =
         || ClusterError::Unanswered("No broker answers with the present metadata.".to_owned());
-    let source = cluster.only_at(sound.first().ok_or_else(none_is_sound)?.address.clone());
+    let source = cluster.only_at(up_to_date.first().ok_or_else(none_is_up_to_date)?.address.clone());
     let (metadata, reassignments) = try_join(source.metadata(None), source.list_reassignments()).await?;
     if let Some(error) = metadata.topics.values().find_map(|topic| topic.as_ref().err()) {
         return Err(error.clone());
@@ -170,7 +170,7 @@ pub(crate) async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<F
             "The cluster knows no node with this id.".to_owned(),
         ));
     }
-    let min_isrs = highest_min_isrs(cluster, &sound, &topics_in_sync_on(&metadata, node)).await?;
+    let min_isrs = highest_min_isrs(cluster, &up_to_date, &topics_in_sync_on(&metadata, node)).await?;
     // A topic without `node` in an ISR, or one that was just deleted, gets the min ISR 0, which always holds.
     findings.sets = ReplicaSet::of_partitions(&metadata, &reassignments, |topic| {
         min_isrs.get(topic).copied().unwrap_or(0)
@@ -179,9 +179,9 @@ pub(crate) async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<F
 
     // ACLs may hide topics from the metadata. The log directories still show them.
     if metadata.brokers.iter().any(|broker| broker.id == node) {
-        let log_dirs = match findings.sound_brokers.contains(&node) {
+        let log_dirs = match findings.up_to_date_brokers.contains(&node) {
             true => own_log_dirs?,
-            false => log_dirs_around(cluster, &sound, own_log_dirs, &source).await?,
+            false => log_dirs_around(cluster, &up_to_date, own_log_dirs, &source).await?,
         };
         findings.hidden_topics = source.hidden_topics(&metadata, log_dirs.iter()).await?;
     }
@@ -227,12 +227,12 @@ async fn log_dirs_of(cluster: &Cluster, broker: &Node) -> ClusterResult<Vec<LogD
 
 /// Returns the log directories from which to learn the topics of a broker that has failed its probe.
 ///
-/// `own` is that broker's answer, which may be incomplete. The directories of the sound brokers are added,
-/// because they show the shared topics. A topic on no sound broker shows only in `own`. So if `own` is an
+/// `own` is that broker's answer, which may be incomplete. The directories of `up_to_date` are added,
+/// because they show the shared topics. A topic on none of them shows only in `own`. So if `own` is an
 /// error, this fails unless the user may describe all topics, in which case no topic is hidden.
 async fn log_dirs_around(
     cluster: &Cluster,
-    sound: &[&Node],
+    up_to_date: &[&Node],
     own: ClusterResult<Vec<LogDir>>,
     source: &Cluster,
 ) -> ClusterResult<Vec<LogDir>> {
@@ -246,7 +246,7 @@ async fn log_dirs_around(
             return Err(ClusterError::Unanswered(reason.to_owned()));
         }
     }
-    let others = try_join_all(sound.iter().map(|broker| log_dirs_of(cluster, broker))).await?;
+    let others = try_join_all(up_to_date.iter().map(|broker| log_dirs_of(cluster, broker))).await?;
     Ok(others.into_iter().chain(own).flatten().collect())
 }
 

@@ -1,6 +1,4 @@
 //! Asks all parts of a cluster side by side, so that one that is silent hides no other.
-//!
-//! A *report* is kavka's own addition to a response, in which a node lists its troubles.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

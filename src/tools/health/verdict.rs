@@ -1,7 +1,7 @@
 //! Judges whether a node can stop, and names what is in the way. Pure.
 //!
-//! A *set* is the replicas of a partition, or the voters of the metadata quorum. It has a *spare* if it has
-//! more members than it requires in sync.
+//! The replicas of a partition and the voters of the metadata quorum are both a `ReplicaSet`. It has a member
+//! to spare if it has more than it requires in sync.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ pub(crate) struct Findings {
     /// The replicas of each partition, and the voters of the metadata quorum if the node is one of them.
     pub(super) sets: Vec<ReplicaSet>,
     /// The brokers that have just shown that they run and follow the controller.
-    pub(super) sound_brokers: BTreeSet<i32>,
+    pub(super) up_to_date_brokers: BTreeSet<i32>,
     /// The others that are not fenced, each with the reason.
     pub(super) doubtful_brokers: BTreeMap<i32, String>,
     /// The topics that the node may hold, but that this user may not describe.
@@ -49,9 +49,9 @@ impl Verdict {
             let is_partition = set.partition.is_some();
             if is_partition {
                 // A broker that has died stays in the ISR until the controller or the leader notices, so of
-                // the other brokers only the sound ones count.
+                // the other brokers only the up-to-date ones count.
                 set.in_sync
-                    .retain(|id| *id == node || findings.sound_brokers.contains(id));
+                    .retain(|id| *id == node || findings.up_to_date_brokers.contains(id));
             } else if set.members.contains(&node) && !set.in_sync.contains(&node) {
                 // `needs` ignores a node that is not in sync. But a voter that is behind still votes, so it
                 // is added here, and the others must be a majority without it.
@@ -178,12 +178,12 @@ mod verdict_test {
         }
     }
 
-    fn verdict(sets: Vec<ReplicaSet>, sound: &[i32], accepts_no_spare: bool) -> Verdict {
-        let sound_brokers = sound.iter().copied().collect();
+    fn verdict(sets: Vec<ReplicaSet>, up_to_date: &[i32], accepts_no_spare: bool) -> Verdict {
+        let up_to_date_brokers = up_to_date.iter().copied().collect();
         Verdict::of(
             Findings {
                 sets,
-                sound_brokers,
+                up_to_date_brokers,
                 ..Findings::default()
             },
             1,
@@ -193,7 +193,7 @@ mod verdict_test {
 
     #[test]
     fn only_replicas_of_sound_brokers_count() {
-        for (in_sync, sound, can_stop) in [
+        for (in_sync, up_to_date, can_stop) in [
             (&[1, 2, 3][..], &[1, 2, 3][..], true),
             (&[1, 2], &[1, 2, 3], false),
             (&[1, 2, 3], &[1, 2], false),
@@ -201,11 +201,11 @@ mod verdict_test {
             (&[1, 2], &[2, 3], false),
             (&[2, 3], &[1, 2, 3], true),
         ] {
-            let verdict = verdict(vec![partition(&[1, 2, 3], in_sync)], sound, false);
+            let verdict = verdict(vec![partition(&[1, 2, 3], in_sync)], up_to_date, false);
             assert_eq!(
                 (verdict.can_stop(), verdict.needs_a_person()),
                 (can_stop, false),
-                "{in_sync:?} {sound:?}"
+                "{in_sync:?} {up_to_date:?}"
             );
         }
     }

@@ -1,7 +1,7 @@
 //! Reads partitions to their ends, one after the other, and lists the matches.
 //!
 //! It holds one fetch at a time, and hands its lines on in small pieces. What it cannot read does not end
-//! it, but is kept in `Tally` as a *gap*, so that nobody is told that a record does not exist when it may.
+//! it, but is noted in `Tally`, so that nobody is told that a record does not exist when it may.
 
 use std::io;
 use std::ops::Range;

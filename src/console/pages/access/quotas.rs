@@ -1,7 +1,7 @@
 //! The quotas of users, client ids and IP addresses.
 //!
-//! The *parts* of an entity are its user, client id or IP address. A page's URL and its form name a part as
-//! `user=NAME`, or its default as `user-default=on`.
+//! A page's URL and its form name each part of an entity as in `user=NAME`, or its default as in
+//! `user-default=on`.
 
 use futures_util::future::try_join_all;
 use maud::{Markup, html};

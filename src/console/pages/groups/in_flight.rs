@@ -1,4 +1,4 @@
-//! The records that a share group has *in flight*: delivered, but not yet accepted or given up for good. Only
+//! The records that a share group has in flight: delivered, but not yet accepted or given up for good. Only
 //! the leaders of their partitions know them.
 
 use std::collections::BTreeMap;

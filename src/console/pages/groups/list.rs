@@ -121,8 +121,6 @@ async fn summaries(visit: &Visit, listed: &[ListedGroup]) -> Vec<Summary> {
     summaries.map(Option::unwrap_or_default).collect()
 }
 
-/// The *measured* columns need a `Summary`. It is fetched only for the rows of the present page, unless the
-/// table is sorted by such a column.
 async fn table(visit: &Visit, listed: Vec<ListedGroup>) -> Markup {
     let columns = [
         TableColumn::text("Group"),

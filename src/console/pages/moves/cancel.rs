@@ -1,6 +1,4 @@
 //! Cancels reassignments. One that has begun, or got another target, since the preview is left alone.
-//!
-//! A *move* is the reassignment of one partition. Its *ends* are the replicas before it and those after it.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,6 @@
 //! The list of records, and the piece of it that the script asks for while it follows a topic.
 //!
-//! A page is one search: from a start offset in each partition, towards older or newer records, until it has
-//! `ROWS` matches or has read all. The first page starts at the *origin* that the user has chosen. A later
-//! page starts at the offsets of the *cursor* in its URL.
-//!
-//! A long search takes several requests, its *steps*, whose rows the browser's script puts together. Each
-//! step reads one *block* of at most `PARTITIONS_MAX` partitions, and hands its totals (`SoFar`) to the next.
+//! A search goes towards older or newer records, until it has `ROWS` matches or has read all.
 
 use std::ops::Range;
 
@@ -313,7 +308,7 @@ fn nothing(
     widgets::empty(title, explanation)
 }
 
-/// The newest records since the cursor. What does not fit is skipped, so the page never falls behind.
+/// The newest records since the page cursor. What does not fit is skipped, so the page never falls behind.
 pub(super) async fn follow(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "topic").await?;
     let choice = Choice::of(&visit.query, subject.topic.partitions.len())?;

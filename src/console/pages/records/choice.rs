@@ -11,10 +11,10 @@ use crate::console::reply::{ConsoleResult, Problem};
 use crate::tools::records::{Criteria, Format, Query};
 use crate::tools::shell::time;
 
-/// A page reads one *block* of at most this many partitions. Its address holds an offset for each of them,
+/// A page reads at most this many partitions. Its address holds an offset for each of them,
 /// and must stay short enough to pass through proxies.
 pub(super) const PARTITIONS_MAX: usize = 500;
-/// The parameters that hold a cursor, from which the page goes to older or to newer records.
+/// The parameters that hold a page cursor, from which the page goes to older or to newer records.
 pub(super) const BEFORE: &str = "before";
 pub(super) const AFTER: &str = "after";
 /// The parameters for the formats of the key and of the value.

@@ -1,10 +1,7 @@
 //! Where a search begins in each partition, where it has ended, and what it could not read.
 //!
-//! A page of records is the result of one search. The search has a *lane* for each chosen partition, in the
-//! order of `starts`. A `Cursor` holds an offset for each of them, and goes into the links to other pages.
-//!
-//! A long search takes several requests, its *steps*. It reads the partitions of a large topic in *blocks*,
-//! one after the other. The link to the next step carries the totals and flags of the search, as a `SoFar`.
+//! The lanes are in the order of `starts`. The link to the next step carries the totals and flags of the
+//! search, as a `SoFar`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -125,8 +122,8 @@ fn origin_offset(origin: Origin, span: &Range<i64>, offset_at_time: Option<i64>)
     }
 }
 
-/// The block in which a search goes on by itself when it has read all of the present one. Only a search for
-/// something in all partitions does that, and not the plain list of records.
+/// The partition block in which a search goes on by itself when it has read all of the present one. Only a
+/// search for something in all partitions does that, and not the plain list of records.
 fn next_block(choice: &Choice, partition_count: usize) -> Option<Range<usize>> {
     let searches_all = choice.so_far.has(SoFar::IS_FOR_ALL) && !choice.query.is_empty();
     // A page that leads back towards the origin stays in its block, because the rows of the other blocks are

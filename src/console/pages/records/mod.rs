@@ -17,6 +17,11 @@
 //! produce    the form for a new record, or for one that is sent again
 //! typed      the fields of that form, from a record and back (pure)
 //! ```
+//!
+//! A page is the result of one search, which reads each partition as a *lane*, from one end. The first page
+//! starts at the *origin* that the user has chosen, and a later one at the *page cursor* in its URL, which
+//! has an offset for each lane. A long search takes several requests, its *steps*, whose rows the browser's
+//! script puts together. A step reads one *partition block*, of at most `PARTITIONS_MAX` partitions.
 
 mod browse;
 mod choice;

@@ -186,7 +186,7 @@ impl Payload {
     /// Colours the tokens up to the bracket that closes this level, or to the end. `position` is how far the
     /// text has been written.
     ///
-    /// Nesting is tracked in two ways. An object or an array that gets a button to fold it is a *level* of
+    /// Nesting is tracked in two ways. An object or an array that gets a button to fold it is a level of
     /// its own, which a nested call writes. Any other one stays in this call, and only counts in
     /// `plain_depth`.
     ///

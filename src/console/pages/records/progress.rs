@@ -1,8 +1,8 @@
 //! What the steps of a long search have come to. Pure.
 //!
-//! One request, a *step*, searches the records of a topic for less than a second. It then offers a link to
-//! the next step, which the page's JavaScript follows at once. That link carries the totals, so the console
-//! keeps no state. A search is cancelled by not asking for its next step.
+//! A step searches for less than a second. It then offers a link to the next step, which the page's
+//! JavaScript follows at once. That link carries the totals, so the console keeps no state. A search is
+//! cancelled by not asking for its next step.
 
 use std::fmt::{self, Display};
 
@@ -25,7 +25,7 @@ pub(super) struct SoFar {
 
 impl SoFar {
     /// The user has chosen all partitions, and not one or a range. A large topic is then searched in several
-    /// *blocks* of partitions, one after the other.
+    /// partition blocks, one after the other.
     pub(super) const IS_FOR_ALL: u64 = 1;
     /// The search began in the middle of a log, so it has not looked at the offsets in the other direction.
     pub(super) const BEGAN_WITHIN: u64 = 2;

@@ -1,8 +1,5 @@
 //! Fetches for a search until its page is complete or a bound is reached. Batches are inflated off the
 //! console's thread.
-//!
-//! A search looks for the records of one page in the topic `subject`. It reads each partition as a *lane*,
-//! and plans the fetches in *rounds*. Those of one round are sent at the same time.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,11 +1,11 @@
 //! Decides which offsets are read next, and which records make a page. Pure.
 //!
-//! Each partition is a *lane* that is read from one end, towards newer or towards older records. A log can
-//! only be fetched forwards, so a search for older records goes back in *windows*: it fetches the last few
-//! offsets that are left, and then those before them.
+//! A log can only be fetched forwards, so a search for older records goes back one window of offsets at a
+//! time: it fetches the last few offsets that are left, and then those before them.
 //!
-//! The caller drives a search in *rounds*. It makes the fetches that `next_fetches` returns, and gives each
-//! answer to `absorb` or each error to `fail`. The page is complete when `next_fetches` returns none.
+//! The caller drives a search in rounds of fetches. It makes those that `next_fetches` returns at the same
+//! time, and gives each answer to `absorb` or each error to `fail`. The page is complete when `next_fetches`
+//! returns none.
 //!
 //! A page holds all matches between the offset at which a lane began and the one at which it stands.
 //! Timestamps only decide how the lanes are merged. So a page that begins where another ended neither skips
@@ -43,7 +43,7 @@ pub(super) enum Direction {
 }
 
 impl Direction {
-    /// Turns a time or an offset into its *rank*, a number that grows as the search goes on. `!` reverses the
+    /// Turns a time or an offset into a number that grows as the search goes on. `!` reverses the
     /// order as a minus would, but cannot overflow.
     fn rank(self, value: i64) -> i64 {
         if self == Self::Newer { value } else { !value }

@@ -72,8 +72,6 @@ async fn latest_of(
     all
 }
 
-/// To *measure* a row is to ask the registry for its latest version. That is done only for the rows of this
-/// page, unless the table is sorted by a measured column.
 async fn table(visit: &Visit, registry: &RegistryClient, subjects: &[String]) -> Markup {
     let columns = [
         TableColumn::text("Subject"),

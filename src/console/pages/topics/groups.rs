@@ -43,8 +43,7 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Sets `outside` and `lag`. A span reaches from the first offset of a partition to its end. `lag` is a
-    /// sum that also counts its unknown terms.
+    /// Sets `outside` and `lag`, which is a sum that also counts its unknown terms.
     fn measure(&mut self, spans: &BTreeMap<TopicPartition, Range<i64>>) {
         for (id, offset) in &self.offsets {
             if let (Some(offset), Some(span)) = (*offset, spans.get(id)) {

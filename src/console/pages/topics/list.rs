@@ -96,8 +96,6 @@ async fn summaries(visit: &Visit, brokers: &[Node], topics: &[Row<'_>]) -> Vec<S
     }))
 }
 
-/// To *measure* a row is to ask the brokers for its `Summary`. That is done only for the rows of this page,
-/// unless the table is sorted by a measured column.
 async fn table(visit: &Visit, brokers: &[Node], topics: Vec<Row<'_>>) -> Markup {
     let columns = [
         TableColumn::text("Topic"),

@@ -1,5 +1,4 @@
-//! The topic that a page is about, called its *subject*, and the tabs and links that such pages share. The
-//! URL names the topic. This has nothing to do with the subjects of a schema registry.
+//! The topic that a page's URL names, and the tabs and links that such pages share.
 
 use maud::{Markup, html};
 

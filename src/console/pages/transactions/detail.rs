@@ -147,7 +147,6 @@ async fn open_parts(
     partitions.iter().map(open_part).collect()
 }
 
-/// To *measure* rows is to fetch the values of their last two columns from the partitions' leaders.
 async fn table(visit: &Visit, transaction: &DescribedTransaction) -> Markup {
     let mut partitions = transaction.partitions.clone();
     partitions.stable_sort();

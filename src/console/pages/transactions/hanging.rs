@@ -23,7 +23,7 @@ pub(super) struct Hanging {
     pub(super) remark: Markup,
 }
 
-/// Each kavka broker tells in its *report* which transactions are open in its partitions. The coordinators
+/// Each kavka broker tells in its report which transactions are open in its partitions. The coordinators
 /// are then asked which of those they own.
 pub(super) async fn of(visit: &Visit, brokers: &[Node]) -> Hanging {
     let cluster = visit.cluster_with_short_timeouts();

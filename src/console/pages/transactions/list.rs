@@ -100,8 +100,6 @@ async fn describe(visit: &Visit, brokers: &[Node], rows: &[Row<'_>]) -> Vec<Opti
     )
 }
 
-/// The *measured* columns take DescribeTransactions. It is sent only for the rows of the present page, unless
-/// the table is sorted by such a column.
 async fn table(visit: &Visit, brokers: &[Node], rows: Vec<Row<'_>>) -> Markup {
     let columns = [
         TableColumn::text("Transactional id"),

@@ -1,7 +1,4 @@
 //! Findings about moves that do not end, and about the throttles and cordons that moves leave behind. Pure.
-//!
-//! A *move* is the reassignment of a partition. A *cordon* keeps new replicas off a log directory. A
-//! finding's `step` adds a piece of advice, and `run` adds a command to it, which is only shown to the user.
 
 use std::collections::{BTreeMap, BTreeSet};
 

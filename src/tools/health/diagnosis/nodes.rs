@@ -1,8 +1,7 @@
 //! Findings about the quorum, and about brokers that do not serve. Pure.
 //!
-//! `case.reported()` gives the troubles that the nodes report themselves. A finding's advice is a list of
-//! steps, and `run` only adds a command for the user to the last `step`. A *silent* broker is not fenced but
-//! has not answered, and a silent voter has not fetched lately.
+//! A broker is called silent if it is not fenced but has not answered, and a voter if it has not fetched
+//! lately.
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};

@@ -1,6 +1,4 @@
 //! Findings about share groups that give up records, or cannot write their dead letters. Pure.
-//!
-//! A *dead letter* is a record that a share group has given up. It goes to the group's dead-letter topic.
 
 use std::collections::BTreeSet;
 
