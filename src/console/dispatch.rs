@@ -258,12 +258,7 @@ impl Console {
 
     fn login_page(&self, page: &LoginPage<'_>) -> Response {
         let status = page.failure.map_or(StatusCode::UNAUTHORIZED, Problem::status);
-        // The porch is the frame without navigation, for a page before the login.
-        let reloads_itself = false;
-        responses::html(
-            status,
-            layout::porch("Log in", page.of(&self.entrance), reloads_itself),
-        )
+        responses::html(status, layout::login_page(page.of(&self.entrance)))
     }
 }
 

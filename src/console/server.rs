@@ -15,7 +15,6 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use maud::html;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::{LocalSet, spawn_local};
@@ -205,13 +204,7 @@ async fn respond(site: &Site, console: Option<Rc<Console>>, request: Request) ->
         return responses::redirect(&site.path(), None);
     }
     let Some(console) = console else {
-        // The porch is the frame of a page without navigation.
-        let reloads_itself = true;
-        let text = html! { p { "The node is starting. This page goes on when it serves its clients." } };
-        return responses::html(
-            StatusCode::SERVICE_UNAVAILABLE,
-            layout::porch("One moment", text, reloads_itself),
-        );
+        return responses::html(StatusCode::SERVICE_UNAVAILABLE, layout::starting_page());
     };
     match addresses::check_connection_limits(&console, browser) {
         Ok(()) => console.respond(browser, peer, request).await,

@@ -169,7 +169,7 @@ fn link(path: &'static str, resource: &ConfigResource, key: &str) -> Link {
 }
 
 /// One config, as the page's URL names it.
-struct Subject<'a> {
+struct NamedConfig<'a> {
     resource: ConfigResource,
     key: &'a str,
     /// The page that lists the config.
@@ -180,7 +180,7 @@ struct Subject<'a> {
     own_source: ConfigSource,
 }
 
-impl<'a> Subject<'a> {
+impl<'a> NamedConfig<'a> {
     fn of(visit: &'a Visit) -> ConsoleResult<Self> {
         let key = visit.query.required("key")?;
         let query = &visit.query;
@@ -265,45 +265,45 @@ impl<'a> Subject<'a> {
 }
 
 async fn form(visit: &Visit) -> ConsoleResult {
-    let subject = Subject::of(visit)?;
-    let entries = entries_of(visit, &subject.resource).await?;
-    let entry = subject.entry_in(&entries)?;
-    if needs_listener_prefix(subject.key) {
-        return Ok(subject.choice_of_listener(&entries).into());
+    let config = NamedConfig::of(visit)?;
+    let entries = entries_of(visit, &config.resource).await?;
+    let entry = config.entry_in(&entries)?;
+    if needs_listener_prefix(config.key) {
+        return Ok(config.choice_of_listener(&entries).into());
     }
     // "Return to the default" deletes this key from this topic, broker or group. So it is offered only if the
     // value is set there, and under this very key. The synonyms name the keys that the value can come from.
-    let is_own = entry.config_source == subject.own_source as i8
+    let is_own = entry.config_source == config.own_source as i8
         && entry
             .synonyms
             .iter()
-            .any(|synonym| synonym.name.as_str() == subject.key);
+            .any(|synonym| synonym.name.as_str() == config.key);
     let buttons = |label| {
         html! {
             .buttons {
                 button.primary { (label) }
-                @if is_own { a.button href=(subject.link("config-preview")) { "Return to the default" } }
-                a.button href=(subject.list_page) { "Cancel" }
+                @if is_own { a.button href=(config.link("config-preview")) { "Return to the default" } }
+                a.button href=(config.list_page) { "Cancel" }
             }
         }
     };
     let typed = visit.query.exact("value").or(entry.value.as_deref());
-    Ok(subject.page(html! {
+    Ok(config.page(html! {
         (widgets::facts(&[
-            ("Now", value(subject.key, entry.value.as_deref(), entry.is_sensitive)),
+            ("Now", value(config.key, entry.value.as_deref(), entry.is_sensitive)),
             ("Set for", source(entry.config_source)),
         ]))
         // The preview gets the value in its URL. A secret must not stand there, so it is posted at once.
         @if entry.is_sensitive {
-            (forms::post(visit, &subject.link("config"), html! {
+            (forms::post(visit, &config.link("config"), html! {
                 (forms::field("New value", None, html! { textarea name="value" rows="3" autocomplete="off" spellcheck="false" required {} }))
                 (buttons("Change it"))
             }))
         } @else {
             form.stack action=(Link::to("config-preview")) {
                 // A form with GET replaces the query of its action, so hidden fields name the config.
-                @for (key, value) in subject.link("config-preview").query() { input type="hidden" name=(key) value=(value); }
-                (forms::field("New value", hint(subject.key), html! { input name="value" value=[typed] spellcheck="false" autofocus; }))
+                @for (key, value) in config.link("config-preview").query() { input type="hidden" name=(key) value=(value); }
+                (forms::field("New value", hint(config.key), html! { input name="value" value=[typed] spellcheck="false" autofocus; }))
                 (buttons("Preview"))
             }
         }
@@ -323,21 +323,21 @@ fn hint(key: &str) -> Option<&'static str> {
 
 /// Shows the value now and afterwards. If the URL has no new value, the config is to return to its default.
 async fn preview(visit: &Visit) -> ConsoleResult {
-    let subject = Subject::of(visit)?;
-    let entries = entries_of(visit, &subject.resource).await?;
-    let entry = subject.entry_in(&entries)?;
+    let config = NamedConfig::of(visit)?;
+    let entries = entries_of(visit, &config.resource).await?;
+    let entry = config.entry_in(&entries)?;
     let new = visit.query.exact("value").map(str::trim);
     // The synonyms are the places that give this config a value, in the order of their precedence. A deletion
-    // removes the one with this key and the subject's own source, and the first of the rest then holds.
+    // removes the one with this key and the config's own source, and the first of the rest then holds.
     let inherited = entry
         .synonyms
         .iter()
-        .find(|synonym| synonym.source != subject.own_source as i8 || synonym.name != entry.name);
+        .find(|synonym| synonym.source != config.own_source as i8 || synonym.name != entry.name);
     let after = match (new, inherited) {
         (Some(new), _) => {
             // The user has just typed this value, so there is nothing to hide.
             let is_sensitive = false;
-            value(subject.key, Some(new), is_sensitive)
+            value(config.key, Some(new), is_sensitive)
         }
         (None, Some(synonym)) => html! {
             (value(&synonym.name, synonym.value.as_deref(), entry.is_sensitive))
@@ -345,14 +345,14 @@ async fn preview(visit: &Visit) -> ConsoleResult {
         },
         (None, None) => html! { "the default" },
     };
-    let warning = warning(subject.key);
+    let warning = warning(config.key);
     // The way back leads to the form, which keeps what was typed.
     let back = match new {
-        Some(new) => subject.link("config").with("value", new),
-        None => subject.link("config"),
+        Some(new) => config.link("config").with("value", new),
+        None => config.link("config"),
     };
-    Ok(subject.page(forms::post(visit, &subject.link("config"), html! {
-        (widgets::facts(&[("Now", value(subject.key, entry.value.as_deref(), entry.is_sensitive)), ("Afterwards", after)]))
+    Ok(config.page(forms::post(visit, &config.link("config"), html! {
+        (widgets::facts(&[("Now", value(config.key, entry.value.as_deref(), entry.is_sensitive)), ("Afterwards", after)]))
         @match new {
             Some(new) => { input type="hidden" name="value" value=(new); },
             None => { input type="hidden" name="default" value="true"; },
@@ -393,8 +393,8 @@ fn warning(key: &str) -> Option<&'static str> {
 }
 
 async fn change(visit: &Visit) -> ConsoleResult {
-    let subject = Subject::of(visit)?;
-    let key = subject.key.to_owned();
+    let config = NamedConfig::of(visit)?;
+    let key = config.key.to_owned();
     let (change, done) = match visit.form.exact("default") {
         Some(_) => (ConfigChange::Delete(key), "has returned to its default"),
         None => {
@@ -405,10 +405,10 @@ async fn change(visit: &Visit) -> ConsoleResult {
     };
     visit
         .cluster
-        .alter_configs_of(&subject.resource, vec![change])
+        .alter_configs_of(&config.resource, vec![change])
         .await
-        .explain_denial(&[need(AlterConfigs, &subject.resource)])?;
+        .explain_denial(&[need(AlterConfigs, &config.resource)])?;
     // This waits briefly for all nodes to apply the change, so that the next page shows it.
     visit.cluster.settle().await;
-    Ok(Reply::Done(subject.list_page, format!("{} {done}.", subject.key)))
+    Ok(Reply::Done(config.list_page, format!("{} {done}.", config.key)))
 }

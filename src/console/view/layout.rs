@@ -166,10 +166,19 @@ pub(crate) fn page(frame: &Frame<'_>, page: Page) -> Markup {
     document(&page.title, body)
 }
 
-/// A page without navigation, for the login and for the time before the console is ready. If it `waits`, the
-/// script asks for it again each second. The page then also has `data-failed`, which makes the script reload
-/// the whole page once it gets an answer that is no server error, instead of replacing the live parts.
-pub(crate) fn porch(title: &str, content: Markup, waits: bool) -> Markup {
+pub(crate) fn login_page(content: Markup) -> Markup {
+    porch("Log in", content, false)
+}
+
+pub(crate) fn starting_page() -> Markup {
+    let text = html! { p { "The node is starting. This page goes on when it serves its clients." } };
+    porch("One moment", text, true)
+}
+
+/// A page without navigation. If it `waits`, the script asks for it again each second. The page then also has
+/// `data-failed`, which makes the script reload the whole page once it gets an answer that is no server
+/// error, instead of replacing the live parts.
+fn porch(title: &str, content: Markup, waits: bool) -> Markup {
     let body = html! {
         main.porch data-refresh=[waits.then_some(1)] data-failed[waits] {
             p.brand { (brand()) }

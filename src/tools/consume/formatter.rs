@@ -8,7 +8,8 @@ use crate::cluster_client::consumer::ConsumerRecord;
 use crate::cluster_client::producer::Headers;
 use crate::record::TimestampType;
 use crate::tools::record_json::{self, DecodeError, FieldReader, Json, name_transaction_status};
-use crate::tools::records::{Decoder, Draft, Format, Part, json_line, plain_text};
+use crate::tools::records::json_line::{self, RecordBytes};
+use crate::tools::records::{Decoder, Draft, Format, Part, plain_text};
 
 pub(super) const DEFAULT_CLASS: &str = "org.apache.kafka.tools.consumer.DefaultMessageFormatter";
 
@@ -282,8 +283,7 @@ fn write_json(
     let Deserializers { key, value, headers } = *deserializers;
     // `ByteArray` changes no bytes, so the record need not be copied.
     if [key, value, headers] == [Deserializer::ByteArray; 3] {
-        let is_deserialized = false;
-        return Ok(json_line::write(record, decoder, is_deserialized, out)?);
+        return Ok(json_line::write(record, decoder, RecordBytes::Original, out)?);
     }
     // A `Draft` is an owned copy of the key, the value and the headers.
     let original = Draft::of(&record.fields);
@@ -294,15 +294,14 @@ fn write_json(
     for (_, header_bytes) in &mut texts.headers {
         replace_by_text(headers, header_bytes)?;
     }
-    let is_deserialized = texts != original;
+    let bytes = match texts == original {
+        true => RecordBytes::Original,
+        false => RecordBytes::Deserialized,
+    };
     let mut header_buffer = Headers::default();
     let fields = texts.record(record.timestamp, &mut header_buffer).raw();
-    Ok(json_line::write(
-        &ConsumerRecord { fields, ..*record },
-        decoder,
-        is_deserialized,
-        out,
-    )?)
+    let record = ConsumerRecord { fields, ..*record };
+    Ok(json_line::write(&record, decoder, bytes, out)?)
 }
 
 fn replace_by_text(deserializer: Deserializer, field: &mut Option<Vec<u8>>) -> Result<(), String> {

@@ -15,7 +15,10 @@ const UNKNOWN: &str = "-";
 type Section = (String, Vec<Vec<String>>);
 
 pub(super) fn text(overview: &Overview, findings: &[Finding], shows_all: bool) -> String {
-    let rows_max = if shows_all { usize::MAX } else { ROWS_MAX };
+    let (rows_max, findings_max) = match shows_all {
+        true => (usize::MAX, usize::MAX),
+        false => (ROWS_MAX, diagnosis::FINDINGS_OF_A_KIND_SHOWN_MAX),
+    };
     let verdict = match diagnosis::worst_level(findings) {
         Some(Level::Trouble) => "there is trouble",
         Some(Level::Unread) => "no trouble was seen, but not everything could be read",
@@ -28,7 +31,7 @@ pub(super) fn text(overview: &Overview, findings: &[Finding], shows_all: bool) -
         "Cluster {}: {verdict}.\n",
         overview.cluster_id.as_deref().unwrap_or(UNKNOWN)
     );
-    for (shown, left_out) in diagnosis::by_kind(findings, shows_all) {
+    for (shown, left_out) in diagnosis::by_kind(findings, findings_max) {
         text.extend(shown.iter().map(finding));
         if left_out > 0 {
             text.push_str(&format!("\n{}\n", more(left_out)));

@@ -44,11 +44,7 @@ impl Layout {
         out: &mut Vec<u8>,
     ) -> io::Result<()> {
         if self == Self::Json {
-            // With `true`, the line would say `"deserialized":true`, and could not be sent to a topic again.
-            // That mark is for bytes that one of Kafka's deserializers has replaced by text. A listing uses
-            // no such deserializer, and `decoder` only chooses how the record's own bytes are shown.
-            let is_deserialized = false;
-            return json_line::write(record, decoder, is_deserialized, out);
+            return json_line::write(record, decoder, json_line::RecordBytes::Original, out);
         }
         let headers = headers_text(record);
         // A key or a value that is null has no text.

@@ -65,7 +65,7 @@ fn with_record<T>(topic: &str, draft: &Draft, work: impl FnOnce(&ConsumerRecord<
 fn line_of(topic: &str, draft: &Draft, decoder: &mut Decoder) -> String {
     let mut out = Vec::new();
     with_record(topic, draft, |record| {
-        json_line::write(record, decoder, false, &mut out)
+        json_line::write(record, decoder, json_line::RecordBytes::Original, &mut out)
     })
     .unwrap();
     String::from_utf8(out).unwrap()

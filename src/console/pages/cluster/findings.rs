@@ -7,12 +7,10 @@ use maud::{Markup, html};
 
 use crate::console::link::Link;
 use crate::console::view::{Tone, text, widgets};
-use crate::tools::health::diagnosis::{self, Finding, Level};
+use crate::tools::health::diagnosis::{self, FINDINGS_OF_A_KIND_SHOWN_MAX, Finding, Level};
 
 /// `is_all_seen` is false if the user's rights or the size of the cluster hide something from the diagnosis.
 pub(super) fn of(findings: &[Finding], is_all_seen: bool) -> Markup {
-    // Of each kind, only the first few findings are shown.
-    let shows_all = false;
     html! {
         @match diagnosis::worst_level(findings) {
             None | Some(Level::Note) if is_all_seen => (widgets::notice(Tone::Good, html! {
@@ -26,7 +24,7 @@ pub(super) fn of(findings: &[Finding], is_all_seen: bool) -> Markup {
         }
         @if !findings.is_empty() {
             section.card.findings aria-label="Findings" {
-                @for (shown, left_out) in diagnosis::by_kind(findings, shows_all) {
+                @for (shown, left_out) in diagnosis::by_kind(findings, FINDINGS_OF_A_KIND_SHOWN_MAX) {
                     @for finding in shown { (one(finding)) }
                     @if left_out > 0 {
                         div.plain { p { "There are " (text::number(left_out)) " more like this. " code { "kavka status --all" } " lists them." } }

@@ -14,7 +14,7 @@ use super::reading::{self, Bounds};
 use super::row::{COLUMN_COUNT, titles};
 use super::search::{Direction, Search};
 use crate::console::link::Link;
-use crate::console::pages::topics::subject::Subject;
+use crate::console::pages::topics::subject::NamedTopic;
 use crate::console::reply::{ConsoleResult, Reply};
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
@@ -22,22 +22,22 @@ use crate::console::visit::Visit;
 const ROWS: usize = 50;
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
-    let subject = Subject::of(visit, "topic").await?;
-    let controls = controls(visit, &subject);
-    let page = match search_one_step(visit, &subject).await {
+    let topic = NamedTopic::of(visit, "topic").await?;
+    let controls = controls(visit, &topic);
+    let page = match search_one_step(visit, &topic).await {
         Ok((choice, found)) => {
-            let list = list(visit, &subject, &choice, &found);
-            subject.tab(visit, "Records", html! { (controls) (list) })
+            let list = list(visit, &topic, &choice, &found);
+            topic.tab(visit, "Records", html! { (controls) (list) })
         }
-        Err(problem) => subject.tab(visit, "Records", controls).failed(problem),
+        Err(problem) => topic.tab(visit, "Records", controls).failed(problem),
     };
     Ok(page.into())
 }
 
 /// Returns what the URL asks for, and what was found of it within the bounds of one request.
-async fn search_one_step(visit: &Visit, subject: &Subject<'_>) -> ConsoleResult<(Choice, Found)> {
-    let choice = Choice::of(&visit.query, subject.topic.partitions.len())?;
-    let (starts, decoder) = tokio::join!(starts(visit, subject, &choice), reading::decoder(visit));
+async fn search_one_step(visit: &Visit, topic: &NamedTopic<'_>) -> ConsoleResult<(Choice, Found)> {
+    let choice = Choice::of(&visit.query, topic.metadata.partitions.len())?;
+    let (starts, decoder) = tokio::join!(starts(visit, topic, &choice), reading::decoder(visit));
     let ranges = starts
         .iter()
         .map(|start| (start.partition.clone(), start.towards(choice.direction)));
@@ -54,7 +54,7 @@ async fn search_one_step(visit: &Visit, subject: &Subject<'_>) -> ConsoleResult<
         free_rows,
     );
     let (search, was_stopped) =
-        reading::run(visit, subject, search, choice.isolation_level, &Bounds::OF_A_PAGE).await?;
+        reading::run(visit, topic, search, choice.isolation_level, &Bounds::OF_A_PAGE).await?;
     let found = Found {
         starts,
         search,
@@ -83,9 +83,9 @@ fn goes_up(choice: &Choice) -> bool {
 
 /// The rows that this step has found, below the warnings about what was not read and the search's progress.
 /// `#gaps-since` starts empty: the script fills it with the warnings of `follow`.
-fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) -> Markup {
+fn list(visit: &Visit, topic: &NamedTopic<'_>, choice: &Choice, found: &Found) -> Markup {
     let first_page = first_page_at("records", &visit.here);
-    let partition_count = subject.topic.partitions.len();
+    let partition_count = topic.metadata.partitions.len();
     let next_step = found.next_step(choice, &first_page, partition_count);
     let total = found.so_far(choice);
     let mut read_partitions = choice.partitions.clone();
@@ -95,7 +95,7 @@ fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) ->
     }
     // Once the search has ended, a link leads to the partitions that it has not read.
     let elsewhere = if read_partitions.len() < partition_count && next_step.is_none() {
-        other_partitions(subject, choice, &first_page)
+        other_partitions(topic, choice, &first_page)
     } else {
         None
     };
@@ -106,7 +106,7 @@ fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) ->
         "Oldest first"
     };
     let content = html! {
-        (table(visit, subject, choice, found, &first_page))
+        (table(visit, topic, choice, found, &first_page))
         #nothing {
             @if total.matches == 0 {
                 (nothing(choice, found, &read_partitions, partition_count, elsewhere.as_ref()))
@@ -131,7 +131,7 @@ fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) ->
     }
 }
 
-fn table(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found, first_page: &Link) -> Markup {
+fn table(visit: &Visit, topic: &NamedTopic<'_>, choice: &Choice, found: &Found, first_page: &Link) -> Markup {
     let is_upwards = goes_up(choice);
     let mut rows = Vec::from_iter(found.search.rows());
     if is_upwards {
@@ -145,7 +145,7 @@ fn table(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found, f
     html! {
         .records.goes-up[is_upwards] hidden[rows.is_empty()] {
             (widgets::table_below(titles(choice.origin == Origin::Newest, in_reverse_order), html! {
-                @for row in &rows { (row.in_table(subject.name, &visit.query)) }
+                @for row in &rows { (row.in_table(topic.name, &visit.query)) }
             }))
         }
     }
@@ -236,8 +236,8 @@ fn named(partitions: &Range<usize>) -> String {
 }
 
 /// A link to the same search in further partitions, unless this page has all.
-fn other_partitions(subject: &Subject<'_>, choice: &Choice, first_page: &Link) -> Option<Markup> {
-    let next = choice.other_partitions(subject.topic.partitions.len())?;
+fn other_partitions(topic: &NamedTopic<'_>, choice: &Choice, first_page: &Link) -> Option<Markup> {
+    let next = choice.other_partitions(topic.metadata.partitions.len())?;
     let link = match next.start {
         0 => first_page.clone().without("partition"),
         _ => first_page.clone().with("partition", block_name(&next)),
@@ -310,9 +310,9 @@ fn nothing(
 
 /// The newest records since the page cursor. What does not fit is skipped, so the page never falls behind.
 pub(super) async fn follow(visit: &Visit) -> ConsoleResult {
-    let subject = Subject::of(visit, "topic").await?;
-    let choice = Choice::of(&visit.query, subject.topic.partitions.len())?;
-    let starts = starts(visit, &subject, &choice).await;
+    let topic = NamedTopic::of(visit, "topic").await?;
+    let choice = Choice::of(&visit.query, topic.metadata.partitions.len())?;
+    let starts = starts(visit, &topic, &choice).await;
     let ranges = starts
         .iter()
         .map(|start| (start.partition.clone(), start.towards(Direction::Newer)));
@@ -325,14 +325,8 @@ pub(super) async fn follow(visit: &Visit) -> ConsoleResult {
         decoder,
         ROWS,
     );
-    let (search, was_stopped) = reading::run(
-        visit,
-        &subject,
-        search,
-        choice.isolation_level,
-        &Bounds::OF_A_POLL,
-    )
-    .await?;
+    let (search, was_stopped) =
+        reading::run(visit, &topic, search, choice.isolation_level, &Bounds::OF_A_POLL).await?;
     let found = Found {
         starts,
         search,
@@ -343,7 +337,7 @@ pub(super) async fn follow(visit: &Visit) -> ConsoleResult {
         .live #gaps-since { (found.gaps(&choice)) }
         table #arrived data-next=(visit.here.clone().with(AFTER, next)) {
             tbody {
-                @for row in found.search.rows() { (row.in_table(subject.name, &visit.query)) }
+                @for row in found.search.rows() { (row.in_table(topic.name, &visit.query)) }
                 @if skipped > 0 {
                     tr.skipped { td colspan=(COLUMN_COUNT) {
                         "The topic is too fast to show it all. Skipped here: "

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::choice::{FORMATS, PARTITIONS_MAX, block_name, formats_of};
 use crate::console::link::Link;
-use crate::console::pages::topics::subject::Subject;
+use crate::console::pages::topics::subject::NamedTopic;
 use crate::console::view::forms;
 use crate::console::visit::Visit;
 use crate::tools::records::Format;
@@ -17,8 +17,7 @@ const ORIGINS: [(&str, &str); 4] = [
 ];
 const ISOLATIONS: [(&str, &str); 2] = [("all", "All records"), ("committed", "Committed only")];
 
-/// `subject` is the topic that the page is about.
-pub(super) fn controls(visit: &Visit, subject: &Subject<'_>) -> Markup {
+pub(super) fn controls(visit: &Visit, topic: &NamedTopic<'_>) -> Markup {
     let select = |label, name: &str, options: &[(&str, &str)]| {
         forms::field(label, None, forms::select(name, options, visit.query.text(name)))
     };
@@ -38,12 +37,12 @@ pub(super) fn controls(visit: &Visit, subject: &Subject<'_>) -> Markup {
             }
         }
     };
-    let names = partition_names(subject.topic.partitions.len(), visit.query.text("partition"));
+    let names = partition_names(topic.metadata.partitions.len(), visit.query.text("partition"));
     let mut partition_options = vec![("", "All")];
     partition_options.extend(names.iter().map(|name| (name.as_str(), name.as_str())));
     html! {
         form.finder role="search" action=(Link::to("records")) {
-            input type="hidden" name="topic" value=(subject.name);
+            input type="hidden" name="topic" value=(topic.name);
             .controls.wanted {
                 (input("Text", "q", "In key, value or headers"))
                 (input("Key", "key", "The whole key"))

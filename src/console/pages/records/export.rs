@@ -11,7 +11,7 @@ use tokio::task::spawn_local;
 use super::choice::{Choice, Origin};
 use super::reading::{decoder, fetch, problem_of};
 use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::console::pages::topics::subject::Subject;
+use crate::console::pages::topics::subject::NamedTopic;
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::visit::Visit;
 use crate::io::http::ConnectionPulse;
@@ -22,12 +22,12 @@ use crate::tools::records::{Layout, Scan, ScanStart};
 const PIECES_AHEAD_MAX: usize = 2;
 
 pub(super) async fn start(visit: &Visit) -> ConsoleResult {
-    let subject = Subject::of(visit, "topic").await?;
+    let topic = NamedTopic::of(visit, "topic").await?;
     let (layout, extension) = match visit.query.text("as") {
         Some("csv") => (Layout::Csv, "csv"),
         _ => (Layout::Json, "jsonl"),
     };
-    let scan = scan_of(visit, &subject, layout).await?;
+    let scan = scan_of(visit, &topic, layout).await?;
     let busy = |_| Problem::unavailable("Other exports are running. Try again when one has ended.");
     let permit = visit.console.exports.clone().try_acquire_owned().map_err(busy)?;
     let (sender, mut pieces) = mpsc::channel::<io::Result<Bytes>>(PIECES_AHEAD_MAX);
@@ -59,7 +59,7 @@ pub(super) async fn start(visit: &Visit) -> ConsoleResult {
         drop(permit);
     });
     let body = Body::from_stream(poll_fn(move |context| pieces.poll_recv(context)));
-    Ok(Reply::Stream(format!("{}.{extension}", subject.name), body))
+    Ok(Reply::Stream(format!("{}.{extension}", topic.name), body))
 }
 
 /// Returns the function through which the scan passes each piece of the file to the response.
@@ -93,14 +93,14 @@ async fn break_connection(sender: &mpsc::Sender<io::Result<Bytes>>, reason: Stri
 
 /// Makes a trial fetch. A refusal must be shown as a page, which is no longer possible once the file has
 /// begun.
-async fn require_read_permission(visit: &Visit, subject: &Subject<'_>) -> ConsoleResult<()> {
-    let partitions = &subject.topic.partitions;
+async fn require_read_permission(visit: &Visit, topic: &NamedTopic<'_>) -> ConsoleResult<()> {
+    let partitions = &topic.metadata.partitions;
     let with_leader = partitions.iter().find(|partition| partition.leader.is_some());
     let index = with_leader.map_or(0, |partition| partition.index);
     let (offset, bytes_max) = (0, 1);
     match fetch(
         visit,
-        subject,
+        topic,
         index,
         offset,
         bytes_max,
@@ -108,15 +108,15 @@ async fn require_read_permission(visit: &Visit, subject: &Subject<'_>) -> Consol
     )
     .await
     {
-        Err(error) if error.code() == ErrorCode::TopicAuthorizationFailed => Err(problem_of(&error, subject)),
+        Err(error) if error.code() == ErrorCode::TopicAuthorizationFailed => Err(problem_of(&error, topic)),
         _ => Ok(()),
     }
 }
 
-async fn scan_of(visit: &Visit, subject: &Subject<'_>, layout: Layout) -> ConsoleResult<Scan> {
-    let all = subject.topic.partitions.as_slice();
+async fn scan_of(visit: &Visit, topic: &NamedTopic<'_>, layout: Layout) -> ConsoleResult<Scan> {
+    let all = topic.metadata.partitions.as_slice();
     let choice = Choice::of(&visit.query, all.len())?;
-    require_read_permission(visit, subject).await?;
+    require_read_permission(visit, topic).await?;
     // If the user has chosen no partition, `choice` has only as many as one page reads. An export reads all.
     let chosen = match visit.query.text("partition") {
         Some(_) => all.get(choice.partitions).unwrap_or(all),
@@ -124,8 +124,8 @@ async fn scan_of(visit: &Visit, subject: &Subject<'_>, layout: Layout) -> Consol
     };
     Ok(Scan {
         cluster: visit.cluster.clone(),
-        topic: subject.topic.clone(),
-        partitions: chosen.iter().map(|partition| subject.id_of(partition)).collect(),
+        topic: topic.metadata.clone(),
+        partitions: chosen.iter().map(|partition| topic.id_of(partition)).collect(),
         start: match choice.origin {
             Origin::Newest | Origin::Beginning => ScanStart::Offset(0),
             Origin::Offset(offset) => ScanStart::Offset(offset),

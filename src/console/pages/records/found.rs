@@ -16,7 +16,7 @@ use crate::common::TopicPartition;
 use crate::console::link::Link;
 use crate::console::pages::lag;
 use crate::console::pages::topics::measures::{offsets_at, spans};
-use crate::console::pages::topics::subject::Subject;
+use crate::console::pages::topics::subject::NamedTopic;
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::special_timestamps::LATEST;
@@ -50,17 +50,13 @@ impl Start {
 }
 
 /// Each partition begins at the offset in the link's cursor, or else at the origin that the user has chosen.
-pub(super) async fn starts(visit: &Visit, subject: &Subject<'_>, choice: &Choice) -> Vec<Start> {
-    let chosen = subject
-        .topic
+pub(super) async fn starts(visit: &Visit, topic: &NamedTopic<'_>, choice: &Choice) -> Vec<Start> {
+    let chosen = topic
+        .metadata
         .partitions
         .get(choice.partitions.clone())
         .unwrap_or_default();
-    let chosen = Vec::from_iter(
-        chosen
-            .iter()
-            .map(|partition| (subject.id_of(partition), partition)),
-    );
+    let chosen = Vec::from_iter(chosen.iter().map(|partition| (topic.id_of(partition), partition)));
     // With read_committed, a span ends at the last stable offset, and the rest of the log is held back. The
     // ends of the logs are read before the spans. In the other order, a record that arrives between the two
     // reads would count as held back.

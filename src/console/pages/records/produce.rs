@@ -1,7 +1,7 @@
 //! The form that produces a record: a new one, or an edited copy of an `Original` that is sent again.
 //!
-//! A new record needs Write on the topic and no other permission. `Subject` is the topic that the URL names,
-//! `Typed` holds the texts in the form's fields, and `Draft` holds the bytes that they are encoded to.
+//! A new record needs Write on the topic and no other permission. `Typed` holds the texts in the form's
+//! fields, and `Draft` holds the bytes that they are encoded to.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::common::TopicPartition;
 use crate::console::link::Link;
 use crate::console::pages::refusal::{self, Need};
 use crate::console::pages::schemas::registry_of;
-use crate::console::pages::topics::subject::Subject;
+use crate::console::pages::topics::subject::NamedTopic;
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::{Page, forms, text, widgets};
 use crate::console::visit::Visit;
@@ -32,24 +32,24 @@ use crate::tools::records::{Draft, Encoding, Format, Part};
 const SUGGESTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn form(visit: &Visit) -> ConsoleResult {
-    let subject = Subject::of(visit, "topic").await?;
-    let original = original_of(visit, &subject).await?;
+    let topic = NamedTopic::of(visit, "topic").await?;
+    let original = original_of(visit, &topic).await?;
     let typed = match &original {
         Some(original) => original.typed.clone(),
-        None => tokio::time::timeout(SUGGESTION_TIMEOUT, suggestion(visit, subject.name))
+        None => tokio::time::timeout(SUGGESTION_TIMEOUT, suggestion(visit, topic.name))
             .await
             .unwrap_or_default(),
     };
-    Ok(page(visit, &subject, &typed, original.as_ref()).into())
+    Ok(page(visit, &topic, &typed, original.as_ref()).into())
 }
 
 /// The address names a record if that is to be sent again.
-async fn original_of(visit: &Visit, subject: &Subject<'_>) -> ConsoleResult<Option<Original>> {
+async fn original_of(visit: &Visit, topic: &NamedTopic<'_>) -> ConsoleResult<Option<Original>> {
     if visit.query.text("offset").is_none() {
         return Ok(None);
     }
     let mut decoder = decoder(visit).await;
-    read(visit, subject, move |record| Original::of(record, &mut decoder))
+    read(visit, topic, move |record| Original::of(record, &mut decoder))
         .await?
         .map(Some)
 }
@@ -69,7 +69,7 @@ async fn suggestion(visit: &Visit, topic: &str) -> Typed {
     typed
 }
 
-fn page(visit: &Visit, subject: &Subject<'_>, typed: &Typed, original: Option<&Original>) -> Page {
+fn page(visit: &Visit, topic: &NamedTopic<'_>, typed: &Typed, original: Option<&Original>) -> Page {
     let sent = |name: &str| visit.form.exact(name);
     let [key, value] = &typed.parts;
     let area = |name: &str, text: &str, rows_min: usize| {
@@ -92,7 +92,7 @@ fn page(visit: &Visit, subject: &Subject<'_>, typed: &Typed, original: Option<&O
         .row {
             @if original.is_some() {
                 (forms::field("To the topic", None, html! {
-                    input name="to" value=(sent("to").unwrap_or(subject.name)) required autocomplete="off" spellcheck="false";
+                    input name="to" value=(sent("to").unwrap_or(topic.name)) required autocomplete="off" spellcheck="false";
                 }))
             }
             @let hint = original.map(|_| "In the same topic, it is the original's unless you change the key.");
@@ -104,14 +104,14 @@ fn page(visit: &Visit, subject: &Subject<'_>, typed: &Typed, original: Option<&O
         @if original.is_some() {
             label.check { input type="checkbox" name="same-time" checked[sent("same-time").is_some()]; "Keep the original's time" }
         }
-        (forms::submit("Produce", &Link::records(subject.name)))
+        (forms::submit("Produce", &Link::records(topic.name)))
     };
     let title = if original.is_some() {
         "Send a record again"
     } else {
         "Produce a record"
     };
-    subject.form_page(title, forms::post(visit, &visit.here, fields))
+    topic.form_page(title, forms::post(visit, &visit.here, fields))
 }
 
 fn encoding_fields(visit: &Visit, part: Part, typed: &TypedPart) -> Markup {
@@ -141,11 +141,11 @@ fn encoding_fields(visit: &Visit, part: Part, typed: &TypedPart) -> Markup {
 }
 
 pub(super) async fn send(visit: &Visit) -> ConsoleResult {
-    let (subject, typed) = (Subject::of(visit, "topic").await?, Typed::of(&visit.form));
-    let original = original_of(visit, &subject).await?;
-    let outcome = produce(visit, &subject, &typed, original.as_ref()).await;
+    let (topic, typed) = (NamedTopic::of(visit, "topic").await?, Typed::of(&visit.form));
+    let original = original_of(visit, &topic).await?;
+    let outcome = produce(visit, &topic, &typed, original.as_ref()).await;
     outcome.or_else(|problem| {
-        Ok(page(visit, &subject, &typed, original.as_ref())
+        Ok(page(visit, &topic, &typed, original.as_ref())
             .failed(problem)
             .into())
     })
@@ -153,18 +153,18 @@ pub(super) async fn send(visit: &Visit) -> ConsoleResult {
 
 async fn produce(
     visit: &Visit,
-    source: &Subject<'_>,
+    source: &NamedTopic<'_>,
     typed: &Typed,
     original: Option<&Original>,
 ) -> ConsoleResult {
     let other_topic = match visit.form.text("to").filter(|name| *name != source.name) {
-        Some(name) => Some(Subject::named(visit, name).await?),
+        Some(name) => Some(NamedTopic::named(visit, name).await?),
         None => None,
     };
-    let subject = other_topic.as_ref().unwrap_or(source);
+    let topic = other_topic.as_ref().unwrap_or(source);
     let draft = draft_of(visit, typed, original).await?;
     let original_in_topic = if other_topic.is_none() { original } else { None };
-    let partition = target_partition(visit, subject, &draft, original_in_topic)?;
+    let partition = target_partition(visit, topic, &draft, original_in_topic)?;
     let timestamp_ms = match original {
         Some(original) if visit.form.exact("same-time").is_some() => original.timestamp_ms,
         _ => visit.now_ms,
@@ -173,25 +173,25 @@ async fn produce(
     let record = draft.record(timestamp_ms, &mut headers);
     let offset = visit
         .cluster
-        .produce_one(&partition, subject.topic.id, &record)
+        .produce_one(&partition, topic.metadata.id, &record)
         .await;
-    let offset = offset.map_err(|error| failure_of(error, subject.name))?;
+    let offset = offset.map_err(|error| failure_of(error, topic.name))?;
     let done = format!(
         "The record is in partition {} at offset {} of {}.",
         partition.partition,
         text::number(offset),
-        subject.name
+        topic.name
     );
     // A record that was sent again is shown next. But the user may lack the permission to read this topic,
     // and then gets the empty form, as after a new record.
-    let next = if original.is_some() && can_read(visit, subject, partition.partition, offset).await {
+    let next = if original.is_some() && can_read(visit, topic, partition.partition, offset).await {
         Link::to("record")
-            .with("topic", subject.name)
+            .with("topic", topic.name)
             .with("partition", partition.partition)
             .with("offset", offset)
             .with_all(looks_of(&visit.query))
     } else {
-        Link::to("produce").with("topic", subject.name)
+        Link::to("produce").with("topic", topic.name)
     };
     Ok(Reply::Done(next, done))
 }
@@ -201,7 +201,7 @@ async fn produce(
 /// follow its original.
 fn target_partition(
     visit: &Visit,
-    subject: &Subject<'_>,
+    topic: &NamedTopic<'_>,
     draft: &Draft,
     original: Option<&Original>,
 ) -> ConsoleResult<TopicPartition> {
@@ -209,22 +209,22 @@ fn target_partition(
     let with_same_key = original.filter(|original| original.draft.parts[Part::Key as usize] == *key);
     let typed_index = visit.form.number::<i32>("partition")?;
     let partition = match typed_index.or(with_same_key.map(|original| original.partition)) {
-        Some(index) => Some(subject.partition(index)?),
-        None => choose(&subject.topic.partitions, key.as_deref()),
+        Some(index) => Some(topic.partition(index)?),
+        None => choose(&topic.metadata.partitions, key.as_deref()),
     };
     match partition {
-        Some(partition) if partition.leader.is_some() => Ok(subject.id_of(partition)),
+        Some(partition) if partition.leader.is_some() => Ok(topic.id_of(partition)),
         _ => Err(Problem::unavailable(
             "The record's partition has no leader. Nothing was sent.",
         )),
     }
 }
 
-async fn can_read(visit: &Visit, subject: &Subject<'_>, index: i32, offset: i64) -> bool {
+async fn can_read(visit: &Visit, topic: &NamedTopic<'_>, index: i32, offset: i64) -> bool {
     let bytes_max = 1;
     let trial = fetch(
         visit,
-        subject,
+        topic,
         index,
         offset,
         bytes_max,

@@ -15,7 +15,7 @@ use crate::cluster_client::consumer::{Slice, SliceRequest};
 use crate::cluster_client::{ClusterError, ClusterResult};
 use crate::console::pages::refusal::{self, Need};
 use crate::console::pages::schemas::registry_of;
-use crate::console::pages::topics::subject::Subject;
+use crate::console::pages::topics::subject::NamedTopic;
 use crate::console::reply::{ConsoleResult, Problem, ProblemKind};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
@@ -70,14 +70,14 @@ pub(super) async fn decoder(visit: &Visit) -> Decoder {
 }
 
 /// Names the permission, if reading was refused for its lack.
-pub(super) fn problem_of(error: &ClusterError, subject: &Subject<'_>) -> Problem {
-    refusal::problem(error, &[Need::Topic(AclOperation::Read, subject.name)])
+pub(super) fn problem_of(error: &ClusterError, topic: &NamedTopic<'_>) -> Problem {
+    refusal::problem(error, &[Need::Topic(AclOperation::Read, topic.name)])
 }
 
 /// Runs the search and gives it back, with true if a bound has stopped it before it was complete.
 pub(super) async fn run(
     visit: &Visit,
-    subject: &Subject<'_>,
+    topic: &NamedTopic<'_>,
     mut search: Search,
     isolation_level: IsolationLevel,
     bounds: &Bounds,
@@ -98,7 +98,7 @@ pub(super) async fn run(
         if bounds.is_reached(&search, began.elapsed()) {
             return Ok((search, true));
         }
-        let slices = fetch_round(visit, subject, &mut search, round, isolation_level).await?;
+        let slices = fetch_round(visit, topic, &mut search, round, isolation_level).await?;
         search = off_thread(permit.clone(), move || {
             for (planned, slice) in slices {
                 search.absorb(planned, slice);
@@ -113,7 +113,7 @@ pub(super) async fn run(
 /// refused, which ends the whole search.
 async fn fetch_round(
     visit: &Visit,
-    subject: &Subject<'_>,
+    topic: &NamedTopic<'_>,
     search: &mut Search,
     round: Vec<LaneFetch>,
     isolation_level: IsolationLevel,
@@ -124,7 +124,7 @@ async fn fetch_round(
         let index = lane.map_or(-1, |lane| lane.partition.partition);
         fetch(
             visit,
-            subject,
+            topic,
             index,
             planned.offset,
             planned.bytes_max,
@@ -134,7 +134,7 @@ async fn fetch_round(
     let answers = join_all(round.iter().map(ask)).await;
     let mut slices = Vec::new();
     for (planned, answer) in round.into_iter().zip(answers) {
-        match answer.map_err(|error| problem_of(&error, subject)) {
+        match answer.map_err(|error| problem_of(&error, topic)) {
             Ok(slice) => slices.push((planned, slice)),
             Err(problem) if matches!(problem.kind, ProblemKind::Denied | ProblemKind::LoggedOut) => {
                 return Err(problem);
@@ -147,18 +147,18 @@ async fn fetch_round(
 
 pub(super) async fn fetch(
     visit: &Visit,
-    subject: &Subject<'_>,
+    topic: &NamedTopic<'_>,
     index: i32,
     offset: i64,
     bytes_max: usize,
     isolation_level: IsolationLevel,
 ) -> ClusterResult<Slice> {
-    let partition = subject
+    let partition = topic
         .partition(index)
         .map_err(|_| ClusterError::from(ErrorCode::UnknownTopicOrPartition))?;
     let request = SliceRequest {
-        partition: subject.id_of(partition),
-        topic_id: subject.topic.id,
+        partition: topic.id_of(partition),
+        topic_id: topic.metadata.id,
         leader: partition.leader.ok_or(ErrorCode::LeaderNotAvailable)?,
         offset,
         bytes_max,

@@ -11,7 +11,7 @@ use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::cluster_client::consumer::{ConsumerRecord, TransactionDoubt};
 use crate::console::fields::Fields;
 use crate::console::link::Link;
-use crate::console::pages::topics::subject::Subject;
+use crate::console::pages::topics::subject::NamedTopic;
 use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::table::{Key, TableColumn, sort_keys};
 use crate::console::view::{text, widgets};
@@ -33,11 +33,11 @@ fn partition_and_offset(query: &Fields) -> ConsoleResult<(i32, i64)> {
 /// Returns what `keep` takes of the record that the page's URL names.
 pub(super) async fn read<T: Send + 'static>(
     visit: &Visit,
-    subject: &Subject<'_>,
+    topic: &NamedTopic<'_>,
     mut keep: impl FnMut(&ConsumerRecord<'_>) -> T + Send + 'static,
 ) -> ConsoleResult<T> {
     let (index, offset) = partition_and_offset(&visit.query)?;
-    let partition = subject.id_of(subject.partition(index)?);
+    let partition = topic.id_of(topic.partition(index)?);
     let missing = Problem::not_found(format!(
         "Partition {index} has no record at offset {}. Retention or compaction may have removed it, or the \
          offset may be that of a transaction's marker.",
@@ -45,14 +45,14 @@ pub(super) async fn read<T: Send + 'static>(
     ));
     let permit = visit.turn_at_heavy_work().await?;
     // A fetch of one byte brings just the batch that holds the offset.
-    let slice = match fetch(visit, subject, index, offset, 1, IsolationLevel::ReadUncommitted).await {
+    let slice = match fetch(visit, topic, index, offset, 1, IsolationLevel::ReadUncommitted).await {
         Err(error) if error.code() == ErrorCode::OffsetOutOfRange => return Err(missing),
         Ok(slice) if slice.bytes.is_empty() => {
             return Err(Problem::not_found(
                 "The leader has sent nothing. The partition ends here, or a quota holds the record back.",
             ));
         }
-        slice => slice.map_err(|error| problem_of(&error, subject))?,
+        slice => slice.map_err(|error| problem_of(&error, topic))?,
     };
     off_thread(permit.into(), move || {
         let mut kept = None;
@@ -72,15 +72,15 @@ pub(super) async fn read<T: Send + 'static>(
 }
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
-    let subject = Subject::of(visit, "topic").await?;
+    let topic = NamedTopic::of(visit, "topic").await?;
     // This is the user's search. Here it only highlights its matches, so it needs no bounds of time.
     let query = query_of(&visit.query, None, None)?;
     let mut decoder = decoder(visit).await;
-    let row = read(visit, &subject, move |record| {
+    let row = read(visit, &topic, move |record| {
         Row::of(record, Cut::FOR_A_PAGE, &query, &mut decoder)
     })
     .await?;
-    let download = row.link("record-download", subject.name, &Fields::default());
+    let download = row.link("record-download", topic.name, &Fields::default());
     let body = html! {
         @if let Some(doubt) = row.doubt { (widgets::notice(tone_of(doubt), html! { (meaning_of(doubt)) })) }
         (format_form(visit))
@@ -98,17 +98,17 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         @if row.timestamp < 0 { "It has no timestamp." }
         @else { (event) " at " (text::time(row.timestamp)) " UTC (" (row.timestamp) ")" }
     };
-    let onward = Link::records_from(subject.name, row.partition, row.offset);
+    let onward = Link::records_from(topic.name, row.partition, row.offset);
     let actions = html! {
         a.button href=(onward) { "Read on from here" }
-        @if visit.may_change() && !subject.topic.is_internal {
-            a.button.primary href=(row.link("produce", subject.name, &visit.query)) { "Edit and send again" }
+        @if visit.may_change() && !topic.metadata.is_internal {
+            a.button.primary href=(row.link("produce", topic.name, &visit.query)) { "Edit and send again" }
         }
     };
     let title = format!("Partition {}, offset {}", row.partition, text::number(row.offset));
     // The link back to the list keeps the formats and the search, which `looks_of` picks from the URL.
-    let page = subject.page_below(&title, body).under(
-        Link::records(subject.name).with_all(looks_of(&visit.query)),
+    let page = topic.page_below(&title, body).under(
+        Link::records(topic.name).with_all(looks_of(&visit.query)),
         "Records",
     );
     Ok(page.with_subtitle(subtitle).with_actions(actions).into())
@@ -197,7 +197,7 @@ fn download_link(payload: Option<&Payload>, link: Link) -> Markup {
 }
 
 pub(super) async fn download(visit: &Visit) -> ConsoleResult {
-    let subject = Subject::of(visit, "topic").await?;
+    let topic = NamedTopic::of(visit, "topic").await?;
     let part = visit.query.text("part").unwrap_or("value").to_owned();
     let keep = move |record: &ConsumerRecord<'_>| {
         let bytes = match part.as_str() {
@@ -215,6 +215,6 @@ pub(super) async fn download(visit: &Visit) -> ConsoleResult {
         ))
     };
     let missing = || Problem::not_found("This part of the record is null, or does not exist.");
-    let (name, bytes) = read(visit, &subject, keep).await?.ok_or_else(missing)?;
+    let (name, bytes) = read(visit, &topic, keep).await?.ok_or_else(missing)?;
     Ok(Reply::Download(name, bytes))
 }

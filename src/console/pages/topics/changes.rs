@@ -1,8 +1,7 @@
 //! Adds partitions to a topic, and deletes a topic.
 //!
-//! The `Subject` is the topic in the URL's parameter `name`. Each form carries its id in a hidden field, so
-//! that a topic that was created again since is not changed. After a change, `settle` waits until the brokers
-//! know of it, so that the next page shows it.
+//! Each form carries the topic's id in a hidden field, so that a topic that was created again since is not
+//! changed. After a change, `settle` waits until the brokers know of it, so that the next page shows it.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +9,7 @@ use maud::{Markup, html};
 
 use super::groups::{Readers, SEARCH_TIME_MAX};
 use super::measures::Measures;
-use super::subject::Subject;
+use super::subject::NamedTopic;
 use crate::cluster_client::admin::topics::NewPartitions;
 use crate::console::link::Link;
 use crate::console::pages::refusal::{self, ExplainDenial, Need};
@@ -22,14 +21,14 @@ use crate::security::acl::AclOperation::{Alter, Delete};
 const NAMED_GROUPS_MAX: usize = 10;
 
 pub(super) async fn growth_form(visit: &Visit) -> ConsoleResult {
-    Ok(growth_page(visit, &Subject::of(visit, "name").await?).into())
+    Ok(growth_page(visit, &NamedTopic::of(visit, "name").await?).into())
 }
 
-fn growth_page(visit: &Visit, subject: &Subject<'_>) -> Page {
-    let count = subject.topic.partitions.len();
+fn growth_page(visit: &Visit, topic: &NamedTopic<'_>) -> Page {
+    let count = topic.metadata.partitions.len();
     let hint = format!("The topic has {} now.", text::counted(count, "partition"));
     let fields = html! {
-        (subject.id_field())
+        (topic.id_field())
         (forms::field("Partitions afterwards", Some(&hint), html! {
             input type="number" name="partitions" min=(count + 1) value=[visit.form.exact("partitions")]
                 required autofocus;
@@ -39,57 +38,57 @@ fn growth_page(visit: &Visit, subject: &Subject<'_>) -> Page {
             " New records of a key may go to another partition than its earlier ones, "
             "so consumers may see them out of order. Partitions cannot be removed again."
         }))
-        (forms::submit("Add partitions", &Link::topic(subject.name)))
+        (forms::submit("Add partitions", &Link::topic(topic.name)))
     };
-    subject.form_page(
+    topic.form_page(
         "Add partitions",
-        forms::post(visit, &subject.link("topic-grow"), fields),
+        forms::post(visit, &topic.link("topic-grow"), fields),
     )
 }
 
 pub(super) async fn grow(visit: &Visit) -> ConsoleResult {
-    let subject = Subject::of(visit, "name").await?;
-    subject.check_id_field(visit)?;
-    add_partitions(visit, &subject)
+    let topic = NamedTopic::of(visit, "name").await?;
+    topic.check_id_field(visit)?;
+    add_partitions(visit, &topic)
         .await
-        .or_else(|problem| Ok(growth_page(visit, &subject).failed(problem).into()))
+        .or_else(|problem| Ok(growth_page(visit, &topic).failed(problem).into()))
 }
 
-async fn add_partitions(visit: &Visit, subject: &Subject<'_>) -> ConsoleResult {
+async fn add_partitions(visit: &Visit, topic: &NamedTopic<'_>) -> ConsoleResult {
     let count = visit.form.number("partitions")?;
     let count = count.ok_or_else(|| Problem::invalid("Say how many partitions the topic shall have."))?;
     let partitions = NewPartitions {
         count,
         assignment: None,
     };
-    let wanted = BTreeMap::from([(subject.name, partitions)]);
+    let wanted = BTreeMap::from([(topic.name, partitions)]);
     let results = visit.cluster.create_partitions(&wanted).await?;
     for result in results.into_values() {
-        result.explain_denial(&[Need::Topic(Alter, subject.name)])?;
+        result.explain_denial(&[Need::Topic(Alter, topic.name)])?;
     }
     visit.cluster.settle().await;
     let done = format!("The topic now has {}.", text::counted(count, "partition"));
-    Ok(Reply::Done(Link::topic(subject.name), done))
+    Ok(Reply::Done(Link::topic(topic.name), done))
 }
 
 pub(super) async fn deletion_preview(visit: &Visit) -> ConsoleResult {
-    Ok(deletion_page(visit, &Subject::of(visit, "name").await?)
+    Ok(deletion_page(visit, &NamedTopic::of(visit, "name").await?)
         .await
         .into())
 }
 
-async fn deletion_page(visit: &Visit, subject: &Subject<'_>) -> Page {
-    let all = subject.partitions();
+async fn deletion_page(visit: &Visit, topic: &NamedTopic<'_>) -> Page {
+    let all = topic.partitions();
     // The readers are the groups that have committed on the topic. They are searched by ascending id.
     let lowest_group_id = "";
     let (measures, readers) = tokio::join!(
-        Measures::of(visit, &subject.brokers, &all),
-        Readers::of(visit, subject, lowest_group_id, SEARCH_TIME_MAX)
+        Measures::of(visit, &topic.brokers, &all),
+        Readers::of(visit, topic, lowest_group_id, SEARCH_TIME_MAX)
     );
     let fields = html! {
-        (subject.id_field())
+        (topic.id_field())
         (widgets::facts(&[
-            ("Topic", text::name(subject.name)),
+            ("Topic", text::name(topic.name)),
             ("Partitions", html! { (text::number(all.len())) }),
             ("Records", html! { (measures.offsets(&all).number()) span.muted { " (counted by offsets)" } }),
             ("Size on disk", measures.size(&all).bytes()),
@@ -98,7 +97,7 @@ async fn deletion_page(visit: &Visit, subject: &Subject<'_>) -> Page {
         (widgets::notice(Tone::Warn, html! {
             strong { "This cannot be undone." }
             " All records go, with the topic's configs and the offsets that groups have committed on it."
-            @if subject.topic.is_internal {
+            @if topic.metadata.is_internal {
                 " This is an internal topic, on which the cluster itself depends."
             }
         }))
@@ -106,11 +105,11 @@ async fn deletion_page(visit: &Visit, subject: &Subject<'_>) -> Page {
             input name="confirm" value=[visit.form.exact("confirm")] autocomplete="off" spellcheck="false"
                 required autofocus;
         }))
-        (forms::confirm("Delete the topic", &Link::topic(subject.name)))
+        (forms::confirm("Delete the topic", &Link::topic(topic.name)))
     };
-    subject.form_page(
+    topic.form_page(
         "Delete the topic",
-        forms::post(visit, &subject.link("topic-delete"), fields),
+        forms::post(visit, &topic.link("topic-delete"), fields),
     )
 }
 
@@ -129,19 +128,19 @@ fn names(readers: &Readers) -> Markup {
 }
 
 pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
-    let subject = Subject::of(visit, "name").await?;
-    subject.check_id_field(visit)?;
-    if visit.form.text("confirm") != Some(subject.name) {
+    let topic = NamedTopic::of(visit, "name").await?;
+    topic.check_id_field(visit)?;
+    if visit.form.text("confirm") != Some(topic.name) {
         let problem = Problem::invalid("That is not the name of the topic. Nothing was deleted.");
-        return Ok(deletion_page(visit, &subject).await.failed(problem).into());
+        return Ok(deletion_page(visit, &topic).await.failed(problem).into());
     }
-    if let Err(error) = visit.cluster.delete_topic_by_id(subject.topic.id).await {
-        let problem = refusal::problem(&error, &[Need::Topic(Delete, subject.name)]);
-        return Ok(deletion_page(visit, &subject).await.failed(problem).into());
+    if let Err(error) = visit.cluster.delete_topic_by_id(topic.metadata.id).await {
+        let problem = refusal::problem(&error, &[Need::Topic(Delete, topic.name)]);
+        return Ok(deletion_page(visit, &topic).await.failed(problem).into());
     }
     visit.cluster.settle().await;
     Ok(Reply::Done(
         Link::to("topics"),
-        format!("The topic {} was deleted.", subject.name),
+        format!("The topic {} was deleted.", topic.name),
     ))
 }

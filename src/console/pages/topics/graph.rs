@@ -6,7 +6,7 @@ use futures_util::{StreamExt, stream};
 use maud::{Markup, html};
 
 use super::measures::{Measures, offsets_at};
-use super::subject::Subject;
+use super::subject::NamedTopic;
 use crate::cluster_client::Partition;
 use crate::cluster_client::admin::offsets::IsolationLevel::ReadUncommitted;
 use crate::common::TopicPartition;
@@ -25,8 +25,7 @@ const LOOK_UPS_MAX: usize = 2400;
 const REQUESTS_AT_ONCE: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// `subject` is the topic that the page is about.
-pub(super) async fn card(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Markup {
+pub(super) async fn card(visit: &Visit, topic: &NamedTopic<'_>, measures: &Measures) -> Markup {
     let shows_day = visit.query.text("span") == Some("day");
     let (title, span_ms) = match shows_day {
         true => ("Records in the last day", 24 * HOUR_MS),
@@ -36,7 +35,7 @@ pub(super) async fn card(visit: &Visit, subject: &Subject<'_>, measures: &Measur
         true => ("hour", "Show the last hour"),
         false => ("day", "Show the last day"),
     };
-    let counts = tokio::time::timeout(TIMEOUT, counts(visit, subject, measures, span_ms)).await;
+    let counts = tokio::time::timeout(TIMEOUT, counts(visit, topic, measures, span_ms)).await;
     let counts = match counts.unwrap_or(Err("The brokers took too long to look up past offsets.")) {
         Ok(counts) => counts,
         Err(reason) => return widgets::card(title, html! { p.unread { (reason) } }),
@@ -67,12 +66,12 @@ pub(super) async fn card(visit: &Visit, subject: &Subject<'_>, measures: &Measur
 /// it is 0 now, and -500 at a time since which 500 offsets were written.
 async fn counts(
     visit: &Visit,
-    subject: &Subject<'_>,
+    topic: &NamedTopic<'_>,
     measures: &Measures,
     span_ms: i64,
 ) -> Result<Vec<Point>, &'static str> {
     let unread = "A partition could not be read, so the graph would be incomplete.";
-    let mut partitions = subject.partitions();
+    let mut partitions = topic.partitions();
     // `spans` has the offsets from the start to the end of each partition that could be read.
     if measures.spans.len() < partitions.len() {
         return Err(unread);

@@ -9,7 +9,7 @@ use maud::{Markup, html};
 use tokio::time::Instant;
 
 use super::measures::{Total, spans};
-use super::subject::Subject;
+use super::subject::NamedTopic;
 use crate::cluster_client::Cluster;
 use crate::cluster_client::admin::groups::ListedGroup;
 use crate::cluster_client::admin::offsets::IsolationLevel;
@@ -90,12 +90,12 @@ impl Readers {
     /// Looks at the groups in the order of their ids, from `first` on. It asks no more after `time_max`.
     pub(super) async fn of(
         visit: &Visit,
-        subject: &Subject<'_>,
+        topic: &NamedTopic<'_>,
         first: &str,
         time_max: Duration,
     ) -> ConsoleResult<Self> {
         let _permit = visit.turn_at_heavy_work().await?;
-        let (cluster, partitions) = (visit.cluster_with_short_timeouts(), subject.partitions());
+        let (cluster, partitions) = (visit.cluster_with_short_timeouts(), topic.partitions());
         let (mut groups, has_failures) = list_groups(&cluster).await?;
         let mut readers = Self {
             listed: groups.len(),
@@ -110,7 +110,7 @@ impl Readers {
                 readers.next = batch.first().map(|group| group.group_id.clone());
                 break;
             }
-            readers.add_readers_among(batch, &cluster, subject.name).await;
+            readers.add_readers_among(batch, &cluster, topic.name).await;
         }
         let spans = spans(visit, &partitions, IsolationLevel::ReadUncommitted).await;
         for reader in &mut readers.found {
@@ -160,7 +160,7 @@ impl Readers {
 }
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
-    let subject = Subject::of(visit, "name").await?;
+    let topic = NamedTopic::of(visit, "name").await?;
     let columns = [
         TableColumn::text("Group"),
         TableColumn::text("State"),
@@ -174,14 +174,14 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         SEARCH_TIME_MAX
     };
     let first = visit.query.exact("from").unwrap_or_default();
-    let body = match Readers::of(visit, &subject, first, time_max).await {
-        Ok(readers) => list(visit, &table, &subject, &readers),
+    let body = match Readers::of(visit, &topic, first, time_max).await {
+        Ok(readers) => list(visit, &table, &topic, &readers),
         Err(problem) => html! { .card { (widgets::unread(problem)) } },
     };
-    Ok(subject.tab(visit, "Groups", body).into())
+    Ok(topic.tab(visit, "Groups", body).into())
 }
 
-fn list(visit: &Visit, table: &Table<4>, subject: &Subject<'_>, readers: &Readers) -> Markup {
+fn list(visit: &Visit, table: &Table<4>, topic: &NamedTopic<'_>, readers: &Readers) -> Markup {
     let keys = |reader: &&Reader| sort_keys![&reader.id, &reader.state, reader.offsets.len(), reader.lag];
     let row = |reader: &&Reader| {
         html! {
@@ -192,7 +192,7 @@ fn list(visit: &Visit, table: &Table<4>, subject: &Subject<'_>, readers: &Reader
                     (widgets::badge(tone, text::name(&reader.state)))
                 }
                 td.number {
-                    (text::number(reader.offsets.len())) " of " (text::number(subject.topic.partitions.len()))
+                    (text::number(reader.offsets.len())) " of " (text::number(topic.metadata.partitions.len()))
                 }
                 td.number { (reader.outside.badge()) (reader.lag.number()) }
             }

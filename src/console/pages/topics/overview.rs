@@ -1,12 +1,12 @@
 //! One topic's figures and partitions, and its configs.
 //!
-//! The `Subject` is the topic that the URL names. A `live` part of the page is replaced at each refresh.
+//! A `live` part of the page is replaced at each refresh.
 
 use maud::{Markup, html};
 
 use super::graph;
 use super::measures::{self, Measures};
-use super::subject::Subject;
+use super::subject::NamedTopic;
 use crate::cluster_client::Partition;
 use crate::common::{ConfigResource, TopicPartition};
 use crate::console::link::Link;
@@ -20,9 +20,9 @@ use crate::console::visit::Visit;
 const REFRESH_SECONDS: u32 = 60;
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
-    let subject = Subject::of(visit, "name").await?;
-    let all = subject.partitions();
-    let measures = Measures::of(visit, &subject.brokers, &all).await;
+    let topic = NamedTopic::of(visit, "name").await?;
+    let all = topic.partitions();
+    let measures = Measures::of(visit, &topic.brokers, &all).await;
     let figures = widgets::figures(&[
         (
             "Partitions",
@@ -31,7 +31,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         ),
         (
             "Replicas",
-            measures::replication_factor(&subject.topic.partitions),
+            measures::replication_factor(&topic.metadata.partitions),
             html! { "of each partition" },
         ),
         (
@@ -47,23 +47,23 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     ]);
     let body = html! {
         (widgets::live("figures", figures))
-        (widgets::live("graph", graph::card(visit, &subject, &measures).await))
-        (widgets::live("partitions", partitions(visit, &subject, &measures)))
+        (widgets::live("graph", graph::card(visit, &topic, &measures).await))
+        (widgets::live("partitions", partitions(visit, &topic, &measures)))
         @if visit.may_change() {
             .buttons {
-                a.button href=(subject.link("topic-grow")) { "Add partitions" }
-                a.button.danger href=(subject.link("records-delete")) { "Delete records" }
-                a.button.danger href=(subject.link("topic-delete")) { "Delete the topic" }
+                a.button href=(topic.link("topic-grow")) { "Add partitions" }
+                a.button.danger href=(topic.link("records-delete")) { "Delete records" }
+                a.button.danger href=(topic.link("topic-delete")) { "Delete the topic" }
             }
         }
     };
-    Ok(subject
+    Ok(topic
         .tab(visit, "Overview", body)
         .refreshed_every(REFRESH_SECONDS)
         .into())
 }
 
-fn partitions(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Markup {
+fn partitions(visit: &Visit, topic: &NamedTopic<'_>, measures: &Measures) -> Markup {
     let total_size = |id: &TopicPartition, partition: &Partition| measures.size(&[(id.clone(), partition)]);
     let keys = |(id, partition): &(TopicPartition, &Partition)| {
         // A span reaches from the first offset to the end. A partition that could not be read has none.
@@ -83,7 +83,7 @@ fn partitions(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Mark
         html! {
             tr {
                 td.nowrap {
-                    a href=(Link::records(subject.name).with("partition", id.partition)) {
+                    a href=(Link::records(topic.name).with("partition", id.partition)) {
                         "Partition " (id.partition)
                     }
                 }
@@ -115,14 +115,14 @@ fn partitions(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Mark
         TableColumn::number("Size on disk"),
     ];
     let table = visit.table(columns).already_sorted_by("Partition");
-    widgets::card("Partitions", table.paged(subject.partitions(), keys, row))
+    widgets::card("Partitions", table.paged(topic.partitions(), keys, row))
 }
 
 pub(super) async fn configs(visit: &Visit) -> ConsoleResult {
-    let subject = Subject::of(visit, "name").await?;
-    let page = match configs::list(visit, &ConfigResource::topic(subject.name), &[]).await {
-        Ok(body) => subject.tab(visit, "Configs", body),
-        Err(problem) => subject.tab(visit, "Configs", html! {}).failed(problem),
+    let topic = NamedTopic::of(visit, "name").await?;
+    let page = match configs::list(visit, &ConfigResource::topic(topic.name), &[]).await {
+        Ok(body) => topic.tab(visit, "Configs", body),
+        Err(problem) => topic.tab(visit, "Configs", html! {}).failed(problem),
     };
     Ok(page.into())
 }

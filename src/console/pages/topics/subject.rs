@@ -16,13 +16,13 @@ const TOPIC_ID: &str = "topic-id";
 /// No topic has a longer name.
 const NAME_BYTES_MAX: usize = 249;
 
-pub(in crate::console::pages) struct Subject<'a> {
+pub(in crate::console::pages) struct NamedTopic<'a> {
     pub(in crate::console::pages) name: &'a str,
-    pub(in crate::console::pages) topic: Topic,
+    pub(in crate::console::pages) metadata: Topic,
     pub(super) brokers: Vec<Node>,
 }
 
-impl<'a> Subject<'a> {
+impl<'a> NamedTopic<'a> {
     /// The topic whose name is in this field of the query.
     pub(in crate::console::pages) async fn of(visit: &'a Visit, field: &str) -> ConsoleResult<Self> {
         Self::named(visit, visit.query.required(field)?).await
@@ -41,13 +41,13 @@ impl<'a> Subject<'a> {
         })?;
         Ok(Self {
             name,
-            topic,
+            metadata: topic,
             brokers: metadata.brokers,
         })
     }
 
     pub(in crate::console::pages) fn partition(&self, index: i32) -> ConsoleResult<&Partition> {
-        let found = self.topic.partitions.iter().find(|it| it.index == index);
+        let found = self.metadata.partitions.iter().find(|it| it.index == index);
         found.ok_or_else(|| Problem::not_found(format!("The topic has no partition {index}.")))
     }
 
@@ -56,7 +56,7 @@ impl<'a> Subject<'a> {
     }
 
     pub(super) fn partitions(&self) -> Vec<(TopicPartition, &Partition)> {
-        self.topic
+        self.metadata
             .partitions
             .iter()
             .map(|it| (self.id_of(it), it))
@@ -69,11 +69,11 @@ impl<'a> Subject<'a> {
 
     /// Ties a form to this topic, as opposed to a later one of the same name.
     pub(super) fn id_field(&self) -> Markup {
-        html! { input type="hidden" name=(TOPIC_ID) value=(self.topic.id.to_string()); }
+        html! { input type="hidden" name=(TOPIC_ID) value=(self.metadata.id.to_string()); }
     }
 
     pub(super) fn check_id_field(&self, visit: &Visit) -> ConsoleResult<()> {
-        if visit.form.required(TOPIC_ID)? == self.topic.id.to_string() {
+        if visit.form.required(TOPIC_ID)? == self.metadata.id.to_string() {
             return Ok(());
         }
         Err(Problem::invalid(
@@ -90,11 +90,11 @@ impl<'a> Subject<'a> {
             (self.link("topic-configs"), "Configs"),
         ];
         let actions = html! {
-            @if visit.may_change() && !self.topic.is_internal {
+            @if visit.may_change() && !self.metadata.is_internal {
                 a.button.primary href=(Link::to("produce").with("topic", self.name)) { "Produce" }
             }
         };
-        let kind = if self.topic.is_internal {
+        let kind = if self.metadata.is_internal {
             "Internal topic"
         } else {
             "Topic"
@@ -102,7 +102,7 @@ impl<'a> Subject<'a> {
         Page::new(self.name, html! { (widgets::tabs(&tabs, tab)) (body) })
             .under(Link::to("topics"), "Topics")
             .with_subtitle(
-                html! { (kind) " with " (text::counted(self.topic.partitions.len(), "partition")) },
+                html! { (kind) " with " (text::counted(self.metadata.partitions.len(), "partition")) },
             )
             .with_actions(actions)
     }

@@ -7,7 +7,7 @@ use std::ops::Range;
 use maud::{Markup, html};
 
 use super::measures::{Total, spans};
-use super::subject::Subject;
+use super::subject::NamedTopic;
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::common::TopicPartition;
 use crate::console::link::Link;
@@ -21,10 +21,10 @@ use crate::security::acl::AclOperation::Delete;
 const TITLE: &str = "Delete records";
 
 pub(super) async fn form(visit: &Visit) -> ConsoleResult {
-    Ok(form_page(visit, &Subject::of(visit, "name").await?).into())
+    Ok(form_page(visit, &NamedTopic::of(visit, "name").await?).into())
 }
 
-fn form_page(visit: &Visit, subject: &Subject<'_>) -> Page {
+fn form_page(visit: &Visit, topic: &NamedTopic<'_>) -> Page {
     let number = |label, hint, name: &str, absent: &str| {
         let typed = visit.query.exact(name);
         let input = html! { input name=(name) value=[typed] inputmode="numeric" placeholder=(absent); };
@@ -32,24 +32,22 @@ fn form_page(visit: &Visit, subject: &Subject<'_>) -> Page {
     };
     let form = html! {
         form.stack action=(Link::to("records-delete-preview")) {
-            input type="hidden" name="name" value=(subject.name);
+            input type="hidden" name="name" value=(topic.name);
             .row {
                 (number("Partition", "Leave it empty for the whole topic.", "partition", "All partitions"))
                 (number("Before offset", "The record at this offset stays.", "offset", "All records"))
             }
-            (forms::submit("Preview", &Link::topic(subject.name)))
+            (forms::submit("Preview", &Link::topic(topic.name)))
         }
     };
-    subject.form_page(TITLE, form)
+    topic.form_page(TITLE, form)
 }
 
 pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
-    let subject = Subject::of(visit, "name").await?;
-    let page = match plan(visit, &subject).await {
-        Ok((to_delete, unread)) => {
-            subject.form_page(TITLE, confirmation(visit, &subject, &to_delete, unread))
-        }
-        Err(problem) => form_page(visit, &subject).failed(problem),
+    let topic = NamedTopic::of(visit, "name").await?;
+    let page = match plan(visit, &topic).await {
+        Ok((to_delete, unread)) => topic.form_page(TITLE, confirmation(visit, &topic, &to_delete, unread)),
+        Err(problem) => form_page(visit, &topic).failed(problem),
     };
     Ok(page.into())
 }
@@ -57,12 +55,12 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
 /// The offsets that would go, and the number of partitions that could not be read.
 async fn plan(
     visit: &Visit,
-    subject: &Subject<'_>,
+    topic: &NamedTopic<'_>,
 ) -> ConsoleResult<(BTreeMap<TopicPartition, Range<i64>>, usize)> {
-    let mut partitions = subject.partitions();
+    let mut partitions = topic.partitions();
     if let Some(index) = visit.query.number("partition")? {
         // This fails if the topic has no such partition.
-        subject.partition(index)?;
+        topic.partition(index)?;
         partitions.retain(|(id, _)| id.partition == index);
     }
     let offset = visit.query.number::<i64>("offset")?;
@@ -94,7 +92,7 @@ async fn plan(
 
 fn confirmation(
     visit: &Visit,
-    subject: &Subject<'_>,
+    topic: &NamedTopic<'_>,
     to_delete: &BTreeMap<TopicPartition, Range<i64>>,
     unread: usize,
 ) -> Markup {
@@ -125,7 +123,7 @@ fn confirmation(
         },
     );
     let fields = html! {
-        (subject.id_field())
+        (topic.id_field())
         input type="hidden" name="offsets" value=(offsets.join(","));
         (widgets::notice(Tone::Warn, html! {
             strong { "This cannot be undone." } " Up to " (text::counted(total.sum, "record")) " in "
@@ -136,9 +134,9 @@ fn confirmation(
             }
         }))
         .card { (table) }
-        (forms::confirm("Delete the records", &Link::topic(subject.name)))
+        (forms::confirm("Delete the records", &Link::topic(topic.name)))
     };
-    forms::post(visit, &subject.link("records-delete"), fields)
+    forms::post(visit, &topic.link("records-delete"), fields)
 }
 
 /// Reads the form's pairs of partition and offset, as in `0:120,1:95`. A negative offset is refused, because
@@ -153,10 +151,10 @@ fn parse_offsets(topic: &str, text: &str) -> Option<BTreeMap<TopicPartition, i64
 }
 
 pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
-    let subject = Subject::of(visit, "name").await?;
+    let topic = NamedTopic::of(visit, "name").await?;
     // This fails if the topic was created again since the preview.
-    subject.check_id_field(visit)?;
-    let offsets = parse_offsets(subject.name, visit.form.required("offsets")?);
+    topic.check_id_field(visit)?;
+    let offsets = parse_offsets(topic.name, visit.form.required("offsets")?);
     let offsets =
         offsets.ok_or_else(|| Problem::invalid("The form does not hold the offsets of a preview."))?;
     let results = visit.cluster.delete_records(&offsets).await?;
@@ -168,11 +166,11 @@ pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
     let done = text::counted(results.len() - failures.len(), "partition");
     let Some((id, error)) = failures.first() else {
         return Ok(Reply::Done(
-            Link::topic(subject.name),
+            Link::topic(topic.name),
             format!("The records were deleted from {done}."),
         ));
     };
-    let Problem { kind, message } = refusal::problem(error, &[Need::Topic(Delete, subject.name)]);
+    let Problem { kind, message } = refusal::problem(error, &[Need::Topic(Delete, topic.name)]);
     let (failed, index) = (text::number(failures.len()), id.partition);
     let summary =
         format!("The deletion is confirmed for {done}, and not for {failed}. Partition {index}: {message}");

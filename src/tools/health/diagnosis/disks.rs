@@ -1,7 +1,4 @@
 //! Findings about log directories that have failed, stall, fill up or hold damaged records. Pure.
-//!
-//! `case.reported()` gives the troubles that the nodes report themselves. A finding's advice is a list of
-//! steps, and `run` only adds a command for the user to the last `step`.
 
 use serde_json::json;
 
@@ -97,7 +94,7 @@ fn failed(case: &Case<'_>, id: i32, path: &str, cause: Option<&str>) -> Finding 
         "Or copy its replicas from their leaders to other brokers, and then restart the broker \
                without it in log.dirs:",
     )
-    .run(case.command("drain", &drain))
+    .command(case.command("drain", &drain))
 }
 
 fn stalled(title: String) -> Finding {
@@ -178,11 +175,11 @@ fn with_ways_to_space(case: &Case<'_>, finding: Finding, directory: &LogDir) -> 
     if directories.any(|other| !other.is_cordoned && has_room(other)) {
         finding = finding
             .step("Or move replicas to the disks that have room:")
-            .run(case.command("balance", "--execute"));
+            .command(case.command("balance", "--execute"));
     }
     let mut large = large_topics::on_disk(directory).into_iter();
     match large.find_map(|(topic, size)| way_to_shorten(case, directory, topic, size)) {
-        Some((step, command)) => finding.step(step).run(command),
+        Some((step, command)) => finding.step(step).command(command),
         None => finding,
     }
 }
@@ -297,5 +294,5 @@ fn damaged(
         .step(format!(
             "Or give up the partition's records below offset {end_offset}:"
         ))
-        .run(case.command_with_partitions("delete-records", "--offset-json-file", vec![cut]))
+        .command(case.command_with_partitions("delete-records", "--offset-json-file", vec![cut]))
 }

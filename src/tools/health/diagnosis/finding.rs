@@ -123,8 +123,8 @@ impl Finding {
         self
     }
 
-    /// Adds a command to the last step.
-    pub(super) fn run(mut self, command: String) -> Self {
+    /// Adds to the last step a command for the user to run.
+    pub(super) fn command(mut self, command: String) -> Self {
         if let Some(step) = self.advice.last_mut() {
             step.commands.push(command);
         }

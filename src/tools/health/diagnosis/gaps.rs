@@ -1,7 +1,4 @@
 //! Findings about what could not be read or cannot be seen, so that silence is not taken for health. Pure.
-//!
-//! A finding has a title, an effect and advice. `step` adds a sentence of advice, and `run` adds to it a
-//! command line for the user to run.
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
@@ -52,7 +49,7 @@ fn unread(case: &Case<'_>) -> Option<Finding> {
     if unread.len() > REASONS_MAX {
         finding = finding
             .step("List the rest:")
-            .run(case.command("status", "--all"));
+            .command(case.command("status", "--all"));
     }
     Some(finding)
 }
@@ -73,6 +70,6 @@ fn unseen(case: &Case<'_>) -> Option<Finding> {
                   cannot be created, slow moves, throttles or certificates.";
     let finding = Finding::new(Kind::Unseen, Level::Unseen, title, effect)
         .step("Watch their logs and metrics for these. Hanging transactions can be sought on each broker:")
-        .run(case.command("transactions", &format!("find-hanging --broker-id {first}")));
+        .command(case.command("transactions", &format!("find-hanging --broker-id {first}")));
     Some(finding)
 }

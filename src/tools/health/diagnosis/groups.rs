@@ -61,7 +61,7 @@ fn before_start(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
     );
     let finding = Finding::new(Kind::OffsetOutsideLog, Level::Advice, title, effect)
         .step("Stop its consumers, and let it go on with the oldest record that is left:")
-        .run(reset(case, group, &outside, "--to-earliest"));
+        .command(reset(case, group, &outside, "--to-earliest"));
     Some(finding)
 }
 
@@ -84,7 +84,7 @@ fn beyond_end(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
                   auto.offset.reset, or skip new records if the log reaches that offset first.";
     let finding = Finding::new(Kind::OffsetOutsideLog, Level::Advice, title, effect)
         .step("Stop its consumers, and let it read those partitions again. With --to-latest it skips them instead:")
-        .run(reset(case, group, &outside, "--to-earliest"));
+        .command(reset(case, group, &outside, "--to-earliest"));
     Some(finding)
 }
 

@@ -1,5 +1,4 @@
-//! Findings about the cluster's own topics: one cannot be created, or has too few replicas. Pure. A finding's
-//! `step` adds a piece of advice, and `run` adds a command to it, which is only shown to the user.
+//! Findings about the cluster's own topics: one cannot be created, or has too few replicas. Pure.
 
 use std::collections::BTreeSet;
 
@@ -101,5 +100,5 @@ fn underprotected(case: &Case<'_>, topic: &str, dependants: &str, replicas: usiz
     Finding::new(Kind::InternalTopicUnderprotected, Level::Advice, title, effect)
         .step("Give it more replicas. If its min.insync.replicas is above their present number, writes fail until \
              the copies are in sync, so choose a quiet moment:")
-        .run(case.command("add-replicas", &arguments))
+        .command(case.command("add-replicas", &arguments))
 }

@@ -67,7 +67,7 @@ fn with_balance(case: &Case<'_>, finding: Finding) -> Finding {
         .step(
             "Even them out. Without --execute this only prints the plan, and --throttle limits its traffic:",
         )
-        .run(case.command("balance", "--execute"))
+        .command(case.command("balance", "--execute"))
 }
 
 /// Compares only brokers whose racks are equally large. With the racks {1, 2} and {3}, for example, broker 3
@@ -134,7 +134,7 @@ fn displaced_leaders(case: &Case<'_>, partitions: &[&Partition]) -> Option<Findi
             "Some brokers serve more than their share, as after a restart.",
         )
         .step("By default the controller mends this within five minutes. To do it now:")
-        .run(case.command(
+        .command(case.command(
             "leader-election",
             "--election-type preferred --all-topic-partitions",
         ))

@@ -36,7 +36,7 @@ use crate::tools::shell::quoting::shell_word;
 
 /// The default of [`Circumstances::patience_ms`].
 pub(crate) const PATIENCE_MS: i64 = 300_000;
-const FINDINGS_OF_A_KIND_SHOWN_MAX: usize = 5;
+pub(crate) const FINDINGS_OF_A_KIND_SHOWN_MAX: usize = 5;
 
 pub(crate) struct Circumstances {
     /// The flags that lead a tool to this cluster, as a shell takes them.
@@ -77,12 +77,7 @@ pub(crate) fn worst_level(findings: &[Finding]) -> Option<Level> {
 
 /// For each kind, the findings to show and the number of those that are left out. `findings` must be sorted
 /// by kind, as [`of`] returns them.
-pub(crate) fn by_kind(findings: &[Finding], shows_all: bool) -> impl Iterator<Item = (&[Finding], usize)> {
-    let shown_max = if shows_all {
-        usize::MAX
-    } else {
-        FINDINGS_OF_A_KIND_SHOWN_MAX
-    };
+pub(crate) fn by_kind(findings: &[Finding], shown_max: usize) -> impl Iterator<Item = (&[Finding], usize)> {
     findings
         .chunk_by(|one, next| one.kind == next.kind)
         .map(move |all| {

@@ -43,7 +43,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         findings.push(
             finding
                 .step("List the moves:")
-                .run(case.command("reassign-partitions", "--list")),
+                .command(case.command("reassign-partitions", "--list")),
         );
     }
     // A move to a broker that is down copies nothing, so it explains neither a throttle nor a cordon.
@@ -84,7 +84,7 @@ pub(super) fn cancellation(case: &Case<'_>, partitions: &[&TopicPartition]) -> O
 
 fn with_cancellation(case: &Case<'_>, finding: Finding, partitions: &[&TopicPartition]) -> Finding {
     match cancellation(case, partitions) {
-        Some(command) => finding.step("Or take the move back:").run(command),
+        Some(command) => finding.step("Or take the move back:").command(command),
         None => finding,
     }
 }
@@ -147,7 +147,7 @@ fn slow(case: &Case<'_>, moves: &Moves) -> Option<Finding> {
     };
     let mut finding = finding.step(step);
     for command in removals {
-        finding = finding.run(command);
+        finding = finding.command(command);
     }
     Some(with_cancellation(case, finding, &partitions))
 }
@@ -188,7 +188,7 @@ fn forgotten_throttle(case: &Case<'_>) -> Option<Finding> {
     );
     let mut finding = finding.step("Unless you want to keep the throttle, remove it:");
     for command in removals {
-        finding = finding.run(command);
+        finding = finding.command(command);
     }
     Some(finding)
 }
@@ -213,7 +213,7 @@ fn cordons(case: &Case<'_>) -> Vec<Finding> {
             let effect = "New replicas go to other disks or brokers, which fill up faster.";
             Finding::new(Kind::Cordon, Level::Advice, title, effect)
                 .step("Unless you are about to remove what is cordoned, lift the cordon:")
-                .run(lift_cordon(case, *id))
+                .command(lift_cordon(case, *id))
                 .step("If the broker's properties file sets cordoned.log.dirs, delete it there and restart.")
         })
     });
@@ -239,7 +239,7 @@ fn stale_cordons(case: &Case<'_>) -> Vec<Finding> {
         Some(
             finding
                 .step("Lift the cordon:")
-                .run(lift_cordon(case, reported.node)),
+                .command(lift_cordon(case, reported.node)),
         )
     });
     findings.collect()

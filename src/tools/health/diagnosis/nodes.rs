@@ -156,7 +156,7 @@ fn with_way_to_replace(case: &Case<'_>, finding: Finding, id: i32, broker: &Brok
     if let Some(command) = cancellation(case, &Vec::from_iter(coming.map(|(partition, _)| partition))) {
         return finding
             .step("If it is gone for good, take back the moves to it, and ask again:")
-            .run(command);
+            .command(command);
     }
     let drain = case.command("drain", &format!("--broker {id} --execute"));
     let partitions = case
@@ -180,13 +180,13 @@ fn with_way_to_replace(case: &Case<'_>, finding: Finding, id: i32, broker: &Brok
     if broker.replicas == 0 && case.overview.has_read(Part::Partitions) {
         finding
             .step("If it is gone for good, let the cluster forget it. That gives up any last copy on its disks:")
-            .run(case.command("cluster", &format!("unregister --id {id}")))
+            .command(case.command("cluster", &format!("unregister --id {id}")))
     } else if most_replicas > usable_brokers {
         let step = format!(
             "If it is gone for good, start another broker in its place first, because some partitions need \
              {most_replicas} brokers that run and are not cordoned. Then move its replicas there:"
         );
-        finding.step(step).run(drain)
+        finding.step(step).command(drain)
     } else {
         let step = if own_sets.iter().any(|set| set.leader.is_none()) {
             "If it is gone for good, move its replicas to the other brokers. This cannot bring back a \
@@ -194,7 +194,7 @@ fn with_way_to_replace(case: &Case<'_>, finding: Finding, id: i32, broker: &Brok
         } else {
             "If it is gone for good, move its replicas to the other brokers:"
         };
-        finding.step(step).run(drain)
+        finding.step(step).command(drain)
     }
 }
 
@@ -222,7 +222,7 @@ fn silent_voter(case: &Case<'_>, voter: &Voter, to_spare: usize) -> Finding {
                  `kavka metadata-quorum add-controller` on its machine, with its server.properties as \
                  --command-config:",
             )
-            .run(remove);
+            .command(remove);
     }
     let place = voter
         .address
@@ -234,6 +234,6 @@ fn silent_voter(case: &Case<'_>, voter: &Voter, to_spare: usize) -> Finding {
         true => finding,
         false => finding
             .step("If it is gone for good, remove it from the quorum:")
-            .run(remove),
+            .command(remove),
     }
 }

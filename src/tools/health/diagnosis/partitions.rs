@@ -1,7 +1,4 @@
 //! Findings about partitions that are offline or lack replicas. Pure.
-//!
-//! `case.reported()` gives the troubles that the nodes report themselves. A finding's advice is a list of
-//! steps, and `run` only adds a command for the user to the last `step`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,7 +61,7 @@ fn awaits_replicas(case: &Case<'_>) -> Option<Finding> {
     for partition in partitions.iter().take(COMMANDS_MAX) {
         let (topic, index) = (flag("topic", &partition.topic), partition.partition);
         let election = format!("--election-type unclean {topic} --partition {index}");
-        finding = finding.run(case.command("leader-election", &election));
+        finding = finding.command(case.command("leader-election", &election));
     }
     Some(finding)
 }
@@ -149,7 +146,7 @@ fn under_min_isr(case: &Case<'_>, sets: &[&ReplicaSet]) -> Finding {
             "--alter {} --add-config {MIN_ISR}={smallest}",
             flag("topic", topic)
         );
-        finding = finding.run(case.command("configs", &change));
+        finding = finding.command(case.command("configs", &change));
     }
     finding
 }

@@ -100,8 +100,8 @@ fn gives_up(case: &Case<'_>, id: i32, group: &str, topic: &str, records: u64) ->
             "Find out why the members fail. To keep such records from now on, give the group a \
                dead-letter topic:",
         )
-        .run(create_topic(case, &letter_topic))
-        .run(case.command("configs", &change))
+        .command(create_topic(case, &letter_topic))
+        .command(case.command("configs", &change))
 }
 
 fn letters_wait(
@@ -134,16 +134,20 @@ fn with_ways_to_letters(
         " A letter holds the record itself only if the group has {WITH_RECORDS}."
     ));
     let finding = match obstacle {
-        DeadLetterObstacle::TopicMissing => finding.step("Create the topic:").run(create_topic(case, topic)),
+        DeadLetterObstacle::TopicMissing => finding
+            .step("Create the topic:")
+            .command(create_topic(case, topic)),
         DeadLetterObstacle::TopicNotEnabled => {
-            finding.step("Let the topic take dead letters:").run(case.command(
-                "configs",
-                &format!("--alter {} --add-config {ENABLED}", flag("topic", topic)),
-            ))
+            finding
+                .step("Let the topic take dead letters:")
+                .command(case.command(
+                    "configs",
+                    &format!("--alter {} --add-config {ENABLED}", flag("topic", topic)),
+                ))
         }
         DeadLetterObstacle::Other(cause) => finding.step(format!("Remove the cause: {cause}.")),
     };
-    finding.step("Or give the letters up:").run(case.command(
+    finding.step("Or give the letters up:").command(case.command(
         "configs",
         &format!("--alter {} --delete-config {TOPIC_KEY}", flag("group", group)),
     ))

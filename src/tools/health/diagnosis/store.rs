@@ -80,9 +80,9 @@ fn lost_object(
              rule deletes objects. Restore the objects from a backup or from the bucket's old versions. Then \
              read there, so that the broker notices:",
         )
-        .run(case.command("console-consumer", &read))
+        .command(case.command("console-consumer", &read))
         .step(format!("Only if they are lost for good, give up the partition's records below offset {end_offset}:"))
-        .run(case.command_with_partitions("delete-records", "--offset-json-file", vec![cut]))
+        .command(case.command_with_partitions("delete-records", "--offset-json-file", vec![cut]))
 }
 
 /// One finding for all partitions whose copies have waited for at least the time of `--patience`.
@@ -114,7 +114,7 @@ fn lags(case: &Case<'_>) -> Option<Finding> {
         .step("If copies are throttled, lift that limit:");
     for id in brokers {
         let change = format!("--alter --broker {id} --add-config {COPY_RATE_KEY}={}", i64::MAX);
-        finding = finding.run(case.command("configs", &change));
+        finding = finding.command(case.command("configs", &change));
     }
     Some(finding)
 }

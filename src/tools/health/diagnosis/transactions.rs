@@ -1,7 +1,4 @@
 //! Findings about transactions that hang or are very old, with the groups that they block. Pure.
-//!
-//! The `Case` holds what is known of the cluster. A finding's `step` adds a piece of advice, and its `run`
-//! adds a command for the user to run.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -107,7 +104,7 @@ fn hanging(case: &Case<'_>, open: &OpenTransaction, readers: &Readers<'_>) -> Fi
     let (effect, _) = effect(&[open], readers);
     Finding::new(Kind::HangingTransaction, Level::Trouble, title, effect)
         .step("No coordinator knows it, so nothing will end it. Abort it; consumers then skip its records:")
-        .run(case.command("transactions", &abort))
+        .command(case.command("transactions", &abort))
 }
 
 fn doubtful(open: &OpenTransaction, reason: &str, readers: &Readers<'_>) -> Finding {
@@ -147,5 +144,5 @@ fn very_old(
         span(timeout_ms.into())
     ))
     .step("Or abort it now, which also fences its producer:")
-    .run(case.command("transactions", &terminate))
+    .command(case.command("transactions", &terminate))
 }

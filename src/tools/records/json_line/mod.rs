@@ -11,7 +11,7 @@ mod writing;
 use twox_hash::XxHash3_64;
 
 pub(crate) use self::reading::read;
-pub(crate) use self::writing::write;
+pub(crate) use self::writing::{RecordBytes, write};
 use super::json_text::{TokenKind, shortest, tokens};
 
 /// `members` are the JSON of `format`, `schema`, `message` and `data`. JSON that cannot be encoded again is

@@ -16,11 +16,17 @@ const EXACT_MAX: u128 = 1 << 53;
 /// A key or a value repeats at most this many of its numbers in `large_numbers`.
 const LARGE_NUMBERS_MAX: usize = 1000;
 
-/// `is_deserialized` is true if one of Kafka's deserializers has replaced bytes of the record by its text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RecordBytes {
+    Original,
+    /// One of Kafka's deserializers has replaced some by its text, so the line cannot be produced again.
+    Deserialized,
+}
+
 pub(crate) fn write(
     record: &ConsumerRecord<'_>,
     decoder: &mut Decoder,
-    is_deserialized: bool,
+    bytes: RecordBytes,
     out: &mut Vec<u8>,
 ) -> io::Result<()> {
     let null_if_negative = |number: i64| serde_json::Value::from(Some(number).filter(|number| *number >= 0));
@@ -44,7 +50,7 @@ pub(crate) fn write(
     if let Some(doubt) = record.doubt {
         write!(out, ",\"transaction\":\"{}\"", doubt.name())?;
     }
-    if is_deserialized {
+    if bytes == RecordBytes::Deserialized {
         write!(out, ",\"deserialized\":true")?;
     }
     write_headers(record, out)?;
