@@ -1,9 +1,9 @@
 //! One timer for all deadlines of a task.
 //!
 //! Nearly every request that waits has a deadline and ends long before it. A tokio timer for each would take
-//! the lock of all timers twice, to start and to cancel it. So a task that waits again and again keeps one
-//! timer, its *alarm*. While the task is polled, each [`until`] that has to wait reports its deadline in a
-//! thread-local. After the poll, the alarm is set to the earliest of them.
+//! the lock of all timers twice, to start and to cancel it. So the task keeps an alarm. While the task is
+//! polled, each [`until`] that has to wait reports its deadline in a thread-local. After the poll, the alarm
+//! is set to the earliest of them.
 //!
 //! The alarm is never postponed. If it rings too early, the task is polled, and its waits report their
 //! deadlines again. Say that a fetch may wait until second 0.5 and ends at 0.1, and the next may wait until

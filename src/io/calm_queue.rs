@@ -3,17 +3,14 @@
 //! tokio wakes a second worker whenever two tasks are ready, and that worker wakes a third. One append makes
 //! the fetches of two followers ready, and waking a thread costs more than answering them.
 //!
-//! The node is *calm* while one processor is enough. A thread that watches the workers, the *lookout*, tells
-//! this queue whether it is. To *report* a task means to pass its wake-up on to tokio.
-//!
-//! While the node is calm, only the first task that wakes is reported. That begins a *round*. The others wait
-//! in this queue, and each gets its *turn* and is reported when the one before it has been polled. tokio then
+//! While the node is calm, only the first task that wakes is passed on to tokio. That begins a calm round.
+//! The others wait in this queue, and each is passed on when the one before it has been polled. tokio then
 //! runs it next on the same worker, up to four in a row.
 //!
-//! A task is reported at once if the node is not calm, if the queue is full, or if the round is older than
+//! A task is passed on at once if the node is not calm, if the queue is full, or if the round is older than
 //! [`ROUND_MAX`], for instance because a disk stalls. The tasks that already wait in such an old round are
-//! reported when the current poll ends, or by the lookout. They must not be reported along with a new
-//! wake-up. That may come from the middle of a poll, and tokio would reserve the last reported task for the
+//! passed on when the current poll ends, or by the lookout. They must not be passed on along with a new
+//! wake-up. That may come from the middle of a poll, and tokio would reserve the last of these tasks for the
 //! polling worker, however long its poll lasts.
 //!
 //! The gain depends on how tokio schedules, and was measured with its version 1.54. `kavka.calm.queue.enable`
@@ -111,7 +108,7 @@ impl CalmQueue {
         Some(round)
     }
 
-    /// Queues the task if a round is running and can take it. Otherwise it reports the task.
+    /// Queues the task if a round is running and can take it. Otherwise it passes the task on.
     fn on_woken(&self, task: &Arc<Task>) {
         if let Some(mut round) = self.lock_if_calm() {
             if round.began.is_none() {
@@ -125,7 +122,7 @@ impl CalmQueue {
         task.waker.wake();
     }
 
-    /// Reports the next waiting task to tokio, or ends the round if none waits or the round is old. The
+    /// Passes the next waiting task to tokio, or ends the round if none waits or the round is old. The
     /// caller's round may have been ended meanwhile and a new one begun. That is harmless: a task of the new
     /// round then gets its turn early.
     fn pass_turn(&self) {
@@ -151,7 +148,7 @@ struct Task {
     waker: AtomicWaker,
     /// True from a wake-up until the next poll. Further wake-ups in that time are ignored.
     is_woken: AtomicBool,
-    /// This task was reported as part of a round, so the end of its next poll reports the next one.
+    /// This task was passed on in a calm round, so the end of its next poll passes on the next one.
     has_turn: AtomicBool,
     has_ended: AtomicBool,
 }

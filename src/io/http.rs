@@ -1,8 +1,8 @@
 //! Serves the caller's routes over HTTP/1.1, with or without TLS.
 //!
 //! There are three kinds of port. A plain one, as for metrics, closes each connection after one request. A
-//! port *for browsers* does so too, but accepts larger request heads. A port *for programs*, as for the
-//! schema registry, keeps its connections open and allows more of them.
+//! port for browsers does so too, but accepts larger request heads. A port for programs, as for the schema
+//! registry, keeps its connections open and allows more of them.
 //!
 //! No peer can lock the others out: at the limit of connections, the address that has the most gives one up.
 

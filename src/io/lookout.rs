@@ -1,4 +1,4 @@
-//! The *lookout*, a thread that keeps a runtime's sockets and timers polled while one of its workers is busy.
+//! The lookout keeps a runtime's sockets and timers polled while one of its workers is busy.
 //!
 //! In tokio, one idle worker polls the sockets and timers, and the others sleep until a task wakes them. When
 //! the polling worker gets a task, no other takes over the polling, so a long task would stop all
@@ -7,10 +7,7 @@
 //! Waking a second worker for every request would cost more than a small request does. The lookout instead
 //! looks every 10 ms, and sleeps while all workers do.
 //!
-//! The lookout also serves the runtime's [`CalmQueue`]. While the process is *calm*, which means that one
-//! processor is enough, tasks wait in that queue to take turns on one worker. Such a series of turns is a
-//! *round*. The lookout tells the queue whether the process is calm, and ends a round that has lasted too
-//! long.
+//! It also tells the runtime's [`CalmQueue`] whether the node is calm, and ends a calm round that is too old.
 
 use std::io;
 use std::sync::atomic::Ordering::SeqCst;
@@ -29,8 +26,8 @@ const INTERVAL: Duration = Duration::from_millis(10);
 const LOAD_INTERVAL: Duration = Duration::from_millis(50);
 /// A process that uses less of one processor is calm.
 const CALM_PERCENT_MAX: u32 = 80;
-/// The lookout goes to sleep only after an `INTERVAL` in which workers went idle (*parked*) at most this
-/// often. A single timer or request causes one park. After more, the lookout would soon be woken again, which
+/// The lookout goes to sleep only after an `INTERVAL` in which workers went idle at most this often. A single
+/// timer or request causes one of tokio's parks. After more, the lookout would soon be woken again, which
 /// costs more than staying awake.
 const PARKS_OF_A_QUIET_INTERVAL_MAX: u64 = 1;
 

@@ -1,6 +1,12 @@
 //! The clock, the disk, threads and an HTTP server, with simulated ones and a simulated network for tests.
 //! `platform/` has the calls that differ between operating systems. `alarm`, `calm_queue` and `seldom` spare
 //! tokio timers, wake-ups and polls, and `lookout` keeps its sockets polled while a worker is busy.
+//!
+//! - A *turn* is a stretch in which a thread or a task works, between two waits. A `Worker` alternates turns
+//!   and waits, and a *job* is a closure with a single turn.
+//! - An *alarm* is the one timer of a task that waits again and again.
+//! - The *lookout* is a thread that watches a runtime's workers. The node is *calm* while one processor is
+//!   enough. Tasks then take turns on one worker, and such a series of turns is a *calm round*.
 
 pub(crate) mod alarm;
 pub(crate) mod calm_queue;

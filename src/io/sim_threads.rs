@@ -1,5 +1,4 @@
-//! The threads of one simulated process. Each is a task of the process's runtime, and works in *turns*, which
-//! nothing interrupts. A *worker* alternates turns and waits. A *job* is a closure with a single turn.
+//! The threads of one simulated process. Each is a task of its runtime, and nothing interrupts its turns.
 //!
 //! Work reaches a worker through a blocking queue, which cannot wake a task. The runtime therefore calls
 //! [`SimThreads::look_for_work`] whenever it has nothing else to do.

@@ -24,7 +24,7 @@ use parking_lot::{Condvar, MutexGuard};
 #[cfg(test)]
 use super::sim_threads::{SimThread, SimThreads};
 
-/// The body of a thread that alternates between a *turn*, in which it works, and a wait. A turn comes first.
+/// The body of a thread that alternates between a turn and a wait. A turn comes first.
 pub(crate) trait Worker: Send + 'static {
     /// Does the work that is due, and returns the longest wait before the next turn. `None` ends the thread.
     fn turn(&mut self) -> Option<Duration>;

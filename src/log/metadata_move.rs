@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Each step is synced before the next. So after a crash, a `.metadata-scrap` folder is worthless, any other
-//! folder is whole, and there is a whole one. The log in `.metadata-log` is said to be *set aside*.
+//! folder is whole, and there is a whole one. A log is set aside by moving it to `.metadata-log`.
 //!
 //! Apache Kafka refuses a second metadata log, which is why step 2 comes before step 3. It also refuses
 //! unknown folders in a log directory, which is why the two temporary folders lie beside the directories.

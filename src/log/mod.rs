@@ -13,8 +13,16 @@
 //! | `leader_epoch_cache.rs` | the offset at which each leader epoch starts |
 //! | `checkpoint.rs`, `meta_properties.rs` | the formats of the small text files |
 //!
-//! A *log directory* is one entry of `log.dirs`, and a *folder* holds one partition in it. This layer knows
-//! nothing of replicas, requests or error codes. `docs/durability.md` says what it promises.
+//! This layer knows nothing of replicas, requests or error codes. `docs/durability.md` says what it promises.
+//!
+//! - A *log directory* is one entry of `log.dirs`, and a *folder* holds one partition in it.
+//! - A *gap* is a range of offsets without records, as compaction leaves. In a *hole*, records were lost.
+//! - The *gap mark* is an offset in a file of the folder. Each segment above it was written right behind the
+//!   one before, so a start takes a gap there for a hole. A gap below it is no loss.
+//! - The *boot marker* is a file in each log directory with the id of the machine's boot. The directory is
+//!   *intact* if a start finds the present id there: the page cache has kept even the unflushed records.
+//! - A batch is *sound* if its checksum is right and its offsets lie between those of its neighbours.
+//! - The *scrub* reads closed segments in the background to find damage.
 
 pub mod meta_properties;
 pub(crate) mod metadata_move;

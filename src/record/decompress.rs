@@ -1,4 +1,4 @@
-//! Decompresses (*inflates*) a batch's payload chunk by chunk, with bounded memory.
+//! Inflates a batch's payload chunk by chunk, with bounded memory.
 //!
 //! Sizes in the data are not trusted. An LZ4 block holds at most 4 MiB, a larger snappy block is inflated in
 //! pieces, and gzip and zstd pass through a fixed buffer. The window of zstd has at most 128 MiB, as in
@@ -8,9 +8,8 @@
 //! It accepts what Kafka accepts: snappy-java streams and raw snappy, LZ4 frames of independent blocks (with
 //! the wrong header checksum of magic 0), and concatenated gzip members and zstd frames.
 //!
-//! An `Inflater` makes the chunks, and an `InflatedReader` reads numbers and bytes across them. A caller can
-//! give the reader an `EffortMeter`, whose *allowance* limits work and memory. The reader fails once it has
-//! taken more than that.
+//! An `Inflater` makes the chunks, and an `InflatedReader` reads numbers and bytes across them. With an
+//! `EffortMeter`, the reader fails once it has taken more than the allowance.
 
 use std::cell::RefCell;
 use std::fmt::Display;

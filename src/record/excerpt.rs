@@ -1,5 +1,4 @@
-//! Makes an *excerpt* of a large batch: a new batch with only some of its records, for a reader that is to
-//! get only those.
+//! Makes a new batch with only some of the records of a large one, for a reader that is to get only those.
 //!
 //! An excerpt keeps the header's offsets, timestamps and producer, and is not compressed. To a client it
 //! looks like the batch after compaction.

@@ -4,7 +4,7 @@
 //! offset i64 | size i32 | crc u32 | magic i8 | attributes i8 | [timestamp i64, magic 1] | key | value
 //! ```
 //!
-//! The CRC-32 (IEEE) covers everything from the magic byte on. A *wrapper* is a message whose value holds
+//! The CRC-32 (IEEE) covers everything from the magic byte on. A wrapper is a message whose value holds
 //! compressed messages, and its offset is that of the last one. The inner offsets are relative to the first
 //! in magic 1, and absolute in magic 0.
 

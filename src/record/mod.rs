@@ -6,6 +6,9 @@
 //! A small batch can inflate to gigabytes. Code that meets the batches of clients therefore uses `reader` and
 //! `writer`, which work in bounded memory. With `effort`, such code finds out that a batch is too much work
 //! for a thread that also serves other clients.
+//!
+//! To *inflate* is to decompress, and a *chunk* is as much as is inflated at once. An *allowance* is the work
+//! and the memory that an attempt may take.
 
 pub mod batch_builder;
 pub(crate) mod checksum;

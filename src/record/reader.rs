@@ -1,9 +1,9 @@
 //! Reads the records of a batch of any magic one by one, in bounded memory, however far the batch inflates.
 //!
-//! The inflated records come in *chunks*. An ordinary record is parsed where it lies, or is first *gathered*
-//! into one buffer if it spans chunks. A large one passes by in pieces, and is skipped if nobody asks for
-//! them. Beside the batch itself, a reader holds the codec's window and 256 KiB. Only a compressed message of
-//! magic 0 or 1 is held whole, up to 128 MiB.
+//! An ordinary record is parsed where it lies, or is first gathered into one buffer if it spans chunks. A
+//! large one passes by in parts, and is skipped if nobody asks for them. Beside the batch itself, a reader
+//! holds the codec's window and 256 KiB. Only a compressed message of magic 0 or 1 is held whole, up to 128
+//! MiB.
 
 use bytes::{Bytes, BytesMut};
 

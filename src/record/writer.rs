@@ -30,8 +30,8 @@ enum Output {
 }
 
 pub(crate) struct BatchWriter {
-    /// The builder keeps the header's fields. Its `bytes()` are space for the header, followed by the
-    /// *pending* bytes: those of the records that are not compressed yet.
+    /// The builder keeps the header's fields. Its `bytes()` are space for the header, followed by the records
+    /// that are not compressed yet.
     builder: BatchBuilder,
     output: Output,
     size_max: usize,

@@ -1,14 +1,7 @@
 //! The remote segments of each partition, and which of them belong to a log's history. Pure.
 //!
-//! A segment is *announced* by the event that starts its copy. A log's *history* is its list of leader
-//! epochs. After an unclean election, a segment may belong to a dead history, wholly or from some offset on.
-//!
-//! Segments overlap, because replicas roll at different offsets and a former leader may finish a copy late.
-//! So a log's remote part is a row of *pieces*, in which each offset occurs once.
-//!
-//! A *barrier* is a special announcement, which says that tiering was switched off. It *retires* the segments
-//! that were announced before it. They can still be read, but their deletion may be under way, so they no
-//! longer count as the copy that allows a local segment to be deleted.
+//! After an unclean election, a segment may belong to a dead history, wholly or from some offset on. Segments
+//! overlap, because replicas roll at different offsets and a former leader may finish a copy late.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -3,10 +3,8 @@
 //! Nothing is deleted for its age or size directly. Retention raises the log start offset, and each tier
 //! then deletes what lies below it. So retention works while the store is down, and no offset counts twice.
 //!
-//! The *catalog* lists the remote segments. They may overlap, so the log's remote part is a row of *pieces*,
-//! in which each offset occurs once. A segment is *retired* if it was announced before tiering was last
-//! switched off: it can be read, but no longer counts as a copy. `readable_until` says how far the segments
-//! reach without a hole, and `covered_until` does the same without the retired ones.
+//! `readable_until` says how far the remote segments reach without a hole, and `covered_until` does the same
+//! without the retired ones.
 
 use std::sync::Arc;
 

@@ -40,9 +40,7 @@ pub(crate) struct RemoteSegment {
 }
 
 impl RemoteSegment {
-    /// A *barrier* is an entry of the topic which says that tiering was switched off. The remote segments
-    /// before it may be deleted from then on, so no replica may rely on them to delete local ones. The
-    /// records below `offset` are given up.
+    /// Makes a barrier. The records below `offset` are given up.
     ///
     /// Apache Kafka must be able to read the topic, so a barrier is written as an empty segment of no broker,
     /// which is announced and deleted in one batch.

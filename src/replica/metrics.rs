@@ -116,7 +116,7 @@ pub(crate) struct BrokerTraffic {
 pub(crate) struct ReplicaCounters {
     pub isr_shrinks: Meter,
     pub isr_expands: Meter,
-    /// Threads count in several copies, the *stripes*, so that they do not contend. A reader sums them.
+    /// Threads count in several stripes, so that they do not contend. A reader sums them.
     pub traffic: Striped<BrokerTraffic>,
     /// How often a fetch has looked at a partition, and how often it has read one.
     #[cfg(test)]

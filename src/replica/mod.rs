@@ -17,6 +17,16 @@
 //! | what the broker reports of itself | `metrics` and `troubles` |
 //! | producer ids from the controller | `producer_ids` |
 //! | this broker as a producer to any partition | `broker_producer` |
+//!
+//! - A *proposal* is a change of an ISR that a leader asks the controller for.
+//! - A replica that cannot work, as on a full or stalled disk, *withdraws*: it tells the controller that its
+//!   directory is `LOST`, and so leaves the ISR and the leadership.
+//! - The *disk gate* runs file work inline, in one of a few *inline slots*, or on the blocking pool, in a
+//!   *pool turn*. So a stalled disk does not block the runtime's workers.
+//! - A fetch session skips its *idle partitions*, which have no news. For these, its requests count as
+//!   *idle fetches*. The methods `park` and `unpark` make a partition idle and active.
+//! - A leader that needs proof that it was not replaced begins a numbered *round of confirmation*, and
+//!   answers the waiting fetches. A follower confirms it by its next fetch.
 
 pub(crate) mod broker_producer;
 mod context;

@@ -1,8 +1,5 @@
 //! The background work of replication: the fetchers, AlterPartition, and a periodic check of the partitions.
 //!
-//! A *proposal* is a change of an ISR that a leader asks the controller for. A replica that cannot work
-//! *withdraws* by telling the controller that its directory is `LOST`, which takes it out of the ISR.
-//!
 //! The tasks only wait and send. Each step is a plain function, so a test can call it without them.
 
 use std::collections::BTreeSet;

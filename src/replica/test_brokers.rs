@@ -50,8 +50,7 @@ impl Brokers {
         brokers
     }
 
-    /// Like `with_isr`, in a cluster whose metadata knows directories. So a replica that cannot work can
-    /// *withdraw*: it leaves the ISR by reporting its directory as `LOST`.
+    /// Like `with_isr`, in a cluster whose metadata knows directories, so that a replica can withdraw.
     pub fn that_can_withdraw(isr: &[i32], min_isr: &str) -> Self {
         let brokers = Self::with_isr(isr);
         let version = FeatureLevelRecord {

@@ -67,7 +67,7 @@ fn add_open_transaction(list: &mut TroubleList, partition: &Partition, patience:
     }
 }
 
-/// A *move* is a replica that a reassignment adds, and that is not in sync yet.
+/// Lists the replicas that a reassignment adds, and that are not in sync yet.
 fn add_moves(list: &mut TroubleList, partition: &Partition) {
     let end_offset = partition.log().log_end_offset();
     let state = partition.state();

@@ -11,9 +11,8 @@
 //! Unlike in Kafka, a compressed message set of magic 0 or 1 that loses records becomes a batch of magic 2.
 //!
 //! A batch is streamed twice, first to choose its records and then to copy them, so it is never in memory
-//! uncompressed. A batch is *oversized* if compressing it again would make it far larger than it is stored.
-//! It then stays whole, with its outdated values. All tombstones after it stay too, because those values
-//! would otherwise come back.
+//! uncompressed. If compressing it again would make it far larger than it is stored, the oversized batch
+//! stays whole, with its outdated values. All tombstones after it stay too, or those values would come back.
 
 use std::collections::HashMap;
 

@@ -1,6 +1,6 @@
 //! Decides which log is cleaned next, and records how far each one is clean (Kafka's LogCleanerManager).
 //!
-//! A log whose cleaning failed is *uncleanable*. It is skipped until it is truncated or deleted, or the node
+//! A log whose cleaning failed is skipped as uncleanable until it is truncated or deleted, or the node
 //! restarts.
 //!
 //! One look at all logs yields a queue of the dirty ones, so that a round over many logs does not examine all

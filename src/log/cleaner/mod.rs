@@ -4,7 +4,7 @@
 //! records stay. `unified_log/replace.rs` swaps the new segments in.
 //!
 //! No request waits for these threads. They share one throttle and one memory budget, and an idle thread
-//! holds no buffer. The *scrub*, which reads closed segments to find damage, starts its threads here too.
+//! holds no buffer. The scrub starts its threads here too.
 
 pub(super) mod filter;
 pub(super) mod manager;

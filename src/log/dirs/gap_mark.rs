@@ -1,4 +1,4 @@
-//! The *gap mark*, by which a start tells a hole that a power loss has left from a gap that compaction made.
+//! The gap mark, by which a start tells a hole that a power loss has left from a gap that compaction made.
 //!
 //! The mark is a file in the partition's folder that holds one offset. Each segment that begins above this
 //! offset was written right behind the one before it, so a gap there is a hole. The segments that end at or

@@ -1,7 +1,6 @@
 //! The answer to DescribeLogDirs: the logs in each directory, and the space of its file system.
 //!
-//! As in Kafka, the metadata log is not listed. A *future* log is the copy that a move to another directory
-//! is making of the *current* log.
+//! As in Kafka, the metadata log is not listed.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};

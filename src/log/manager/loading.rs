@@ -1,9 +1,7 @@
 //! Loads the logs at a start, all directories at once and each on several threads. It also opens the metadata
 //! log and new logs.
 //!
-//! A *stray* log is one that the metadata does not know. It is renamed and kept, but not served. A *future*
-//! log is the copy that a move to another log directory is making. A *directory* is one of `log.dirs`, and a
-//! *folder* in it holds one log. `dir.dir` is the `LogDir` inside the manager's `ManagedDir`.
+//! `dir.dir` is the `LogDir` inside the manager's `ManagedDir`.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

@@ -3,9 +3,10 @@
 //! This file locks the directories, and creates, finds and deletes logs. A directory with an I/O error is
 //! offline until the next start, and the others go on.
 //!
-//! A partition's *current* log is the one that is served. During a move it also has a *future* log, the copy
-//! in another directory. A *stray* is a log that does not belong on this node, although the metadata does not
-//! prove that it was deleted or moved. It may be the last copy, so it is kept in a `-stray` folder.
+//! A partition's *current log* is the one that is served. During a move it also has a *future log*, the copy
+//! in another directory. A *replacement* is a log that is fetched anew beside the current one. A *stray* is a
+//! log that does not belong on this node, although the metadata does not prove that it was deleted or moved.
+//! It may be the last copy, so it is kept unserved in a `-stray` folder until the operator removes it.
 //!
 //! Invariants: a partition has one current log, and that log is in `logs` only when it is fully loaded. The
 //! manager's locks are taken in the order `loading`, `changes`, and before any lock of a log.

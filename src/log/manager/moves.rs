@@ -1,5 +1,4 @@
-//! Moves a log to another log directory. A copy, the *future log*, grows there and then replaces the *current
-//! log*.
+//! Moves a log to another log directory. The future log grows there and then replaces the current log.
 //!
 //! ```text
 //!  step and its folders              what a start after a crash does
@@ -11,9 +10,8 @@
 //! The replica layer copies the records and decides when to swap. The future log is durable before step 2.
 //! Kafka does not sync it, and refuses to start at step 2.
 //!
-//! A log is *assigned* if the metadata places the replica in the directory where that log lies. A `-stray`
-//! folder is not served, but is kept until the operator removes it. `changes` is the manager's lock for
-//! creating, deleting and moving logs.
+//! `is_assigned` tells whether the metadata places the replica in the directory where a log lies. `changes`
+//! is the manager's lock for creating, deleting and moving logs.
 //!
 //! Invariants: a partition has at most one future log, and is not compacted while it has one.
 

@@ -1,4 +1,4 @@
-//! Puts a log that was fetched anew, the *replacement*, in the place of the current one.
+//! Puts a replacement in the place of the current log.
 //!
 //! ```text
 //!  old log            replacement         what a start after a crash does

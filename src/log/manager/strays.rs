@@ -41,8 +41,8 @@ impl LogManager {
         self.set_aside_without_sync(log)
     }
 
-    /// Marks a log as *spared*: its coming deletion makes it a stray instead. This is used if a
-    /// snapshot of the metadata does not assign the log to this broker, which proves no removal.
+    /// Makes the log's coming deletion keep it as a stray. This is used if a snapshot of the metadata does
+    /// not assign the log to this broker, which proves no removal.
     pub(crate) fn spare(&self, log: &UnifiedLog) {
         self.spared.lock().insert(log.dir());
     }

@@ -3,9 +3,7 @@
 //! The controller trusts both claims when it elects leaders. A start that finds records missing takes them
 //! back at once, before new checkpoints hide the loss.
 //!
-//! The first claim is the previous broker epoch in the registration. The second is the *boot marker*, a file
-//! in each log directory with the id of the machine's boot. If a start finds the present id there, the page
-//! cache has survived, and with it the unflushed records.
+//! The first claim is the previous broker epoch in the registration. The second is the boot marker.
 
 use std::sync::atomic::Ordering;
 

@@ -3,8 +3,6 @@
 //!
 //! Snapshots are written without a sync. One that a crash has torn fails its checksum, and an older one is
 //! used instead.
-//!
-//! The state's *map end offset* is, as in Kafka, the offset up to which it has seen the log.
 
 use std::io;
 use std::ops::Range;

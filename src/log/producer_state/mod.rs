@@ -6,7 +6,7 @@
 //! Invariants: an open transaction is both in `ongoing_txns` and in its producer's entry. The state reflects
 //! all batches below `map_end_offset`.
 //!
-//! A transaction's first batch needs a *verification*, so that a late batch opens no transaction that nobody
+//! A transaction's first batch needs a verification, so that a late batch opens no transaction that nobody
 //! would end. The broker takes a guard from `start_verification`, asks the coordinator, and shows the guard
 //! to `check_verified`. A marker that arrives meanwhile invalidates the guard, and the batch is refused.
 

@@ -1,12 +1,7 @@
 //! Recovers segments: checks every batch, and rebuilds indexes, leader epochs and producer snapshots.
 //!
-//! A segment is *durable* if it was flushed. A log directory is *intact* if its boot marker shows that the
-//! machine has run on since the crash, so that even unflushed records have survived. A segment is *whole* if
-//! it is durable, or is closed and in an intact directory: no power loss can have torn it.
-//!
-//! A *gap* is a range of offsets without records, such as compaction leaves. A *hole* is a gap where records
-//! were lost. The *gap mark* is an offset in a file of the partition. Each segment above it was written right
-//! behind the one before, so a gap there is a hole. A gap below it is no loss.
+//! No power loss can have torn a segment that was flushed, or that is closed and in an intact directory. Such
+//! a segment counts as whole.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -9,8 +9,8 @@
 //!  4  pieces.swap -> pieces                          renames what is left
 //! ```
 //!
-//! The *pieces* are the new segments. In step 2 the first piece is renamed last, so a `.swap` file with a
-//! higher base offset than a `.cleaned` file shows that the step is unfinished.
+//! In step 2 the first of the new segments is renamed last, so a `.swap` file with a higher base offset than
+//! a `.cleaned` file shows that the step is unfinished.
 //!
 //! Each step is durable before the next one. The pieces have no offset index, so a start recovers them. If
 //! the disk has no space for the pieces, the start fails.

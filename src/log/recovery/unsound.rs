@@ -6,9 +6,8 @@
 //! | in a closed segment of an intact directory | goes on, because there was no power loss to tear it |
 //! | elsewhere | ends, as in Kafka |
 //!
-//! A directory is *intact* if its boot marker, a file with the id of the machine's boot, shows that the page
-//! cache has survived. The end of a process can only leave the last batch unfinished, so the marker is
-//! removed if a log loses more than that.
+//! The end of a process can only leave the last batch unfinished, so the boot marker of an intact directory
+//! is removed if a log loses more than that.
 
 use std::io;
 

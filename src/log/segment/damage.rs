@@ -1,8 +1,7 @@
 //! Finds the damaged ranges of a segment and remembers them, so that fetches of them can be refused.
 //!
-//! A batch is *sound* if its checksum is right and its offsets lie between those of its neighbours (the
-//! checksum does not cover the base offset). A damaged range reaches from a batch that is not sound to the
-//! next one that is. Nothing here repairs records: the cure for damage is another replica's copy.
+//! A damaged range reaches from a batch that is not sound to the next one that is. The checksum does not
+//! cover the base offset. Nothing here repairs records: the cure for damage is another replica's copy.
 //!
 //! The ranges are kept in memory only, because Apache Kafka would not know a file of ours. After a restart
 //! the scrub, which reads closed segments in the background, finds them again. Damage to a batch's leader

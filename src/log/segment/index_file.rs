@@ -8,7 +8,7 @@
 //!
 //! Invariant: every counted entry is in the file or among the recent ones.
 //!
-//! A *slot* is the number of an entry, from 0 on.
+//! An entry's `slot` is its number, from 0 on.
 
 use std::io;
 use std::sync::Arc;

@@ -1,8 +1,6 @@
 //! Keeps the gap mark true (`dirs/gap_mark.rs`) while the log rolls and is cleaned.
 //!
-//! The mark is a file with one offset. By it, a starting broker tells a harmless gap between two segments,
-//! such as compaction makes, from a *hole*, where a power loss has taken records. A gap above the mark counts
-//! as a hole. One below it does not, so the segments below the mark must be durable.
+//! A start takes no gap below the mark for a hole, so the segments below the mark must be durable.
 //!
 //! The mark changes before the segments do. Most logs write it once, at their first roll. A truncation leaves
 //! it alone, because it can only become wrong with the next roll.

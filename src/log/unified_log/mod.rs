@@ -30,7 +30,9 @@
 //! | 4 `writer` | every change of offsets, segments, producers or epochs | one change at a time |
 //! | 5 `marking` | roll, cleaner's swap | the gap mark stays as it was read |
 //!
-//! The *gap mark* is an offset on disk: a start takes a gap between segments above it for a loss (`gaps`).
+//! A log is *tiered*, and has a `TierPolicy`, while its topic keeps old segments in remote storage. An
+//! *outline* is a snapshot of its offsets, segments and epochs, from which `replica/tiering/` decides without
+//! a lock. A *moment* is not a time, but a number that `replica/tiering/` counts up.
 //!
 //! The log directory's checkpoint locks come after these. `epochs` and the `Published` values are locked only
 //! for a moment, never during I/O. Reads therefore wait for truncations only, and may see a log that is one

@@ -7,8 +7,6 @@
 //! The ages of segments are read, and their files are renamed, without the `writer` lock. The lock `removal`
 //! keeps a truncation from creating files of the same names meanwhile, and is released after every few
 //! segments.
-//!
-//! A log is *tiered* if its topic keeps old segments in remote storage. It then has a `TierPolicy`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -34,8 +34,6 @@ impl UnifiedLog {
         }
         active.seal().map_err(files.write_failed("closing", &active))?;
         self.sync_before_roll(&active, base_offset)?;
-        // This updates the *gap mark*, an offset on disk. When the node starts, a gap between two segments
-        // above that offset counts as lost records, and not as the work of compaction.
         self.mark_before_roll(&active, base_offset)?;
         let segment = files.create_segment(base_offset, &self.config())?;
         // A producer snapshot at a segment's base offset lets a recovery begin there. A snapshot is taken at

@@ -1,15 +1,11 @@
-//! What a log has been told about remote storage, and the *tier mark* by which a start remembers it.
+//! What a log has been told about remote storage, and the mark by which a start remembers it.
 //!
 //! The mark is an empty file in the partition's folder. It says that the log may begin below its first
 //! segment. The topic's config cannot say so, because the log keeps its remote part for a while after
 //! tiering is switched off.
 //!
-//! The *catalog* is the list of remote segments, as read from `__remote_log_metadata`. An *outline* is a copy
-//! of the log's offsets and segments at one time, from which `replica/tiering/` decides without a lock. The
-//! lock `removal` keeps segments from leaving the log.
-//!
-//! A *moment* is not a time, but a number that `replica/tiering/` counts up. A log is tiered from some moment
-//! on, and nothing is decided about it until the catalog has been read up to that moment.
+//! A log is tiered from some moment on, and nothing is decided about it until the catalog has been read up to
+//! that moment. The lock `removal` keeps segments from leaving the log.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 

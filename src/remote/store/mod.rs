@@ -8,6 +8,10 @@
 //! buckets/   a directory, S3, GCS and Azure
 //! format/    keys, manifests, chunks, encryption and indexes
 //! ```
+//!
+//! A segment's *manifest* says how its other objects are laid out. Aiven's format cuts its log into chunks.
+//! kavka downloads and caches a *block* at a time: as many whole chunks as fit into a MiB, or one larger
+//! chunk. If the object equals the file, a block is a MiB whatever the chunks are.
 
 mod buckets;
 mod failures;

@@ -1,7 +1,7 @@
 //! Writes a segment's log, its indexes and its manifest, in this order.
 //!
-//! The log is cut into *chunks*, and each chunk is compressed and encrypted if the settings say so. Each call
-//! to the store goes through `Objects::write`, which limits its time.
+//! Each chunk of the log is compressed and encrypted if the settings say so. Each call to the store goes
+//! through `Objects::write`, which limits its time.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -32,7 +32,7 @@ const FIRST_BACKOFF_MS: i64 = 5;
 const FAILURES_TO_REPORT: u32 = 10;
 /// While the leader refuses every partition, the fetcher connects anew this often.
 const RECONNECT_INTERVAL_MS: i64 = 5_000;
-/// A fetch that waits on the leader is *abandoned* when a partition is added, so that the next one can
+/// A fetch that waits on the leader is abandoned when a partition is added, so that the next one can
 /// include it. But partitions tend to be added in bursts. So for `BURST_MS` after an addition, a fetch waits
 /// only `SHORT_WAIT_MS` and is never abandoned.
 const BURST_MS: i64 = 500;

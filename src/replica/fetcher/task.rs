@@ -1,7 +1,7 @@
 //! Runs the fetchers: one task for each, which carries out the actions of its state machine.
 //!
 //! A leader may hold a fetch for long. If a partition is added meanwhile, its producers would wait as long,
-//! so the task *abandons* that fetch: it closes the connection and fetches again on a new one.
+//! so the task abandons that fetch: it closes the connection and fetches again on a new one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -234,7 +234,7 @@ fn report_tiered_offsets(manager: &ReplicaManager, response: &LeaderResponse) {
 }
 
 /// Returns when all updates are applied. Those that wait for the disk run side by side, since each concerns
-/// another partition. All pass the disk *gate*, which keeps a stalled disk from blocking the runtime.
+/// another partition. All pass the disk gate.
 async fn update_logs(manager: &ReplicaManager, handle: &FetcherHandle, updates: &[LogUpdate]) {
     // A truncation must lower its log's recovery point in a checkpoint file. If all are announced, the first
     // one writes that file for all of them.

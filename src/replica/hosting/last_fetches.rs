@@ -1,8 +1,8 @@
 //! Lets a broker that has handed over its partitions finish the change of leaders before it stops.
 //!
 //! Say that the controller makes B the leader when A and B both end at offset 100. A appends up to 105 before
-//! it hears of that, and B never gets those records. If A fetches from B before it stops, its log is
-//! *matched*: it knows that they are not committed, and truncates them like any follower. After a restart it
+//! it hears of that, and B never gets those records. If A matches its log with B's by a fetch before it
+//! stops, it knows that they are not committed, and truncates them like any follower. After a restart it
 //! could not rule out an unclean election, so it would move them to a folder of their own and log an error.
 
 use std::time::Duration;

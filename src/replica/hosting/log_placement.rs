@@ -1,7 +1,7 @@
 //! Decides which logs on disk belong to this broker, and in which log directory a new log is created.
 //!
-//! A log's *standing* is assigned, removed or unknown. It counts as removed, and is deleted, only if a record
-//! of the metadata log proves the removal. An unknown log becomes a *stray*: its folder is renamed and kept.
+//! A log is deleted only if a record of the metadata log proves its removal. Any other log that is not
+//! assigned here becomes a stray.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -184,8 +184,8 @@ impl ReplicaManager {
         Ok(log)
     }
 
-    /// True if a move between log directories has left its copy, the *future* log, in the `assigned`
-    /// directory. The controller has then accepted that move.
+    /// True if a move has left its future log in the `assigned` directory. The controller has then accepted
+    /// it.
     fn has_accepted_move(&self, name: &TopicPartition, topic_id: Uuid, assigned: Option<Uuid>) -> bool {
         let Some(assigned_dir) = assigned.and_then(|id| self.directories.dir_of(id)) else {
             return false;

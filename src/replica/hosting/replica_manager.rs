@@ -1,10 +1,6 @@
 //! The entry points by which requests and coordinators reach the partitions that this broker hosts.
 //!
 //! `reconcile` fills their table from the metadata. The table is never locked during file work.
-//!
-//! File work passes the *gate*, which keeps a stalled disk from blocking the runtime's workers.
-//! `gate.run(log_dir, waits_for_disk, work)` runs `work` on the blocking pool if `waits_for_disk` is true,
-//! and otherwise inline unless the disk is stuck. It returns `None` if the runtime shuts down first.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -11,16 +11,8 @@
 //! | any other response, or none | stays, since it may have been applied | stays |
 //! | metadata with a newer partition epoch | ends | is the metadata's |
 //!
-//! The *maximal ISR* is the union of the committed and the proposed ISR. The high watermark waits for all of
-//! it, so it is right whatever the controller decides. All times are from the monotonic clock.
-//!
-//! For some answers, such as stable offsets, a coordinator needs proof that this leader has not been
-//! replaced. The leader then begins a *round of confirmation* and answers the waiting fetches. A follower
-//! *confirms* the round by its next fetch.
-//!
-//! A replica that cannot work *withdraws*: it tells the controller that its directory is `LOST`, and so
-//! leaves the ISR. An *idle fetch* is a request of a fetch session that skips this partition, because the
-//! follower has all of it.
+//! The high watermark waits for Kafka's maximal ISR, the union of the committed and the proposed one. So it
+//! is right whatever the controller decides. All times are from the monotonic clock.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -299,8 +291,8 @@ impl PartitionState {
     /// How long no in-sync follower has fetched, if that suggests that this leader cannot be reached.
     ///
     /// It is `None` unless all of them lag although their brokers are active, and the leader cannot commit
-    /// anything without them. One of them must also be a *witness*: a broker that would have withdrawn if its
-    /// own disk were to blame.
+    /// anything without them. One of them must also bear witness, as a broker that would have withdrawn if
+    /// its own disk were to blame.
     pub(crate) fn silence_of_needed_followers_ms(
         &self,
         log_end_offset: i64,
@@ -583,9 +575,8 @@ impl FollowerProgress {
         self.idle_fetches = None;
     }
 
-    /// True while the follower's fetch session has *parked* the partition: it skips the read, because there
-    /// is no news, and its requests count as idle fetches.
-    pub(crate) fn is_parked(&self) -> bool {
+    /// True while the partition is idle in the follower's fetch session.
+    pub(crate) fn is_idle(&self) -> bool {
         let fetches = self.idle_fetches.as_ref();
         fetches.is_some_and(|fetches| !fetches.has_ended())
     }
@@ -594,7 +585,7 @@ impl FollowerProgress {
     /// which is one of this leader epoch, had found nothing to fetch there.
     pub(crate) fn begin_idle_fetches(&mut self, session: &Arc<LastRequestTime>) -> Option<IdleFetchesGuard> {
         let leader_end_offset = self.last_fetch?.leader_end_offset;
-        if leader_end_offset != self.log_end.message_offset || self.is_parked() {
+        if leader_end_offset != self.log_end.message_offset || self.is_idle() {
             return None;
         }
         self.settle_idle_fetches();

@@ -1,6 +1,6 @@
 //! Reports the logs of the brokers that cannot do so themselves: Apache Kafka and earlier versions of kavka.
-//! A *report* tells the controller the offsets and last epochs of a replica, so that it can elect the best
-//! one. Reports wait on the *board*, `log_reports`, for this broker's next heartbeat.
+//! The controller needs the offsets and last epochs of the replicas to elect the best one. The reports wait
+//! in `log_reports` for this broker's next heartbeat.
 //!
 //! While one of its partitions has no leader, this broker asks those brokers about their replicas, with the
 //! requests of a client (`log_inquiry.rs`). Under ACLs, these requests need READ on the topic.

@@ -12,8 +12,8 @@
 //! each move in turn, and together they stay below `replica.alter.log.dirs.io.max.bytes.per.second`. A new
 //! rate ends the pauses of the old one. An offline directory is noticed only after a pause.
 //!
-//! The copy in the target directory is the *future log*. An *assignment* tells the controller a replica's
-//! directory. A log is *mirrored* once its appends write to the future log too.
+//! An assignment tells the controller a replica's directory. Once a log is mirrored, its appends write to the
+//! future log too.
 
 use std::collections::{HashMap, VecDeque};
 use std::path::{Path, PathBuf};

@@ -11,8 +11,7 @@
 //! | a batch is large or inflates much | on the blocking pool, a few at a time |
 //! | a batch needs much memory | on the blocking pool, one at a time in each directory |
 //!
-//! A *slot* is the right to work inline, and a *turn* the right to run one job on the pool. The gate
-//! *guards* the log directories that it was made with. Brief work in any other one needs neither right.
+//! The gate guards only the log directories that it was made with. Brief work in any other one runs at once.
 //!
 //! All directories together have one slot fewer than the runtime has workers, so one worker always remains
 //! for requests that need no disk. The protection has two gaps. The gate knows only the workers of the data

@@ -1,10 +1,10 @@
 //! Lets a leader find out, without a clock, that it had not been replaced when a request arrived.
 //!
 //! A replica stops fetching from its leader before it follows another or leads itself. So when the request
-//! arrives, the leader begins a numbered *round* and answers the waiting fetches of its followers. A follower
-//! sends its next fetch only after that answer, which proves that it still followed after the request had
-//! arrived. Any other fetch proves nothing, because it may have been sent earlier and be late. A round costs
-//! one round trip, which concurrent requests share.
+//! arrives, the leader begins a round of confirmation. A follower sends its next fetch only after the answer
+//! to its waiting one, which proves that it still followed after the request had arrived. Any other fetch
+//! proves nothing, because it may have been sent earlier and be late. A round costs one round trip, which
+//! concurrent requests share.
 
 use std::time::Duration;
 

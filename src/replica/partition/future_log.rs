@@ -1,4 +1,4 @@
-//! Fills the *future log*, the copy in another log directory, and puts it in the place of the current log.
+//! Fills the future log, and puts it in the place of the current log.
 
 use std::path::Path;
 use std::sync::{Arc, Weak};

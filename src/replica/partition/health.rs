@@ -1,11 +1,8 @@
 //! Gathers the facts by which `handover` decides whether a replica that cannot work withdraws from its
 //! partition. Nothing here touches a file or waits for one.
 //!
-//! A replica *withdraws* by telling the controller that its directory is lost. It then leaves the ISR, and
-//! another replica takes over if it led.
-//!
-//! Each periodic check visits the partitions on a list, and only a few of the others. A partition is *at
-//! rest*, and leaves that list, if it has no write in progress, no damage, no follower to watch and no
+//! Each periodic check visits the partitions on a list, and only a few of the others. A partition is at
+//! rest, and leaves that list, if it has no write in progress, no damage, no follower to watch and no
 //! withdrawal under way.
 
 use std::sync::atomic::Ordering;

@@ -5,10 +5,10 @@
 //! says what it has dropped, so the sign is a gap in the fetched offsets. The cleaner stays below the high
 //! watermark, so a member of the ISR or an eligible leader replica never sees such a gap.
 //!
-//! A gap is harmless during a *first copy*, in which a log is fetched from its start: if the leader sends
-//! a value, it has not yet cleaned that value away. So the value's tombstone stays on the leader for at least
-//! `delete.retention.ms` more, and the copy reaches it. That holds only if the copy makes no long pause, and
-//! only for one leader, because each replica cleans by itself.
+//! A gap is harmless during a first copy: if the leader sends a value, it has not yet cleaned that value
+//! away. So the value's tombstone stays on the leader for at least `delete.retention.ms` more, and the copy
+//! reaches it. That holds only if the copy makes no long pause, and only for one leader, because each replica
+//! cleans by itself.
 
 use bytes::Bytes;
 

@@ -17,10 +17,10 @@
 //! | `health` | gathers the facts by which `handover` decides |
 //! | `future_log` | copies the log to another log directory |
 //!
-//! A *registration* is what the metadata says about the partition. The *check* is a periodic look at the
-//! partitions that have listed themselves for it. There a replica that cannot work, as on a full or stalled
-//! disk, may *withdraw*: it tells the controller that its directory is `LOST`, and so leaves the ISR and the
-//! leadership. `handover` has that state.
+//! The *check* is a periodic look at the partitions that have listed themselves for it. There a replica may
+//! withdraw, and `handover` has that state. In a *first copy*, an empty log is filled from one leader without
+//! a long pause. A *repair* fetches a damaged log anew. A *refill* is a new log that gets remote records
+//! back.
 //!
 //! Locks, in the order in which they are taken:
 //!

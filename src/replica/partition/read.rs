@@ -1,11 +1,6 @@
 //! Reads one partition for a Fetch. A follower's fetch also tells the leader how far that follower is.
 //!
-//! A follower's fetch also *confirms* the leadership. A leader that must know that it was not replaced begins
-//! a numbered *round*, and answers the waiting fetches at once. A fetch that follows such an answer proves
-//! that its sender still followed (`confirmation.rs`).
-//!
-//! A fetch session *parks* a partition without news: it skips the read, and its requests count as *idle
-//! fetches*.
+//! That fetch may also confirm a round of confirmation (`confirmation.rs`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -227,10 +222,10 @@ impl Partition {
         let has_new_offsets = has_moved || follower.log_start_offset != request.log_start_offset;
         // With reads from followers, a follower's offsets decide whether consumers are sent to it.
         let affects_consumers = self.context.config.has_follower_reads && has_new_offsets;
-        // The follower's session does not read a partition that it has parked. So a read of a parked one may
+        // The follower's session does not read an idle partition. So a read of an idle one may
         // be a late, old fetch, which sets the follower's position back, say from 100 to 90. The session must
         // then read the partition again, which notes 100 anew. `on_minor_change` below makes it do so.
-        let others_must_read_again = follower.is_parked() || affects_consumers;
+        let others_must_read_again = follower.is_idle() || affects_consumers;
         follower.broker_epoch = params.replica_epoch;
         follower.log_start_offset = request.log_start_offset;
         follower.record_fetch(position, leader_end_offset, self.context.now_ms());

@@ -1,7 +1,7 @@
 //! Gives a log the records back that only remote storage has, after tiering was switched off.
 //!
-//! A log cannot grow at its start. So the remote records and then the local ones go to a new log beside it,
-//! the *refill*, which takes its place in the end. The replica serves and stays in sync meanwhile.
+//! A log cannot grow at its start. So the remote records and then the local ones go to a refill beside it,
+//! which takes its place in the end. The replica serves and stays in sync meanwhile.
 
 use std::sync::Arc;
 

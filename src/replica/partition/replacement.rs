@@ -1,7 +1,7 @@
-//! Fetches a follower's log anew, because it is damaged (a *repair*), or because it has missed a compaction:
+//! Fetches a follower's log anew, because it is damaged (a repair), or because it has missed a compaction:
 //! it was away while the leader dropped a tombstone, and would keep the deleted value for ever.
 //!
-//! The records go to a *replacement* beside the old log. Until that has reached the old end, the old log
+//! The records go to a replacement beside the old log. Until that has reached the old end, the old log
 //! stays the partition's, unchanged: it is what a restart finds, what the controller is told about and what
 //! an election gets. The leader takes this replica to hold every record below the replacement's fetch offset.
 //! The old log does hold those records: a replacement begins only after the present leader has found that the
@@ -52,8 +52,7 @@ impl Partition {
     }
 
     /// True if the fetched records have a gap that may hide a dropped tombstone. Gaps are harmless during a
-    /// *first copy*, in which an empty log is filled from one leader without a long pause. This call also
-    /// begins and ends that `first_copy`.
+    /// first copy, which this call also begins and ends.
     pub(super) fn check_for_missed_compaction(
         &self,
         following: &mut Following,

@@ -1,7 +1,6 @@
 //! What a partition does where remote storage is concerned. A log has a `tier_policy` while its topic is
 //! tiered.
 //!
-//! "The store" is remote storage. The *catalog* is the list of its segments, from `__remote_log_metadata`.
 //! During a move between log directories, `update_mirror` repeats a change of the log in its future log.
 
 use std::sync::atomic::Ordering;

@@ -1,12 +1,11 @@
 //! The server's half of incremental fetch sessions (KIP-227, KIP-516). Pure.
 //!
 //! A session remembers a fetcher's partitions and the offsets that it was last sent. Requests and responses
-//! then name only the partitions that have changed. A *parked* partition is not even read: `idle_partitions`
-//! watches it and unparks it when it has news.
+//! then name only the partitions that have changed. An idle partition is not even read (`idle_partitions`).
 //!
 //! `max.incremental.fetch.session.cache.slots` limits the number of sessions. As in Kafka, they are split
 //! into eight shards, each with its share of the slots and of the session ids. Followers' sessions are
-//! *privileged*: they can evict those of consumers.
+//! privileged: they can evict those of consumers.
 //!
 //! The public methods take and return whole lists of partitions. A running node takes the same steps one
 //! partition at a time, in `open_fetch`. A test checks that both ways give the same results.
@@ -110,7 +109,7 @@ pub enum FetchContext {
     Sessionless(Vec<(SessionPartition, FetchPartition)>),
     /// The fetcher wants a new session. It is created with the response, if there is room.
     Full(Vec<(SessionPartition, FetchPartition)>),
-    /// The session's partitions that are not parked, in the order in which to read them.
+    /// The session's partitions that are not idle, in the order in which to read them.
     Incremental {
         session_id: i32,
         epoch: i32,
@@ -157,7 +156,7 @@ struct FetchSession {
     partitions: SessionPartitions,
     /// The number of partitions with which the session is entered in the eviction sets.
     cached_size: usize,
-    /// What waits for news of the parked partitions. It is only kept here, so that it ends with the session.
+    /// What waits for news of the idle partitions. It is only kept here, so that it ends with the session.
     /// No panic is caught here: the wrapper only keeps this field from making the shard lose `UnwindSafe`.
     idle: Option<AssertUnwindSafe<Arc<IdlePartitions>>>,
 }
@@ -407,9 +406,9 @@ impl FetchSessionShard {
         id
     }
 
-    /// Leaves in `answers` only those with news, and notes that the fetcher gets them. Returns the *quiet*
-    /// answers, which tell at most offsets, so that the caller may park their partitions. If another request
-    /// has advanced the session beyond `epoch` in the meantime, this empties `answers` and fails.
+    /// Leaves in `answers` only those with news, and notes that the fetcher gets them. Returns the answers
+    /// that tell at most offsets, so that the caller may `park` their partitions. If another request has
+    /// advanced the session beyond `epoch` in the meantime, this empties `answers` and fails.
     pub fn finish_incremental(
         &mut self,
         session_id: i32,
@@ -455,7 +454,7 @@ impl FetchSessionShard {
         self.sessions.contains_key(&session_id)
     }
 
-    /// Leaves the partition out of the session's fetches until it is unparked or a request names it.
+    /// Leaves the partition out of the session's fetches until `unpark` or a request names it.
     pub fn park(&mut self, session_id: i32, (topic_id, index): PartitionKey) {
         if let Some(partitions) = self.partitions_mut(session_id)
             && let Some(number) = partitions.number_of(&SessionKey::Id(topic_id.as_u128(), index))
@@ -464,7 +463,7 @@ impl FetchSessionShard {
         }
     }
 
-    /// Unparks the partitions, and returns those that were parked, in the session's order.
+    /// Makes the partitions active, and returns those that were idle, in the session's order.
     pub fn unpark(
         &mut self,
         session_id: i32,

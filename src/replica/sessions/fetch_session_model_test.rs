@@ -1,4 +1,4 @@
-//! Two leaders get the same random events. On one, clients fetch in sessions that park partitions. On the
+//! Two leaders get the same random events. On one, clients fetch in sessions with idle partitions. On the
 //! other, each fetch reads all partitions without a session, in the order in which Kafka would read them.
 //!
 //! After each fetch the client must know all that the full fetch has found. The responses must be Kafka's
@@ -145,7 +145,7 @@ fn on_the_wire(answers: &[SessionResponse]) -> Vec<String> {
 
 struct ModelClient {
     session: TestSession,
-    /// A session in which nothing is parked. It gives the order of the full fetch, and selects from it.
+    /// A session in which nothing is idle. It gives the order of the full fetch, and selects from it.
     kafka: FetchSessionShard,
     kafka_id: i32,
     known: BTreeMap<String, Knowledge>,

@@ -1,13 +1,12 @@
 //! Lets the requests of a follower's session count as fetches of the partitions that they do not read. Pure.
 //!
 //! Each request of a session asks for all its partitions, at the offsets that were last named. While the
-//! follower has every record of a partition, reading it would only note the time, which keeps the follower
-//! in the ISR. So the partition is *parked*: requests skip it, the session notes their time once, and the
-//! partition looks that time up when it needs it.
+//! follower has every record of a partition, reading it would only note the time, which keeps the follower in
+//! the ISR. So the session notes that time once, and an idle partition looks it up when it needs it.
 //!
-//! A request must not count for a partition that it names or forgets, or that has changed since it was
-//! parked. Nor may it count if it comes from another broker or broker epoch. So the session drops the
-//! partition's guard *before* it notes such a request's time. With requests at the times 10 and 20 and an
+//! A request must not count for a partition that it names or forgets, or that has changed since it became
+//! idle. Nor may it count if it comes from another broker or broker epoch. So the session drops the
+//! partition's guard before it notes such a request's time. With requests at the times 10 and 20 and an
 //! append between them, the last one that counts is that at 10.
 
 use std::sync::Arc;
@@ -35,7 +34,7 @@ impl LastRequestTime {
     }
 }
 
-/// The requests that a session has got while one of its partitions was parked.
+/// The requests that a session has got while one of its partitions was idle.
 #[derive(Debug)]
 pub(crate) struct IdleFetches {
     session: Arc<LastRequestTime>,

@@ -6,21 +6,19 @@
 //! | state | each fetch | it ends when |
 //! | --- | --- | --- |
 //! | active | reads it | a response has told the fetcher all there is to know of it |
-//! | parked | skips it | it has an event, a request names it, or the `SessionReader` changes |
+//! | idle | skips it | it has an event, a request names it, or the `SessionReader` changes |
 //!
-//! An *event* is any change of the partition that could alter its answer, such as an append. A *watch* enters
-//! the partition in `changed` at its next event. A *shard* is the part of the session cache that holds the
-//! session.
+//! Any change that could alter the partition's answer is an event, at which its watch enters it in `changed`.
 //!
-//! A partition is parked only after its watch is registered and it has been found unchanged since the
+//! A partition becomes idle only after its watch is registered and it has been found unchanged since the
 //! response. It is read only after that watch has ended. So no event is lost. Whatever was not told stays
 //! active: errors, records that did not fit, and the news of a response that was withheld or never finished.
 //!
-//! A follower's request also counts as a fetch of its parked partitions, so that it stays in their ISRs
+//! A follower's request also counts as a fetch of its idle partitions, so that it stays in their ISRs
 //! (`idle_fetches`).
 //!
-//! The order of locks is `parked`, the session's shard, and then the locks of a partition. Of the last,
-//! parking takes only those that are never held during file work. A request holds `parked` from its check of
+//! The order of locks is `watched`, the session's shard, and then the locks of a partition. Of the last,
+//! `park` takes only those that are never held during file work. A request holds `watched` from its check of
 //! the session's epoch until it has made its changes. So a request changes nothing once a later request of
 //! its session has arrived.
 
@@ -106,14 +104,14 @@ impl SessionReader {
 
 /// Dropping it ends the watch, and a follower's requests no longer count for the partition.
 #[derive(Debug)]
-struct ParkedPartition {
+struct WatchedPartition {
     _watch: WatchGuard,
     _idle_fetches: Option<IdleFetchesGuard>,
 }
 
 #[derive(Debug)]
-struct ParkedPartitions {
-    by_number: OwnKeyMap<PartitionNumber, ParkedPartition>,
+struct WatchedPartitions {
+    by_number: OwnKeyMap<PartitionNumber, WatchedPartition>,
     /// The epoch that the session's newest request has given it.
     epoch: i32,
     /// Who sent that request. It is replaced only when the answers could differ, so the limits on bytes and
@@ -123,15 +121,15 @@ struct ParkedPartitions {
     spare: FetchWork,
 }
 
-impl ParkedPartitions {
-    /// Ends the watches of these partitions, and shows `on_unparked` those that were parked. Returns false
+impl WatchedPartitions {
+    /// Ends the watches of these partitions, and shows `on_active` those that were idle. Returns false
     /// if the session is gone.
     fn unpark(
         &mut self,
         shard: &mut FetchSessionShard,
         session_id: i32,
         numbers: &[PartitionNumber],
-        mut on_unparked: impl FnMut(&CachedPartition),
+        mut on_active: impl FnMut(&CachedPartition),
     ) -> bool {
         for number in numbers {
             self.by_number.remove(number);
@@ -141,18 +139,18 @@ impl ParkedPartitions {
         };
         for number in numbers {
             if let Some(cached) = partitions.unpark(*number) {
-                on_unparked(cached);
+                on_active(cached);
             }
         }
         true
     }
 }
 
-/// The parked partitions of one fetch session.
+/// The idle partitions of one fetch session.
 #[derive(Debug)]
 pub struct IdlePartitions {
     session_id: i32,
-    parked: Mutex<ParkedPartitions>,
+    watched: Mutex<WatchedPartitions>,
     changed: Arc<ChangedPartitions>,
     last_request: Arc<LastRequestTime>,
 }
@@ -161,7 +159,7 @@ pub struct IdlePartitions {
 /// which also checks the session's epoch.
 impl IdlePartitions {
     pub(in crate::replica) fn new(session_id: i32, params: &FetchParams) -> Self {
-        let parked = ParkedPartitions {
+        let watched = WatchedPartitions {
             by_number: OwnKeyMap::default(),
             epoch: INITIAL_EPOCH,
             reader: SessionReader {
@@ -172,13 +170,13 @@ impl IdlePartitions {
         };
         Self {
             session_id,
-            parked: Mutex::new(parked),
+            watched: Mutex::new(watched),
             changed: Arc::default(),
             last_request: Arc::default(),
         }
     }
 
-    /// Waits until a parked partition has had an event that can end a fetch.
+    /// Waits until an idle partition has had an event that can end a fetch.
     pub async fn changed(&self) {
         let waiter = Waiter::new(1);
         if let Some(_forwarding) = self.changed.forward_to(&waiter) {
@@ -186,22 +184,22 @@ impl IdlePartitions {
         }
     }
 
-    /// Counts as a request of the session. Returns the parked partitions that have to be read again, which
-    /// are no longer parked afterwards.
+    /// Counts as a request of the session. Returns the idle partitions that have to be read again, which
+    /// are no longer idle afterwards.
     pub fn unpark(&self, manager: &ReplicaManager) -> Vec<(SessionPartition, FetchPartition)> {
-        let (mut parked, mut by_place) = (self.parked.lock(), BTreeMap::new());
+        let (mut watched, mut by_place) = (self.watched.lock(), BTreeMap::new());
         let mut shard = manager.fetch_sessions().shard_of(self.session_id);
-        parked.unpark(&mut shard, self.session_id, &self.changed.take(), |cached| {
+        watched.unpark(&mut shard, self.session_id, &self.changed.take(), |cached| {
             by_place.insert(cached.place, (cached.partition.clone(), cached.request));
         });
         self.last_request.advance(manager.context.now_ms());
         by_place.into_values().collect()
     }
 
-    /// Parks the partitions of the `quiet` answers, which the fetcher knows, unless they have changed since.
-    /// An answer is *quiet* if it tells nothing but the partition's offsets.
+    /// Makes the partitions of the `quiet` answers idle, unless they have changed since. These answers tell
+    /// nothing but offsets, which the fetcher knows.
     pub fn park(&self, manager: &ReplicaManager, quiet: &[SessionResponse]) {
-        let mut parked = self.parked.lock();
+        let mut watched = self.watched.lock();
         let mut shard = manager.fetch_sessions().shard_of(self.session_id);
         for answer in quiet {
             let (partitions, key) = (
@@ -209,39 +207,39 @@ impl IdlePartitions {
                 SessionKey::of(&answer.partition),
             );
             if let Some(number) = partitions.and_then(|partitions| partitions.number_of(&key)) {
-                self.park_if_unchanged(&mut parked, &mut shard, manager, answer, number);
+                self.park_if_unchanged(&mut watched, &mut shard, manager, answer, number);
             }
         }
     }
 
-    /// Unparks the partitions that have had an event, or all if the same request could now get other answers.
+    /// Activates the partitions that have had an event, or all if the same request may now get other answers.
     fn unpark_outdated(
         &self,
-        parked: &mut ParkedPartitions,
+        watched: &mut WatchedPartitions,
         shard: &mut FetchSessionShard,
         params: &FetchParams,
         sender: FetchSender<'_>,
     ) {
         let mut numbers = self.changed.take();
-        if !parked.reader.gets_same_answers_as(params, sender) {
-            numbers = parked.by_number.keys().copied().collect();
-            parked.reader = SessionReader::new(params, sender);
+        if !watched.reader.gets_same_answers_as(params, sender) {
+            numbers = watched.by_number.keys().copied().collect();
+            watched.reader = SessionReader::new(params, sender);
         }
-        parked.unpark(shard, self.session_id, &numbers, |_| {});
+        watched.unpark(shard, self.session_id, &numbers, |_| {});
     }
 
     fn park_if_unchanged(
         &self,
-        parked: &mut ParkedPartitions,
+        watched: &mut WatchedPartitions,
         shard: &mut FetchSessionShard,
         manager: &ReplicaManager,
         answer: &SessionResponse,
         number: PartitionNumber,
     ) {
         if let Some(partitions) = shard.partitions_mut(self.session_id)
-            && let Some(watched) = self.watch_if_unchanged(manager, &parked.reader.params, answer, number)
+            && let Some(partition) = self.watch_if_unchanged(manager, &watched.reader.params, answer, number)
         {
-            parked.by_number.insert(number, watched);
+            watched.by_number.insert(number, partition);
             partitions.park(number);
         }
     }
@@ -252,7 +250,7 @@ impl IdlePartitions {
         params: &FetchParams,
         answer: &SessionResponse,
         number: PartitionNumber,
-    ) -> Option<ParkedPartition> {
+    ) -> Option<WatchedPartition> {
         // A follower that is ahead of the high watermark has to be read, because its reads raise it.
         if params.is_from_follower() && answer.data.high_watermark != answer.request.fetch_offset {
             return None;
@@ -272,7 +270,7 @@ impl IdlePartitions {
             true => Some(partition.begin_idle_fetches(params, &answer.request, &self.last_request)?),
             false => None,
         };
-        Some(ParkedPartition {
+        Some(WatchedPartition {
             _watch: watch,
             _idle_fetches: idle_fetches,
         })
@@ -299,35 +297,35 @@ impl ReplicaManager {
         let idle = shard
             .idle_partitions(session_id)
             .ok_or(SessionError::IdNotFound)?;
-        // By the order of locks, `parked` must not be waited for while the shard is held. So the shard is
+        // By the order of locks, `watched` must not be waited for while the shard is held. So the shard is
         // released for such a wait, which happens only if two requests of the session overlap.
-        let mut parked = match idle.parked.try_lock() {
-            Some(parked) => parked,
-            None => MutexGuard::unlocked(&mut shard, || idle.parked.lock()),
+        let mut watched = match idle.watched.try_lock() {
+            Some(watched) => watched,
+            None => MutexGuard::unlocked(&mut shard, || idle.watched.lock()),
         };
         shard.check(request.metadata, request.uses_topic_ids)?;
-        idle.unpark_outdated(&mut parked, &mut shard, params, sender);
-        // The shard unparks the partitions that the request names, and the closure ends their watches.
-        let kind = shard.apply(request, &mut |number| drop(parked.by_number.remove(&number)))?;
+        idle.unpark_outdated(&mut watched, &mut shard, params, sender);
+        // The shard activates the partitions that the request names, and the closure ends their watches.
+        let kind = shard.apply(request, &mut |number| drop(watched.by_number.remove(&number)))?;
         let (FetchKind::Incremental { epoch }, Some(partitions)) = (kind, shard.partitions_mut(session_id))
         else {
             return Ok((kind, None));
         };
-        let mut work = std::mem::take(&mut parked.spare);
+        let mut work = std::mem::take(&mut watched.spare);
         let topic_name = |topic_id| sender.image.topics.name_of(topic_id);
         partitions.for_each_active(&topic_name, |cached| work.partitions.push(unread(cached)));
         drop(shard);
-        parked.epoch = epoch;
-        // This comes after the unparking, so the request counts as a fetch only of what is still parked.
+        watched.epoch = epoch;
+        // This comes after the activation, so the request counts as a fetch only of what is still idle.
         idle.last_request.advance(self.context.now_ms());
         // An earlier request of the session may still be waiting, which is of no use any more.
         idle.changed.wake_overtaken();
-        let has_parked = !parked.by_number.is_empty();
-        drop(parked);
+        let has_idle = !watched.by_number.is_empty();
+        drop(watched);
         let fetch = SessionFetch {
             idle,
             epoch,
-            has_parked,
+            has_idle,
         };
         Ok((kind, Some((fetch, work))))
     }
@@ -341,7 +339,7 @@ fn unread(cached: &CachedPartition) -> FetchedPartition {
 pub(crate) struct SessionFetch {
     idle: Arc<IdlePartitions>,
     epoch: i32,
-    has_parked: bool,
+    has_idle: bool,
 }
 
 impl SessionFetch {
@@ -349,30 +347,30 @@ impl SessionFetch {
         self.idle.session_id
     }
 
-    /// True if the request also stands for parked partitions, which its work leaves out.
-    pub fn has_parked(&self) -> bool {
-        self.has_parked
+    /// True if the request also stands for idle partitions, which its work leaves out.
+    pub fn has_idle(&self) -> bool {
+        self.has_idle
     }
 
-    /// Lets the parked partitions wake `waiter`. Returns `None` if a parked partition has had an event
+    /// Lets the idle partitions wake `waiter`. Returns `None` if an idle partition has had an event
     /// already, or if a later request has arrived. The fetch must then call `add_changed` and not sleep.
     pub(in crate::replica) fn watch(&self, waiter: &Arc<Waiter>) -> Option<ForwardingGuard<'_>> {
-        let parked = self.idle.parked.lock();
-        if parked.epoch != self.epoch {
+        let watched = self.idle.watched.lock();
+        if watched.epoch != self.epoch {
             return None;
         }
         self.idle.changed.forward_to(waiter)
     }
 
-    /// Adds the parked partitions that have had an event since the request arrived, and keeps the session's
+    /// Adds the idle partitions that have had an event since the request arrived, and keeps the session's
     /// order. Returns false if waiting is of no use, because the session has been closed or has moved on.
     pub(in crate::replica) fn add_changed(
         &self,
         manager: &ReplicaManager,
         partitions: &mut Vec<FetchedPartition>,
     ) -> bool {
-        let mut parked = self.idle.parked.lock();
-        if parked.epoch != self.epoch {
+        let mut watched = self.idle.watched.lock();
+        if watched.epoch != self.epoch {
             return false;
         }
         let (numbers, session_id) = (self.idle.changed.take(), self.session_id());
@@ -380,7 +378,7 @@ impl SessionFetch {
             return true;
         }
         let mut shard = manager.fetch_sessions().shard_of(session_id);
-        let has_session = parked.unpark(&mut shard, session_id, &numbers, |cached| {
+        let has_session = watched.unpark(&mut shard, session_id, &numbers, |cached| {
             partitions.push(unread(cached))
         });
         drop(shard);
@@ -389,13 +387,13 @@ impl SessionFetch {
     }
 
     /// Removes from `partitions` those without news, notes in the session what the response tells of the
-    /// others, and parks what it can.
+    /// others, and makes idle what it can.
     pub(super) fn finish(
         &self,
         manager: &ReplicaManager,
         partitions: &mut Vec<FetchedPartition>,
     ) -> Result<(), SessionError> {
-        let (mut parked, session_id) = (self.idle.parked.lock(), self.session_id());
+        let (mut watched, session_id) = (self.idle.watched.lock(), self.session_id());
         let mut shard = manager.fetch_sessions().shard_of(session_id);
         // This fails if a later request has advanced the session.
         shard.partitions_at(session_id, self.epoch)?;
@@ -413,7 +411,7 @@ impl SessionFetch {
             let is_news = session.tell(place.number, &answer.data);
             if is_quiet(&answer.data) {
                 self.idle
-                    .park_if_unchanged(&mut parked, &mut shard, manager, answer, place.number);
+                    .park_if_unchanged(&mut watched, &mut shard, manager, answer, place.number);
             }
             is_news
         });
@@ -423,7 +421,7 @@ impl SessionFetch {
     /// Leaves the buffers of this request to the session's next one.
     pub(super) fn leave(&self, work: FetchWork) {
         let spare = work.emptied();
-        self.idle.parked.lock().spare = spare;
+        self.idle.watched.lock().spare = spare;
     }
 }
 

@@ -30,7 +30,7 @@ fn replica(max_wait_ms: u64) -> FetchParams {
     }
 }
 
-/// A session in which all topics are parked.
+/// A session in which all topics are idle.
 async fn idle_session(fixture: &Fixture, params: FetchParams) -> TestSession {
     let mut session = TestSession::new(params);
     (0..TOPICS).for_each(|number| session.request(fetch_from(&format!("t{number}"), 0)));

@@ -80,10 +80,9 @@ impl<'a> OpenFetch<'a> {
         }
     }
 
-    /// True if some partition was not refused. *Parked* partitions count too. They belong to the session, but
-    /// are left out of the list until they have news.
+    /// True if some partition was not refused. Idle partitions count too, although the list leaves them out.
     pub fn has_partitions(&self) -> bool {
-        !self.work.partitions.is_empty() || self.session.as_ref().is_some_and(SessionFetch::has_parked)
+        !self.work.partitions.is_empty() || self.session.as_ref().is_some_and(SessionFetch::has_idle)
     }
 
     /// Reads the partitions, and waits if they hold too little.

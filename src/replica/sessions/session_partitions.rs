@@ -1,7 +1,7 @@
 //! The partitions of one fetch session, with what was last asked and told of each. Pure.
 //!
 //! A partition that has returned records moves to the end of the session's order, so that a busy partition
-//! cannot starve the others. A *parked* partition keeps its place in that order, but is not read.
+//! cannot starve the others. An idle partition keeps its place in that order, but is not read.
 //!
 //! A request looks a partition up by its key once. From then on, its `PartitionNumber` names it.
 
@@ -88,14 +88,14 @@ pub(super) struct CachedPartition {
     pub request: FetchPartition,
     pub place: SessionPlace,
     told: ToldOffsets,
-    is_parked: bool,
+    is_idle: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct SessionPartitions {
     all: OwnKeyMap<PartitionNumber, CachedPartition>,
     numbers: HashMap<SessionKey, PartitionNumber>,
-    /// The places of the partitions that are not parked.
+    /// The places of the partitions that are not idle.
     active: BTreeSet<SessionPlace>,
     /// A new partition's first turn is also its number.
     next_turn: u64,
@@ -112,7 +112,7 @@ impl SessionPartitions {
 
     pub(super) fn number_if_active(&self, partition: &SessionPartition) -> Option<PartitionNumber> {
         let number = self.number_of(&SessionKey::of(partition))?;
-        (!self.all.get(&number)?.is_parked).then_some(number)
+        (!self.all.get(&number)?.is_idle).then_some(number)
     }
 
     /// Adds a partition at the end of the order.
@@ -124,7 +124,7 @@ impl SessionPartitions {
             request,
             place: SessionPlace { turn, number },
             told,
-            is_parked: false,
+            is_idle: false,
         };
         self.numbers.insert(SessionKey::of(partition), number);
         self.active.insert(cached.place);
@@ -171,15 +171,15 @@ impl SessionPartitions {
 
     pub(super) fn park(&mut self, number: PartitionNumber) {
         if let Some(cached) = self.all.get_mut(&number) {
-            cached.is_parked = true;
+            cached.is_idle = true;
             self.active.remove(&cached.place);
         }
     }
 
-    /// Returns `None` unless the partition was parked.
+    /// Returns `None` unless the partition was idle.
     pub(super) fn unpark(&mut self, number: PartitionNumber) -> Option<&CachedPartition> {
-        let cached = self.all.get_mut(&number).filter(|cached| cached.is_parked)?;
-        cached.is_parked = false;
+        let cached = self.all.get_mut(&number).filter(|cached| cached.is_idle)?;
+        cached.is_idle = false;
         self.active.insert(cached.place);
         Some(cached)
     }
@@ -208,10 +208,10 @@ impl SessionPartitions {
     }
 
     /// Notes that the fetcher gets this answer, and moves the partition to the end of the order if the answer
-    /// has records. Returns true if the response must include the answer. For a parked or unknown partition,
+    /// has records. Returns true if the response must include the answer. For an idle or unknown partition,
     /// nothing is noted and the result is true.
     pub(super) fn tell(&mut self, number: PartitionNumber, answer: &FetchPartitionData) -> bool {
-        let Some(cached) = self.all.get_mut(&number).filter(|cached| !cached.is_parked) else {
+        let Some(cached) = self.all.get_mut(&number).filter(|cached| !cached.is_idle) else {
             return true;
         };
         if !answer.records.is_empty() {

@@ -1,8 +1,8 @@
 //! What this broker has read of each partition of `__remote_log_metadata`.
 //!
-//! The events of one such partition make up a *catalog* of remote segments. To know that a catalog is up to
-//! date, this broker asks the partition's leader for its end, and reads that far. Below, "the topic" is
-//! `__remote_log_metadata`. A `key` names a tiered partition, and a *log* is the list of its remote segments.
+//! To know that a catalog is up to date, this broker asks the leader of its partition for the end, and reads
+//! that far. Below, "the topic" is `__remote_log_metadata`. A `key` names a tiered partition, and its
+//! `RemoteLog` lists its remote segments.
 
 use std::sync::Arc;
 
@@ -159,8 +159,8 @@ impl Catalogs {
         segments.any(|segment| segment.state == SegmentState::CopyFinished)
     }
 
-    /// An *orphan* is the log of a deleted topic, as `is_gone` tells. This forgets the empty orphans. It
-    /// returns the other orphans of the loaded catalogs, each as the index of its catalog and its key.
+    /// Forgets the empty logs of deleted topics, as `is_gone` tells. Returns the other logs of such topics in
+    /// the loaded catalogs, each as the index of its catalog and its key.
     pub(super) fn prune_and_list_orphans(&self, is_gone: impl Fn(Uuid) -> bool) -> Vec<(i32, PartitionKey)> {
         let mut orphans = Vec::new();
         for (index, (position, catalog)) in (0..).zip(&mut self.state.lock().partitions) {

@@ -1,8 +1,6 @@
 //! A leader uploads closed segments to the remote store, one after the other, for as long as one is due.
 //!
-//! The *catalog* is what this broker has read of `__remote_log_metadata`, the topic that lists the remote
-//! segments. A *copy* is one upload, with its objects. A failed copy is marked in that topic and deleted, and
-//! then tried again under a new id.
+//! A failed copy is marked in `__remote_log_metadata` and deleted, and then tried again under a new id.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,9 +1,7 @@
 //! A follower whose next records are only in remote storage begins where a remote segment ends, with the
 //! leader epochs and the producers that this segment has kept.
 //!
-//! The *catalog* is this broker's list of the remote segments. A *retired* segment is from before tiering was
-//! last switched off, and its deletion may be under way. `leader.end_of(e)` asks for the leader's largest
-//! epoch up to `e`, and the offset at which that ends.
+//! `leader.end_of(e)` asks for the leader's largest epoch up to `e`, and the offset at which that ends.
 
 use std::sync::Arc;
 

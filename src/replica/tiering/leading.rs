@@ -1,8 +1,7 @@
 //! Compares a log that may have lost records with remote storage, before its replica leads as the whole ISR.
 //!
-//! If the store has records beyond the end of the log, the log begins anew after them. Otherwise new
-//! records would take the offsets of the stored records, and hide them. The *catalog* is the list of remote
-//! segments, which is read from `__remote_log_metadata`.
+//! If the store has records beyond the end of the log, the log begins anew after them. Otherwise new records
+//! would take the offsets of the stored records, and hide them.
 
 use std::sync::Arc;
 use std::time::Duration;

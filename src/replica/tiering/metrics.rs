@@ -22,7 +22,7 @@ pub(super) enum TierMeter {
     FetchErrors,
     DeleteRequests,
     DeleteErrors,
-    /// A *join* is a follower's attempt to begin its log at the end of a remote segment.
+    /// The attempts of followers to begin their logs at the end of a remote segment.
     JoinRequests,
     JoinErrors,
 }

@@ -1,7 +1,7 @@
 //! Tiered storage at work on one broker. The decisions and the formats are in `remote/`.
 //!
-//! The *store* has the copies of segments. The *catalog*, which is read from `__remote_log_metadata`, lists
-//! them.
+//! The *store* is remote storage, and a *copy* is one upload of a segment to it, with its objects. A *round*
+//! is one look at a tiered partition, which starts the work with the store that is due.
 //!
 //! ```text
 //! catalogs         what this broker has read of `__remote_log_metadata`

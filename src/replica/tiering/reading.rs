@@ -2,9 +2,6 @@
 //!
 //! A fetch never waits here. It takes what the cache has, and is woken when a download has ended. So its
 //! local partitions are answered without the remote ones.
-//!
-//! Remote segments may overlap. A *piece* is the part of one that belongs to this log, by its leader epochs.
-//! The *catalog* is what this broker has read about them in `__remote_log_metadata`.
 
 use std::ops::Range;
 use std::sync::Arc;

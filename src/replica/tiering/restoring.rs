@@ -27,8 +27,8 @@ const FAILURES_MAX: u32 = 14;
 /// Each pass copies what was appended during the one before, so that little is left for the swap.
 const LOCAL_PASSES: usize = 3;
 
-/// A *hole* is a range of offsets below the log's local start that the store does not have: it was never
-/// copied, or a read has found it lost. This returns the end of the last one.
+/// Returns the end of the last hole that the store has below the log's local start: offsets that were never
+/// copied, or that a read has found lost.
 pub(super) fn end_of_last_hole(remote: &RemoteLog, log: &UnifiedLog) -> Option<i64> {
     let offsets = log.log_start_offset()..log.local_log_start_offset();
     let unreadable = log.unreadable_offset().filter(|offset| offsets.contains(offset));

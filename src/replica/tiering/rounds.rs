@@ -1,15 +1,10 @@
 //! Looks at each tiered partition once in an interval, and at once when its role or its policy has changed.
 //!
-//! A *copy* is the upload of a segment to the remote store. A round never waits for the store, so retention
-//! goes on while copies hang.
+//! A round never waits for the store, so retention goes on while copies hang.
 //!
-//! The *catalog* lists the segments in the remote store, and is read from `__remote_log_metadata`. An
-//! *outline* is a snapshot of a local log's offsets, segments and epochs. A `Situation` pairs the two, and
-//! decides what to copy and to delete. Work with the store runs as a *job*. `begin_job` returns `None` while
-//! the partition has one of that kind. A `Join` job makes a log go on behind the store's records.
-//!
-//! A log has a *policy* while its topic is tiered. When tiering is switched off, the leader writes a
-//! *barrier* into the catalog, which *retires* the segments before it: their deletion may be under way.
+//! A `Situation` pairs the catalog with a log's outline, and decides what to copy and to delete. Work with
+//! the store runs in the background. `begin_job` returns `None` while the partition has work of that kind.
+//! `Join` makes a log go on behind the store's records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -300,8 +295,8 @@ impl Rounds<'_> {
 
     /// Starts a job for the records that are not on this replica's disk, if one of these steps is due:
     ///
-    /// 1. The job asks the leader where the leader's disk begins. That is due if there is a *hole*, a stretch
-    ///    below the local log start that the store lacks, or if only retired segments hold the next records.
+    /// 1. The job asks the leader where the leader's disk begins. That is due if the store has a hole below
+    ///    the local log start, or if only retired segments hold the next records.
     /// 2. The job copies the remote records back to the disk. That is due if the log is no longer tiered, and
     ///    the store has all of them.
     ///
@@ -474,8 +469,8 @@ impl Rounds<'_> {
         let mut jobs = Vec::new();
         let is_gone = |topic_id| image.topics.name_of(topic_id).is_none();
         for (index, key) in tiering.catalogs.prune_and_list_orphans(is_gone) {
-            // A *cursor* says how far this broker has read one partition of `__remote_log_metadata`. Only its
-            // `topic_id` is needed here, which is the id of that topic and not of the deleted one.
+            // Only the `topic_id` is needed here, which is that of `__remote_log_metadata`, not of the
+            // deleted topic.
             let cursor = tiering.catalogs.cursor_of(key);
             let catalog_partition = cursor.and_then(|cursor| image.topics.partition(cursor.topic_id, index));
             if catalog_partition.is_some_and(|partition| partition.leader == tiering.parts.node_id) {

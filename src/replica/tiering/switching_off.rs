@@ -1,16 +1,14 @@
 //! A leader takes its partition out of tiered storage, and loses no record that any replica has on its disk.
 //!
 //! 1. It asks each replica where its disk begins, and raises the log start offset to the lowest answer.
-//! 2. It writes a *barrier* to the *catalog*, the list of remote segments in `__remote_log_metadata`. The
-//!    barrier *retires* all segments before it: they can still be read, but no longer count as copies.
+//! 2. It writes a barrier to the catalog, which retires all segments before it.
 //! 3. Each replica whose disk begins later gets the records in between from the store (`restoring`).
 //! 4. It asks all replicas again. When each has the whole log on its disk, it deletes the retired segments.
 //!
-//! A replica *counts on copies* while it may delete a local segment because the store has it. The topic may
-//! be tiered again at any time, and a deletion of step 4 may land after that. This is safe because each
-//! replica has said after the barrier that it counts on no copy. Before it counts on any again, it reads the
-//! catalog to its end, and finds the barrier. Apache Kafka knows no barrier, so the deletion also stops as
-//! soon as this broker sees the topic tiered again.
+//! The topic may be tiered again at any time, and a deletion of step 4 may land after that. This is safe
+//! because each replica has said after the barrier that it counts on no copy to delete a local segment.
+//! Before it counts on any again, it reads the catalog to its end, and finds the barrier. Apache Kafka knows
+//! no barrier, so the deletion also stops as soon as this broker sees the topic tiered again.
 
 use std::ops::Range;
 use std::sync::Arc;

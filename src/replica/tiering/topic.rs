@@ -3,8 +3,8 @@
 //! Each broker reads all partitions of the topic. So it knows the remote segments of a replica that it gets
 //! later, and also those of deleted topics.
 //!
-//! The events in one partition of the topic make up a *catalog* of remote segments. A `Position` says how far
-//! that partition has been read, and a `Cursor` holds a copy of the position from which a request is made.
+//! A `Position` says how far one partition of the topic has been read, and a `Cursor` holds the position from
+//! which a request is made.
 //!
 //! To know that a catalog is up to date, this broker asks the leader for the partition's end offset, and
 //! reads that far. Each such question has a `Moment`, a number that counts up from 1. `Position::end` holds

@@ -170,9 +170,8 @@ impl Tiering {
         }
     }
 
-    /// Reports the last failure of each kind of request, unless the failure is older than that kind's
-    /// *memory*. The memory for copies has no limit while a copy waits, and that for deletions has none while
-    /// a deletion runs.
+    /// Reports the last failure of each kind of request, unless it is too old for that kind. That of a copy
+    /// is never too old while a copy waits, nor that of a deletion while a deletion runs.
     fn add_store_failures(&self, list: &mut TroubleList) {
         let copy_memory = match self.troubles.backlogs.lock().is_empty() {
             true => Duration::ZERO,

@@ -1,8 +1,7 @@
 //! Fetch: reads the requested partitions, and waits if they hold fewer than `min_bytes`.
 //!
-//! A *pass* goes once over all partitions. Between two passes the fetch sleeps, until the *events* of its
-//! partitions, such as new records, wake it. A sleeping fetch keeps only the size of the records that it has
-//! found, so the last pass has to read them again.
+//! A fetch passes over all its partitions, and then sleeps until their events, such as new records, wake it.
+//! A sleeping fetch keeps only the size of the records that it has found, so the last pass reads them again.
 
 use std::fmt;
 use std::sync::Arc;
@@ -100,8 +99,7 @@ impl FetchedPartition {
         })
     }
 
-    /// Reads the partition. The caller has passed the *disk gate*, which decides whether file work may run on
-    /// this worker or must go to the blocking pool.
+    /// Reads the partition. The caller has passed the disk gate.
     fn read(&mut self, partition: Arc<Partition>, params: &FetchParams, limits: ReadLimits, kind: PassKind) {
         let events = partition.waiters.events();
         let read = partition.fetch_records(params, &self.answer.request, limits, kind == PassKind::First);
@@ -252,8 +250,8 @@ impl ReplicaManager {
             .collect()
     }
 
-    /// Like `fetch_messages`, for a fetch that may have a session. A session leaves its partitions without
-    /// news out of `work`. These *parked* ones join the fetch if they change while it waits.
+    /// Like `fetch_messages`, for a fetch that may have a session. The session's idle partitions are not in
+    /// `work`, and join the fetch if they change while it waits.
     pub(in crate::replica) async fn read_until_enough(
         &self,
         params: &FetchParams,
@@ -268,7 +266,7 @@ impl ReplicaManager {
         {
             wait = wait.max(tiering.download_wait());
         }
-        let has_partitions = !partitions.is_empty() || session.is_some_and(SessionFetch::has_parked);
+        let has_partitions = !partitions.is_empty() || session.is_some_and(SessionFetch::has_idle);
         let mut may_wait = !wait.is_zero() && has_partitions;
         let mut deadline = None;
         while may_wait && !pass.ends_wait(params) {

@@ -6,9 +6,6 @@
 //!
 //! A batch is validated before any lock is taken. If that turns out to be long work, it begins again on the
 //! blocking pool. The request waits for it, so the batches of a connection keep their order.
-//!
-//! File work passes the *gate* (`disk_gate.rs`). It runs on this thread in one of a few *inline slots* while
-//! the disk makes progress, and otherwise in a *turn* on the blocking pool.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -408,8 +405,8 @@ impl ReplicaManager {
         appended
     }
 
-    /// Notes an *early* batch: one that is refused because its partition is not yet known or led here. No
-    /// later batch of its producer may overtake it. `id` needs only the topic's id or only its name.
+    /// Notes a batch that is refused because its partition is not yet known or led here. No later batch of
+    /// its producer may overtake it. `id` needs only the topic's id or only its name.
     pub(crate) fn remember_early_batch(&self, id: &TopicIdPartition, records: &[u8]) {
         let Some(batch) = BatchHeader::parse(records)
             .ok()

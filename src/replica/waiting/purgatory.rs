@@ -8,9 +8,8 @@
 //! No wake-up is lost, because a partition changes before it reports the event, and a request checks again
 //! after it has registered. A list counts its events, so for a fetch that check only compares two numbers.
 //!
-//! A fetch session *parks* the partitions without news, so that its fetches skip them, and keeps an idle
-//! watch on each, also between its requests. Any event enters such a partition in the session's
-//! `ChangedPartitions`, which passes the event on to the fetch that waits, if there is one.
+//! A fetch session keeps a watch on each idle partition, also between its requests. Any event enters the
+//! partition in the session's `ChangedPartitions`, which passes the event on to a fetch that waits.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -75,7 +74,7 @@ impl Waiter {
     }
 }
 
-/// The parked partitions of a session that have had an event. Each watch adds at most one.
+/// The idle partitions of a session that have had an event. Each watch adds at most one.
 #[derive(Debug, Default)]
 pub(in crate::replica) struct ChangedPartitions(Mutex<Changes>);
 
@@ -111,7 +110,7 @@ impl ChangedPartitions {
     }
 }
 
-/// The events of a session's parked partitions reach a waiter until this is dropped.
+/// The events of a session's idle partitions reach a waiter until this is dropped.
 pub(in crate::replica) struct ForwardingGuard<'a> {
     changed: &'a ChangedPartitions,
     waiter: Arc<Waiter>,

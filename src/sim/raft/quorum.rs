@@ -1,6 +1,6 @@
 //! A simulated quorum with its observers: it delivers the events and gives each node its turns.
 //!
-//! In a *turn*, a node's raft driver handles what has arrived and the timers that are due.
+//! In each turn, a node's raft driver handles what has arrived and the timers that are due.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

@@ -1,6 +1,6 @@
 //! The address of a bucket, and the choice of its style where the settings of S3 leave that open.
 //!
-//! The *path style* is `https://HOST/BUCKET/KEY`, and the *host style* is `https://BUCKET.HOST/KEY`. Some
+//! The path style is `https://HOST/BUCKET/KEY`, and the host style is `https://BUCKET.HOST/KEY`. Some
 //! stores refuse the first. Others ignore the host, and take the first folder of the key for the bucket. So
 //! a write that succeeds in the host style proves nothing: its object could lie where no other node looks.
 //!

@@ -7,8 +7,8 @@
 //! | with a proxy in the JVM's options | that proxy or the direct route, whichever connects and is admitted |
 //! | any other | direct |
 //!
-//! The *variables* are those of the environment, such as `HTTPS_PROXY`. The *JVM's options* are Java system
-//! properties such as `-Dhttps.proxyHost`, which kavka reads although it runs no JVM.
+//! The settings come from variables of the environment, such as `HTTPS_PROXY`, and from the JVM's options,
+//! such as `-Dhttps.proxyHost`, which kavka reads although it runs no JVM.
 
 use std::error::Error;
 use std::net::{Ipv4Addr, Ipv6Addr};

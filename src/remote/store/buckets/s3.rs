@@ -106,8 +106,7 @@ fn domain_of(region: &str) -> Option<&'static str> {
     row.map(|(_, domain)| *domain)
 }
 
-/// The styles of address that the settings allow. The *path style* is `https://HOST/BUCKET/KEY`, and the
-/// *host style* is `https://BUCKET.HOST/KEY`.
+/// The styles of address that the settings allow (see `address`).
 struct Styles {
     /// With `None`, `object_store` knows Amazon's endpoint.
     endpoint: Option<String>,

@@ -3,10 +3,10 @@
 //! The plug-in's settings may hold the credentials, or name a file or a provider for them. Otherwise the
 //! first of these sources that has credentials is used:
 //!
-//! 1. The environment's *variables*: their access key, their web identity, or the access key of their profile
+//! 1. The environment's variables: their access key, their web identity, or the access key of their profile
 //!    in the file of credentials. The plug-in prefers the properties to the variables. kavka does not,
 //!    because a node that has its identity from the variables must keep that identity after an upgrade.
-//! 2. The *properties*, or the JVM's `-Daws...` options: their access key, their web identity, and then
+//! 2. The properties, or the JVM's `-Daws...` options: their access key, their web identity, and then
 //!    a profile. If kavka cannot use that profile, the start is refused, because the next source would be
 //!    another identity.
 //! 3. The container, and the instance.

@@ -1,7 +1,4 @@
 //! The log object: the segment's file in chunks, each compressed and then encrypted if asked. Pure.
-//!
-//! kavka downloads and caches *blocks*. A block is as many whole chunks as fit into a MiB, or one larger
-//! chunk. If the object equals the file, a block is a MiB whatever the chunks are.
 
 use std::io::Cursor;
 use std::ops::Range;

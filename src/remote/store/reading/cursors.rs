@@ -1,4 +1,4 @@
-//! A *cursor* remembers the position in a remote segment at which the read of an offset goes on.
+//! Keeps the cursors, so that a read that continues an earlier one needs no index.
 //!
 //! A finished read leaves a cursor for the next offset, so a reader that comes back for that offset needs no
 //! index. A read that has to wait leaves a cursor for its own offset, so it does not begin again, whatever

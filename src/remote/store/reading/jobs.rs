@@ -1,6 +1,5 @@
-//! Runs one download job for each thing that readers do not find in the cache. The readers wait on the
-//! job's *flight*, which wakes them when the job has ended. A failed job stays for a while, so that further
-//! readers get its error without a new request to the store.
+//! Runs one download job for each thing that readers do not find in the cache. A failed job stays for a
+//! while, so that further readers get its error without a new request to the store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,9 +1,8 @@
 //! Downloads and decodes a remote segment's manifest, its indexes, and blocks of its log of about a MiB.
 //!
-//! Each of the three kinds is cached in a pool of bounded memory. Claiming an entry gives a *flight*, on
-//! which all who want the entry wait. The first to claim also gets the *ticket*: the duty to load the entry,
-//! and the memory (*room*) for the load. The holder ends the ticket with the loaded value and its size in
-//! memory. `Pool::keep` then protects the entry from eviction until it is used, for at most `patience`.
+//! Claiming an entry of a pool gives a flight. The first to claim also gets the ticket, and ends it with the
+//! loaded value and its size in memory. `Pool::keep` then protects the entry from eviction until it is used,
+//! for at most `patience`.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -13,10 +13,12 @@
 //! flight      the result of a download, for all who wait for it
 //! ```
 //!
-//! A segment's *manifest* says how its other objects are laid out, and is cached as a `Layout`. A *block* is
-//! a downloaded part of its log. Manifests, indexes and blocks have a pool each. Two rules prevent a
-//! deadlock. Whoever waits for memory of a pool holds none of that pool. And whoever needs several pools
-//! takes them in the order indexes, manifests, blocks.
+//! A *flight* is the result of a download, on which all who want it wait. A *ticket* is the duty to load an
+//! entry, with the memory for it. A *cursor* is the position in a segment at which an offset's read goes on.
+//!
+//! Manifests (as `Layout`s), indexes and blocks have a pool each. Two rules prevent a deadlock. Whoever waits
+//! for memory of a pool holds none of that pool. And whoever needs several pools takes them in the order
+//! indexes, manifests, blocks.
 
 mod cursors;
 mod flight;

@@ -1,7 +1,7 @@
 //! Answers reads from the cache. This runs on the threads for requests, so it never waits for anything.
 //!
-//! A read *walks* over the cached blocks of a segment, and checks their batches. What is missing is loaded by
-//! a *job*, whose end (a `Flight`) wakes the reader to poll again.
+//! A read walks over the cached blocks of a segment, and checks their batches. What is missing is downloaded,
+//! and the download's flight wakes the reader to poll again.
 //!
 //! Between polls, a `Cursor` keeps the state of the read at one offset: the `Place` in the segment that the
 //! walk has reached, how many bytes are read ahead (`window`), and how many jobs have loaded bytes for that

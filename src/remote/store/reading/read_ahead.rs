@@ -1,11 +1,10 @@
 //! Downloads what a sequential reader will want next, also in the next segment.
 //!
-//! The *window* is the number of bytes that are read ahead. It begins at nothing and grows with what the
-//! reader has taken, so that a look at one record costs one block, which is the unit of a download. The
-//! partitions that are being read share half of the memory for blocks.
+//! The number of bytes that are read ahead begins at nothing and grows with what the reader has taken, so
+//! that a look at one record costs one block. The partitions that are being read share half of the memory for
+//! blocks.
 //!
-//! A segment's *manifest* says where its bytes lie in the store, so it is loaded before them. It is cached as
-//! a *layout*. A `job` downloads in the background, and what it has loaded is kept for the time `PATIENCE`.
+//! A segment's manifest is loaded before its blocks. What a download has loaded is kept for `PATIENCE`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,9 +17,9 @@ use super::{Reader, SegmentKey};
 use crate::remote::RemoteSegment;
 use crate::remote::store::ReadRequest;
 
-/// If the store takes 50 ms to answer, a window of this size lets a reader get about a GB each second.
+/// If the store takes 50 ms to answer, reading so far ahead lets a reader get about a GB each second.
 const WINDOW_BYTES_MAX: u64 = 64 << 20;
-/// The window grows by this many bytes for each byte that is read.
+/// The read-ahead window grows by this many bytes for each byte that is read.
 const GROWTH: u64 = 8;
 
 impl Reader {

@@ -1,13 +1,13 @@
 //! Walks over the cached batches of a remote segment, checks each, and finds those of a read. Pure.
 //!
 //! A batch's checksum does not cover its base offset, and a wrong one would make a consumer skip. A base
-//! offset is *proven* if it follows the offsets of the batch before without a gap. The chain of proofs begins
+//! offset is proven if it follows the offsets of the batch before without a gap. The chain of proofs begins
 //! at the segment's start, or with a batch whose last offset is the one that an index entry names. Compaction
 //! leaves gaps, so a gap is not always damage. The batch after a gap is accepted only if its offsets lie
 //! below those of both the next batch and the next index entry.
 //!
-//! The segment is cached in *blocks*. A walk does no I/O: it returns a `Stop` that names the bytes or indexes
-//! that are missing. The caller fetches them, and lets the walk go on from its `Place`.
+//! A walk does no I/O: it returns a `Stop` that names the bytes or indexes that are missing. The caller
+//! fetches them, and lets the walk go on from its `Place`.
 
 use std::ops::Range;
 use std::sync::Arc;

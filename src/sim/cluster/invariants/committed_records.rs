@@ -1,4 +1,4 @@
-//! A committed batch never changes or disappears, unless its loss is *excused*: `holders.rs` has found that
+//! A committed batch never changes or disappears, unless its loss is excused: `holders.rs` has found that
 //! faults left it on no replica, or the cluster allows unclean elections.
 //!
 //! A batch is committed when a leader's high watermark has passed it. That includes every batch that was

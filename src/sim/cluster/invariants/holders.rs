@@ -129,7 +129,7 @@ impl Holders {
 /// Returns the first offset that may be lost although a replica still holds it.
 ///
 /// For example, a record is written in epoch 1 and committed only by the leader of epoch 3, while a stale
-/// replica, the *rival*, has another record of epoch 2 in its place. If every log that went on in epoch 3 is
+/// replica, the rival, has another record of epoch 2 in its place. If every log that went on in epoch 3 is
 /// destroyed, the rival has the highest last epoch and wins. Disks and metadata would look the same if the
 /// rival's record had been committed instead, so no election could do better.
 fn first_with_stronger_rival(holdings: &[Holding], committed: &CommittedRecords) -> Option<i64> {

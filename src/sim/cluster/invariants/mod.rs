@@ -1,6 +1,6 @@
 //! Looks at each node after it has run, and hands what it sees to the invariants. Each file holds one.
 //!
-//! A node's *turn* is one stretch in which it runs. `Invariants::observe` follows each turn.
+//! `Invariants::observe` follows each turn of a node.
 
 mod committed_records;
 mod compaction;

@@ -8,8 +8,7 @@ use crate::sim::isolation::{note, now_ms};
 use crate::sim::scheduler::Scheduler;
 
 const FAULT_PHASE_MS: i64 = 4000;
-/// An instance has *decided* when it has made a batch that it is about to send. A fault that is aimed at this
-/// moment waits so long for a decision.
+/// A fault that is aimed between the making of a batch and its sending waits so long for a batch.
 const DECISION_WAIT_MS: i64 = 400;
 
 /// The end of a fault.

@@ -72,7 +72,7 @@ impl Instances {
 }
 
 /// A clock that tells the faults which instance is about to write. A registry reads its clock only to stamp a
-/// batch. It has then *decided* on that batch, and sends it after one round trip for the metadata.
+/// batch that it has decided on, and sends that after one round trip for the metadata.
 struct TelltaleClock {
     clock: Arc<dyn Clock>,
     host: HostId,

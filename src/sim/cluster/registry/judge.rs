@@ -55,7 +55,7 @@ pub struct Judge {
     invariants: Rc<RefCell<Invariants>>,
     /// The offset up to which the records are replayed.
     position: i64,
-    /// The schema of each id. An id stays here after its versions are *erased*, that is, deleted for good.
+    /// The schema of each id. An id stays here after its versions are deleted for good.
     schemas: BTreeMap<Id, String>,
     versions: BTreeMap<Place, Version>,
     /// The compatibility level of each subject.

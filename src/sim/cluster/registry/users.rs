@@ -1,8 +1,7 @@
 //! Sends the requests of the registry's users, and shows each answer to the judge.
 //!
 //! The judge replays the committed records of the schemas' topic. Its `catch_up` returns their end, so a call
-//! before a request tells from which offset on that request's record must lie. A *level* is a subject's
-//! compatibility level. A subject that begins with `:.name:` belongs to a *context*, which has its own ids.
+//! before a request tells from which offset on that request's record must lie.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! Consumers that follow the plain topic through incremental fetch sessions.
 //!
 //! Each stays with one broker, whether that leads or follows, so its session lives through changes of the
-//! leader. A broker does not read the partitions that it has parked. If it misses an event of one, the
+//! leader. A broker does not read the idle partitions of a session. If it misses an event of one, the
 //! consumer waits forever, so a fetch without a session checks each silence.
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Finds out which life of a group a member belongs to.
 //!
 //! As in Kafka, a member that joins an empty group of the other protocol (classic or consumer) replaces that
-//! group. That begins a new *life*, in which the epochs begin again. Epochs can therefore be compared only
+//! group. That begins a new life, in which the epochs begin again. Epochs can therefore be compared only
 //! within one life.
 
 use super::super::invariants::Invariants;

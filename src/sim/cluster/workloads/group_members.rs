@@ -58,7 +58,7 @@ struct Ledger {
 #[derive(Default)]
 struct Group {
     ledgers: BTreeMap<i32, Ledger>,
-    /// Each member's *share*: the partitions of its last commit, if that was accepted after the faults.
+    /// For each member, the partitions of its last commit, if that was accepted after the faults.
     shares: [Vec<i32>; MEMBERS],
     has_settled: bool,
 }

@@ -1,7 +1,7 @@
 //! Members of a share group accept, release, reject and forget records.
 //!
-//! An acceptance is *confirmed* when the broker has answered it without an error. Such a record never comes
-//! again from the partition's leader. Every record is accepted in the end, or has a dead letter.
+//! Once the broker has answered an acceptance without an error, that record never comes again from the
+//! partition's leader. Every record is accepted in the end, or has a dead letter.
 //!
 //! The number in each call of `send` or `send_to` is the version of the request.
 
