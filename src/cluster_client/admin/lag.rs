@@ -1,6 +1,7 @@
 //! Finds out how far all groups are behind, with few requests and without waiting for brokers that are gone.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use futures_util::future::{join_all, try_join};
 
@@ -49,12 +50,44 @@ pub(crate) struct GroupLag {
     pub(crate) positions: Vec<Position>,
 }
 
+/// Read the offset before the log. Otherwise a group that keeps up would seem to be beyond the end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Position {
     pub(crate) partition: TopicPartition,
     pub(crate) committed: i64,
-    pub(crate) log_start: i64,
-    pub(crate) log_end: i64,
+    log: Range<i64>,
+}
+
+impl Position {
+    pub(crate) fn new(partition: &TopicPartition, committed: i64, log: &Range<i64>) -> Self {
+        Self {
+            partition: partition.clone(),
+            committed,
+            log: log.clone(),
+        }
+    }
+
+    /// The offsets that are left to read. Those before the log's start are gone, and do not count.
+    pub(crate) fn unread(&self) -> Range<i64> {
+        self.committed.max(self.log.start).min(self.log.end)..self.log.end
+    }
+
+    pub(crate) fn lag(&self) -> i64 {
+        self.log.end.saturating_sub(self.unread().start)
+    }
+
+    /// The records between the offset and the log's start, which were deleted unread.
+    pub(crate) fn missed_records(&self) -> i64 {
+        self.log.start.saturating_sub(self.committed).max(0)
+    }
+
+    pub(crate) fn is_before_start(&self) -> bool {
+        self.committed < self.log.start
+    }
+
+    pub(crate) fn is_beyond_end(&self) -> bool {
+        self.committed > self.log.end
+    }
 }
 
 impl Cluster {
@@ -155,11 +188,10 @@ impl Cluster {
     /// The commits were read earlier than the starts of the logs. In between, Kafka Streams may have
     /// committed newer offsets and deleted the records before them.
     async fn confirm_positions_before_start(&self, lags: &mut [GroupLag]) {
-        let is_before_start = |position: &Position| position.committed < position.log_start;
         // An empty group has no member that could have committed meanwhile.
         let doubtful = lags
             .iter_mut()
-            .filter(|group| group.state != "Empty" && group.positions.iter().any(is_before_start));
+            .filter(|group| group.state != "Empty" && group.positions.iter().any(Position::is_before_start));
         let doubtful = Vec::from_iter(doubtful);
         if doubtful.is_empty() {
             return;
@@ -171,13 +203,13 @@ impl Cluster {
                 continue;
             };
             for position in &mut group.positions {
-                if is_before_start(position)
+                if position.is_before_start()
                     && let Some((_, Ok(newer))) = offsets
                         .iter()
                         .find(|(partition, _)| *partition == position.partition)
                 {
                     // The end of the log was read before this commit, which may therefore lie beyond it.
-                    position.committed = newer.offset.min(position.log_end);
+                    position.committed = newer.offset.min(position.log.end);
                 }
             }
             group.lag = unread_records(&group.positions);
@@ -186,12 +218,7 @@ impl Cluster {
 }
 
 fn unread_records(positions: &[Position]) -> i64 {
-    let unread = positions.iter().map(|position| {
-        // Records before the start of the log are deleted, so they are not left to read.
-        let first_unread = position.committed.max(position.log_start);
-        position.log_end.saturating_sub(first_unread).max(0)
-    });
-    unread.fold(0, i64::saturating_add)
+    positions.iter().map(Position::lag).fold(0, i64::saturating_add)
 }
 
 fn commits_in(group: &OffsetFetchResponseGroup) -> Vec<(TopicPartition, i64)> {
@@ -233,12 +260,8 @@ impl GroupCommits {
                 group.partitions_without_end += 1;
                 continue;
             };
-            group.positions.push(Position {
-                partition: partition.clone(),
-                committed: *committed,
-                log_start: *start,
-                log_end: *end,
-            });
+            let position = Position::new(partition, *committed, &(*start..*end));
+            group.positions.push(position);
         }
         group.lag = unread_records(&group.positions);
         group

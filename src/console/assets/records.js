@@ -1,4 +1,21 @@
 
+// Returns a function that turns a series of requests on and off, with the words to show for each. `take` gets
+// each answer and a function to stop. The answer to a request from before the last turn is dropped.
+function requestLoop({ address, show, take, mayGoOn = () => true }) {
+  let run = 0;
+  let isOn = false;
+  async function switchTo(turnsOn, words) {
+    const own = ++run;
+    isOn = turnsOn;
+    show(isOn, words);
+    while (turnsOn && own === run && mayGoOn()) {
+      const answer = await load(address());
+      if (own === run) await take(answer, (reason) => switchTo(false, reason));
+    }
+  }
+  return (wordsIfOn, wordsIfOff) => switchTo(!isOn, isOn ? wordsIfOff : wordsIfOn);
+}
+
 // Follows a topic live. Each answer holds the rows that have arrived, and the address of the next ones.
 const FOLLOWED_ROWS_MAX = 200;
 const FOLLOW_INTERVAL_MS = 1000;
@@ -17,44 +34,33 @@ function showArrived(card, rows) {
 }
 
 function offerFollowing(button) {
-  const state = document.getElementById("follow-state");
-  // Each start and each pause begins a new run, and an answer to an earlier one is dropped.
-  let run = 0;
-  let isFollowing = false;
-
-  function switchTo(follows, words) {
-    isFollowing = follows;
-    run += 1;
+  function show(follows, words) {
     button.textContent = follows ? "Pause" : "Resume";
-    state.textContent = words;
+    document.getElementById("follow-state").textContent = words;
     const address = new URL(location.href);
     if (follows) address.searchParams.set("follow", "true");
     else address.searchParams.delete("follow");
     history.replaceState(null, "", address);
-    if (follows) poll(run);
   }
 
-  async function poll(own) {
-    while (own === run) {
-      const answer = await load(button.dataset.next);
-      if (own !== run) return;
-      const arrived = answer?.page.getElementById("arrived");
-      if (arrived) {
-        button.dataset.next = arrived.dataset.next;
-        showArrived(button.closest(".card"), [...arrived.rows]);
-        // A warning about records that were passed over stays until the next one.
-        const gaps = answer.page.getElementById("gaps-since");
-        if (gaps.hasChildNodes()) replacePart(document.getElementById("gaps-since"), gaps);
-      } else if (answer?.status === 401) {
-        return switchTo(false, "You are logged out. Load the page again to log in.");
-      } else if (answer !== null && answer.status < 500) {
-        return switchTo(false, answer.page.querySelector("[role=alert]")?.textContent ?? "The topic cannot be read.");
-      }
-      await pause(FOLLOW_INTERVAL_MS);
+  async function take(answer, stop) {
+    const arrived = answer?.page.getElementById("arrived");
+    if (arrived) {
+      button.dataset.next = arrived.dataset.next;
+      showArrived(button.closest(".card"), [...arrived.rows]);
+      // A warning about records that were passed over stays until the next one.
+      const gaps = answer.page.getElementById("gaps-since");
+      if (gaps.hasChildNodes()) replacePart(document.getElementById("gaps-since"), gaps);
+    } else if (answer?.status === 401) {
+      return stop("You are logged out. Load the page again to log in.");
+    } else if (answer !== null && answer.status < 500) {
+      return stop(answer.page.querySelector("[role=alert]")?.textContent ?? "The topic cannot be read.");
     }
+    await pause(FOLLOW_INTERVAL_MS);
   }
 
-  const toggle = () => switchTo(!isFollowing, isFollowing ? "Paused" : "Following");
+  const turn = requestLoop({ address: () => button.dataset.next, show, take });
+  const toggle = () => turn("Following", "Paused");
   button.hidden = false;
   button.addEventListener("click", toggle);
   if (new URL(location.href).searchParams.has("follow")) toggle();
@@ -78,30 +84,20 @@ function showStep(page) {
 
 // Asks for one step of a search after the other, until it ends or is cancelled.
 function offerSearching(link) {
-  // Each start and each cancellation begins a new run, and an answer to an earlier one is dropped.
-  let run = 0;
-  let isSearching = false;
-
-  function switchTo(searches, words) {
-    isSearching = searches;
-    run += 1;
+  function show(searches, words) {
     link.textContent = searches ? "Cancel" : "Search on";
     document.getElementById("search-state").textContent = words;
-    if (searches) search(run);
   }
 
-  async function search(own) {
-    while (own === run && link.isConnected) {
-      const answer = await load(link.href);
-      if (own !== run) return;
-      if (answer?.page.getElementById("progress")) showStep(answer.page);
-      else switchTo(false, answer?.page.querySelector("[role=alert]")?.textContent ?? "The search has failed.");
-    }
+  function take(answer, stop) {
+    if (answer?.page.getElementById("progress")) showStep(answer.page);
+    else stop(answer?.page.querySelector("[role=alert]")?.textContent ?? "The search has failed.");
   }
 
+  const turn = requestLoop({ address: () => link.href, show, take, mayGoOn: () => link.isConnected });
   link.addEventListener("click", (event) => {
     event.preventDefault();
-    switchTo(!isSearching, isSearching ? "The search was cancelled." : "Searching.");
+    turn("Searching.", "The search was cancelled.");
   });
   link.click();
 }

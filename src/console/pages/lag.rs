@@ -1,23 +1,16 @@
-//! How a group's offset stands to the span of a log. Pure.
-//!
-//! Read the offset before the span. Otherwise a group that keeps up would seem to be beyond the end.
+//! Counts and shows the offsets of a group that lie outside their logs. Pure.
 
 use std::ops::Range;
 
 use maud::{Markup, html};
 
+use crate::cluster_client::admin::lag::Position;
 use crate::console::view::{Tone, text, widgets};
-
-/// The offsets that are left to read. Those before the log's start are gone, and do not count.
-pub(super) fn unread(offset: i64, span: &Range<i64>) -> Range<i64> {
-    offset.max(span.start).min(span.end)..span.end
-}
 
 pub(super) fn length(offsets: &Range<i64>) -> i64 {
     offsets.end.saturating_sub(offsets.start).max(0)
 }
 
-/// Counts the offsets of a group that lie outside their logs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Outside {
     pub(super) before_start: usize,
@@ -27,10 +20,10 @@ pub(super) struct Outside {
 }
 
 impl Outside {
-    pub(super) fn add(&mut self, offset: i64, span: &Range<i64>) {
-        self.before_start += usize::from(offset < span.start);
-        self.deleted_records = self.deleted_records.saturating_add(length(&(offset..span.start)));
-        self.beyond_end += usize::from(offset > span.end);
+    pub(super) fn add(&mut self, position: &Position) {
+        self.before_start += usize::from(position.is_before_start());
+        self.deleted_records = self.deleted_records.saturating_add(position.missed_records());
+        self.beyond_end += usize::from(position.is_beyond_end());
     }
 
     /// A warning to put in front of a lag or an offset. It is empty if all offsets lie within their logs.

@@ -106,7 +106,8 @@ impl<'a> Iterator for Tokens<'a> {
     }
 }
 
-fn length_through_closing_quote(bytes: &[u8]) -> Option<usize> {
+/// `bytes` begin after the opening quote of a string.
+pub(crate) fn length_through_closing_quote(bytes: &[u8]) -> Option<usize> {
     let mut is_escaped = false;
     for (index, byte) in bytes.iter().enumerate() {
         if is_escaped {

@@ -9,7 +9,7 @@ pub(crate) fn is_plain(text: &str) -> bool {
 }
 
 /// True for what a screen does not show as itself, such as a line end or a change of direction.
-fn is_hidden(letter: char) -> bool {
+fn needs_escape(letter: char) -> bool {
     // `escape_debug` escapes those, but also quotes and the backslash, which do show.
     !matches!(letter, '"' | '\'' | '\\') && letter.escape_debug().len() > 1
 }
@@ -20,7 +20,7 @@ pub(crate) fn shell_word(text: &str) -> String {
     if is_plain(text) {
         return text.to_owned();
     }
-    if !text.contains(is_hidden) {
+    if !text.contains(needs_escape) {
         return format!("'{}'", text.replace('\'', r"'\''"));
     }
     // A NUL would cut the argument short, and the shorter name may be that of somebody else's group. So it

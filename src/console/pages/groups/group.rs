@@ -6,10 +6,11 @@ use std::ops::Range;
 use maud::{Markup, html};
 
 use crate::cluster_client::admin::group_members::{GroupDescription, GroupMember};
+use crate::cluster_client::admin::lag;
 use crate::cluster_client::{ByPartition, ClusterResult};
 use crate::common::TopicPartition;
 use crate::console::pages::confirmation;
-use crate::console::pages::lag::{self, Outside};
+use crate::console::pages::lag::Outside;
 use crate::console::pages::refusal::{ExplainDenial, Need};
 use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::text;
@@ -100,7 +101,7 @@ impl Group {
             // Without an offset, the lag is known only if the log is empty.
             return span?.is_empty().then_some(0);
         };
-        let unread = span.map(|span| lag::length(&lag::unread(offset, span)));
+        let unread = span.map(|span| lag::Position::new(partition, offset, span).lag());
         match (self.kind, position.share_lag) {
             // The coordinator's lag also counts deleted records, so it is cut to what the log still has.
             (Kind::Share, Some(lag)) => Some(lag.min(unread.unwrap_or(lag))),
@@ -115,7 +116,7 @@ impl Group {
         for partition in self.partitions() {
             let span = span_of(partition);
             if let (Some(offset), Some(span)) = (self.offset(partition), &span) {
-                lag.outside.add(offset, span);
+                lag.outside.add(&lag::Position::new(partition, offset, span));
             }
             match self.lag_of(partition, span.as_ref()) {
                 Some(records) => lag.records = Some(lag.records.unwrap_or(0).saturating_add(records)),

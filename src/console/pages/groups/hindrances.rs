@@ -8,10 +8,11 @@ use maud::{Markup, html};
 use super::group::Group;
 use super::reading::span_in;
 use crate::cluster_client::ClusterResult;
+use crate::cluster_client::admin::lag::Position;
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::common::TopicPartition;
 use crate::console::link::Link;
-use crate::console::pages::lag::{self, Outside};
+use crate::console::pages::lag::Outside;
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::special_timestamps::LATEST;
@@ -36,7 +37,7 @@ pub(super) async fn held_back(
     logs: &ClusterResult<Logs>,
 ) -> BTreeMap<TopicPartition, HeldBack> {
     let unread = |partition: &TopicPartition| {
-        let offsets = lag::unread(group.offset(partition)?, &span_in(logs, partition)?);
+        let offsets = Position::new(partition, group.offset(partition)?, &span_in(logs, partition)?).unread();
         (!offsets.is_empty()).then_some(offsets)
     };
     let lagging = group

@@ -11,6 +11,7 @@ use super::hindrances::HeldBack;
 use super::reading::span_in;
 use super::topic_link;
 use crate::cluster_client::admin::group_members::GroupMember;
+use crate::cluster_client::admin::lag::Position;
 use crate::cluster_client::{ByPartition, ClusterResult};
 use crate::common::TopicPartition;
 use crate::console::link::Link;
@@ -46,7 +47,7 @@ impl Row<'_> {
     }
 
     fn unread(&self) -> Option<Range<i64>> {
-        Some(lag::unread(self.offset()?, self.span.as_ref()?))
+        Some(Position::new(self.partition, self.offset()?, self.span.as_ref()?).unread())
     }
 }
 
@@ -197,7 +198,7 @@ fn row(row: &Row<'_>, next: &NextRecord, now_ms: i64) -> Markup {
             td.number { (age(next, now_ms)) }
             td.number {
                 @match &row.offset {
-                    Ok(Some(offset)) => { (outside_badge(*offset, span)) (linked_offset(row, *offset, next)) },
+                    Ok(Some(offset)) => { (outside_badge(row, *offset)) (linked_offset(row, *offset, next)) },
                     Ok(None) => span.muted { "none" },
                     Err(error) => (unknown_because(error)),
                 }
@@ -233,10 +234,10 @@ fn transaction_badge(held: &HeldBack) -> Markup {
 }
 
 /// A warning if the offset lies before the log's start or beyond its end, and else nothing.
-fn outside_badge(offset: i64, span: Option<&Range<i64>>) -> Markup {
+fn outside_badge(row: &Row<'_>, offset: i64) -> Markup {
     let mut outside = Outside::default();
-    if let Some(span) = span {
-        outside.add(offset, span);
+    if let Some(span) = &row.span {
+        outside.add(&Position::new(row.partition, offset, span));
     }
     outside.badge()
 }

@@ -289,19 +289,8 @@ pub(crate) fn spelled_out(bytes: &[u8]) -> String {
 /// Changes only the blanks outside of strings. The text may end anywhere.
 pub(crate) fn indented(json: &str) -> String {
     let mut written = String::with_capacity(json.len());
-    let (mut depth, mut previous, mut is_in_string, mut is_escaped) = (0_usize, ' ', false, false);
-    for letter in json.chars() {
-        if is_in_string {
-            if is_escaped {
-                is_escaped = false;
-            } else if letter == '\\' {
-                is_escaped = true;
-            } else if letter == '"' {
-                is_in_string = false;
-            }
-            written.push(letter);
-            continue;
-        }
+    let (mut depth, mut previous, mut letters) = (0_usize, ' ', json.chars());
+    while let Some(letter) = letters.next() {
         if letter.is_ascii_whitespace() {
             continue;
         }
@@ -321,7 +310,14 @@ pub(crate) fn indented(json: &str) -> String {
             written.push(' ');
         }
         written.push(letter);
-        (previous, is_in_string) = (letter, letter == '"');
+        previous = letter;
+        if letter == '"' {
+            let rest = letters.as_str();
+            let length = json_text::length_through_closing_quote(rest.as_bytes());
+            let (string, after) = rest.split_at(length.unwrap_or(rest.len()));
+            written.push_str(string);
+            letters = after.chars();
+        }
     }
     written
 }

@@ -12,10 +12,11 @@ use super::measures::{Total, spans};
 use super::subject::NamedTopic;
 use crate::cluster_client::Cluster;
 use crate::cluster_client::admin::groups::ListedGroup;
+use crate::cluster_client::admin::lag::Position;
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::common::TopicPartition;
 use crate::console::link::Link;
-use crate::console::pages::lag::{self, Outside};
+use crate::console::pages::lag::Outside;
 use crate::console::pages::measuring;
 use crate::console::reply::ConsoleResult;
 use crate::console::view::table::{Table, TableColumn, sort_keys};
@@ -45,14 +46,10 @@ pub(super) struct Reader {
 impl Reader {
     /// Sets `outside` and `lag`, which is a sum that also counts its unknown terms.
     fn measure(&mut self, spans: &BTreeMap<TopicPartition, Range<i64>>) {
-        for (id, offset) in &self.offsets {
-            if let (Some(offset), Some(span)) = (*offset, spans.get(id)) {
-                self.outside.add(offset, span);
-            }
-        }
         let lags = self.offsets.iter().map(|(id, offset)| {
-            let unread = lag::unread((*offset)?, spans.get(id)?);
-            Some(lag::length(&unread))
+            let position = Position::new(id, (*offset)?, spans.get(id)?);
+            self.outside.add(&position);
+            Some(position.lag())
         });
         self.lag = lags.collect();
     }

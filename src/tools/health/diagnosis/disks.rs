@@ -1,7 +1,5 @@
 //! Findings about log directories that have failed, stall, fill up or hold damaged records. Pure.
 
-use serde_json::json;
-
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed, name};
 use super::{Case, Reported};
@@ -286,7 +284,6 @@ fn damaged(
             others.len()
         ));
     }
-    let cut = json!({ "topic": &*partition.topic, "partition": partition.partition, "offset": end_offset });
     finding
         .step(format!(
             "No other copy exists. To keep the earlier records, let consumers seek to offset {end_offset}."
@@ -294,5 +291,5 @@ fn damaged(
         .step(format!(
             "Or give up the partition's records below offset {end_offset}:"
         ))
-        .command(case.command_with_partitions("delete-records", "--offset-json-file", vec![cut]))
+        .command(case.delete_records_command(partition, end_offset))
 }

@@ -1,11 +1,10 @@
 //! Findings about groups whose offsets lie outside the log, or that keep rebalancing. Pure.
 
-use std::collections::BTreeMap;
-
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed, name};
 use crate::cluster_client::admin::lag::{GroupLag, Position};
+use crate::cluster_client::by_topic;
 use crate::common::node_report::TroubleKind;
 use crate::tools::shell::units::{self, counted};
 
@@ -36,18 +35,11 @@ fn keeps_rebalancing(coordinator: i32, group: &str, rebalances: u32) -> Finding 
 }
 
 fn before_start(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
-    let outside = Vec::from_iter(
-        group
-            .positions
-            .iter()
-            .filter(|position| position.committed < position.log_start),
-    );
+    let outside = Vec::from_iter(group.positions.iter().filter(|it| it.is_before_start()));
     if outside.is_empty() {
         return None;
     }
-    let gaps = outside
-        .iter()
-        .map(|position| position.log_start.saturating_sub(position.committed));
+    let gaps = outside.iter().map(|position| position.missed_records());
     let missed = usize::try_from(gaps.fold(0, i64::saturating_add)).unwrap_or(usize::MAX);
     let title = format!(
         "The group {} has an offset that is older than all records of {}.",
@@ -66,12 +58,7 @@ fn before_start(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
 }
 
 fn beyond_end(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
-    let outside = Vec::from_iter(
-        group
-            .positions
-            .iter()
-            .filter(|position| position.committed > position.log_end),
-    );
+    let outside = Vec::from_iter(group.positions.iter().filter(|it| it.is_beyond_end()));
     if outside.is_empty() {
         return None;
     }
@@ -99,16 +86,11 @@ fn reset(case: &Case<'_>, group: &GroupLag, positions: &[&Position], target: &st
         true => ("streams-groups", "input-topic"),
         false => ("consumer-groups", "topic"),
     };
-    let mut by_topic = BTreeMap::<&str, Vec<i32>>::new();
-    for Position { partition, .. } in positions {
-        by_topic
-            .entry(&partition.topic)
-            .or_default()
-            .push(partition.partition);
-    }
-    let topics = by_topic
-        .iter()
-        .map(|(topic, indexes)| flag(topic_flag, &format!("{topic}:{}", units::listed(indexes))));
+    let indexes = positions.iter().map(|it| (&it.partition, it.partition.partition));
+    let topics = by_topic(indexes).map(|(topic, indexes)| {
+        let value = format!("{}:{}", topic.as_str(), units::listed(indexes));
+        flag(topic_flag, &value)
+    });
     let (group, topics) = (flag("group", &group.group_id), Vec::from_iter(topics).join(" "));
     case.command(
         tool,

@@ -30,6 +30,7 @@ pub(crate) use disks::DISK_SHARE_MAX;
 pub(crate) use finding::{Finding, Level};
 
 use super::overview::Overview;
+use crate::common::TopicPartition;
 use crate::common::node_report::TroubleKind;
 use crate::stable_sort::StableSort;
 use crate::tools::shell::quoting::shell_word;
@@ -127,6 +128,12 @@ impl<'a> Case<'a> {
     fn command(&self, tool: &str, arguments: &str) -> String {
         let connection = self.circumstances.connection.iter().map(String::as_str);
         Vec::from_iter(["kavka", tool].into_iter().chain(connection).chain([arguments])).join(" ")
+    }
+
+    fn delete_records_command(&self, partition: &TopicPartition, offset: i64) -> String {
+        let (topic, index) = (&*partition.topic, partition.partition);
+        let cut = serde_json::json!({ "topic": topic, "partition": index, "offset": offset });
+        self.command_with_partitions("delete-records", "--offset-json-file", vec![cut])
     }
 
     /// Like [`Self::command`], for a tool that takes partitions in a JSON file. The command line pipes that

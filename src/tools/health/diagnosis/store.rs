@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::json;
-
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed};
@@ -67,7 +65,6 @@ fn lost_object(
         "Tiered storage does not give the offsets {first_offset} to {} of {partition}: {cause}.",
         end_offset.saturating_sub(1)
     );
-    let cut = json!({ "topic": &*partition.topic, "partition": partition.partition, "offset": end_offset });
     let read = format!(
         "{} --partition {} --offset {first_offset} --max-messages 1 --timeout-ms 30000 > /dev/null",
         flag("topic", &partition.topic),
@@ -82,7 +79,7 @@ fn lost_object(
         )
         .command(case.command("console-consumer", &read))
         .step(format!("Only if they are lost for good, give up the partition's records below offset {end_offset}:"))
-        .command(case.command_with_partitions("delete-records", "--offset-json-file", vec![cut]))
+        .command(case.delete_records_command(partition, end_offset))
 }
 
 /// One finding for all partitions whose copies have waited for at least the time of `--patience`.
