@@ -548,8 +548,7 @@ fn assign(
         assigned.max_timestamp = max_timestamp;
         records = with_header(records, &mut assigned);
     }
-    let rewritten = false;
-    validated(records, assigned, log_append_time.then_some(now_ms), rewritten)
+    validated(records, assigned, log_append_time.then_some(now_ms))
 }
 
 /// Writes `header` into the batch, and puts the new checksum into both. A batch that others share is copied.
@@ -561,13 +560,7 @@ fn with_header(batch: Bytes, header: &mut BatchHeader) -> Bytes {
     batch.freeze()
 }
 
-/// `rewritten` says that the batch was rebuilt with another codec.
-fn validated(
-    records: Bytes,
-    header: BatchHeader,
-    log_append_time_ms: Option<i64>,
-    rewritten: bool,
-) -> ValidatedRecords {
+fn validated(records: Bytes, header: BatchHeader, log_append_time_ms: Option<i64>) -> ValidatedRecords {
     let max_timestamp = header.max_timestamp;
     ValidatedRecords {
         records,
@@ -579,7 +572,7 @@ fn validated(
             -1
         },
         log_append_time_ms: log_append_time_ms.unwrap_or(NO_TIMESTAMP),
-        rewritten,
+        rewritten: false,
     }
 }
 
@@ -628,13 +621,10 @@ fn rewrite(
         }
     };
     let header = BatchHeader::parse(&records)?;
-    let rewritten = true;
-    Ok(validated(
-        records,
-        header,
-        log_append_time.then_some(now_ms),
-        rewritten,
-    ))
+    Ok(ValidatedRecords {
+        rewritten: true,
+        ..validated(records, header, log_append_time.then_some(now_ms))
+    })
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ pub(crate) use error_codes::visit_error_codes;
 pub(crate) use text::request_text;
 
 use super::java_text;
-use super::wire::WireError;
+use super::wire::{LengthWidth, WireError};
 
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
@@ -260,11 +260,11 @@ impl<'a> LayoutWalk<'a> {
     }
 
     /// Reads a length or a count, and returns `None` for null. A flexible version stores it plus one, as a
-    /// varint. Other versions use an int16 if `short`, as for strings, and otherwise an int32.
-    fn length(&mut self, short: bool, nullable: bool) -> Result<Option<usize>, WireError> {
+    /// varint. Other versions use `width`.
+    fn length(&mut self, width: LengthWidth, nullable: bool) -> Result<Option<usize>, WireError> {
         let length = if self.flexible {
             i64::from(self.unsigned_varint()?) - 1
-        } else if short {
+        } else if matches!(width, LengthWidth::Int16) {
             let bytes = self.take(2)?;
             i64::from(i16::from_be_bytes([bytes[0], bytes[1]]))
         } else {
@@ -281,8 +281,7 @@ impl<'a> LayoutWalk<'a> {
 
     /// Reads the length of bytes or the count of an array. Null counts as empty.
     fn long_length(&mut self, nullable: bool) -> Result<usize, WireError> {
-        let short = false;
-        Ok(self.length(short, nullable)?.unwrap_or(0))
+        Ok(self.length(LengthWidth::Int32, nullable)?.unwrap_or(0))
     }
 
     fn fields(&mut self, fields: &'static [Field]) -> Result<(), WireError> {
@@ -371,8 +370,7 @@ impl<'a> LayoutWalk<'a> {
     /// copy.
     fn string(&mut self, nullable: bool) -> Result<(), WireError> {
         let length_at = self.position();
-        let short = true;
-        let length = self.length(short, nullable)?.unwrap_or(0);
+        let length = self.length(LengthWidth::Int16, nullable)?.unwrap_or(0);
         // Kafka applies the limit of the int16 length to compact strings too.
         if length > i16::MAX as usize {
             return Err(WireError::BadLength(length as i64));

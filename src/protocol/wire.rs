@@ -77,7 +77,7 @@ pub(crate) fn put_unsigned_varint(w: &mut dyn Sink, mut value: u32) {
 
 /// How a length is stored outside flexible versions.
 #[derive(Clone, Copy)]
-enum LengthWidth {
+pub(super) enum LengthWidth {
     Int16,
     Int32,
 }

@@ -96,8 +96,7 @@ impl ReplicaManager {
                 // Each has its own task, so that a stalled disk does not hold up the other partitions.
                 let (manager, log_dir) = (self.clone(), partition.log().parent_dir());
                 let work = move || partition.update_high_watermark();
-                let waits_for_disk = false;
-                tokio::spawn(async move { manager.gate.run(&log_dir, waits_for_disk, work).await });
+                tokio::spawn(async move { manager.gate.run_quick(&log_dir, work).await });
             }
         }
     }

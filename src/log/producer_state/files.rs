@@ -67,19 +67,27 @@ impl PartitionFiles {
         state: &mut ProducerState,
         segments: &[Arc<LogSegment>],
         offsets: Range<i64>,
+    ) -> Result<(), LogError> {
+        self.rewind_to_snapshot(state, &offsets)?;
+        // Kafka skips the replay if the state was empty, but that can miss a transaction. Say that a producer
+        // committed and then expired. If a truncation cuts its marker, its transaction is open again.
+        self.replay_with_snapshots(state, segments, offsets.end)?;
+        self.snapshot_at(state, offsets.end)
+    }
+
+    /// Like `rebuild_producers`, at a start. A clean shutdown leaves a snapshot if the log has any producers.
+    pub fn load_producers(
+        &self,
+        state: &mut ProducerState,
+        segments: &[Arc<LogSegment>],
+        offsets: Range<i64>,
         after_clean_shutdown: bool,
     ) -> Result<(), LogError> {
-        if state.snapshots().is_empty() && after_clean_shutdown {
-            // The shutdown would have left a snapshot if the log had any producers.
-            for segment in &segments[segments.len().saturating_sub(2)..] {
-                self.snapshot_at(state, segment.base_offset())?;
-            }
-        } else {
-            self.rewind_to_snapshot(state, &offsets)?;
-            // Kafka skips the replay if the state was empty, but that can miss a transaction. Say that a
-            // producer committed and then expired. If a truncation cuts its marker, its
-            // transaction is open again.
-            self.replay_with_snapshots(state, segments, offsets.end)?;
+        if !after_clean_shutdown || !state.snapshots().is_empty() {
+            return self.rebuild_producers(state, segments, offsets);
+        }
+        for segment in &segments[segments.len().saturating_sub(2)..] {
+            self.snapshot_at(state, segment.base_offset())?;
         }
         self.snapshot_at(state, offsets.end)
     }

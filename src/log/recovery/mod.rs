@@ -352,7 +352,7 @@ impl LogLoader {
             self.files.remove_snapshot(&mut producer_state, stray)?;
         }
         self.files
-            .rebuild_producers(&mut producer_state, &self.segments, offsets.clone(), is_clean)?;
+            .load_producers(&mut producer_state, &self.segments, offsets.clone(), is_clean)?;
         // The next flush has to begin at the first segment whose indexes are not durable.
         let recovery_point = self
             .first_unsynced

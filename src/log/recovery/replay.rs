@@ -167,13 +167,8 @@ impl LogLoader {
     fn producers_before(&self, index: usize) -> Result<ProducerState, LogError> {
         let mut state = self.new_producer_state();
         let earlier = self.checkpointed.log_start_offset..self.segments[index].base_offset();
-        let after_clean_shutdown = false;
-        self.files.rebuild_producers(
-            &mut state,
-            &self.segments[..=index],
-            earlier,
-            after_clean_shutdown,
-        )?;
+        self.files
+            .rebuild_producers(&mut state, &self.segments[..=index], earlier)?;
         Ok(state)
     }
 

@@ -102,7 +102,11 @@ impl UnifiedLog {
         Ok(())
     }
 
-    pub(super) fn write_epochs(&self, writer: &mut WriterState, sync: bool) -> Result<(), LogError> {
+    pub(super) fn write_epochs_durably(&self, writer: &mut WriterState) -> Result<(), LogError> {
+        self.write_epochs(writer, true)
+    }
+
+    fn write_epochs(&self, writer: &mut WriterState, sync: bool) -> Result<(), LogError> {
         let path = self.files.path(LEADER_EPOCH_CHECKPOINT);
         let text = format_epochs(self.epochs.read().entries());
         // Both replace the file by a rename, but only `write_text` syncs it.

@@ -112,8 +112,7 @@ impl UnifiedLog {
     pub(super) fn sync_small_files(&self, writer: &mut WriterState) -> Result<(), LogError> {
         let is_epoch_file_behind = writer.epoch_file.differs_from.is_some() || writer.epoch_file.is_stale;
         if is_epoch_file_behind {
-            let sync = true;
-            self.write_epochs(writer, sync)?;
+            self.write_epochs_durably(writer)?;
         }
         if writer.epoch_file.is_unsynced {
             writer.epoch_file.is_unsynced = false;

@@ -247,8 +247,7 @@ impl UnifiedLog {
         });
         // A full disk must not keep the node from serving what it has.
         if loaded.epoch_file.is_stale {
-            let sync = true;
-            unless_disk_full(log.write_epochs(&mut log.writer.lock(), sync))?;
+            unless_disk_full(log.write_epochs_durably(&mut log.writer.lock()))?;
         }
         // After the next clean start, only the scrub (the background check of checksums) can find the damage
         // again. The scrub reads only closed segments, so a damaged active segment is closed now.

@@ -137,8 +137,7 @@ impl UnifiedLog {
         *self.epochs.write() = epochs;
         // The old segments are gone, so the log cannot go on even if the disk is only full.
         let fail = |error| self.log_dir().fail(&self.dir(), "beginning a log in", error);
-        let sync = true;
-        self.write_epochs(&mut writer, sync)
+        self.write_epochs_durably(&mut writer)
             .map_err(|error| fail(std::io::Error::other(error)))?;
         let segment = LogSegment::create(&self.files, offset, &self.config(), NO_SUFFIX).map_err(fail)?;
         self.segments.store(Arc::new(vec![segment]));
@@ -285,13 +284,7 @@ impl UnifiedLog {
     ) -> Result<(), LogError> {
         self.publish_log_end(offset, &self.active_segment());
         let (files, offsets) = (&self.files, self.log_start_offset()..offset);
-        let after_clean_shutdown = false;
-        files.rebuild_producers(
-            &mut writer.producer_state,
-            &self.segments(),
-            offsets,
-            after_clean_shutdown,
-        )?;
+        files.rebuild_producers(&mut writer.producer_state, &self.segments(), offsets)?;
         self.set_high_watermark(writer, LogOffsetMetadata::offset_only(high_watermark));
         files.sync_folder()?;
         unless_disk_full(self.rewrite_stale_files(writer)).map(drop)
@@ -301,8 +294,7 @@ impl UnifiedLog {
     /// grown again, so every append calls this first.
     pub(super) fn rewrite_stale_files(&self, writer: &mut WriterState) -> Result<(), LogError> {
         if writer.epoch_file.is_stale {
-            let sync = true;
-            self.write_epochs(writer, sync)?;
+            self.write_epochs_durably(writer)?;
         }
         if writer.are_checkpoints_stale {
             self.files

@@ -4,7 +4,7 @@
 
 use std::fmt::Write;
 
-use super::{Field, Kind, LayoutWalk, request, within};
+use super::{Field, Kind, LayoutWalk, LengthWidth, request, within};
 use crate::protocol::java_text;
 
 /// The text of a larger request is cut after about this many bytes.
@@ -95,8 +95,11 @@ impl LayoutWalk<'_> {
 
     /// Shows a value that begins with its length: an array, a string, or bytes.
     fn show_with_length(&mut self, kind: Kind, nullable: bool, text: &mut String) -> Option<()> {
-        let is_int16_length = matches!(kind, Kind::String);
-        let Some(length) = self.length(is_int16_length, nullable).ok()? else {
+        let width = match kind {
+            Kind::String => LengthWidth::Int16,
+            _ => LengthWidth::Int32,
+        };
+        let Some(length) = self.length(width, nullable).ok()? else {
             text.push_str("null");
             return Some(());
         };

@@ -286,8 +286,7 @@ async fn update_without_sync(
     }
     let (log, copy) = (partition.log(), update.clone());
     let work = move || partition.apply_update(&copy);
-    let waits_for_disk = false;
-    let result = manager.gate.run(log.parent_path(), waits_for_disk, work).await;
+    let result = manager.gate.run_quick(log.parent_path(), work).await;
     report_update(manager, handle, update, pause_on_shutdown(result));
 }
 

@@ -269,7 +269,7 @@ impl ReplicaManager {
         let is_by_time = matches!(spec, OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp);
         if !is_by_time {
             let work = move || partition.list_offset(spec, isolation, epoch, needs_leader);
-            let found = self.gate.run(&log_dir, false, work).await;
+            let found = self.gate.run_quick(&log_dir, work).await;
             return found.unwrap_or(Err(ReplicaError::RequestTimedOut));
         }
         let searched = partition.clone();
@@ -281,10 +281,9 @@ impl ReplicaManager {
         };
         // A brief effort comes first. Even that runs on the pool, because it reads old parts of the log.
         let brief = search.clone();
-        let Some(found_briefly) = self.gate.run(&log_dir, true, move || brief(Effort::Brief)).await else {
-            return Err(ReplicaError::RequestTimedOut);
-        };
-        let found = match found_briefly {
+        let work = move || brief(Effort::Brief);
+        let found_briefly = self.gate.run_blocking(&log_dir, work).await;
+        let found = match found_briefly.ok_or(ReplicaError::RequestTimedOut)? {
             Some(found) => Some(found),
             // The brief effort was too little, so the search is repeated with larger ones.
             None => self.gate.run_long(&log_dir, search).await,
@@ -302,7 +301,7 @@ impl ReplicaManager {
         let log_dir = log.parent_dir();
         let producers = self
             .gate
-            .run(&log_dir, true, move || log.active_producers())
+            .run_blocking(&log_dir, move || log.active_producers())
             .await;
         producers.ok_or(ReplicaError::RequestTimedOut)
     }
@@ -414,7 +413,7 @@ impl ReplicaManager {
         let log_dir = partition.log().parent_dir();
         let now_ms = self.clock.now_ms();
         let work = move || partition.start_verification(&request, now_ms);
-        let started = self.gate.run(&log_dir, false, work).await;
+        let started = self.gate.run_quick(&log_dir, work).await;
         started.unwrap_or(Err(ReplicaError::RequestTimedOut))
     }
 

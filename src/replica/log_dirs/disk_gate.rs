@@ -345,12 +345,29 @@ impl DiskGate {
         }
     }
 
+    /// [`Self::run`] for work that normally needs only the page cache, and so may run inline.
+    pub(crate) fn run_quick<T: Send + 'static>(
+        &self,
+        log_dir: &Path,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = Option<T>> {
+        self.run(log_dir, false, work)
+    }
+
+    /// [`Self::run`] for work that waits for the disk, and so goes to the pool.
+    pub(crate) fn run_blocking<T: Send + 'static>(
+        &self,
+        log_dir: &Path,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = Option<T>> {
+        self.run(log_dir, true, work)
+    }
+
     /// Waits until the directory may hold one more thread of the pool.
     pub(crate) async fn pool_turn(&self, log_dir: &Path) -> PoolTurn {
-        let waits_for_disk = true;
-        match self.pass(log_dir, waits_for_disk).await {
-            Some(Pass::Pooled(permit)) => PoolTurn(Some(permit)),
-            _ => PoolTurn(None),
+        match self.dir(log_dir) {
+            Some(dir) => PoolTurn(dir.pooled.clone().acquire_owned().await.ok()),
+            None => PoolTurn(None),
         }
     }
 

@@ -47,12 +47,8 @@ pub(super) async fn run(
         };
         let (follower, leader_epoch) = (partition.clone(), leader.leader_epoch);
         let begin = move || follower.begin_after_remote_storage(leader_epoch, &beginning);
-        let waits_for_disk = true;
-        let begun = manager
-            .gate
-            .run(&partition.log().parent_dir(), waits_for_disk, begin)
-            .await;
-        // The gate runs disk work on the blocking pool, and gives `None` only if the runtime shuts down.
+        let log_dir = partition.log().parent_dir();
+        let begun = manager.gate.run_blocking(&log_dir, begin).await;
         Ok::<_, TierError>(begun.unwrap_or(Err(ReplicaError::RequestTimedOut))?)
     };
     tiering.meters.add(&name.topic, TierMeter::JoinRequests, 1);

@@ -65,11 +65,8 @@ pub(super) async fn compare_with_leader(
     let log = log.clone();
     let note = move || log.set_leader_local_start(local_start, &outline);
     // `set_leader_local_start` takes a lock that disk work holds, so it runs on the blocking pool.
-    let waits_for_disk = true;
-    manager
-        .gate
-        .run(&partition.log().parent_dir(), waits_for_disk, note)
-        .await;
+    let log_dir = partition.log().parent_dir();
+    manager.gate.run_blocking(&log_dir, note).await;
 }
 
 /// Fills a new log, the `Refill`, with the remote records and then the local ones, and swaps it in.

@@ -97,11 +97,8 @@ pub(super) async fn on_disk<T: Send + 'static>(
     partition: &Partition,
     work: impl FnOnce() -> Result<T, LogError> + Send + 'static,
 ) -> Result<T, TierError> {
-    let waits_for_disk = true;
-    let done = manager
-        .gate
-        .run(&partition.log().parent_dir(), waits_for_disk, work)
-        .await;
+    let log_dir = partition.log().parent_dir();
+    let done = manager.gate.run_blocking(&log_dir, work).await;
     Ok(done.ok_or(ReplicaError::RequestTimedOut)??)
 }
 

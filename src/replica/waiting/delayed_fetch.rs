@@ -363,9 +363,7 @@ impl ReplicaManager {
             taken.read(partition, &params, limits, kind);
             taken
         };
-        // Unlike a sync, a read need not always go to the pool.
-        let waits_for_disk = false;
-        if let Some(read) = self.gate.run(log.parent_path(), waits_for_disk, work).await {
+        if let Some(read) = self.gate.run_quick(log.parent_path(), work).await {
             *fetched = read;
         }
     }
