@@ -67,9 +67,7 @@ impl ReplicaManager {
             return LogStanding::Unknown;
         };
         match image.topics.partition(topic_id, *partition) {
-            Some(registration) if registration.replicas.contains(&self.config.node_id) => {
-                LogStanding::Assigned
-            }
+            Some(registration) if self.is_replica_of(registration) => LogStanding::Assigned,
             // The removal of a replica starts a new leader epoch. So it proves nothing about a log that has
             // reached the current epoch.
             Some(registration)
@@ -81,6 +79,10 @@ impl ReplicaManager {
             None if is_removed(Removal::Topic(topic_id)) => LogStanding::Removed,
             Some(_) | None => LogStanding::Unknown,
         }
+    }
+
+    fn is_replica_of(&self, registration: &PartitionRegistration) -> bool {
+        registration.replicas.contains(&self.config.node_id)
     }
 
     /// Restores the topic id of a log whose `partition.metadata` is missing, empty or cut off. The log gets
@@ -131,8 +133,7 @@ impl ReplicaManager {
         for log in self.log_manager().all_logs().iter() {
             let index = log.topic_partition().partition;
             let registration = log.topic_id().and_then(|id| image.topics.partition(id, index));
-            if !registration.is_some_and(|registration| registration.replicas.contains(&self.config.node_id))
-            {
+            if !registration.is_some_and(|registration| self.is_replica_of(registration)) {
                 self.log_manager().spare(log);
             }
         }

@@ -149,13 +149,16 @@ pub(super) fn source_of(recipe: &Recipe) -> Result<Source, ConfigError> {
             }
             None => of_web_identity(recipe),
         },
-        Some("ProfileCredentialsProvider") => match Profile::of_variables(recipe).keys()? {
-            Some(source) => {
-                warn_of_unused_properties(recipe);
-                Some(source)
+        Some("ProfileCredentialsProvider") => {
+            let profile = Profile::of_variables(recipe);
+            match profile.keys()? {
+                Some(source) => {
+                    warn_of_unused_properties(recipe);
+                    Some(source)
+                }
+                None => profile.with_properties(recipe).source()?,
             }
-            None => Profile::of_settings(recipe).source()?,
-        },
+        }
         Some("ContainerCredentialsProvider") => of_container(recipe)?,
         Some("InstanceProfileCredentialsProvider") => Some(Source::Instance),
         Some("AnonymousCredentialsProvider") => Some(Source::Anonymous),
@@ -170,8 +173,9 @@ fn first_source(recipe: &Recipe) -> Result<Source, ConfigError> {
     if recipe.variable("AWS_SKIP_SIGNATURE").and_then(flag_of) == Some(true) {
         return Ok(Source::Anonymous);
     }
+    let profile = Profile::of_variables(recipe);
     let without_properties = match of_variables(recipe)?.or_else(|| of_web_variables(recipe)) {
-        None => Profile::of_variables(recipe).keys()?,
+        None => profile.keys()?,
         found => found,
     };
     if without_properties.is_some() {
@@ -180,7 +184,7 @@ fn first_source(recipe: &Recipe) -> Result<Source, ConfigError> {
     let before_profile = without_properties
         .or_else(|| of_properties(recipe))
         .or_else(|| of_web_identity(recipe));
-    let profile = Profile::of_settings(recipe);
+    let profile = profile.with_properties(recipe);
     if let Some(source) = before_profile {
         if let Some(key) = profile.unusable_key() {
             tracing::warn!(
@@ -297,35 +301,32 @@ struct Profile {
 
 impl Profile {
     fn of_variables(recipe: &Recipe) -> Self {
-        Self::read(recipe, |recipe, _, variable| {
-            recipe.variable(variable).map(str::to_owned)
-        })
-    }
-
-    /// The JVM's options may name another profile and other files than the variables do.
-    fn of_settings(recipe: &Recipe) -> Self {
-        Self::read(recipe, setting)
-    }
-
-    fn read(recipe: &Recipe, setting: fn(&Recipe, &str, &str) -> Option<String>) -> Self {
-        let file = |property: &str, variable: &str, name: &str| {
+        let file = |variable: &str, name: &str| {
             let in_home = recipe
                 .variable("HOME")
                 .map(|home| Path::new(home).join(".aws").join(name));
-            let path = setting(recipe, property, variable)
-                .map(PathBuf::from)
-                .or(in_home)?;
+            let path = recipe.variable(variable).map(PathBuf::from).or(in_home)?;
             CredentialsFile::read(&path).ok()
         };
         Self {
-            name: setting(recipe, "aws.profile", "AWS_PROFILE").unwrap_or_else(|| "default".to_owned()),
+            name: recipe.variable("AWS_PROFILE").unwrap_or("default").to_owned(),
             is_named_by_variable: recipe.variable("AWS_PROFILE").is_some(),
-            credentials: file(
-                "aws.sharedCredentialsFile",
-                "AWS_SHARED_CREDENTIALS_FILE",
-                "credentials",
-            ),
-            config: file("aws.configFile", "AWS_CONFIG_FILE", "config"),
+            credentials: file("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
+            config: file("AWS_CONFIG_FILE", "config"),
+        }
+    }
+
+    /// The JVM's options may name another profile and other files than the variables do.
+    fn with_properties(self, recipe: &Recipe) -> Self {
+        let file = |property: &str, of_variables: Option<CredentialsFile>| match recipe.property(property) {
+            Some(path) => CredentialsFile::read(Path::new(&path)).ok(),
+            None => of_variables,
+        };
+        Self {
+            name: recipe.property("aws.profile").unwrap_or(self.name),
+            is_named_by_variable: self.is_named_by_variable,
+            credentials: file("aws.sharedCredentialsFile", self.credentials),
+            config: file("aws.configFile", self.config),
         }
     }
 

@@ -11,15 +11,15 @@ use kavka_history::history::Isolation;
 use super::super::setup::pick;
 use super::super::world::World;
 use super::admin::Topic;
-use super::client::{Client, pause, text};
+use super::client::{Client, pause, topic_of};
 use super::cold_reads::committed_values;
 use super::producers::{PLAIN, Plain};
 use super::reading::Fetched;
 use super::{Activities, Activity, Workload};
 use crate::protocol::ErrorCode;
+use crate::protocol::messages::FetchRequest;
 use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use crate::protocol::messages::fetch_response::PartitionData;
-use crate::protocol::messages::{FetchRequest, TopicName};
 
 /// Records may arrive between a response and its check, and a follower's high watermark may fall again.
 const SILENCES_MAX: u8 = 3;
@@ -62,7 +62,7 @@ impl Session {
     fn request(&mut self, client: &Client, version: i16, wanted: BTreeMap<i32, i64>) -> FetchRequest {
         let mut topic = FetchTopic::default();
         match version {
-            ..13 => topic.topic = TopicName(text(PLAIN.name)),
+            ..13 => topic.topic = topic_of(&PLAIN.partition(0)),
             _ => topic.topic_id = client.invariants.borrow().partitions[&PLAIN.partition(0)].topic_id,
         }
         for (&index, &offset) in &wanted {
