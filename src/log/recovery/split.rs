@@ -3,17 +3,17 @@
 //!
 //! ```text
 //!  files                                             what a start after a crash does
-//!  1  old, pieces.cleaned (written, synced)          removes .cleaned
-//!  2  old, pieces.cleaned -> .swap, last one first   removes .cleaned and the .swap files above them
-//!  3  old -> old.deleted, pieces.swap                removes what is left of the old segment, goes on with 4
-//!  4  pieces.swap -> pieces                          renames what is left
+//!  1  old, parts.cleaned (written, synced)           removes .cleaned
+//!  2  old, parts.cleaned -> .swap, last one first    removes .cleaned and the .swap files above them
+//!  3  old -> old.deleted, parts.swap                 removes what is left of the old segment, goes on with 4
+//!  4  parts.swap -> parts                            renames what is left
 //! ```
 //!
 //! In step 2 the first of the new segments is renamed last, so a `.swap` file with a higher base offset than
 //! a `.cleaned` file shows that the step is unfinished.
 //!
-//! Each step is durable before the next one. The pieces have no offset index, so a start recovers them. If
-//! the disk has no space for the pieces, the start fails.
+//! Each step is durable before the next one. The parts have no offset index, so a start recovers them. If
+//! the disk has no space for the parts, the start fails.
 
 use std::io;
 use std::ops::Range;
@@ -28,7 +28,7 @@ use crate::log::segment::{LogSegment, Segments, fits_in_segment};
 const NO_SUFFIX: &str = "";
 
 /// Where one of the new segments begins in the old one.
-struct PieceStart {
+struct PartStart {
     base_offset: i64,
     position: u64,
 }
@@ -43,69 +43,69 @@ impl LogLoader {
             if next_base.or(log_end_offset).is_some_and(|end| segment.fits(end)) {
                 continue;
             }
-            let starts = piece_starts(&segment, next_base).map_err(self.files.failed("reading", &segment))?;
+            let starts = part_starts(&segment, next_base).map_err(self.files.failed("reading", &segment))?;
             if starts.len() > 1 {
-                let pieces = self.split(&segment, &starts)?;
-                self.segments.splice(index..=index, pieces);
+                let parts = self.split(&segment, &starts)?;
+                self.segments.splice(index..=index, parts);
             }
         }
         Ok(())
     }
 
     /// Goes through the four steps of the table above. `rename_segment` syncs the folder itself.
-    fn split(&self, old: &Arc<LogSegment>, starts: &[PieceStart]) -> Result<Segments, LogError> {
+    fn split(&self, old: &Arc<LogSegment>, starts: &[PartStart]) -> Result<Segments, LogError> {
         tracing::warn!("splitting {}: its offsets overflow", old.path().display());
         let files = &self.files;
-        let mut pieces = Segments::new();
-        if let Err(error) = self.write_pieces(old, starts, &mut pieces) {
+        let mut parts = Segments::new();
+        if let Err(error) = self.write_parts(old, starts, &mut parts) {
             // If this fails too, the next start removes them.
-            let _ = pieces.iter().try_for_each(|piece| piece.remove_files());
+            let _ = parts.iter().try_for_each(|part| part.remove_files());
             return Err(files.log_dir.write_failed(&old.path(), "splitting", error));
         }
         files.sync_folder()?;
-        for piece in pieces.iter().rev() {
-            files.rename_segment(piece, SWAP_SUFFIX)?;
+        for part in parts.iter().rev() {
+            files.rename_segment(part, SWAP_SUFFIX)?;
         }
         files.delete_segment(old, &self.config)?;
         files.sync_folder()?;
-        for piece in &pieces {
-            files.rename_segment(piece, NO_SUFFIX)?;
+        for part in &parts {
+            files.rename_segment(part, NO_SUFFIX)?;
         }
-        Ok(pieces)
+        Ok(parts)
     }
 
-    /// Each piece joins `pieces` before it is filled, so that the caller can remove it after an error.
-    fn write_pieces(&self, old: &LogSegment, starts: &[PieceStart], pieces: &mut Segments) -> io::Result<()> {
+    /// Each part joins `parts` before it is filled, so that the caller can remove it after an error.
+    fn write_parts(&self, old: &LogSegment, starts: &[PartStart], parts: &mut Segments) -> io::Result<()> {
         for (index, start) in starts.iter().enumerate() {
             let end = starts.get(index + 1).map_or(old.size(), |next| next.position);
-            let piece = LogSegment::create(&self.files, start.base_offset, &self.config, CLEANED_SUFFIX)?;
-            pieces.push(Arc::clone(&piece));
-            copy_piece(old, start.position..end, &piece)?;
+            let part = LogSegment::create(&self.files, start.base_offset, &self.config, CLEANED_SUFFIX)?;
+            parts.push(Arc::clone(&part));
+            copy_part(old, start.position..end, &part)?;
         }
         Ok(())
     }
 }
 
-fn copy_piece(old: &LogSegment, range: Range<u64>, piece: &LogSegment) -> io::Result<()> {
-    piece.mark_indexes_unusable();
-    piece.offset_index.file().handle().remove()?;
+fn copy_part(old: &LogSegment, range: Range<u64>, part: &LogSegment) -> io::Result<()> {
+    part.mark_indexes_unusable();
+    part.offset_index.file().handle().remove()?;
     for position in range.clone().step_by(BULK_READ_BYTES) {
         let mut buffer = vec![0; BULK_READ_BYTES.min((range.end - position) as usize)];
         if old.file()?.read_at(&mut buffer, position)? < buffer.len() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        piece.log_handle().write(&[&buffer], position - range.start)?;
+        part.log_handle().write(&[&buffer], position - range.start)?;
     }
-    piece.set_size(range.end - range.start)?;
-    piece.flush_log()?;
-    piece.set_modified_ms(old.modified_ms()?)
+    part.set_size(range.end - range.start)?;
+    part.flush_log()?;
+    part.set_modified_ms(old.modified_ms()?)
 }
 
-/// A piece starts only at a batch that is seen to end before the next batch or segment begins, so that a
+/// A part starts only at a batch that is seen to end before the next batch or segment begins, so that a
 /// flipped bit in an offset splits nothing. The walk ends at damage, and at a batch that is out of order.
-fn piece_starts(segment: &LogSegment, next_base: Option<i64>) -> io::Result<Vec<PieceStart>> {
+fn part_starts(segment: &LogSegment, next_base: Option<i64>) -> io::Result<Vec<PartStart>> {
     let mut base_offset = segment.base_offset();
-    let mut starts = vec![PieceStart {
+    let mut starts = vec![PartStart {
         base_offset,
         position: 0,
     }];
@@ -122,7 +122,7 @@ fn piece_starts(segment: &LogSegment, next_base: Option<i64>) -> io::Result<Vec<
         }
         if !fits_in_segment(base_offset, header.last_offset()) {
             base_offset = header.base_offset;
-            starts.push(PieceStart {
+            starts.push(PartStart {
                 base_offset,
                 position,
             });
