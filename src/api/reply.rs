@@ -154,8 +154,7 @@ impl ResponseHead {
         response
             .encode(&mut buffer, self.api_version)
             .map_err(|error| self.failed(error))?;
-        let file_bytes = 0;
-        self.set_size(&mut buffer, file_bytes)?;
+        self.set_size(&mut buffer)?;
         Ok(ResponseFrame::from_bytes(buffer.freeze()))
     }
 
@@ -165,9 +164,13 @@ impl ResponseHead {
         self.put_header(&mut writer.bytes);
     }
 
-    /// Fills in the size prefix that `bytes` begin with. The size includes `file_bytes`, the part of the
-    /// response that is not in `bytes` because it is sent straight from files.
-    pub(super) fn set_size(&self, bytes: &mut [u8], file_bytes: usize) -> Result<(), EncodeError> {
+    /// Fills in the size prefix that `bytes` begin with.
+    pub(super) fn set_size(&self, bytes: &mut [u8]) -> Result<(), EncodeError> {
+        self.set_size_with_files(bytes, 0)
+    }
+
+    /// [`Self::set_size`] for a response with `file_bytes` more, which are sent straight from files.
+    pub(super) fn set_size_with_files(&self, bytes: &mut [u8], file_bytes: usize) -> Result<(), EncodeError> {
         let size = bytes.len() - Self::SIZE_PREFIX + file_bytes;
         let size = i32::try_from(size).map_err(|error| self.failed(error))?;
         bytes[..Self::SIZE_PREFIX].copy_from_slice(&size.to_be_bytes());

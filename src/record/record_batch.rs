@@ -29,7 +29,7 @@ pub const NO_SEQUENCE: i32 = -1;
 pub const NO_PARTITION_LEADER_EPOCH: i32 = -1;
 
 // The positions of the header's fields.
-const LENGTH_OFFSET: usize = 8;
+pub(crate) const LENGTH_OFFSET: usize = 8;
 const PARTITION_LEADER_EPOCH_OFFSET: usize = 12;
 pub const MAGIC_OFFSET: usize = 16;
 pub const CRC_OFFSET: usize = 17;

@@ -30,6 +30,11 @@ pub(super) struct BrokerListeners {
     state: Mutex<ListenerSet>,
 }
 
+enum Occasion {
+    Start,
+    Update,
+}
+
 struct ListenerSet {
     /// The file with the stored configs applied.
     config: Arc<KafkaConfig>,
@@ -65,8 +70,7 @@ impl BrokerListeners {
     pub(super) fn update(&self, config: Arc<KafkaConfig>, stored: &BTreeMap<String, String>) {
         let mut state = self.state.lock();
         (state.config, state.stored) = (config, stored.clone());
-        let is_start = false;
-        self.reconcile(&mut state, is_start);
+        self.reconcile(&mut state, Occasion::Update);
     }
 
     /// Drops from `bound`, the sockets of the file's listeners, those that the stored configs have removed or
@@ -84,8 +88,7 @@ impl BrokerListeners {
         if let Some(served) = self.served.upgrade() {
             served.serve(bound, &self.runtime)?;
         }
-        let is_start = true;
-        self.reconcile(&mut state, is_start);
+        self.reconcile(&mut state, Occasion::Start);
         Ok(())
     }
 
@@ -118,7 +121,8 @@ impl BrokerListeners {
     }
 
     /// Closes the listeners that are no longer wanted, and then opens those that are missing.
-    fn reconcile(&self, state: &mut ListenerSet, is_start: bool) {
+    fn reconcile(&self, state: &mut ListenerSet, occasion: Occasion) {
+        let is_start = matches!(occasion, Occasion::Start);
         let ListenerSet { config, stored, open } = state;
         let (Some(open), Some(served)) = (open, self.served.upgrade()) else {
             return;

@@ -23,9 +23,6 @@ use crate::replica::TopicIdPartition;
 /// A fetch waits this long for a window to load, even beyond its `max_wait`. A new group may start at the
 /// log's end, which the load fixes. So a client misses no record that is produced after its first answer.
 const LOAD_PATIENCE: Duration = Duration::from_secs(2);
-/// Reads go through the disk gate, which keeps a stuck disk from blocking the workers. Unlike a sync, they do
-/// not count as waiting for the disk, so the gate may run them inline.
-const WAITS_FOR_DISK: bool = false;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FetchLimits {
@@ -171,7 +168,7 @@ impl ShareFetch<'_> {
             let (log_dir, source) = (source.partition.log().parent_dir(), source.clone());
             let read = move || source.read_log(offset, missing, isolation);
             let gate = self.service.parts.replicas.gate();
-            match gate.run(&log_dir, WAITS_FOR_DISK, read).await {
+            match gate.run_quick(&log_dir, read).await {
                 // A read is urgent if waiting would not help, as when it ends with an older segment.
                 Some(Ok(read)) if !read.is_urgent && read.data.records_size() < missing => {
                     missing -= read.data.records_size();
@@ -246,7 +243,7 @@ impl ShareFetch<'_> {
             self.service.parts.replicas.gate(),
             source.partition.log().parent_dir(),
         );
-        let taken = gate.run(&log_dir, WAITS_FOR_DISK, move || turn.take()).await;
+        let taken = gate.run_quick(&log_dir, move || turn.take()).await;
         // The gate gives `None` only if the runtime shuts down.
         taken.unwrap_or(Err(ErrorCode::NotLeaderOrFollower))
     }

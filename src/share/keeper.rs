@@ -17,7 +17,6 @@ use super::service::SharePartitionService;
 use super::share_partition::{Outcome, SharePartition, State};
 use super::window::{Window, Write};
 use crate::coordinator::share::{StateUpdate, merge_batches};
-use crate::log::FetchIsolation;
 use crate::protocol::{ApiError, ErrorCode};
 use crate::replica::{OffsetSpec, PartitionListener};
 use crate::telemetry::log_limiter::LogLimiter;
@@ -176,9 +175,8 @@ impl Keeper {
 
     async fn find_offset(&self, spec: OffsetSpec) -> Result<Option<i64>, ErrorCode> {
         let (name, epoch) = (self.shared.partition.topic_partition(), self.shared.leader_epoch);
-        let (replicas, isolation) = (&self.service.parts.replicas, FetchIsolation::HighWatermark);
-        let only_from_leader = true;
-        let found = replicas.find_offset(name, spec, Some(isolation), Some(epoch), only_from_leader);
+        let replicas = &self.service.parts.replicas;
+        let found = replicas.find_offset_as_leader(name, spec, Some(epoch));
         let found = found.await.map_err(|error| error_code(&error))?;
         Ok(found.map(|found| found.offset))
     }

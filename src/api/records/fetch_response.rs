@@ -72,7 +72,7 @@ impl FetchAnswerBody<'_> {
             .iter()
             .map(|partition| partition.data.records_size())
             .sum();
-        head.set_size(&mut encoder.out.bytes, file_bytes)?;
+        head.set_size_with_files(&mut encoder.out.bytes, file_bytes)?;
         let parts = encoder.into_parts();
         Ok(ResponseFrame { parts })
     }

@@ -39,7 +39,9 @@ use crate::metadata::{MetadataImage, TopicImage};
 use crate::protocol::ErrorCode;
 use crate::protocol::StrBytes;
 use crate::protocol::messages::{ProduceRequest, ProduceResponse};
-use crate::record::record_batch::{ATTRIBUTES_OFFSET, COMPRESSION_CODEC_MASK, TRANSACTIONAL_MASK};
+use crate::record::record_batch::{
+    ATTRIBUTES_OFFSET, COMPRESSION_CODEC_MASK, LENGTH_OFFSET, TRANSACTIONAL_MASK,
+};
 use crate::record::{Compression, LOG_OVERHEAD, MAGIC_OFFSET, legacy};
 use crate::replica::waiting::delayed_produce::SentBatches;
 use crate::replica::{Appended, TopicIdPartition, VerificationGuards};
@@ -379,8 +381,7 @@ fn check_records(version: i16, records: Option<Bytes>) -> Result<Bytes, Refusal>
 
 /// The size and magic of the first batch, or `None` if it is incomplete (`ByteBufferLogInputStream`).
 fn first_batch(records: &[u8]) -> Result<Option<(usize, u8)>, MalformedBatch> {
-    const SIZE_OFFSET: usize = 8;
-    let Some(&[a, b, c, d]) = records.get(SIZE_OFFSET..LOG_OVERHEAD) else {
+    let Some(&[a, b, c, d]) = records.get(LENGTH_OFFSET..LOG_OVERHEAD) else {
         return Ok(None);
     };
     let length = i32::from_be_bytes([a, b, c, d]);

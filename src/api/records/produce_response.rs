@@ -136,8 +136,7 @@ impl ResponseLayout {
         }
         out.bytes.put_i32(0); // throttle time
         out.no_tags();
-        let file_bytes = 0;
-        let sized = head.set_size(&mut out.bytes, file_bytes);
+        let sized = head.set_size(&mut out.bytes);
         Some(sized.map(|()| ResponseFrame::from_bytes(out.finish())))
     }
 

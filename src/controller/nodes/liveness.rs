@@ -356,8 +356,7 @@ impl ControllerService {
         if !is_own && liveness.probe_listeners(addresses).await != ListenerFinding::AllRefuse {
             return false;
         }
-        let has_refused = true;
-        self.tell(move |worker| worker.note_death(key, has_refused)).await;
+        self.tell(move |worker| worker.note_refusal(key)).await;
         let mut status = self.status.clone();
         let fenced = status.wait_for(|status| status.image.cluster.alive_broker(old.id).is_none());
         timeout(FENCING_PATIENCE, fenced).await.is_ok()

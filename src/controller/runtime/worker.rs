@@ -209,6 +209,14 @@ impl ControllerWorker {
         }
     }
 
+    fn note_unreachable(&mut self, broker: BrokerIdAndEpoch) {
+        self.note_death(broker, false);
+    }
+
+    pub(in crate::controller) fn note_refusal(&mut self, broker: BrokerIdAndEpoch) {
+        self.note_death(broker, true);
+    }
+
     /// Takes what a heartbeat reports about the logs of partitions without a leader, and elects where it can.
     pub(in crate::controller) fn take_log_reports(
         &mut self,
@@ -244,10 +252,7 @@ impl ControllerWorker {
                     heartbeats.note_closed_connection(broker, last_heartbeat_ms);
                 }
             }
-            ControllerEvent::BrokerUnreachable(broker) => {
-                let has_refused = false;
-                self.note_death(broker, has_refused);
-            }
+            ControllerEvent::BrokerUnreachable(broker) => self.note_unreachable(broker),
             ControllerEvent::Tick => self.run_due_task(),
         }
         self.fence_dead_brokers();

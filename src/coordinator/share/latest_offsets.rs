@@ -14,7 +14,7 @@ use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, List
 use crate::protocol::messages::{BrokerId, ListOffsetsRequest, TopicName};
 use crate::protocol::special_timestamps::LATEST;
 use crate::protocol::{ApiKey, ErrorCode};
-use crate::replica::{FetchIsolation, OffsetSpec, ReplicaManager};
+use crate::replica::{OffsetSpec, ReplicaManager};
 
 const CONSUMER_REPLICA_ID: i32 = -1;
 
@@ -39,15 +39,9 @@ impl LatestOffsets {
             let answer = self.remote.send(leader, LatestOffsetEntry(partition)).await;
             return answer.ok_or(ErrorCode::NetworkException)?;
         }
-        let isolation = Some(FetchIsolation::HighWatermark);
-        let (current_leader_epoch, only_from_leader) = (None, true);
-        let found = self.replica_manager.find_offset(
-            &partition,
-            OffsetSpec::Latest,
-            isolation,
-            current_leader_epoch,
-            only_from_leader,
-        );
+        let found = self
+            .replica_manager
+            .find_offset_as_leader(&partition, OffsetSpec::Latest, None);
         let found = found.await.map_err(|error| error_code(&error))?;
         Ok(found.ok_or(ErrorCode::OffsetNotAvailable)?.offset)
     }

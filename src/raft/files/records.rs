@@ -18,23 +18,17 @@ pub const MAX_BATCH_SIZE_BYTES: usize = 8 * 1024 * 1024;
 /// Says what is wrong with a batch. The caller adds the name of the file.
 pub type BatchError = String;
 
-fn builder(base_offset: i64, epoch: i32, is_control: bool) -> BatchBuilder {
-    BatchBuilder::new(BatchOptions {
-        base_offset,
-        partition_leader_epoch: epoch,
-        is_control,
-        ..BatchOptions::default()
-    })
-}
-
 pub fn encode_data_batch(
     base_offset: i64,
     epoch: i32,
     timestamp: i64,
     records: &[VersionedRecord],
 ) -> Result<Bytes, BatchError> {
-    let is_control = false;
-    let mut batch = builder(base_offset, epoch, is_control);
+    let mut batch = BatchBuilder::new(BatchOptions {
+        base_offset,
+        partition_leader_epoch: epoch,
+        ..BatchOptions::default()
+    });
     let mut value = BytesMut::new();
     for (record, version) in records {
         value.clear();
@@ -52,8 +46,12 @@ pub fn encode_control_batch(
     timestamp: i64,
     records: &[ControlRecord],
 ) -> Result<Bytes, BatchError> {
-    let is_control = true;
-    let mut batch = builder(base_offset, epoch, is_control);
+    let mut batch = BatchBuilder::new(BatchOptions {
+        base_offset,
+        partition_leader_epoch: epoch,
+        is_control: true,
+        ..BatchOptions::default()
+    });
     for record in records {
         let value = record.encode_value().map_err(|error| error.to_string())?;
         batch.append(timestamp, Some(&record.control_type().key()), Some(&value), &[]);

@@ -101,7 +101,10 @@ fn data_batch_that_raft_would_not_write_is_refused() {
         (None, Some(b"\x00\x14\x00\x00")),
     ];
     for (key, value) in cases {
-        let mut batch = builder(0, 1, false);
+        let mut batch = BatchBuilder::new(BatchOptions {
+            partition_leader_epoch: 1,
+            ..BatchOptions::default()
+        });
         batch.append(1, key, value, &[]);
         let batch = batch.build().unwrap();
         let header = BatchHeader::parse(&batch).unwrap();

@@ -292,6 +292,17 @@ impl ReplicaManager {
         Box::pin(partition.search_remote(spec, isolation, local)).await
     }
 
+    /// [`Self::find_offset`] below the high watermark of a partition that this broker leads.
+    pub(crate) async fn find_offset_as_leader(
+        &self,
+        name: &TopicPartition,
+        spec: OffsetSpec,
+        leader_epoch: Option<i32>,
+    ) -> Result<Option<OffsetResult>, ReplicaError> {
+        let isolation = Some(FetchIsolation::HighWatermark);
+        self.find_offset(name, spec, isolation, leader_epoch, true).await
+    }
+
     /// This runs on the pool, because an append that hangs on its disk holds the producers' lock.
     pub(crate) async fn active_producers(
         &self,

@@ -109,6 +109,11 @@ pub struct Tiers {
     pub followers_skip_tiered: bool,
 }
 
+pub enum Formatting {
+    NewCluster,
+    Replacement,
+}
+
 #[derive(Debug, Clone)]
 pub struct Setup {
     pub brokers: Vec<i32>,
@@ -236,7 +241,7 @@ impl Setup {
     }
 
     /// Formats the directories of this node that are not formatted.
-    pub fn format(&self, id: i32, disk: &SimDisk, is_new_cluster: bool) {
+    pub fn format(&self, id: i32, disk: &SimDisk, formatting: Formatting) {
         for dir in self.log_dirs().iter().chain(&[METADATA_DIR]).map(Path::new) {
             if disk.exists(&dir.join(META_PROPERTIES_NAME)) {
                 continue;
@@ -247,9 +252,9 @@ impl Setup {
                 let mut checkpoint = self.bootstrap_checkpoint();
                 // A founding voter has the directory id that all voters know. A disk that is replaced later
                 // gets a new one, and learns the voters from the leader.
-                match is_new_cluster {
-                    true => directory_id = voter_directory(id),
-                    false => checkpoint.voters = None,
+                match formatting {
+                    Formatting::NewCluster => directory_id = voter_directory(id),
+                    Formatting::Replacement => checkpoint.voters = None,
                 }
                 let disk: Arc<dyn Disk> = Arc::new(disk.clone());
                 write_bootstrap_checkpoint(&disk, dir, &checkpoint, 0).unwrap();

@@ -12,7 +12,7 @@ use super::invariants::Invariants;
 use super::log_files;
 use super::machine::{Guest, Machine, NEVER, RunningNode};
 use super::process::Process;
-use super::setup::{METADATA_DIR, Setup};
+use super::setup::{Formatting, METADATA_DIR, Setup};
 use super::workloads::client::Client;
 use crate::io::disk::Disk;
 use crate::io::sim_disk::SimDisk;
@@ -59,8 +59,9 @@ impl World {
             bucket,
         };
         for machine in world.machines.values() {
-            let is_new_cluster = true;
-            world.setup.format(machine.host, &machine.disk, is_new_cluster);
+            world
+                .setup
+                .format(machine.host, &machine.disk, Formatting::NewCluster);
         }
         world.run_until("all brokers are unfenced", Self::are_all_unfenced);
         world
@@ -261,8 +262,7 @@ impl World {
                 disk.remove_dir_all(Path::new(METADATA_DIR)).unwrap();
             }
             disk.set_capacity(None);
-            let is_new_cluster = false;
-            setup.format(id, disk, is_new_cluster);
+            setup.format(id, disk, Formatting::Replacement);
         });
     }
 
@@ -273,8 +273,7 @@ impl World {
             // The limit is lifted meanwhile, so that the formatting cannot find the disk full.
             let capacity = disk.space(dir).ok().map(|space| space.total_bytes);
             disk.set_capacity(None);
-            let is_new_cluster = false;
-            setup.format(id, disk, is_new_cluster);
+            setup.format(id, disk, Formatting::Replacement);
             disk.set_capacity(capacity);
         });
     }

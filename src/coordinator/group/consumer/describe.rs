@@ -30,10 +30,7 @@ impl GroupShard {
         let members = members.map(|member| describe(group, member, &self.image));
         // The call can take a change of members into account. There is none here, so it returns the assignor
         // that most of the present members ask for.
-        let (leaving, coming) = (None, None);
-        let assignor = group
-            .preferred_server_assignor(leaving, coming)
-            .unwrap_or(default);
+        let assignor = group.preferred_server_assignor().unwrap_or(default);
         described
             .with_group_state(StrBytes::from_static_str(group.state()))
             .with_group_epoch(group.group_epoch())

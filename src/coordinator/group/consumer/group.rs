@@ -140,21 +140,21 @@ impl ConsumerGroup {
         self.partition_epochs.keys()
     }
 
-    /// The assignor that most members ask for once `coming` has replaced `leaving`. A tie always has the same
-    /// winner. In Kafka the winner depends on who asks, so such a group gets a new epoch with every
-    /// heartbeat.
-    pub fn preferred_server_assignor(
+    /// The assignor that most members ask for. A tie always has the same winner. In Kafka the winner depends
+    /// on who asks, so such a group gets a new epoch with every heartbeat.
+    pub fn preferred_server_assignor(&self) -> Option<StrBytes> {
+        most_voted(self.server_assignors.clone().into_iter())
+    }
+
+    /// The preferred assignor once `member` has become `updated`.
+    pub fn server_assignor_with(
         &self,
-        leaving: Option<&ConsumerMember>,
-        coming: Option<&ConsumerMember>,
+        member: &ConsumerMember,
+        updated: &ConsumerMember,
     ) -> Option<StrBytes> {
         let mut counts = self.server_assignors.clone();
-        if let Some(leaving) = leaving {
-            count_names(&mut counts, &leaving.server_assignor, COUNT_OUT);
-        }
-        if let Some(coming) = coming {
-            count_names(&mut counts, &coming.server_assignor, COUNT_IN);
-        }
+        count_names(&mut counts, &member.server_assignor, COUNT_OUT);
+        count_names(&mut counts, &updated.server_assignor, COUNT_IN);
         most_voted(counts.into_iter())
     }
 

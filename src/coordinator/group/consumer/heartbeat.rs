@@ -262,8 +262,8 @@ impl ConsumerOperation<'_> {
     fn is_assignor_changed(&self, member: &ConsumerMember, updated: &ConsumerMember) -> bool {
         let default = || StrBytes::from_static_str(self.config.default_assignor().name());
         // The arguments are the member that leaves and the one that comes in its place.
-        let current = self.group.preferred_server_assignor(None, None);
-        let next = self.group.preferred_server_assignor(Some(member), Some(updated));
+        let current = self.group.preferred_server_assignor();
+        let next = self.group.server_assignor_with(member, updated);
         current.unwrap_or_else(default) != next.unwrap_or_else(default)
     }
 
@@ -316,7 +316,7 @@ impl ConsumerOperation<'_> {
         if !group.is_assignment_due(change.group_epoch, interval_ms, self.now_ms) {
             return Ok((group.assignment_epoch(), group.target_of(updated)));
         }
-        let preferred = self.group.preferred_server_assignor(Some(member), Some(updated));
+        let preferred = self.group.server_assignor_with(member, updated);
         let assignor = preferred.and_then(|name| Assignor::from_name(&name));
         let assignor = assignor.unwrap_or_else(|| self.config.default_assignor());
         Ok((change.group_epoch, self.next_target(assignor, change, updated)?))

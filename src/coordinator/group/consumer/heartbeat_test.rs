@@ -468,16 +468,13 @@ fn most_members_choose_the_assignor() {
     let mut fixture = stable(&["a"], 2);
     let range = joining("b", &["one"]).with_server_assignor(Some(text("range")));
     fixture.beat(&range);
-    assert_eq!(
-        fixture.group().preferred_server_assignor(None, None),
-        Some(text("range"))
-    );
+    assert_eq!(fixture.group().preferred_server_assignor(), Some(text("range")));
     let before = fixture.epochs().0;
     // With nothing else changed, that is a new epoch too.
     let uniform = request("a", 2).with_server_assignor(Some(text("uniform")));
     fixture.beat(&uniform);
     let (after, ..) = fixture.epochs();
-    let preferred = fixture.group().preferred_server_assignor(None, None).unwrap();
+    let preferred = fixture.group().preferred_server_assignor().unwrap();
     assert_eq!(after, before + i32::from(&*preferred == "uniform"));
 }
 

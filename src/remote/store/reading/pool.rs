@@ -32,6 +32,12 @@ const AHEAD_TIME: Duration = Duration::from_secs(10);
 /// A segment, and a position in it.
 pub(super) type Key = (SegmentKey, u64);
 
+#[derive(PartialEq)]
+enum QueuePlace {
+    Outside,
+    First,
+}
+
 /// Bytes that are counted in `counter` until this is dropped.
 struct Lease {
     counter: Arc<AtomicUsize>,
@@ -223,12 +229,10 @@ impl<V> Pool<V> {
     /// key comes with the bytes that its load needs.
     pub(super) async fn claim(self: &Arc<Self>, wanted: &[(Key, usize)]) -> StoreResult<Vec<Claim<V>>> {
         // A reader whose entries are all there needs no room, and so does not queue up.
-        let is_first_in_queue = false;
-        if let Some(claims) = self.try_claim(wanted, is_first_in_queue) {
+        if let Some(claims) = self.try_claim(wanted, QueuePlace::Outside) {
             return Ok(claims);
         }
-        let is_first_in_queue = true;
-        self.retry_in_queue(|| self.try_claim(wanted, is_first_in_queue))
+        self.retry_in_queue(|| self.try_claim(wanted, QueuePlace::First))
             .await
     }
 
@@ -260,11 +264,7 @@ impl<V> Pool<V> {
     }
 
     /// Returns `None` if a missing entry gets no room. Only the first in the queue may take room.
-    fn try_claim(
-        self: &Arc<Self>,
-        wanted: &[(Key, usize)],
-        is_first_in_queue: bool,
-    ) -> Option<Vec<Claim<V>>> {
+    fn try_claim(self: &Arc<Self>, wanted: &[(Key, usize)], place: QueuePlace) -> Option<Vec<Claim<V>>> {
         let (mut slots, now) = (self.slots.lock(), Instant::now());
         let flight_of = |slot: &Slot<V>| match &slot.content {
             Content::Loading(flight) => flight.clone(),
@@ -284,7 +284,7 @@ impl<V> Pool<V> {
             .sum();
         if missing_bytes > 0 {
             let limit = self.limit_for(costs().sum());
-            let has_room = is_first_in_queue && self.make_room(&mut slots, missing_bytes, limit);
+            let has_room = place == QueuePlace::First && self.make_room(&mut slots, missing_bytes, limit);
             if !has_room {
                 return None;
             }
