@@ -8,7 +8,7 @@ use clap::{Arg, Command, ValueHint, value_parser};
 
 use super::CliError;
 use crate::config::error::hide_password;
-use crate::tools::shell::{Flags, Syntax};
+use crate::tools::shell::{Flags, Manner, Syntax};
 
 pub(super) struct BasicCommand {
     pub(super) name: &'static str,
@@ -23,7 +23,7 @@ pub(super) struct BasicCommand {
 
 impl BasicCommand {
     pub(super) fn command(&self) -> Command {
-        (self.flags)(titled(self.name, self.summary))
+        (self.flags)(Manner::Kavka.titled(self.name, self.summary))
     }
 
     pub(super) fn parse(&self, words: &[OsString]) -> Result<Flags, CliError> {
@@ -33,13 +33,6 @@ impl BasicCommand {
     pub(super) fn run(&self, words: &[OsString]) -> Result<(), CliError> {
         (self.main)(&self.parse(words)?, words)
     }
-}
-
-pub(super) fn titled(name: &'static str, summary: &str) -> Command {
-    Command::new(name)
-        .bin_name(format!("kavka {name}"))
-        .about(format!("kavka {name} {summary}."))
-        .max_term_width(110)
 }
 
 /// A file that is named without a flag.

@@ -2,7 +2,7 @@
 
 use clap::Command;
 
-use super::basic_command::{BasicCommand, titled};
+use super::basic_command::BasicCommand;
 use super::{check, daemon, docker, dump_log, node_scripts, schema_registry, setup, storage, strimzi};
 use crate::tools::shell::{Manner, Tool};
 use crate::tools::{
@@ -76,7 +76,9 @@ impl Entry {
     /// The flags from which the parser, the help and the completion are made.
     pub(super) fn command(&self) -> Command {
         match self {
-            Self::Launcher(launcher) => (launcher.flags)(titled(launcher.name, launcher.summary)),
+            Self::Launcher(launcher) => {
+                (launcher.flags)(Manner::Kavka.titled(launcher.name, launcher.summary))
+            }
             Self::Basic(basic) => basic.command(),
             Self::Tool(tool) => tool.command(Manner::Kavka),
         }

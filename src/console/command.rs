@@ -160,7 +160,7 @@ fn tls(call: &Call) -> ToolResult<Option<TlsSource>> {
     ]);
     let tls = HttpsServerTls::new(&properties, None)
         .map_err(|error| ToolError::Failed(format!("Cannot serve https with {chain} and {key}: {error}")))?;
-    Ok(Some(Box::new(move || tls.config())))
+    Ok(Some(tls.into_source()))
 }
 
 /// Decides how visitors get in, and returns that with the settings of the console's client.

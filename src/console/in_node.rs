@@ -311,7 +311,7 @@ fn tls_of_port(config: &KafkaConfig) -> Result<TlsSource, ConfigError> {
     }
     let tls = HttpsServerTls::new(&properties, None)
         .map_err(|error| ConfigError::rule(format!("The console cannot serve https: {error}")))?;
-    Ok(Box::new(move || tls.config()))
+    Ok(tls.into_source())
 }
 
 #[cfg(test)]

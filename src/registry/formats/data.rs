@@ -232,14 +232,19 @@ impl<'a> Output<'a> {
         write_digits(self.text, number.unsigned_abs(), 1);
     }
 
-    /// A finite number is printed in its own type, since a widened `f32` would show further digits.
     pub(super) fn float(&mut self, number: impl Into<f64> + Debug + Copy) {
-        match number.into() {
-            wide if wide.is_finite() => _ = write!(self.text, "{number:?}"),
-            f64::INFINITY => self.text.push_str("\"Infinity\""),
-            f64::NEG_INFINITY => self.text.push_str("\"-Infinity\""),
-            _ => self.text.push_str("\"NaN\""),
-        }
+        write_float(self.text, number);
+    }
+}
+
+/// JSON has no number for NaN or an infinity, so those become strings. `Debug` keeps the `.0` of `1.0`.
+/// A finite number is printed in its own type, since a widened `f32` would show further digits.
+pub(crate) fn write_float(out: &mut String, number: impl Into<f64> + Debug + Copy) {
+    match number.into() {
+        wide if wide.is_finite() => _ = write!(out, "{number:?}"),
+        f64::INFINITY => out.push_str("\"Infinity\""),
+        f64::NEG_INFINITY => out.push_str("\"-Infinity\""),
+        _ => out.push_str("\"NaN\""),
     }
 }
 

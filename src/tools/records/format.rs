@@ -1,11 +1,11 @@
 //! The formats of a key or a value, and the bytes of a text in one of them. Pure.
 
-use std::fmt::{Debug, Write};
+use std::fmt::Write;
 use std::str::FromStr;
 
 use super::json_text;
 use crate::record::RawRecord;
-use crate::registry::formats::DataError;
+use crate::registry::formats::{DataError, write_float};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Part {
@@ -128,25 +128,16 @@ impl Format {
             Self::Int32 => write!(out, "{}", i32::from_be_bytes(bytes.try_into().ok()?)).ok(),
             Self::Int64 => write!(out, "{}", i64::from_be_bytes(bytes.try_into().ok()?)).ok(),
             Self::Float32 => {
-                let number = f32::from_be_bytes(bytes.try_into().ok()?);
-                write_float(&number, number.is_finite(), out)
+                write_float(out, f32::from_be_bytes(bytes.try_into().ok()?));
+                Some(())
             }
             Self::Float64 => {
-                let number = f64::from_be_bytes(bytes.try_into().ok()?);
-                write_float(&number, number.is_finite(), out)
+                write_float(out, f64::from_be_bytes(bytes.try_into().ok()?));
+                Some(())
             }
             _ => None,
         }
     }
-}
-
-/// JSON has no number for NaN or an infinity, so those become strings. `Debug` keeps the `.0` of `1.0`.
-fn write_float(number: &dyn Debug, is_finite: bool, out: &mut String) -> Option<()> {
-    if is_finite {
-        return write!(out, "{number:?}").ok();
-    }
-    let name = format!("{number:?}").replace("inf", "Infinity");
-    write!(out, "\"{name}\"").ok()
 }
 
 /// The bytes as text, if they are UTF-8 without other control characters than tabs and line ends.

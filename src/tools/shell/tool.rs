@@ -48,6 +48,22 @@ pub(crate) enum Manner {
     Stock,
 }
 
+impl Manner {
+    fn title(self, name: &str) -> String {
+        match self {
+            Self::Kavka => format!("kavka {name}"),
+            Self::Stock => format!("kafka-{name}.sh"),
+        }
+    }
+
+    pub(crate) fn titled(self, name: &'static str, summary: &str) -> Command {
+        Command::new(name)
+            .bin_name(self.title(name))
+            .about(format!("{} {summary}.", self.title(name)))
+            .max_term_width(110)
+    }
+}
+
 /// One run of a tool.
 pub(crate) struct Call {
     pub(crate) flags: Flags,
@@ -101,7 +117,7 @@ impl Tool {
             Err(ToolError::Usage(message)) => {
                 out.note(&format!(
                     "{message}\n`{} --help` lists the flags.",
-                    self.title(manner)
+                    manner.title(self.name)
                 ));
                 1
             }
@@ -114,11 +130,7 @@ impl Tool {
     }
 
     pub(crate) fn command(&self, manner: Manner) -> Command {
-        let mut command = Command::new(self.name)
-            .bin_name(self.title(manner))
-            .about(format!("{} {}.", self.title(manner), self.summary))
-            .no_binary_name(true)
-            .max_term_width(110);
+        let mut command = manner.titled(self.name, self.summary).no_binary_name(true);
         if self.has_json {
             let output = value(
                 "output",
@@ -140,13 +152,6 @@ impl Tool {
 
     pub(crate) fn help(&self, manner: Manner) -> String {
         self.command(manner).render_help().to_string()
-    }
-
-    fn title(&self, manner: Manner) -> String {
-        match manner {
-            Manner::Kavka => format!("kavka {}", self.name),
-            Manner::Stock => format!("kafka-{}.sh", self.name),
-        }
     }
 
     /// Also answers `--help` and `--version`, and then returns `ToolError::Exit`.

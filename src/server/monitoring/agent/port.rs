@@ -26,9 +26,10 @@ use super::rules::Rules;
 use super::{AgentError, AgentOption};
 use crate::config::KafkaConfig;
 use crate::config::java::jvm_options::system_property;
-use crate::io::http::{HttpServer, TlsSource};
+use crate::io::http::HttpServer;
 use crate::metrics::text::push_metric;
 use crate::metrics::{self, MeterHistory, PAGES_MAX, QuietThreads, Registry};
+use crate::security::tls::HttpsServerTls;
 
 const HEALTH_PATH: &str = "/-/healthy";
 
@@ -97,10 +98,7 @@ impl AgentPort {
             registry,
         });
         let answer = move |uri: Uri, headers: HeaderMap| routes.clone().answer(uri, headers);
-        let tls = self
-            .access
-            .tls
-            .map(|tls| Box::new(move || tls.config()) as TlsSource);
+        let tls = self.access.tls.map(HttpsServerTls::into_source);
         HttpServer::start(
             self.listener,
             tls,
