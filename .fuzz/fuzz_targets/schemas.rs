@@ -3,7 +3,7 @@
 #![no_main]
 
 // The formats are no public items of the library.
-#[allow(dead_code)]
+#[allow(dead_code, unused_imports)]
 #[path = "../../src/registry/formats/mod.rs"]
 mod formats;
 #[path = "../../src/registry/formats/test_support.rs"]
@@ -13,7 +13,7 @@ use std::sync::LazyLock;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use formats::{Budget, Schema, SchemaType, decode_raw_protobuf, rough_fingerprint};
+use formats::{Budget, Schema, SchemaAge, SchemaType, decode_raw_protobuf, rough_fingerprint};
 use libfuzzer_sys::fuzz_target;
 use test_support::{SAMPLES, check_record, check_text};
 

@@ -36,9 +36,8 @@ const DOUBT_PAUSE: Duration = Duration::from_millis(200);
 pub(super) async fn run(call: &Call) -> ToolResult {
     let (wishes, pace) = flags::read(&call.flags)?;
     let cluster = call.cluster()?;
-    let wants_fenced = false;
     // A preview can do without a state file, so the error in `file` is raised only for the other runs.
-    let file = StateFile::of(&cluster.registrations(wants_fenced).await?.cluster_id);
+    let file = StateFile::of(&cluster.registrations().await?.cluster_id);
     let mut run = Run {
         call,
         cluster: &cluster,

@@ -184,10 +184,7 @@ impl Site for RealSite<'_> {
 
     async fn read_configs(&self, keys: &[Key]) -> (Configs, Failures) {
         let describe = |resources: Vec<ConfigResource>| async move {
-            let (all_keys, with_synonyms) = (None, false);
-            self.cluster
-                .describe_configs(&resources, all_keys, with_synonyms)
-                .await
+            self.cluster.describe_configs(&resources, None).await
         };
         let described = Self::ask_owners(keys.iter(), describe).await;
         let (mut configs, mut failures) = (Configs::new(), Failures::new());
@@ -242,12 +239,10 @@ impl Site for RealSite<'_> {
     async fn reassign(&self, targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>) -> ToolResult<Refusals> {
         // A target of `None` reverts a reassignment. Only that may change the replication factor.
         let is_revert = targets.values().all(Option::is_none);
-        let allows_factor_change = is_revert;
-        let results = match self.cluster.reassign(targets, allows_factor_change).await {
+        let results = match self.cluster.reassign_with(targets, is_revert).await {
             // A cluster before Kafka 4.1 cannot forbid the change. Then only the schedule checks the factor.
             Err(error) if error.code() == ErrorCode::UnsupportedVersion => {
-                let allows_factor_change = true;
-                self.cluster.reassign(targets, allows_factor_change).await?
+                self.cluster.reassign(targets).await?
             }
             results => results?,
         };

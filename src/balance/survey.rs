@@ -66,8 +66,7 @@ pub(crate) async fn look(cluster: &Cluster) -> ToolResult<Layout> {
 /// succeed at once, and a script would go on to stop the broker that was meant.
 pub(super) async fn refuse_unknown_brokers(cluster: &Cluster, layout: &Layout, drain: &Drain) -> ToolResult {
     for id in drain.brokers.iter().filter(|id| layout.broker(**id).is_none()) {
-        let wants_fenced = true;
-        let registrations = cluster.registrations(wants_fenced).await?;
+        let registrations = cluster.registrations_with_fenced().await?;
         if !registrations.nodes.iter().any(|it| it.node.id == *id) {
             let state = if registrations.includes_fenced {
                 "registered"

@@ -200,8 +200,7 @@ async fn check_broker(node: &Cluster) -> Result<(), CliError> {
 async fn check_controller(node: &Cluster) -> Result<(), CliError> {
     // This sends DescribeCluster. A refusal is judged further down, once it is known that this is a
     // controller's port.
-    let wants_fenced = false;
-    let described = match node.registrations(wants_fenced).await {
+    let described = match node.registrations().await {
         Ok(registrations) => Ok(registrations),
         Err(ClusterError::Api(refusal)) => Err(refusal.code),
         Err(ClusterError::Unsupported { .. }) => refuse!("the node does not serve DescribeCluster"),

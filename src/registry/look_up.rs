@@ -6,7 +6,7 @@ use std::fmt;
 use uuid::Uuid;
 
 use super::client::{RegistryCallError, RegistryCallResult, RegistryClient, SchemaText, in_path};
-use super::formats::{Dependency, Schema, SchemaType};
+use super::formats::{Dependency, Schema, SchemaAge, SchemaType};
 use super::subject;
 
 const REFERENCES_MAX: usize = 200;
@@ -84,10 +84,8 @@ impl RegistryClient {
                 .iter()
                 .map(|(name, text)| Dependency { name, text }),
         );
-        // The registry has stored this schema already, so it is not validated again.
-        let is_new = false;
-        let parsed =
-            Schema::parse(kind, &schema.text, &dependencies, is_new).map_err(|error| unusable(&error))?;
+        let parsed = Schema::parse(kind, &schema.text, &dependencies, SchemaAge::Stored)
+            .map_err(|error| unusable(&error))?;
         Ok((parsed, schema.text.len() + referenced.bytes))
     }
 

@@ -83,9 +83,7 @@ impl Survey {
         let no_topics: &[&str] = &[];
         let response = first.client.metadata(Some(no_topics)).await;
         let mut listed = first.worded("Metadata", response)?.brokers;
-        let wants_fenced = false;
-        let registrations =
-            first.worded("DescribeCluster", first.client.registrations(wants_fenced).await)?;
+        let registrations = first.worded("DescribeCluster", first.client.registrations().await)?;
         let source = match listed.iter().find(|broker| broker.id == node_id) {
             Some(node) => BrokerClient::at(cluster, &node.address),
             None => first,
@@ -178,12 +176,7 @@ impl Survey {
             .keys()
             .map(|name| ConfigResource::topic(name))
             .collect();
-        let (only_keys, with_synonyms) = (None, false);
-        let described = self
-            .source
-            .client
-            .describe_configs(&resources, only_keys, with_synonyms)
-            .await;
+        let described = self.source.client.describe_configs(&resources, None).await;
         let mut topics = BTreeMap::new();
         for (topic, configs) in self.source.worded("DescribeConfigs", described)? {
             // The topic was deleted after the metadata had been fetched.

@@ -93,6 +93,21 @@ impl Cluster {
         &self,
         resources: &[ConfigResource],
         keys: Option<&[&str]>,
+    ) -> ClusterResult<ByResource<Vec<ConfigEntry>>> {
+        self.ask_configs(resources, keys, false).await
+    }
+
+    pub(crate) async fn describe_configs_with_synonyms(
+        &self,
+        resources: &[ConfigResource],
+    ) -> ClusterResult<ByResource<Vec<ConfigEntry>>> {
+        self.ask_configs(resources, None, true).await
+    }
+
+    async fn ask_configs(
+        &self,
+        resources: &[ConfigResource],
+        keys: Option<&[&str]>,
         with_synonyms: bool,
     ) -> ClusterResult<ByResource<Vec<ConfigEntry>>> {
         let encode = |resource: &&ConfigResource| {
@@ -122,8 +137,7 @@ impl Cluster {
     /// Describes all configs of one resource, with their synonyms.
     pub(crate) async fn configs_of(&self, resource: &ConfigResource) -> ClusterResult<Vec<ConfigEntry>> {
         let resources = std::slice::from_ref(resource);
-        let (keys, with_synonyms) = (None, true);
-        only(self.describe_configs(resources, keys, with_synonyms).await?)
+        only(self.describe_configs_with_synonyms(resources).await?)
     }
 
     /// The changes of each resource are made together or not at all.

@@ -202,12 +202,7 @@ async fn a_change_that_the_response_leaves_out_is_no_success() {
         .await;
     let results: [ClusterResult<()>; 6] = [
         elections.unwrap().into_values().collect(),
-        cluster
-            .reassign(&targets, true)
-            .await
-            .unwrap()
-            .into_values()
-            .collect(),
+        cluster.reassign(&targets).await.unwrap().into_values().collect(),
         cluster
             .delete_topics(&["t"])
             .await

@@ -64,6 +64,13 @@ impl Cluster {
     pub(crate) async fn reassign(
         &self,
         targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
+    ) -> ClusterResult<ByPartition<()>> {
+        self.reassign_with(targets, true).await
+    }
+
+    pub(crate) async fn reassign_with(
+        &self,
+        targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
         allows_replication_factor_change: bool,
     ) -> ClusterResult<ByPartition<()>> {
         // Version 0 cannot forbid a change of the replication factor. If the caller forbids it, nothing may

@@ -29,7 +29,15 @@ pub(crate) struct Registration {
 }
 
 impl Cluster {
-    pub(crate) async fn registrations(&self, wants_fenced: bool) -> ClusterResult<Registrations> {
+    pub(crate) async fn registrations(&self) -> ClusterResult<Registrations> {
+        self.ask_registrations(false).await
+    }
+
+    pub(crate) async fn registrations_with_fenced(&self) -> ClusterResult<Registrations> {
+        self.ask_registrations(true).await
+    }
+
+    async fn ask_registrations(&self, wants_fenced: bool) -> ClusterResult<Registrations> {
         // The version is known only when `call` builds the request, so `request` notes here for `read`
         // whether it could ask for fenced brokers. Nothing races: the atomic only lets both closures share
         // the flag.

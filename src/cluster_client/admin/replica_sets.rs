@@ -114,11 +114,7 @@ impl Cluster {
     ) -> ClusterResult<BTreeMap<String, usize>> {
         let resources: Vec<_> = topics.map(ConfigResource::topic).collect();
         let mut values = BTreeMap::new();
-        let with_synonyms = false;
-        for (topic, configs) in self
-            .describe_configs(&resources, Some(&[MIN_ISR]), with_synonyms)
-            .await?
-        {
+        for (topic, configs) in self.describe_configs(&resources, Some(&[MIN_ISR])).await? {
             let configs = match configs {
                 Err(error) if error.code() == ErrorCode::UnknownTopicOrPartition => continue,
                 Err(error) => {

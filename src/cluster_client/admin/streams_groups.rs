@@ -83,8 +83,12 @@ impl StreamsGroup {
 }
 
 impl Cluster {
+    pub(crate) async fn describe_streams_groups(&self, groups: &[String]) -> ByGroup<StreamsGroup> {
+        self.describe_streams_groups_with(groups, false).await
+    }
+
     /// Brokers before Kafka 4.4 have no descriptions of topologies, and answer as if none was asked for.
-    pub(crate) async fn describe_streams_groups(
+    pub(crate) async fn describe_streams_groups_with(
         &self,
         groups: &[String],
         with_topology_description: bool,

@@ -17,7 +17,7 @@ use super::Decider;
 use super::call::tree_of;
 use super::scopes::Level;
 use crate::registry::error::{Code, RegistryError, RegistryResult};
-use crate::registry::formats::{Budget, Dependency, SCHEMA_BYTES_MAX, Schema, SchemaType};
+use crate::registry::formats::{Budget, Dependency, SCHEMA_BYTES_MAX, Schema, SchemaAge, SchemaType};
 use crate::registry::json::essence;
 use crate::registry::records::{Reference, SchemaValue};
 use crate::registry::state::{StoredSchema, Version};
@@ -168,19 +168,23 @@ impl<'a> Decider<'a> {
     }
 
     /// Parses a schema with all that it refers to, and also returns the size of all those texts. Only a
-    /// schema that `is_new` is validated in full.
-    fn parse(self, subject: &str, schema: &'a StoredSchema, is_new: bool) -> RegistryResult<(Schema, usize)> {
+    /// new schema is validated in full.
+    fn parse(
+        self,
+        subject: &str,
+        schema: &'a StoredSchema,
+        age: SchemaAge,
+    ) -> RegistryResult<(Schema, usize)> {
         let mut resolved = Resolved::default();
         self.resolve(subject, schema, 0, &mut resolved)?;
         Ok((
-            Schema::parse(kind_of(schema)?, &schema.text, &resolved.dependencies, is_new)?,
+            Schema::parse(kind_of(schema)?, &schema.text, &resolved.dependencies, age)?,
             resolved.bytes,
         ))
     }
 
     pub(super) fn parse_stored(self, subject: &str, schema: &'a StoredSchema) -> RegistryResult<Schema> {
-        let is_new = false;
-        let (parsed, _) = self.parse(subject, schema, is_new)?;
+        let (parsed, _) = self.parse(subject, schema, SchemaAge::Stored)?;
         Ok(parsed)
     }
 }
@@ -188,8 +192,7 @@ impl<'a> Decider<'a> {
 impl<'a> Offer<'a> {
     fn parsed(&self) -> RegistryResult<&ParsedOffer> {
         let parse = || {
-            let is_new = true;
-            let (schema, _) = self.decider.parse(self.subject, &self.given, is_new)?;
+            let (schema, _) = self.decider.parse(self.subject, &self.given, SchemaAge::New)?;
             let form = self.form_of(&schema);
             Ok(ParsedOffer {
                 form_hash: hash_of(&form),
@@ -342,8 +345,10 @@ impl<'a> Offer<'a> {
         // Both the steps of the comparisons and the parsed text have a limit for the whole check.
         let (mut budget, mut bytes) = (Budget::default(), 0);
         for version in self.versions_to_compare(earlier, level) {
-            let (number, is_new) = (version.number, false);
-            let parsed = self.decider.parse(self.subject, &version.schema, is_new);
+            let number = version.number;
+            let parsed = self
+                .decider
+                .parse(self.subject, &version.schema, SchemaAge::Stored);
             let (old, parsed_bytes) = parsed.map_err(|error| {
                 error.code.because(format!(
                     "The stored version {number} cannot be compared with. {error}"

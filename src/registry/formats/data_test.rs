@@ -1,7 +1,7 @@
 use super::super::clock::{date_of, seconds_of};
 use super::super::test_support::{SAMPLES, check_record};
 use super::super::tests::mutate;
-use super::super::{Dependency, Schema, SchemaType, decode_raw_protobuf};
+use super::super::{Dependency, Schema, SchemaAge, SchemaType, decode_raw_protobuf};
 use super::*;
 
 /// What fastavro and Google's library wrote with the samples, and its JSON.
@@ -26,7 +26,7 @@ const RECORDS: [(&str, &str); 2] = [
 ];
 
 fn parse(kind: SchemaType, text: &str) -> Schema {
-    Schema::parse(kind, text, &[], true).unwrap()
+    Schema::parse(kind, text, &[], SchemaAge::New).unwrap()
 }
 
 fn samples() -> [Schema; 3] {
@@ -123,7 +123,12 @@ fn avro_reads_blocks_references_and_bare_bytes() {
         name: "order",
         text: SAMPLES[0].1,
     };
-    let referring = Schema::parse(SchemaType::Avro, r#"["null","shop.State"]"#, &[dependency], true);
+    let referring = Schema::parse(
+        SchemaType::Avro,
+        r#"["null","shop.State"]"#,
+        &[dependency],
+        SchemaAge::New,
+    );
     assert_eq!(decode(&referring.unwrap(), b"\x02\x02"), r#""PAID""#);
     let nanos = parse(
         SchemaType::Avro,

@@ -29,12 +29,16 @@ pub(super) const PROTOBUF: &str = r#"syntax = "proto2"; package a.b; import "con
   service S { rpc Call(stream M) returns (M.First) { option idempotency_level = IDEMPOTENT; } }"#;
 
 pub(super) fn parse(kind: SchemaType, text: &str) -> Schema {
-    check_text(kind, text)
-        .unwrap_or_else(|| panic!("{text}: {:?}", Schema::parse(kind, text, &[], true).err()))
+    check_text(kind, text).unwrap_or_else(|| {
+        panic!(
+            "{text}: {:?}",
+            Schema::parse(kind, text, &[], SchemaAge::New).err()
+        )
+    })
 }
 
 pub(super) fn refusal(kind: SchemaType, text: &str) -> String {
-    Schema::parse(kind, text, &[], true)
+    Schema::parse(kind, text, &[], SchemaAge::New)
         .err()
         .expect(text)
         .to_string()
@@ -111,7 +115,7 @@ fn deep_schemas_work_up_to_a_bound_and_are_refused_beyond_it() {
         let too_deep = nested(one, 20_000);
         assert!(check_text(kind, &too_deep).is_none());
         assert!(matches!(
-            Schema::parse(kind, &too_deep, &[], false),
+            Schema::parse(kind, &too_deep, &[], SchemaAge::Stored),
             Err(SchemaError::TooLarge(_))
         ));
     }

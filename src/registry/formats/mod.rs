@@ -20,7 +20,7 @@ mod walk;
 
 use std::collections::HashMap;
 
-pub(crate) use self::data::DataError;
+pub(crate) use self::data::{DataError, write_float};
 use self::data::{Output, Work};
 pub(crate) use self::protobuf::decode_raw_protobuf;
 pub(crate) use self::walk::Budget;
@@ -91,14 +91,21 @@ enum Parsed {
     Json(json::Json),
 }
 
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum SchemaAge {
+    New,
+    /// The checks that only validate a schema are skipped.
+    Stored,
+}
+
 impl Schema {
-    /// `is_new` is false for a stored schema. The checks that only validate a schema are then skipped.
     pub(crate) fn parse(
         kind: SchemaType,
         text: &str,
         dependencies: &[Dependency<'_>],
-        is_new: bool,
+        age: SchemaAge,
     ) -> Result<Self, SchemaError> {
+        let is_new = age == SchemaAge::New;
         check_size("The schema", text.len(), SCHEMA_BYTES_MAX)?;
         let mut latest = HashMap::new();
         let mut dependencies = dependencies.to_vec();

@@ -1,14 +1,13 @@
 //! The checks and sample schemas that the tests of all formats and the fuzz target share.
 
-use super::{Budget, Schema, SchemaType, decode_raw_protobuf, rough_fingerprint};
+use super::{Budget, Schema, SchemaAge, SchemaType, decode_raw_protobuf, rough_fingerprint};
 
 /// Checks all that must hold for any text, and returns the schema if the text is a valid new one.
 pub(crate) fn check_text(kind: SchemaType, text: &str) -> Option<Schema> {
     let fingerprint = rough_fingerprint(kind, text);
-    let parse = |text: &str, is_new: bool| Schema::parse(kind, text, &[], is_new);
-    let (as_stored, as_new) = (false, true);
-    let stored = parse(text, as_stored);
-    let Ok(schema) = parse(text, as_new) else {
+    let parse = |text: &str, age: SchemaAge| Schema::parse(kind, text, &[], age);
+    let stored = parse(text, SchemaAge::Stored);
+    let Ok(schema) = parse(text, SchemaAge::New) else {
         // A text that is valid only as a stored schema must at least print without a panic.
         let _ = stored.map(|stored| (stored.normalized(), stored.identity(), stored.serialized()));
         return None;
@@ -27,7 +26,7 @@ pub(crate) fn check_text(kind: SchemaType, text: &str) -> Option<Schema> {
         assert_eq!(rough_fingerprint(kind, form), fingerprint, "{text}\n{form}");
     }
     // Parsing a printed form must lead to the same forms.
-    let reparse = |text: &str| parse(text, as_stored).map_err(|why| why.to_string());
+    let reparse = |text: &str| parse(text, SchemaAge::Stored).map_err(|why| why.to_string());
     let forms = reparse(&canonical).map(|again| (again.canonical(), again.identity(), again.normalized()));
     assert_eq!(
         forms,

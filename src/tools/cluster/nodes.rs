@@ -53,11 +53,9 @@ fn flags(command: Command) -> Command {
 
 async fn run(call: &Call) -> ToolResult {
     let cluster = call.cluster()?;
-    // Only `list-endpoints` can ask for fenced brokers, and it decides that by itself.
-    let wants_fenced = false;
     match call.flags.subcommand().unwrap_or_default() {
         "cluster-id" => {
-            let id = cluster.registrations(wants_fenced).await?.cluster_id;
+            let id = cluster.registrations().await?.cluster_id;
             match call.out.is_json() {
                 true => call.out.json(&json!({ "cluster_id": id })),
                 false => say!(call, "Cluster ID: {id}"),
@@ -66,7 +64,7 @@ async fn run(call: &Call) -> ToolResult {
         }
         "list-endpoints" => list_endpoints(call, &cluster).await,
         "api-versions" => {
-            let registrations = cluster.registrations(wants_fenced).await?.nodes;
+            let registrations = cluster.registrations().await?.nodes;
             let mut nodes: Vec<Node> = registrations
                 .into_iter()
                 .map(|registration| registration.node)
@@ -127,7 +125,10 @@ async fn list_endpoints(call: &Call, cluster: &Cluster) -> ToolResult {
     if wants_fenced && of_controllers {
         misuse!("The option --include-fenced-brokers is only supported with --bootstrap-server option");
     }
-    let registrations = cluster.registrations(wants_fenced).await?;
+    let registrations = match wants_fenced {
+        true => cluster.registrations_with_fenced().await?,
+        false => cluster.registrations().await?,
+    };
     // A broker that is too old to list fenced brokers has answered without them. The first message is
     // Kafka's.
     if wants_fenced && !registrations.includes_fenced {

@@ -40,8 +40,7 @@ pub(super) async fn describe(call: &Call) -> ToolResult {
     let leader = quorum.leader()?;
     // The JSON document is the same for `--status` and `--replication`.
     if is_status || call.out.is_json() {
-        let wants_fenced = false;
-        let cluster_id = cluster.registrations(wants_fenced).await?.cluster_id;
+        let cluster_id = cluster.registrations().await?.cluster_id;
         print_status(call, cluster_id, &quorum, leader);
     } else {
         call.out

@@ -119,8 +119,7 @@ async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
         call.out.problem(&text);
     }
     let resources = Vec::from_iter(names.iter().map(|name| ConfigResource::new(KIND, name)));
-    // This asks for all keys, without their synonyms.
-    let mut described = cluster.describe_configs(&resources, None, false).await?;
+    let mut described = cluster.describe_configs(&resources, None).await?;
     if call.out.is_json() {
         let mut subscriptions = Vec::new();
         for (resource, configs) in described {

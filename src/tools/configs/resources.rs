@@ -85,8 +85,7 @@ pub(super) async fn describe(
     let (entity_type, shows_all) = (entity.first_type, call.flags.has("all"));
     let names = chosen_names(call, cluster, kind, entity).await?;
     let resources = Vec::from_iter(names.iter().map(|name| ConfigResource::new(kind, name)));
-    // This asks for all keys, with their synonyms.
-    let mut described = cluster.describe_configs(&resources, None, true).await;
+    let mut described = cluster.describe_configs_with_synonyms(&resources).await;
     let mut documents = Vec::new();
     for resource in &resources {
         // Kafka's tool prints the heading even if the request has failed, so the error is returned only

@@ -205,8 +205,8 @@ impl Reset<'_> {
     /// An application that uses the streams protocol has no consumer group. Without this check it would lose
     /// its internal topics while it runs. `groups` holds only the application's id.
     async fn require_no_streams_members(&self, groups: &[String]) -> ToolResult {
-        let (application, with_topology) = (self.application, false);
-        let mut described = self.cluster.describe_streams_groups(groups, with_topology).await;
+        let application = self.application;
+        let mut described = self.cluster.describe_streams_groups(groups).await;
         match take_group(&mut described, application) {
             Ok(group) if group.described.members.is_empty() => Ok(()),
             Ok(_) => fail!("Streams group '{application}' is still active. Stop all its instances first."),

@@ -91,11 +91,7 @@ fn of_group(session: &Session<'_>, group: &StreamsGroup) -> Vec<String> {
 
 /// The internal topics of each group. Groups without any are left out.
 pub(super) async fn of_groups(session: &Session<'_>, groups: &[String]) -> HashMap<String, Vec<String>> {
-    let with_topology_description = false;
-    let described = session
-        .cluster
-        .describe_streams_groups(groups, with_topology_description)
-        .await;
+    let described = session.cluster.describe_streams_groups(groups).await;
     if let Some(error) = described.values().find_map(|group| group.as_ref().err()) {
         session.error(&format!(
             "Retrieving internal topics failed due to {}",

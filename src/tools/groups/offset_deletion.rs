@@ -104,7 +104,7 @@ fn print_results(
 /// offset has an error, and leaves them out.
 async fn input_partitions(session: &Session<'_>, group: &str) -> ClusterResult<Vec<TopicPartition>> {
     let (cluster, groups) = (&session.cluster, [group.to_owned()]);
-    let described = take_group(&mut cluster.describe_streams_groups(&groups, false).await, group)?;
+    let described = take_group(&mut cluster.describe_streams_groups(&groups).await, group)?;
     let topics: HashSet<&str> = described.input_topics().collect();
     let offsets = take_group(&mut cluster.offsets_of_groups(&groups).await, group)?;
     let partitions = session

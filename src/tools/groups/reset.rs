@@ -93,10 +93,7 @@ async fn read_groups(session: &Session<'_>, names: &[String]) -> Vec<Group> {
     let (cluster, kind) = (&session.cluster, session.kind);
     let mut groups = Vec::new();
     if kind == Kind::Streams {
-        let with_topology_description = false;
-        let mut described = cluster
-            .describe_streams_groups(names, with_topology_description)
-            .await;
+        let mut described = cluster.describe_streams_groups(names).await;
         for name in names {
             let found = take_group(&mut described, name);
             let state = state_of(kind, found.as_ref().map(|it| it.described.group_state.as_str()));

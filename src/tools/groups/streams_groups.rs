@@ -87,7 +87,7 @@ async fn describe(session: &Session<'_>) -> Outcome<u8> {
     let names = session.chosen_groups().await?;
     let groups = session
         .cluster
-        .describe_streams_groups(&names, session.has("topology"))
+        .describe_streams_groups_with(&names, session.has("topology"))
         .await;
     let has_view = ["topology", "members", "state"]
         .into_iter()

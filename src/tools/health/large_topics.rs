@@ -59,11 +59,7 @@ pub(super) async fn retentions(
         return retentions;
     }
     let resources = Vec::from_iter(topics.into_iter().map(ConfigResource::topic));
-    let with_synonyms = false;
-    let Ok(described) = cluster
-        .describe_configs(&resources, Some(&KEYS), with_synonyms)
-        .await
-    else {
+    let Ok(described) = cluster.describe_configs(&resources, Some(&KEYS)).await else {
         return retentions;
     };
     for (topic, configs) in described {

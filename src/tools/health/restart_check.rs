@@ -286,8 +286,7 @@ async fn is_known(source: &Cluster, quorum: &Quorum, metadata: &Metadata, node: 
     if quorum.has_voter(node) || is_observer || has_replicas {
         return Ok(true);
     }
-    let includes_fenced = true;
-    let registrations = source.registrations(includes_fenced).await?;
+    let registrations = source.registrations_with_fenced().await?;
     Ok(registrations
         .nodes
         .iter()

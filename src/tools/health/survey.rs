@@ -25,9 +25,8 @@ pub(crate) struct Depth {
 pub(crate) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
     let nodes = cluster.nodes().await?;
     // The first round needs only the list of brokers. `join5` takes no sixth request, hence the inner `join`.
-    let wants_fenced = true;
     let (registrations, (quorum, reassignments), metadata, brokers, commits) = join5(
-        cluster.registrations(wants_fenced),
+        cluster.registrations_with_fenced(),
         join(
             cluster.describe_quorum_with_report(),
             cluster.list_reassignments(),

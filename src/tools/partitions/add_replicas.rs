@@ -186,10 +186,7 @@ async fn execute(cluster: &Cluster, topic: &str, plan: Vec<RaisedPartition>) -> 
         plan.into_iter()
             .map(|entry| (TopicPartition::new(topic, entry.index), Some(entry.replicas))),
     );
-    let allows_replication_factor_change = true;
-    let results = cluster
-        .reassign(&targets, allows_replication_factor_change)
-        .await?;
+    let results = cluster.reassign(&targets).await?;
     for (partition, result) in results {
         if let Err(error) = result {
             fail!("The controller refuses the new replicas of {partition}: {error}");

@@ -83,10 +83,7 @@ pub(super) fn existing<'a>(call: &Call, metadata: &'a Metadata) -> ToolResult<Ve
 pub(super) async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
     let (topics, running) = descriptions(call, cluster).await?;
     let resources = Vec::from_iter(topics.iter().map(|(name, _)| ConfigResource::topic(name)));
-    let (all_keys, with_synonyms) = (None, false);
-    let mut configs = cluster
-        .describe_configs(&resources, all_keys, with_synonyms)
-        .await?;
+    let mut configs = cluster.describe_configs(&resources, None).await?;
     // A user who may not see the reassignments, or a cluster that cannot list them, still gets the topics.
     let reassignments = match cluster.list_reassignments().await {
         Err(error) if error.code() == ErrorCode::ClusterAuthorizationFailed => Reassignments::new(),

@@ -70,10 +70,7 @@ async fn describe(
         Kind::Consumer => mapped(cluster.describe_consumer_groups(ids).await, without_topics),
         Kind::Share => mapped(cluster.describe_share_groups(ids).await, without_topics),
         Kind::Streams => {
-            let with_topology_description = false;
-            let groups = cluster
-                .describe_streams_groups(ids, with_topology_description)
-                .await;
+            let groups = cluster.describe_streams_groups(ids).await;
             mapped(groups, |group| {
                 (
                     group.description(),

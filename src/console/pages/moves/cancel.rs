@@ -154,11 +154,9 @@ pub(super) async fn cancel(visit: &Visit) -> ConsoleResult {
             "These moves have ended or changed since, so none was cancelled.",
         ));
     }
-    // With `false`, `reassign` would fail on a broker that has only version 0 of the request.
-    let allows_replication_factor_change = true;
     let results = visit
         .cluster
-        .reassign(&targets, allows_replication_factor_change)
+        .reassign(&targets)
         .await
         .explain_denial(&[Need::Cluster(Alter)])?;
     // The next page must show the change, so this waits until the brokers know of it.

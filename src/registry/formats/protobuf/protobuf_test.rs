@@ -2,7 +2,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
 use super::super::tests::{PROTOBUF, kinds, parse, refusal};
-use super::super::{Dependency, Schema, SchemaType};
+use super::super::{Dependency, Schema, SchemaAge, SchemaType};
 
 fn proto3(text: &str) -> Schema {
     parse(SchemaType::Protobuf, &format!("syntax = 'proto3'; {text}"))
@@ -91,7 +91,7 @@ fn a_change_in_a_dependency_is_found() {
             text,
         }];
         let text = "syntax = 'proto3'; import 'd.proto'; message M { d.D d = 1; }";
-        Schema::parse(SchemaType::Protobuf, text, &dependencies, true).unwrap()
+        Schema::parse(SchemaType::Protobuf, text, &dependencies, SchemaAge::New).unwrap()
     };
     let descriptor = proto3("package d; message D { int32 a = 1; }")
         .serialized()

@@ -232,7 +232,10 @@ async fn reassign(
     allows_replication_factor_change: bool,
 ) -> Vec<String> {
     let line = |partition: &TopicPartition, error: &ClusterError| format!("{partition}: {error}");
-    match cluster.reassign(targets, allows_replication_factor_change).await {
+    match cluster
+        .reassign_with(targets, allows_replication_factor_change)
+        .await
+    {
         Ok(results) => {
             // This waits briefly until all nodes have the change.
             cluster.settle().await;
