@@ -1,7 +1,8 @@
+use super::super::SchemaAge::New;
 use super::super::clock::{date_of, seconds_of};
 use super::super::test_support::{SAMPLES, check_record};
 use super::super::tests::mutate;
-use super::super::{Dependency, Schema, SchemaAge, SchemaType, decode_raw_protobuf};
+use super::super::{Dependency, Schema, SchemaType, decode_raw_protobuf};
 use super::*;
 
 /// What fastavro and Google's library wrote with the samples, and its JSON.
@@ -26,7 +27,7 @@ const RECORDS: [(&str, &str); 2] = [
 ];
 
 fn parse(kind: SchemaType, text: &str) -> Schema {
-    Schema::parse(kind, text, &[], SchemaAge::New).unwrap()
+    Schema::parse(kind, text, &[], New).unwrap()
 }
 
 fn samples() -> [Schema; 3] {
@@ -123,12 +124,7 @@ fn avro_reads_blocks_references_and_bare_bytes() {
         name: "order",
         text: SAMPLES[0].1,
     };
-    let referring = Schema::parse(
-        SchemaType::Avro,
-        r#"["null","shop.State"]"#,
-        &[dependency],
-        SchemaAge::New,
-    );
+    let referring = Schema::parse(SchemaType::Avro, r#"["null","shop.State"]"#, &[dependency], New);
     assert_eq!(decode(&referring.unwrap(), b"\x02\x02"), r#""PAID""#);
     let nanos = parse(
         SchemaType::Avro,

@@ -1,6 +1,7 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
+use super::SchemaAge::{New, Stored};
 use super::test_support::check_text;
 use super::*;
 
@@ -29,19 +30,12 @@ pub(super) const PROTOBUF: &str = r#"syntax = "proto2"; package a.b; import "con
   service S { rpc Call(stream M) returns (M.First) { option idempotency_level = IDEMPOTENT; } }"#;
 
 pub(super) fn parse(kind: SchemaType, text: &str) -> Schema {
-    check_text(kind, text).unwrap_or_else(|| {
-        panic!(
-            "{text}: {:?}",
-            Schema::parse(kind, text, &[], SchemaAge::New).err()
-        )
-    })
+    check_text(kind, text)
+        .unwrap_or_else(|| panic!("{text}: {:?}", Schema::parse(kind, text, &[], New).err()))
 }
 
 pub(super) fn refusal(kind: SchemaType, text: &str) -> String {
-    Schema::parse(kind, text, &[], SchemaAge::New)
-        .err()
-        .expect(text)
-        .to_string()
+    Schema::parse(kind, text, &[], New).err().expect(text).to_string()
 }
 
 /// The kinds of the incompatibilities, with spaces between them.
@@ -115,7 +109,7 @@ fn deep_schemas_work_up_to_a_bound_and_are_refused_beyond_it() {
         let too_deep = nested(one, 20_000);
         assert!(check_text(kind, &too_deep).is_none());
         assert!(matches!(
-            Schema::parse(kind, &too_deep, &[], SchemaAge::Stored),
+            Schema::parse(kind, &too_deep, &[], Stored),
             Err(SchemaError::TooLarge(_))
         ));
     }

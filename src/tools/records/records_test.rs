@@ -15,7 +15,8 @@ use crate::common::TopicPartition;
 use crate::record::TimestampType;
 use crate::registry::SchemaId;
 use crate::registry::client::RegistryCallError;
-use crate::registry::formats::{Schema, SchemaAge, SchemaType};
+use crate::registry::formats::SchemaAge::Stored;
+use crate::registry::formats::{Schema, SchemaType};
 
 const AVRO: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},
     {"name":"customer","type":["null","string"]},{"name":"tags","type":{"type":"array","items":"string"}}]}"#;
@@ -34,10 +35,7 @@ fn catalog_counting(look_ups: Arc<AtomicUsize>) -> Catalog {
             SchemaId::Number(4) => return Err(RegistryCallError::Stopped),
             _ => return Err(RegistryCallError::Unusable("It is unknown.".to_owned())),
         };
-        Ok((
-            Schema::parse(kind, text, &[], SchemaAge::Stored).unwrap(),
-            text.len(),
-        ))
+        Ok((Schema::parse(kind, text, &[], Stored).unwrap(), text.len()))
     })))
 }
 

@@ -1,5 +1,6 @@
+use super::super::SchemaAge::{New, Stored};
 use super::super::tests::{kinds, parse, refusal};
-use super::super::{Budget, Dependency, Schema, SchemaAge, SchemaType, rough_fingerprint};
+use super::super::{Budget, Dependency, Schema, SchemaType, rough_fingerprint};
 
 fn avro(text: &str) -> Schema {
     parse(SchemaType::Avro, &text.replace('\'', "\""))
@@ -42,13 +43,7 @@ fn a_referenced_type_stays_a_name() {
         Dependency { name: "a.F", text },
         Dependency { name: "copy", text },
     ];
-    let schema = Schema::parse(
-        SchemaType::Avro,
-        r#"[ "null", "a.F" ]"#,
-        &dependencies,
-        SchemaAge::New,
-    )
-    .unwrap();
+    let schema = Schema::parse(SchemaType::Avro, r#"[ "null", "a.F" ]"#, &dependencies, New).unwrap();
     assert_eq!(schema.canonical(), r#"["null","a.F"]"#);
     assert_eq!(kinds(&schema, &avro(text)), "");
 }
@@ -69,7 +64,7 @@ fn invalid_schemas_are_refused_but_stored_defaults_are_not_checked() {
             "{text}"
         );
     }
-    assert!(Schema::parse(SchemaType::Avro, &bad_default, &[], SchemaAge::Stored).is_ok());
+    assert!(Schema::parse(SchemaType::Avro, &bad_default, &[], Stored).is_ok());
 }
 
 #[test]

@@ -1,5 +1,6 @@
+use super::super::SchemaAge::New;
 use super::super::tests::{kinds, parse, refusal};
-use super::super::{Budget, Dependency, Schema, SchemaAge, SchemaError, SchemaType};
+use super::super::{Budget, Dependency, Schema, SchemaError, SchemaType};
 
 fn json(text: &str) -> Schema {
     parse(SchemaType::Json, &text.replace('\'', "\""))
@@ -73,13 +74,8 @@ fn references_lead_to_definitions_ids_and_dependencies_only() {
             name: "other.json",
             text,
         }];
-        let schema = Schema::parse(
-            SchemaType::Json,
-            &schema.replace('\'', "\""),
-            &dependencies,
-            SchemaAge::New,
-        )
-        .unwrap();
+        let schema =
+            Schema::parse(SchemaType::Json, &schema.replace('\'', "\""), &dependencies, New).unwrap();
         assert_eq!(kinds(&schema, &json("{'type':'integer'}")), "");
         assert_eq!(kinds(&schema, &json("{'type':'string'}")), "TYPE_CHANGED");
     }
