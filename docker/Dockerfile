@@ -15,21 +15,21 @@ ARG RUST_IMAGE=rust:1.95.0-slim-bookworm
 ARG LAYER_IMAGE=$RUST_IMAGE
 
 FROM --platform=$BUILDPLATFORM $RUST_IMAGE AS build
-RUN apt-get update && apt-get install -y --no-install-recommends python3-venv
-WORKDIR /build
+RUN apt-get update && apt-get install -y --no-install-recommends python3-venv rsync
+WORKDIR /source
 # All that Cargo.toml names, for Cargo wants to see it, whatever it builds.
-COPY Cargo.toml Cargo.lock build.rs ./
+COPY Cargo.toml Cargo.lock ./
 COPY benches benches
-COPY tests/history tests/history
-COPY tests/it tests/it
+COPY tests tests
 COPY src src
 COPY scripts/cross-cargo scripts/
 ARG TARGETARCH
-# The target folder outlives a build and serves every checkout. Cargo compares file times with it, and a file of another
-# checkout may be older than what was built there last: so the package itself is always built anew, its dependencies are not.
+WORKDIR /build
+# This folder outlives a build and serves every checkout. Cargo goes by file times, and those of another checkout may be
+# older than the last build. So a file is copied if its content differs, and then gets the time of the copy.
 RUN --mount=type=cache,target=/usr/local/cargo/registry,id=cargo-$TARGETARCH,sharing=locked \
-    --mount=type=cache,target=/build/target,id=kavka-$TARGETARCH,sharing=locked \
-    find build.rs src benches -type f -exec touch {} + && \
+    --mount=type=cache,target=/build,id=kavka-workspace-$TARGETARCH,sharing=locked \
+    rsync --recursive --perms --checksum --delete --exclude /target /source/ . && \
     program=$(scripts/cross-cargo "$(echo "$TARGETARCH" | sed 's/amd64/x86_64/; s/arm64/aarch64/')") && \
     install -D "$program" /image/usr/local/bin/kavka
 

@@ -13,63 +13,20 @@
 //! The other modules are the inside of a node. They are hidden from this documentation, but those that are
 //! public can still be imported by their paths.
 //!
-//! `ARCHITECTURE.md` is the map of all modules.
+//! `ARCHITECTURE.md` is the map of all crates.
 
 pub mod embedded;
 
-// This comes before the modules that use its macros.
-#[macro_use]
-mod tools;
-
-mod balance;
-pub mod cli;
-mod cluster_client;
-mod console;
-mod registry;
-pub mod server;
+#[doc(inline)]
+pub use {
+    kavka_cli as cli, kavka_client as client, kavka_config as config, kavka_protocol as protocol,
+    kavka_record as record, kavka_server as server,
+};
 
 #[doc(hidden)]
-pub mod network;
-
-#[doc(hidden)]
-pub mod api;
-mod share;
-
-mod client_metrics;
-#[doc(hidden)]
-pub mod controller;
-#[doc(hidden)]
-pub mod coordinator;
-#[doc(hidden)]
-pub mod metadata;
-#[doc(hidden)]
-pub mod quota;
-#[doc(hidden)]
-pub mod raft;
-#[doc(hidden)]
-pub mod replica;
-
-pub mod client;
-#[doc(hidden)]
-pub mod io;
-#[doc(hidden)]
-pub mod log;
-pub mod protocol;
-pub mod record;
-mod remote;
-
-mod common;
-pub mod config;
-#[doc(hidden)]
-pub mod metrics;
-#[doc(hidden)]
-pub mod security;
-mod shared_map;
-mod stable_sort;
-#[doc(hidden)]
-pub mod telemetry;
-#[doc(hidden)]
-pub mod timeline;
-
-#[cfg(test)]
-mod sim;
+pub use {
+    kavka_api as api, kavka_collections::timeline, kavka_controller as controller,
+    kavka_coordinator as coordinator, kavka_io as io, kavka_log as log, kavka_metadata as metadata,
+    kavka_metrics as metrics, kavka_network as network, kavka_quota as quota, kavka_raft as raft,
+    kavka_replica as replica, kavka_security as security, kavka_telemetry as telemetry,
+};

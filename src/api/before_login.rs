@@ -13,8 +13,8 @@ use super::request::{RequestHead, decode};
 use super::request_error::RequestError;
 use super::router::{Router, route};
 use super::table;
-use crate::protocol::ApiError;
-use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use kavka_protocol::ApiError;
+use kavka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 
 impl Router {
     /// Returns the response and whether the request was valid. Kafka does not check the cluster id here.

@@ -10,26 +10,24 @@ use tokio::sync::watch;
 use super::request::RequestHead;
 use super::topics_in_creation::AutoTopicCreation;
 use super::unsent::UnsentDeliveries;
-use crate::client::ControllerChannel;
-use crate::client_metrics::ClientMetrics;
-use crate::config::{CurrentConfig, KafkaConfig};
-use crate::controller::{ControllerContext, ControllerService, HeartbeatConnection};
-use crate::coordinator::group::GroupCoordinatorService;
-use crate::coordinator::share::{LatestOffsets, ShareCoordinatorService, SharePersister};
-use crate::coordinator::transaction::{
-    LocalMarkerWriter, TransactionCoordinatorService, TransactionVerifier,
-};
-use crate::io::clock::Clock;
-use crate::metadata::MetadataCache;
-use crate::protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
-use crate::quota::{ClientQuotas, MutationQuota, Mute, QuotaClient, QuotaType, Throttle};
-use crate::raft::RaftClient;
-use crate::replica::{ProducerIdManager, ReplicaManager};
-use crate::security::Principal;
-use crate::security::acl::Authorizer;
-use crate::security::tls::NodeTls;
-use crate::share::SharePartitionService;
-use crate::telemetry::log_limiter::LogLimiter;
+use kavka_client::ControllerChannel;
+use kavka_client_metrics::ClientMetrics;
+use kavka_config::{CurrentConfig, KafkaConfig};
+use kavka_controller::{ControllerContext, ControllerService, HeartbeatConnection};
+use kavka_coordinator::group::GroupCoordinatorService;
+use kavka_coordinator::share::{LatestOffsets, ShareCoordinatorService, SharePersister};
+use kavka_coordinator::transaction::{LocalMarkerWriter, TransactionCoordinatorService, TransactionVerifier};
+use kavka_io::clock::Clock;
+use kavka_metadata::MetadataCache;
+use kavka_protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
+use kavka_quota::{ClientQuotas, MutationQuota, Mute, QuotaClient, QuotaType, Throttle};
+use kavka_raft::RaftClient;
+use kavka_replica::{ProducerIdManager, ReplicaManager};
+use kavka_security::Principal;
+use kavka_security::acl::Authorizer;
+use kavka_security::tls::NodeTls;
+use kavka_share::SharePartitionService;
+use kavka_telemetry::log_limiter::LogLimiter;
 
 /// The services of the node. A node of the controller role alone has them too, but they stay empty.
 pub struct Broker {
@@ -53,15 +51,15 @@ pub struct Broker {
     pub replica_manager: Arc<ReplicaManager>,
     pub producer_ids: Arc<ProducerIdManager>,
     pub quotas: Arc<ClientQuotas>,
-    pub(crate) client_metrics: ClientMetrics,
+    pub client_metrics: ClientMetrics,
     pub group_coordinator: Arc<GroupCoordinatorService>,
     pub transaction_coordinator: Arc<TransactionCoordinatorService>,
     pub transaction_verifier: TransactionVerifier,
-    pub(crate) share_coordinator: Arc<ShareCoordinatorService>,
+    pub share_coordinator: Arc<ShareCoordinatorService>,
     /// Reaches the share coordinator of any share partition, on this node or another.
-    pub(crate) share_persister: SharePersister,
-    pub(crate) share_partitions: Arc<SharePartitionService>,
-    pub(crate) latest_offsets: LatestOffsets,
+    pub share_persister: SharePersister,
+    pub share_partitions: Arc<SharePartitionService>,
+    pub latest_offsets: LatestOffsets,
     /// Ends transactions on partitions of this node.
     pub markers: Arc<LocalMarkerWriter>,
     /// The last metadata offset that this node's broker has acted on.
@@ -161,7 +159,7 @@ pub(super) struct ListenerView {
 /// This must be emptied before a client authenticates again. The kept context has a copy of the old
 /// principal, and its `Arc<ConnectionContext>` would keep the login from storing the new one there.
 #[derive(Default)]
-pub(crate) struct LastContext(Option<Box<RequestContext>>);
+pub struct LastContext(Option<Box<RequestContext>>);
 
 impl LastContext {
     /// An idle connection does not keep a longer client id.

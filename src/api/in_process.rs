@@ -11,10 +11,10 @@ use super::context::{ConnectionContext, IN_PROCESS_CONNECTION_ID, ListenerScope}
 use super::reply::Answer;
 use super::router::Router;
 use super::table::{self, ApiRow};
-use crate::client::{ClientError, LocalController, LocalResponse};
-use crate::controller::ControllerService;
-use crate::protocol::messages::api_versions_response::ApiVersion;
-use crate::security::Principal;
+use kavka_client::{ClientError, LocalController, LocalResponse};
+use kavka_controller::ControllerService;
+use kavka_protocol::messages::api_versions_response::ApiVersion;
+use kavka_security::Principal;
 
 pub struct InProcessController {
     router: Arc<Router>,

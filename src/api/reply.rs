@@ -8,9 +8,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::context::RequestContext;
 pub use super::request_error::EncodeError;
-use crate::io::disk::FileSlice;
-use crate::protocol::by_hand::MessageWriter;
-use crate::protocol::{ApiError, Encodable};
+use kavka_io::disk::FileSlice;
+use kavka_protocol::by_hand::MessageWriter;
+use kavka_protocol::{ApiError, Encodable};
 
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 

@@ -7,7 +7,7 @@ use std::fmt::Display;
 use bytes::{Buf, Bytes};
 
 use super::request_error::RequestError;
-use crate::protocol::{ApiKey, Decodable, StrBytes, java_text, layout};
+use kavka_protocol::{ApiKey, Decodable, StrBytes, java_text, layout};
 
 /// One request may carry this many array elements. Each takes about 200 bytes once it is decoded.
 const ELEMENTS_MAX: usize = 2_000_000;

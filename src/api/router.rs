@@ -17,7 +17,7 @@ pub use super::request::{RequestHead, decode};
 pub use super::request_error::RequestError;
 use super::table;
 use super::unsent::UnsentDeliveries;
-use crate::protocol::ApiKey;
+use kavka_protocol::ApiKey;
 
 /// Returns the row and the version of the body. A too new ApiVersions is served as version 0 (KIP-511).
 pub fn route(
@@ -61,7 +61,7 @@ impl Router {
     }
 
     /// Ends what lives only as long as its connection.
-    pub(crate) fn on_connection_closed(&self, connection: &ConnectionContext) {
+    pub fn on_connection_closed(&self, connection: &ConnectionContext) {
         self.broker.share_partitions.on_connection_closed(connection.id);
     }
 
@@ -78,7 +78,7 @@ impl Router {
     /// Like [`Self::handle`]. A share fetch leaves what it has acquired in `unsent`, so that its connection
     /// can count the records as delivered once the response is written. `last` holds the context of the
     /// connection's previous request, which is reused for this one.
-    pub(crate) async fn handle_with(
+    pub async fn handle_with(
         &self,
         connection: &Arc<ConnectionContext>,
         last: &mut LastContext,

@@ -1,5 +1,5 @@
 use super::*;
-use crate::protocol::layout::{Field, Kind, Layout};
+use kavka_protocol::layout::{Field, Kind, Layout};
 
 /// A body with zeros, empty strings and one element in every array.
 fn zeros(layout: &Layout, version: i16) -> Vec<u8> {
@@ -176,7 +176,7 @@ fn default_request_of_every_version_passes_and_damaged_ones_never_panic() {
             if row.key.request_header_version(version) >= 2 {
                 frame.push(0);
             }
-            let body = crate::protocol::layout::request(row.key.code())
+            let body = kavka_protocol::layout::request(row.key.code())
                 .map(|layout| zeros(&layout, version))
                 .unwrap();
             frame.extend(&body);

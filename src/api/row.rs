@@ -8,8 +8,8 @@ use bytes::Bytes;
 use super::context::{ListenerScope, RequestContext};
 use super::reply::{Answer, ResponseFrame};
 use super::request_error::RequestError;
-use crate::protocol::messages::api_versions_response::ApiVersion;
-use crate::protocol::{ApiError, ApiKey};
+use kavka_protocol::messages::api_versions_response::ApiVersion;
+use kavka_protocol::{ApiError, ApiKey};
 
 pub type Handling<'a> = Pin<Box<dyn Future<Output = Result<Answer, RequestError>> + Send + 'a>>;
 

@@ -7,7 +7,7 @@ pub(super) use super::cluster::api_versions::answer as answer_api_versions;
 use super::context::ListenerScope;
 use super::pipeline::dispatch::{answer, decode_for, refuse_for};
 pub use super::row::{ApiRow, Check, Handler, Handling, Refuse};
-use crate::protocol::ApiKey;
+use kavka_protocol::ApiKey;
 
 /// Says which listeners serve an API.
 struct RowScope {

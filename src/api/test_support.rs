@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::metadata::{MetadataDelta, MetadataImage, MetadataProvenance};
-use crate::protocol::StrBytes;
-use crate::protocol::records::metadata::register_broker_record::BrokerEndpoint;
-use crate::protocol::records::metadata::{
+use kavka_metadata::{MetadataDelta, MetadataImage, MetadataProvenance};
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::metadata::register_broker_record::BrokerEndpoint;
+use kavka_protocol::records::metadata::{
     ConfigRecord, MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
 };
 

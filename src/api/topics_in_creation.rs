@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use parking_lot::Mutex;
 
-use crate::common::failed_creation::FailedCreation;
-use crate::protocol::ApiError;
+use kavka_concepts::failed_creation::FailedCreation;
+use kavka_protocol::ApiError;
 
 /// Failures beyond this number are not remembered. The only effect is that their topics are tried again
 /// sooner.

@@ -4,24 +4,24 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::share::Delivery;
+use kavka_share::Delivery;
 
 /// Clones share the deliveries. If the last clone is dropped before `confirm`, their records become available
 /// again, as if they had never been fetched.
 #[derive(Clone, Default)]
-pub(crate) struct UnsentDeliveries(Arc<Mutex<Vec<Delivery>>>);
+pub struct UnsentDeliveries(Arc<Mutex<Vec<Delivery>>>);
 
 impl UnsentDeliveries {
     pub(super) fn add(&self, deliveries: impl Iterator<Item = Delivery>) {
         self.0.lock().extend(deliveries);
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.lock().is_empty()
     }
 
     /// The connection has written the response.
-    pub(crate) fn confirm(&self) {
+    pub fn confirm(&self) {
         self.0.lock().drain(..).for_each(Delivery::count_as_sent);
     }
 }

@@ -16,9 +16,10 @@ use super::planner::{self, Goal, Plan, Wishes};
 use super::real_site::RealSite;
 use super::state_file::StateFile;
 use super::{cordon, emptiness, flags, report, survey};
-use crate::cluster_client::Cluster;
-use crate::tools::shell::units::{counted, listed};
-use crate::tools::shell::{Call, ToolError, ToolResult};
+use kavka_cluster_client::Cluster;
+use kavka_tools::shell::units::{counted, listed};
+use kavka_tools::shell::{Call, ToolError, ToolResult};
+use kavka_tools::{fail, say};
 
 const VOTER_ADVICE: &str =
     "If it is also a voter, first take it out of the quorum with `kavka metadata-quorum remove-controller`";

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use super::executor::{Executor, Site};
 use super::layout::Drain;
-use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
-use crate::cluster_client::{Cluster, ClusterError};
-use crate::common::ConfigResource;
-use crate::protocol::ErrorCode;
-use crate::tools::shell::quoting::flag;
-use crate::tools::shell::units::listed;
-use crate::tools::shell::{Call, ToolResult};
+use kavka_cluster_client::admin::configs::{ConfigChange, ConfigEntry};
+use kavka_cluster_client::{Cluster, ClusterError};
+use kavka_concepts::ConfigResource;
+use kavka_protocol::ErrorCode;
+use kavka_tools::shell::quoting::flag;
+use kavka_tools::shell::units::listed;
+use kavka_tools::shell::{Call, ToolResult};
+use kavka_tools::{fail, say};
 
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 const ALL: &str = "*";

@@ -2,7 +2,7 @@
 //! and therefore any doubt counts as not empty. Pure.
 
 use super::layout::{Disk, Drain, Layout};
-use crate::tools::shell::units::counted;
+use kavka_tools::shell::units::counted;
 
 /// Counts the replicas that the metadata has on what is drained.
 pub(super) fn left(layout: &Layout, drain: &Drain) -> usize {
@@ -56,10 +56,10 @@ fn drained_disks<'a>(layout: &'a Layout, drain: &'a Drain, broker: i32) -> impl 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::balance::layout::Broker;
-    use crate::balance::test_support::GIB;
-    use crate::balance::test_support::broker;
-    use crate::balance::test_support::partition;
+    use crate::layout::Broker;
+    use crate::test_support::GIB;
+    use crate::test_support::broker;
+    use crate::test_support::partition;
 
     /// The doubt about draining these paths of a broker that has one replica, on its first disk.
     fn doubt_after(paths: &[&str], edit: impl FnOnce(&mut Layout)) -> (Option<String>, bool) {

@@ -6,12 +6,13 @@ use super::command::run;
 use super::executor::Pace;
 use super::layout::Drain;
 use super::planner::Wishes;
-use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::{file, switch, value};
-use crate::tools::shell::{Flags, Syntax, Tool, ToolError, ToolResult, units};
+use kavka_tools::misuse;
+use kavka_tools::shell::connection::broker_flags;
+use kavka_tools::shell::flags::{file, switch, value};
+use kavka_tools::shell::{Flags, Syntax, Tool, ToolError, ToolResult, units};
 
 const MOVES_PER_BROKER: usize = 4;
-pub(crate) const MIN_DIFFERENCE_BYTES: u64 = 1 << 30;
+pub const MIN_DIFFERENCE_BYTES: u64 = 1 << 30;
 
 pub(super) const BALANCE: Tool = Tool {
     name: "balance",

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::common::TopicPartition;
-use crate::stable_sort::{CollectByInsert, StableSort};
+use kavka_collections::stable_sort::{CollectByInsert, StableSort};
+use kavka_concepts::TopicPartition;
 
 /// A disk that is fuller than this gives replicas away.
 pub(super) const FULL_PERCENT: u64 = 85;
@@ -14,18 +14,18 @@ pub(super) const FILL_PERCENT: u64 = 80;
 pub(super) const BRIM_PERCENT: u64 = 95;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Layout {
+pub struct Layout {
     /// By id. Each broker that a partition names is among them.
-    pub(crate) brokers: Vec<Broker>,
+    pub brokers: Vec<Broker>,
     /// By name.
     pub(crate) partitions: Vec<PartitionLayout>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Broker {
-    pub(crate) id: i32,
+pub struct Broker {
+    pub id: i32,
     pub(super) is_live: bool,
-    pub(crate) rack: Option<String>,
+    pub rack: Option<String>,
     pub(super) disks: Vec<Disk>,
 }
 
@@ -70,7 +70,7 @@ pub(super) struct Replica {
 
 /// What is to be emptied.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Drain {
+pub struct Drain {
     pub(super) brokers: BTreeSet<i32>,
     /// If there are any, only these directories of the brokers.
     pub(super) paths: BTreeSet<String>,
@@ -140,7 +140,7 @@ impl Layout {
     }
 
     /// The partitions whose preferred leader could lead, but does not.
-    pub(crate) fn due_elections(&self, drain: &Drain) -> Vec<TopicPartition> {
+    pub fn due_elections(&self, drain: &Drain) -> Vec<TopicPartition> {
         let is_due = |partition: &&PartitionLayout| {
             let (Some(preferred), Some(leader)) = (partition.replicas.first(), partition.leader) else {
                 return false;

@@ -16,12 +16,12 @@ use super::executor::{Failures, Refusals, Site, Stop};
 use super::layout::Layout;
 use super::state_file::StateFile;
 use super::survey;
-use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
-use crate::cluster_client::admin::reassignments::ElectionType;
-use crate::cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult};
-use crate::common::{ConfigResource, TopicPartition};
-use crate::protocol::ErrorCode;
-use crate::tools::shell::{Call, ToolResult};
+use kavka_cluster_client::admin::configs::{ConfigChange, ConfigEntry};
+use kavka_cluster_client::admin::reassignments::ElectionType;
+use kavka_cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult};
+use kavka_concepts::{ConfigResource, TopicPartition};
+use kavka_protocol::ErrorCode;
+use kavka_tools::shell::{Call, ToolResult};
 
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -305,7 +305,7 @@ fn escalate_or_exit(earlier: Option<Stop>, is_interrupt: bool) -> Stop {
         None if is_interrupt => Stop::AfterRunningMoves,
         None | Some(Stop::AfterRunningMoves) => Stop::Now,
         Some(Stop::Now) => {
-            crate::io::print_error("\nThrottles may be left. Run this again to remove them.");
+            kavka_io::print_error("\nThrottles may be left. Run this again to remove them.");
             std::process::exit(1)
         }
     }

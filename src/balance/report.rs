@@ -4,25 +4,25 @@ use serde_json::{Value, json};
 
 use super::layout::{Broker, Disk, Drain, Layout};
 use super::planner::{Change, Goal, Load, Move, Place, Plan};
-use crate::stable_sort::StableSort;
-use crate::tools::shell::table::aligned;
-use crate::tools::shell::units::{bytes, counted, listed};
+use kavka_collections::stable_sort::StableSort;
+use kavka_tools::shell::table::aligned;
+use kavka_tools::shell::units::{bytes, counted, listed};
 
 const MOVES_SHOWN_MAX: usize = 15;
 const UNMET_OF_A_GOAL_SHOWN_MAX: usize = 5;
 
-pub(crate) fn moves(plan: &Plan) -> impl Iterator<Item = (&Change, &Move)> {
+pub fn moves(plan: &Plan) -> impl Iterator<Item = (&Change, &Move)> {
     plan.changes
         .iter()
         .flat_map(|change| change.moves.iter().map(move |it| (change, it)))
 }
 
 /// The changes that only give a partition another preferred leader.
-pub(crate) fn reorders(plan: &Plan) -> impl Iterator<Item = &Change> {
+pub fn reorders(plan: &Plan) -> impl Iterator<Item = &Change> {
     plan.changes.iter().filter(|change| change.moves.is_empty())
 }
 
-pub(crate) fn bytes_to_copy(plan: &Plan) -> u64 {
+pub fn bytes_to_copy(plan: &Plan) -> u64 {
     plan.changes
         .iter()
         .map(Change::bytes_to_copy)
@@ -82,12 +82,12 @@ fn percent(percent: Option<u64>) -> String {
 }
 
 /// A log directory before and after a plan.
-pub(crate) struct DiskChange<'a> {
-    pub(crate) broker: i32,
-    pub(crate) path: &'a str,
-    pub(crate) state: &'static str,
-    pub(crate) bytes: [u64; 2],
-    pub(crate) percent: [Option<u64>; 2],
+pub struct DiskChange<'a> {
+    pub broker: i32,
+    pub path: &'a str,
+    pub state: &'static str,
+    pub bytes: [u64; 2],
+    pub percent: [Option<u64>; 2],
 }
 
 fn disks_of<'a>(broker: &'a Broker, bytes: &[[u64; 2]]) -> Vec<DiskChange<'a>> {
@@ -106,7 +106,7 @@ fn disks_of<'a>(broker: &'a Broker, bytes: &[[u64; 2]]) -> Vec<DiskChange<'a>> {
 }
 
 /// The disks of the brokers that have several, if the plan changes the bytes of one of them.
-pub(crate) fn changed_disks<'a>(layout: &'a Layout, plan: &Plan) -> Vec<DiskChange<'a>> {
+pub fn changed_disks<'a>(layout: &'a Layout, plan: &Plan) -> Vec<DiskChange<'a>> {
     let mut disks = Vec::new();
     for (broker, bytes) in layout.brokers.iter().zip(&plan.disk_bytes) {
         if bytes.len() > 1 && bytes.iter().any(|[before, after]| before != after) {
@@ -134,7 +134,7 @@ fn disk_table(layout: &Layout, plan: &Plan) -> String {
     }
 }
 
-pub(crate) fn state(broker: &Broker, drain: &Drain) -> &'static str {
+pub fn state(broker: &Broker, drain: &Drain) -> &'static str {
     if !broker.is_live {
         "down"
     } else if broker.disks.iter().any(|disk| drain.covers_disk(broker.id, disk)) {
@@ -190,7 +190,7 @@ fn move_table(plan: &Plan) -> String {
     }
 }
 
-pub(crate) fn reason(goal: Goal) -> &'static str {
+pub fn reason(goal: Goal) -> &'static str {
     match goal {
         Goal::Drain => "empties what is drained or cordoned",
         Goal::Racks => "spreads the partition over more racks",
@@ -314,7 +314,7 @@ pub(super) fn unmet_json(plan: &Plan) -> Value {
         .collect()
 }
 
-pub(crate) fn reassignment_json(plan: &Plan) -> Value {
+pub fn reassignment_json(plan: &Plan) -> Value {
     let entry = |change: &Change| {
         let log_dir = |id: &i32| {
             let arrival = change.moves.iter().find(|it| it.to.broker == *id);

@@ -4,8 +4,9 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use super::executor::journal::Journal;
-use crate::io::disk::{Disk, DiskLock, SystemDisk};
-use crate::tools::shell::{ToolError, ToolResult};
+use kavka_io::disk::{Disk, DiskLock, SystemDisk};
+use kavka_tools::fail;
+use kavka_tools::shell::{ToolError, ToolResult};
 
 pub(super) struct StateFile {
     directory: PathBuf,

@@ -7,13 +7,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::layout::{Broker, Disk, Drain, Layout, PartitionLayout, Replica};
-use crate::cluster_client::admin::log_dirs::LogDir;
-use crate::cluster_client::admin::reassignments::Reassignment;
-use crate::cluster_client::{Cluster, ClusterError, Metadata, Node, Partition};
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::stable_sort::StableSort;
-use crate::tools::shell::ToolResult;
+use kavka_cluster_client::admin::log_dirs::LogDir;
+use kavka_cluster_client::admin::reassignments::Reassignment;
+use kavka_cluster_client::{Cluster, ClusterError, Metadata, Node, Partition};
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_tools::fail;
+use kavka_tools::shell::ToolResult;
 
 /// A broker that is silent for this long counts as down, even if the controller has not fenced it yet.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -21,7 +22,7 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The replicas that brokers have on their disks, by partition and broker id.
 type Stored = HashMap<(TopicPartition, i32), Replica>;
 
-pub(crate) async fn look(cluster: &Cluster) -> ToolResult<Layout> {
+pub async fn look(cluster: &Cluster) -> ToolResult<Layout> {
     // Metadata lists the old and the new replicas of a moving partition alike, and a broker's may be older
     // than the controller's list of reassignments. So that list is read before and after the other questions,
     // and a partition counts as moving if it is in either. `settle` lets the brokers catch up.

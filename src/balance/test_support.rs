@@ -2,7 +2,7 @@
 
 use super::layout::{Broker, Disk, Layout, PartitionLayout, Replica};
 use super::planner::{Change, Place};
-use crate::common::TopicPartition;
+use kavka_concepts::TopicPartition;
 
 pub(super) const GIB: u64 = 1 << 30;
 

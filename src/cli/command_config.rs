@@ -5,11 +5,11 @@ use std::path::Path;
 use clap::Arg;
 
 use super::CliError;
-use crate::client::Connector;
-use crate::cluster_client::{ClientSettings, Properties};
-use crate::config::java::jvm_options;
-use crate::config::properties;
-use crate::tools::shell::flags::file;
+use kavka_client::Connector;
+use kavka_cluster_client::{ClientSettings, Properties};
+use kavka_config::java::jvm_options;
+use kavka_config::properties;
+use kavka_tools::shell::flags::file;
 
 pub(super) fn flag() -> Arg {
     file(

@@ -4,11 +4,10 @@ use clap::Command;
 
 use super::basic_command::BasicCommand;
 use super::{check, daemon, docker, dump_log, node_scripts, schema_registry, setup, storage, strimzi};
-use crate::tools::shell::{Manner, Tool};
-use crate::tools::{
+use kavka_tools::shell::{Manner, Tool};
+use kavka_tools::{
     cluster, configs, consume, groups, health, partitions, produce, records, schemas, security, topics,
 };
-use crate::{balance, console};
 
 pub(super) enum Entry {
     /// It stands in for `kafka-server-start.sh` or `kafka-run-class.sh`. Its arguments choose what runs, so
@@ -52,8 +51,8 @@ static TOOLS_BY_FOLDER: &[&[Tool]] = &[
     records::TOOLS,
     schemas::TOOLS,
     security::TOOLS,
-    balance::TOOLS,
-    console::TOOLS,
+    kavka_balance::TOOLS,
+    kavka_console::TOOLS,
 ];
 
 impl Entry {

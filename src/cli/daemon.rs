@@ -12,9 +12,9 @@ use clap::Arg;
 
 use super::invocation::{Daemon, NODE_CLASS};
 use super::{CliError, start};
-use crate::io::print_error;
-use crate::tools::shell::Manner;
-use crate::tools::shell::flags::{switch, value};
+use kavka_io::print_error;
+use kavka_tools::shell::Manner;
+use kavka_tools::shell::flags::{switch, value};
 
 const NODE_DAEMON_NAME: &str = "kafkaServer";
 

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use crate::record::control_record::{ControlRecordType, EndTransactionMarker};
-use crate::record::reader::{KeptRecord, RecordReader};
-use crate::record::{
+use kavka_record::control_record::{ControlRecordType, EndTransactionMarker};
+use kavka_record::reader::{KeptRecord, RecordReader};
+use kavka_record::{
     BatchHeader, LOG_OVERHEAD, NO_SEQUENCE, Record, RecordError, crc_is_valid, increment_sequence,
 };
 
@@ -94,7 +94,7 @@ pub(super) fn dump(
             "timeindex" => indexes::dump_time_index(path, options, out, mismatches)?,
             "snapshot" => indexes::dump_producer_snapshot(&std::fs::read(path).map_err(io_error)?, out)?,
             "txnindex" => indexes::dump_transaction_index(&std::fs::read(path).map_err(io_error)?, out)?,
-            _ => crate::io::print_error(&format!("Ignoring unknown file {}", path.display())),
+            _ => kavka_io::print_error(&format!("Ignoring unknown file {}", path.display())),
         }
     }
     Ok(())

@@ -3,9 +3,9 @@
 #[path = "dump_log_remote.rs"]
 mod remote;
 
-use crate::record::Record;
+use kavka_record::Record;
 
-use crate::tools::record_json::{self, DecodeError, FieldReader, Json, name_transaction_status};
+use kavka_tools::record_json::{self, DecodeError, FieldReader, Json, name_transaction_status};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum RecordDecoder {

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use bytes::{Buf, Bytes};
 
-use crate::record::reader::RecordReader;
-use crate::record::{BatchHeader, NO_TIMESTAMP, decrement_sequence};
+use kavka_record::reader::RecordReader;
+use kavka_record::{BatchHeader, NO_TIMESTAMP, decrement_sequence};
 
 use super::CliError;
 use super::dump_log::{LogFile, Mismatches, absolute, base_offset, optional_long};
@@ -218,7 +218,7 @@ pub(super) fn dump_transaction_index(bytes: &[u8], out: &mut dyn Write) -> Resul
 
 pub(super) fn dump_producer_snapshot(bytes: &[u8], out: &mut dyn Write) -> Result<(), CliError> {
     if bytes.len() < PRODUCER_SNAPSHOT_HEADER_SIZE {
-        crate::io::print_error(&format!(
+        kavka_io::print_error(&format!(
             "Snapshot is corrupt: {} bytes are less than its header",
             bytes.len()
         ));
@@ -229,7 +229,7 @@ pub(super) fn dump_producer_snapshot(bytes: &[u8], out: &mut dyn Write) -> Resul
     let (_version, stored) = (rest.get_i16(), rest.get_u32());
     let computed = crc32c::crc32c(rest);
     if stored != computed {
-        crate::io::print_error(&format!(
+        kavka_io::print_error(&format!(
             "Snapshot is corrupt (CRC is no longer valid). Stored crc: {stored}. Computed crc: {computed}"
         ));
         return Ok(());

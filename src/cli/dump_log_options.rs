@@ -7,9 +7,9 @@ use clap::{Arg, ArgAction};
 use super::CliError;
 use super::basic_command::file_argument;
 use super::dump_log_decoders::{FieldDecoder, RecordDecoder};
-use crate::stable_sort::StableSort;
-use crate::tools::shell::Flags;
-use crate::tools::shell::flags::{file, optional_value, switch, value};
+use kavka_collections::stable_sort::StableSort;
+use kavka_tools::shell::Flags;
+use kavka_tools::shell::flags::{file, optional_value, switch, value};
 
 #[derive(Debug)]
 pub(super) struct DumpOptions {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::record::Record;
-use crate::stable_sort::CollectByInsert;
-use crate::tools::record_json::{self, FieldReader, Json};
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_record::Record;
+use kavka_tools::record_json::{self, FieldReader, Json};
 
 const SEGMENT_STATES: &[&str] = &[
     "COPY_SEGMENT_STARTED",
@@ -138,12 +138,12 @@ fn print_field(data: &Json, name: &str) -> String {
 #[cfg(test)]
 mod dump_log_remote_test {
     use super::*;
-    use crate::record::{Batches, records_of};
+    use kavka_record::{Batches, records_of};
 
     /// The expected lines are the payloads that Apache Kafka 4.4 has printed.
     #[test]
     fn golden_records_are_printed_as_kafka_prints_them() {
-        let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/tiered");
+        let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/tiered");
         let log = std::fs::read(format!(
             "{golden}/data/__remote_log_metadata-4/00000000000000000000.log"
         ))

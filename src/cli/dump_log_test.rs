@@ -1,9 +1,7 @@
 use super::*;
 
 fn golden(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/golden")
-        .join(path)
+    kavka_test_support::repository().join("tests/golden").join(path)
 }
 
 fn options(arguments: &[&str]) -> DumpOptions {

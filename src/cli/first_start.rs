@@ -8,13 +8,14 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::config::KafkaConfig;
-use crate::io::clock::{Clock, SystemClock};
-use crate::io::disk::Disk;
-use crate::log::meta_properties::{CLUSTER_METADATA_DIR_NAME, MetaPropertiesEnsemble};
+use kavka_config::KafkaConfig;
+use kavka_io::clock::{Clock, SystemClock};
+use kavka_io::disk::Disk;
+use kavka_log::meta_properties::{CLUSTER_METADATA_DIR_NAME, MetaPropertiesEnsemble};
 
 use super::{CliError, founding, misplaced_data};
-use crate::server::formatting::{self, FormatOptions, InitialControllers};
+use kavka_server::formatting::{self, FormatOptions, InitialControllers};
+use kavka_telemetry::info;
 
 /// How the node was started.
 pub(super) enum Launch {
@@ -99,7 +100,7 @@ fn options_of_whole_cluster(
         return Err(refusal(&format!("{} is not empty", dir.display())));
     }
     Ok(FormatOptions {
-        cluster_id: crate::common::ids::random_uuid(),
+        cluster_id: kavka_concepts::ids::random_uuid(),
         initial_controllers: sole_voter(config).map_err(refusal)?,
         ..FormatOptions::default()
     })
@@ -111,11 +112,11 @@ pub(super) fn format_and_log(
     options: &FormatOptions,
 ) -> Result<(), CliError> {
     let (now_ms, mut output) = (SystemClock::new().now_ms(), Vec::new());
-    formatting::format(disk, config, options, now_ms, crate::io::random, &mut output)?;
+    formatting::format(disk, config, options, now_ms, kavka_io::random, &mut output)?;
     // The line about the bootstrap metadata is left out, because it may hold SCRAM keys.
     let output = String::from_utf8_lossy(&output);
     for line in output.lines().filter(|line| line.starts_with("Formatting")) {
-        tracing::info!("{line}");
+        info!("{line}");
     }
     Ok(())
 }

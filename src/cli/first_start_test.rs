@@ -1,8 +1,8 @@
 use std::path::Path;
 
 use super::*;
-use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::log::meta_properties;
+use kavka_io::sim_disk::{SimDisk, SimOperation};
+use kavka_log::meta_properties;
 
 fn config(overrides: &[(&str, &str)]) -> KafkaConfig {
     KafkaConfig::development_with(&[&[("log.dirs", "/a,/b")], overrides].concat()).unwrap()
@@ -162,7 +162,7 @@ fn first_start_that_is_interrupted_at_any_step_is_finished_by_the_next() {
             }
             simulated.heal();
             assert_eq!(start(&disk, &[], launch()), Ok(()), "step {step}");
-            let records = crate::raft::storage::read_bootstrap_records(&*disk, Path::new("/a"));
+            let records = kavka_raft::storage::read_bootstrap_records(&*disk, Path::new("/a"));
             assert!(records.unwrap().is_some(), "step {step}");
         }
     }

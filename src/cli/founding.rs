@@ -12,18 +12,19 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 
 use super::{CliError, scram};
-use crate::api::cluster::founding::{add_question, answer_in};
-use crate::client::{Address, Connector, api_versions_request};
-use crate::cluster_client::{ClientSettings, Cluster, ClusterResult, Route};
-use crate::config::KafkaConfig;
-use crate::io::signals::StopSignals;
-use crate::log::meta_properties;
-use crate::protocol::messages::ApiVersionsResponse;
-use crate::raft::ReplicaKey;
-use crate::raft::founding::{Founding, QuorumPast};
-use crate::server::formatting::{DynamicVoter, FormatOptions, InitialControllers};
-use crate::server::sasl::scram_login_to_controllers;
-use crate::server::security::own_connector;
+use kavka_api::cluster::founding::{add_question, answer_in};
+use kavka_client::{Address, Connector, api_versions_request};
+use kavka_cluster_client::{ClientSettings, Cluster, ClusterResult, Route};
+use kavka_config::KafkaConfig;
+use kavka_io::signals::StopSignals;
+use kavka_log::meta_properties;
+use kavka_protocol::messages::ApiVersionsResponse;
+use kavka_raft::ReplicaKey;
+use kavka_raft::founding::{Founding, QuorumPast};
+use kavka_server::formatting::{DynamicVoter, FormatOptions, InitialControllers};
+use kavka_server::sasl::scram_login_to_controllers;
+use kavka_server::security::own_connector;
+use kavka_telemetry::{info, warn};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(200);
@@ -51,7 +52,7 @@ fn add_own_scram_user(config: &KafkaConfig, options: &mut FormatOptions) -> Resu
     let Some((mechanism, name, password)) = scram_login_to_controllers(config)? else {
         return Ok(());
     };
-    let own = scram::with_password(mechanism, &name, &password, crate::io::random)?;
+    let own = scram::with_password(mechanism, &name, &password, kavka_io::random)?;
     let users = &mut options.scram_users;
     let is_given = users
         .iter()
@@ -78,15 +79,15 @@ fn initial_controllers(config: &KafkaConfig, cluster_id: &str) -> Result<Initial
         others
     })?;
     let Some(others) = others else {
-        tracing::info!("another controller has been part of a quorum, so this one joins that quorum");
+        info!("another controller has been part of a quorum, so this one joins that quorum");
         return Ok(InitialControllers::None);
     };
     let own = ReplicaKey::new(
         config.node_id,
-        meta_properties::generate_directory_id(&mut crate::io::random),
+        meta_properties::generate_directory_id(&mut kavka_io::random),
     );
     let voters = voters(config, [own].into_iter().chain(others))?;
-    tracing::info!("no other controller has been part of a quorum, so this one founds it");
+    info!("no other controller has been part of a quorum, so this one founds it");
     Ok(InitialControllers::Voters(voters))
 }
 
@@ -118,7 +119,7 @@ async fn ask_until_decided(
     let others: Vec<Address> = others.map(|(host, port)| Address::new(host, *port)).collect();
     let connector = Connector::new(config.node_id.to_string(), TIMEOUT);
     let connector = own_connector(config, config.controller_listener_name(), connector)?;
-    tracing::info!("this disk is new; the first controller asks the others whether there is a quorum");
+    info!("this disk is new; the first controller asks the others whether there is a quorum");
     let (mut last_silence, mut next_warning) = (Instant::now(), Instant::now() + WARNING_INTERVAL);
     loop {
         let responses = join_all(others.iter().map(|address| ask(address, &connector))).await;
@@ -139,7 +140,7 @@ async fn ask_until_decided(
         if Instant::now() >= next_warning {
             next_warning += WARNING_INTERVAL;
             for error in responses.iter().filter_map(|response| response.as_ref().err()) {
-                tracing::warn!("no quorum is founded until every controller has answered: {error}");
+                warn!("no quorum is founded until every controller has answered: {error}");
             }
         }
     }

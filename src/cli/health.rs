@@ -7,14 +7,14 @@ use clap::Command;
 
 use super::basic_command::BasicCommand;
 use super::{CliError, command_config, docker, running_nodes};
-use crate::client::{Address, ClientError, Connector, api_versions_request};
-use crate::cluster_client::{ClientSettings, Cluster, ClusterError, ClusterResult, Route};
-use crate::common::HealthQuestion;
-use crate::config::{KafkaConfig, ProcessRole, SecurityProtocol};
-use crate::protocol::{ApiKey, ErrorCode};
-use crate::server::security::own_connector;
-use crate::tools::shell::Flags;
-use crate::tools::shell::flags::{switch, value};
+use kavka_client::{Address, ClientError, Connector, api_versions_request};
+use kavka_cluster_client::{ClientSettings, Cluster, ClusterError, ClusterResult, Route};
+use kavka_concepts::HealthQuestion;
+use kavka_config::{KafkaConfig, ProcessRole, SecurityProtocol};
+use kavka_protocol::{ApiKey, ErrorCode};
+use kavka_server::security::own_connector;
+use kavka_tools::shell::Flags;
+use kavka_tools::shell::flags::{switch, value};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -272,10 +272,10 @@ mod health_test {
     use bytes::BytesMut;
 
     use super::*;
-    use crate::protocol::Encodable;
-    use crate::protocol::messages::api_versions_response::ApiVersion;
-    use crate::protocol::messages::metadata_response::MetadataResponseBroker;
-    use crate::protocol::messages::{
+    use kavka_protocol::Encodable;
+    use kavka_protocol::messages::api_versions_response::ApiVersion;
+    use kavka_protocol::messages::metadata_response::MetadataResponseBroker;
+    use kavka_protocol::messages::{
         ApiVersionsResponse, BrokerId, DescribeClusterResponse, MetadataResponse,
     };
 

@@ -11,8 +11,8 @@ use super::basic_command::BasicCommand;
 use super::commands::{self, Entry};
 use super::daemon::without_launcher_flags;
 use super::{help, start};
-use crate::config::properties;
-use crate::tools::shell::{KAFKA_VERSION, Manner, Tool};
+use kavka_config::properties;
+use kavka_tools::shell::{KAFKA_VERSION, Manner, Tool};
 
 pub(super) const NODE_CLASS: &str = "kafka.Kafka";
 

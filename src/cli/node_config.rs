@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::CliError;
-use crate::config::KafkaConfig;
-use crate::config::kafka_config::development_properties;
-use crate::config::value::split_list;
-use crate::log::meta_properties::META_PROPERTIES_NAME;
-use crate::stable_sort::CollectByInsert;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_config::KafkaConfig;
+use kavka_config::kafka_config::development_properties;
+use kavka_config::value::split_list;
+use kavka_log::meta_properties::META_PROPERTIES_NAME;
+use kavka_telemetry::warn;
 
 pub(super) fn load(file: Option<&Path>, overrides: &[(String, String)]) -> Result<KafkaConfig, CliError> {
     if file.is_some() {
@@ -85,10 +86,10 @@ pub(super) fn set_default_log_dir(node: &mut BTreeMap<String, String>, default: 
             return;
         }
         if split_list(dirs).iter().any(|dir| is_formatted(dir)) {
-            tracing::warn!("Both {default} and log.dir={dirs} hold a node's data. log.dir is used.");
+            warn!("Both {default} and log.dir={dirs} hold a node's data. log.dir is used.");
             return;
         }
-        tracing::warn!("The node's data is in {default}, so the empty log.dir={dirs} is not used.");
+        warn!("The node's data is in {default}, so the empty log.dir={dirs} is not used.");
     }
     node.insert("log.dirs".to_owned(), default.to_owned());
 }
@@ -106,10 +107,7 @@ mod node_config_test {
             "PLAINTEXT://:1,CONTROLLER://127.0.0.1:2",
         ] {
             let config = load(None, &[("listeners".to_owned(), listeners.to_owned())]).unwrap();
-            assert!(
-                crate::cli::first_start::bootstraps_from_itself(&config),
-                "{listeners}"
-            );
+            assert!(crate::first_start::bootstraps_from_itself(&config), "{listeners}");
             assert_eq!(config.advertised_broker_listeners[0].host, "");
         }
     }

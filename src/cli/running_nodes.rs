@@ -11,9 +11,9 @@ use rustix::process::Pid;
 
 use super::invocation::{Invocation, Process};
 use super::{CliError, docker, node_config, start, strimzi};
-use crate::config::properties;
-use crate::io::platform::{self, OtherProcess};
-use crate::stable_sort::CollectByInsert;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_config::properties;
+use kavka_io::platform::{self, OtherProcess};
 
 /// The names under which a node may have been started, for systems that do not tell which file it runs.
 const NODE_PROGRAMS: [&str; 4] = [

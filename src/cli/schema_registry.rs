@@ -7,14 +7,14 @@ use clap::Command;
 use super::basic_command::{BasicCommand, file_argument};
 use super::docker::{Settings, key_after_prefix};
 use super::{CliError, start};
-use crate::config::java::jvm_options;
-use crate::config::properties;
-use crate::io::http;
-use crate::network::descriptors;
-use crate::registry::alone::LoneRegistry;
-use crate::telemetry::logging;
-use crate::tools::shell::Flags;
-use crate::tools::shell::flags::{file, value};
+use kavka_config::java::jvm_options;
+use kavka_config::properties;
+use kavka_io::http;
+use kavka_network::descriptors;
+use kavka_registry::alone::LoneRegistry;
+use kavka_telemetry::logging;
+use kavka_tools::shell::Flags;
+use kavka_tools::shell::flags::{file, value};
 
 pub(super) const COMMAND: BasicCommand = BasicCommand {
     name: "schema-registry",
@@ -71,7 +71,7 @@ fn settings_of(flags: &Flags) -> Result<Settings, CliError> {
     if let Some(path) = flags.last_path("command-config") {
         for (key, text) in properties::read(&path)? {
             // The keys for the registry's client begin with `kafkastore.`. Config providers serve all keys.
-            let prefix = if key.starts_with(crate::config::providers::KEY) {
+            let prefix = if key.starts_with(kavka_config::providers::KEY) {
                 ""
             } else {
                 "kafkastore."

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::protocol::StrBytes;
-use crate::protocol::records::metadata::UserScramCredentialRecord;
-use crate::security::sasl::scram::{MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism};
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::metadata::UserScramCredentialRecord;
+use kavka_security::sasl::scram::{MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism};
 
 use super::CliError;
 

@@ -7,22 +7,22 @@ use std::time::Duration;
 
 use clap::{Arg, Command};
 
-use crate::config::KafkaConfig;
-use crate::io::disk::{Disk, SystemDisk};
-use crate::security::pattern_warnings;
+use kavka_config::KafkaConfig;
+use kavka_io::disk::{Disk, SystemDisk};
+use kavka_security::pattern_warnings;
 
 use super::first_start::{self, Launch};
 use super::{CliError, basic_command, help, node_config};
-use crate::client::Connector;
-use crate::console::NodeConsole;
-use crate::io::http;
-use crate::network::descriptors;
-use crate::registry::NodeRegistry;
-use crate::server::NodeProgress;
-use crate::server::security::own_connector;
-use crate::telemetry::logging;
-use crate::tools::shell::Flags;
-use crate::tools::shell::flags::value;
+use kavka_client::Connector;
+use kavka_console::NodeConsole;
+use kavka_io::http;
+use kavka_network::descriptors;
+use kavka_registry::NodeRegistry;
+use kavka_server::NodeProgress;
+use kavka_server::security::own_connector;
+use kavka_telemetry::{info, logging, warn};
+use kavka_tools::shell::Flags;
+use kavka_tools::shell::flags::value;
 
 const REGISTRY_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -59,9 +59,9 @@ pub(super) fn run_node(
     launch: Launch,
     progress: Arc<NodeProgress>,
 ) -> Result<(), CliError> {
-    tracing::info!("{} is starting", help::VERSION);
+    info!("{} is starting", help::VERSION);
     for warning in config.warnings().into_iter().chain(pattern_warnings::of(&config)) {
-        tracing::warn!("{warning}");
+        warn!("{warning}");
     }
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
     let has_console_by_default = matches!(launch, Launch::WithoutFile);
@@ -88,7 +88,7 @@ pub(super) fn run_node(
             http::program_connections_max(descriptors::raise_soft_limit()),
         )?);
     }
-    crate::server::run_observed(config, observers, measures_requests, progress).map_err(CliError::new)
+    kavka_server::run_observed(config, observers, measures_requests, progress).map_err(CliError::new)
 }
 
 pub(super) fn parse_arguments(arguments: &[OsString]) -> Result<StartArguments, CliError> {

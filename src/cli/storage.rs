@@ -7,21 +7,21 @@ use std::sync::Arc;
 
 use clap::Arg;
 
-use crate::common::ids::random_uuid;
-use crate::config::KafkaConfig;
-use crate::io::clock::{Clock, SystemClock};
-use crate::io::disk::{Disk, SystemDisk};
-use crate::log::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
-use crate::tools::cluster::feature_levels::{
+use kavka_concepts::ids::random_uuid;
+use kavka_config::KafkaConfig;
+use kavka_io::clock::{Clock, SystemClock};
+use kavka_io::disk::{Disk, SystemDisk};
+use kavka_log::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
+use kavka_tools::cluster::feature_levels::{
     feature_dependencies, parse_feature, parse_release, version_mapping,
 };
 
 use super::basic_command::BasicCommand;
 use super::{CliError, node_config, scram, start};
-use crate::server::formatting::{self, DynamicVoter, FormatOptions, InitialControllers};
-use crate::stable_sort::CollectByInsert;
-use crate::tools::shell::Flags;
-use crate::tools::shell::flags::{file, switch, value};
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_server::formatting::{self, DynamicVoter, FormatOptions, InitialControllers};
+use kavka_tools::shell::Flags;
+use kavka_tools::shell::flags::{file, switch, value};
 
 pub(super) const FORMAT: BasicCommand = BasicCommand {
     name: "format",
@@ -140,7 +140,7 @@ pub(super) fn format_options(flags: &Flags) -> Result<FormatOptions, CliError> {
     options.features.extend(features(flags)?);
     options.cluster_id = flags.texts("cluster-id").last().cloned().unwrap_or_default();
     for user in flags.texts("add-scram") {
-        options.scram_users.push(scram::parse(user, crate::io::random)?);
+        options.scram_users.push(scram::parse(user, kavka_io::random)?);
     }
     options.ignore_formatted = flags.has("ignore-formatted");
     if flags.has("standalone") {
@@ -183,7 +183,7 @@ fn format(flags: &Flags, out: &mut dyn Write) -> Result<(), CliError> {
     // An unusual id gets only a warning, because Kafka takes any text, and a cluster may already have it.
     let is_unusual = |letter: char| !letter.is_ascii_graphic() || matches!(letter, '"' | '\'');
     if options.cluster_id.contains(is_unusual) {
-        crate::io::print_error(&format!(
+        kavka_io::print_error(&format!(
             "Warning: The cluster id {:?} has a blank, a quote or another unusual character. All nodes need \
              just the same id.",
             options.cluster_id
@@ -196,7 +196,7 @@ fn format(flags: &Flags, out: &mut dyn Write) -> Result<(), CliError> {
         &config,
         &options,
         now_ms,
-        crate::io::random,
+        kavka_io::random,
         out,
     )?)
 }

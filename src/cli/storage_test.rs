@@ -1,7 +1,7 @@
 use super::*;
-use crate::cli::commands::{self, Entry};
-use crate::io::sim_disk::SimDisk;
-use crate::log::meta_properties;
+use crate::commands::{self, Entry};
+use kavka_io::sim_disk::SimDisk;
+use kavka_log::meta_properties;
 
 fn lines(command: &str, arguments: &[&str]) -> Result<String, String> {
     let mut out = Vec::new();
@@ -258,14 +258,14 @@ fn checkpoint_content(bytes: &[u8], own_id: uuid::Uuid) -> Vec<String> {
             .concat()
     };
     let mut content = Vec::new();
-    for batch in crate::record::Batches::of_bytes(&bytes.to_vec().into()) {
+    for batch in kavka_record::Batches::of_bytes(&bytes.to_vec().into()) {
         let (header, batch) = batch.unwrap();
         content.push(format!(
             "control {}, epoch {}",
             header.is_control(),
             header.partition_leader_epoch
         ));
-        for record in crate::record::records_of(&batch).unwrap().map(Result::unwrap) {
+        for record in kavka_record::records_of(&batch).unwrap().map(Result::unwrap) {
             // The first record is the snapshot's header, whose value is a time.
             let value = record.value.filter(|_| record.offset > 0).unwrap_or_default();
             let value = hex(&value).replace(&hex(own_id.as_bytes()), "OWN");

@@ -5,15 +5,15 @@
 use bytes::{Bytes, BytesMut};
 
 use super::ClientError;
-use crate::protocol::messages::api_versions_response::ApiVersion;
-use crate::protocol::messages::{ApiVersionsRequest, RequestHeader, ResponseHeader};
-use crate::protocol::{ApiKey, Decodable, Encodable, HeaderVersion, Request, StrBytes, layout};
+use kavka_protocol::messages::api_versions_response::ApiVersion;
+use kavka_protocol::messages::{ApiVersionsRequest, RequestHeader, ResponseHeader};
+use kavka_protocol::{ApiKey, Decodable, Encodable, HeaderVersion, Request, StrBytes, layout};
 
 /// Room for the header and the body of a small request.
 pub(super) const FRAME_START_BYTES: usize = 256;
 
 /// A node refuses an ApiVersions request that does not name the client's software.
-pub(crate) fn api_versions_request() -> ApiVersionsRequest {
+pub fn api_versions_request() -> ApiVersionsRequest {
     let mut request = ApiVersionsRequest::default();
     request.client_software_name = StrBytes::from_static_str("kavka");
     request.client_software_version = StrBytes::from_static_str(env!("CARGO_PKG_VERSION"));

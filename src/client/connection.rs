@@ -14,10 +14,10 @@ use super::dial::{DialedName, dial};
 use super::error::{HandshakeFailed, OtherProtocol};
 use super::stream::Stream;
 use super::{Address, ClientError, Connector, Traffic, codec};
-use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use crate::protocol::{ApiKey, ErrorCode, Request, StrBytes};
-use crate::security::Socket;
-use crate::security::tls::HandshakeError;
+use kavka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use kavka_protocol::{ApiKey, ErrorCode, Request, StrBytes};
+use kavka_security::Socket;
+use kavka_security::tls::HandshakeError;
 
 const SIZE_PREFIX_BYTES: usize = 4;
 /// Most responses arrive with one read of this size.

@@ -14,8 +14,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Address, ClientError, Connector, Peer, codec};
-use crate::protocol::messages::api_versions_response::ApiVersion;
-use crate::protocol::{ApiKey, Request};
+use kavka_protocol::messages::api_versions_response::ApiVersion;
+use kavka_protocol::{ApiKey, Request};
 
 /// Each request in flight has a connection to itself. Further callers wait for a permit.
 const REQUESTS_IN_FLIGHT_MAX: usize = 8;

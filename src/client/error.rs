@@ -3,7 +3,7 @@
 use std::io;
 
 use super::Address;
-use crate::protocol::{ApiError, ErrorCode};
+use kavka_protocol::{ApiError, ErrorCode};
 
 /// An error code inside a response is not a `ClientError`: the caller reads it from the response.
 #[derive(Debug, thiserror::Error)]
@@ -41,14 +41,14 @@ pub enum ClientError {
 /// A [`ClientError`] with the cause of a failed login. `ClientError::Login` has that cause only as text.
 #[derive(Debug, thiserror::Error)]
 #[error("{error}")]
-pub(crate) struct PeerError {
-    pub(crate) error: ClientError,
+pub struct PeerError {
+    pub error: ClientError,
     /// `None` unless `error` is a failed login.
-    pub(crate) login: Option<LoginFailure>,
+    pub login: Option<LoginFailure>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LoginFailure {
+pub enum LoginFailure {
     /// The node has rejected the credentials.
     Refused,
     /// This says nothing about the credentials.
@@ -95,19 +95,22 @@ impl OtherProtocol {
 }
 
 impl ClientError {
-    pub(crate) fn is_other_protocol(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_other_protocol(&self) -> bool {
         matches!(self, Self::Disconnected { source, .. }
             if source.get_ref().is_some_and(|error| error.is::<OtherProtocol>()))
     }
 
     /// True if the connection ended during the handshake of TLS, as it does at a plaintext listener.
-    pub(crate) fn is_broken_handshake(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_broken_handshake(&self) -> bool {
         self.handshake_failure()
             .is_some_and(|failure| !failure.is_refusal)
     }
 
     /// True if one side has refused the other's certificate, version of TLS or ciphers.
-    pub(crate) fn is_tls_refusal(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_tls_refusal(&self) -> bool {
         self.handshake_failure().is_some_and(|failure| failure.is_refusal)
     }
 
@@ -134,13 +137,15 @@ impl ClientError {
         )
     }
 
-    pub(crate) fn invalid_request(reason: impl ToString) -> Self {
+    #[doc(hidden)]
+    pub fn invalid_request(reason: impl ToString) -> Self {
         Self::InvalidRequest {
             reason: reason.to_string(),
         }
     }
 
-    pub(crate) fn invalid_response(reason: impl ToString) -> Self {
+    #[doc(hidden)]
+    pub fn invalid_response(reason: impl ToString) -> Self {
         Self::InvalidResponse {
             reason: reason.to_string(),
         }

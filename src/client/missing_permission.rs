@@ -2,8 +2,8 @@
 //!
 //! The callers send their requests again, so the cluster recovers as soon as the permission is granted.
 
-use crate::protocol::{ApiKey, ErrorCode};
-use crate::telemetry::log_limiter::LogLimiter;
+use kavka_protocol::{ApiKey, ErrorCode};
+use kavka_telemetry::{log_limiter::LogLimiter, warn};
 
 /// The retries of all requests share one line in ten seconds.
 static WARNINGS: LogLimiter = LogLimiter::new(1, 10_000);
@@ -21,7 +21,7 @@ pub fn warn_if_denied(api: ApiKey, error_code: i16) {
         return;
     }
     if WARNINGS.admits_now() {
-        tracing::warn!(
+        warn!(
             "Another node answered {} with {}. {MISSING_PERMISSION_ADVICE}",
             api.name(),
             error.name()

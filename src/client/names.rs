@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use crate::stable_sort::StableSort;
+use kavka_collections::stable_sort::StableSort;
 
 /// A look-up gets this long before the remembered addresses are used. A healthy name server answers sooner,
 /// so a container that has returned with another address is found at the first attempt.
@@ -29,9 +29,9 @@ type LookUp = Arc<dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync>;
 static NAMES: LazyLock<Mutex<BTreeMap<String, Arc<HostName>>>> = LazyLock::new(Mutex::default);
 
 /// Starts a look-up whose answer a later connection can fall back on.
-pub(crate) fn look_up_ahead(host: &str) {
-    #[cfg(test)]
-    if crate::io::sim_network::SimHost::current().is_some() {
+pub fn look_up_ahead(host: &str) {
+    #[cfg(any(test, feature = "testing"))]
+    if kavka_io::sim_network::SimHost::current().is_some() {
         return;
     }
     if host.parse::<IpAddr>().is_err() {

@@ -11,11 +11,11 @@ use tokio::time::Instant;
 
 use super::connection::Connection;
 use super::{Address, ClientError, PeerError, Pipeline, Traffic, codec, sasl};
-use crate::io::alarm;
-use crate::protocol::messages::ApiVersionsResponse;
-use crate::protocol::{Request, StrBytes};
-use crate::security::sasl::SaslClient;
-use crate::security::tls::TlsClient;
+use kavka_io::alarm;
+use kavka_protocol::messages::ApiVersionsResponse;
+use kavka_protocol::{Request, StrBytes};
+use kavka_security::sasl::SaslClient;
+use kavka_security::tls::TlsClient;
 
 /// The settings with which this node connects to others.
 #[derive(Debug, Clone)]
@@ -58,35 +58,40 @@ impl Connector {
     }
 
     /// Lets the time to connect double up to this limit while attempts run out of time (KIP-601).
-    pub(crate) fn with_connect_timeout_max(self, connect_timeout_max: Duration) -> Self {
+    #[doc(hidden)]
+    pub fn with_connect_timeout_max(self, connect_timeout_max: Duration) -> Self {
         Self {
             connect_timeout_max,
             ..self
         }
     }
 
-    pub(crate) fn in_cluster(&self, cluster_id: &str) -> Self {
+    #[doc(hidden)]
+    pub fn in_cluster(&self, cluster_id: &str) -> Self {
         Self {
             cluster_id: Some(StrBytes::from_string(cluster_id.to_owned())),
             ..self.clone()
         }
     }
 
-    pub(crate) fn to_broker(&self, broker_id: i32) -> Self {
+    #[doc(hidden)]
+    pub fn to_broker(&self, broker_id: i32) -> Self {
         Self {
             broker_id: Some(broker_id),
             ..self.clone()
         }
     }
 
-    pub(crate) fn with_receive_buffer(self, receive_buffer_bytes: Option<u32>) -> Self {
+    #[doc(hidden)]
+    pub fn with_receive_buffer(self, receive_buffer_bytes: Option<u32>) -> Self {
         Self {
             receive_buffer_bytes,
             ..self
         }
     }
 
-    pub(crate) fn counting(&self, traffic: Arc<Traffic>) -> Self {
+    #[doc(hidden)]
+    pub fn counting(&self, traffic: Arc<Traffic>) -> Self {
         Self {
             traffic: Some(traffic),
             ..self.clone()
@@ -185,7 +190,8 @@ impl Peer {
     }
 
     /// Like [`Self::send_up_to`], for callers that act on the cause of a failed login.
-    pub(crate) async fn call<R: Request>(
+    #[doc(hidden)]
+    pub async fn call<R: Request>(
         &mut self,
         max_version: i16,
         timeout: Duration,
@@ -205,7 +211,8 @@ impl Peer {
     ///
     /// `prepare` gets the version and lends the request. `decode` gets the response's frame, the version, and
     /// the correlation id that the response must have.
-    pub(crate) async fn send_again<'a, R: Request + 'a, T>(
+    #[doc(hidden)]
+    pub async fn send_again<'a, R: Request + 'a, T>(
         &mut self,
         (max_version, timeout): (i16, Duration),
         buffer: &mut BytesMut,
@@ -246,14 +253,16 @@ impl Peer {
     }
 
     /// Connects and logs in now, unless there is a connection that can carry a request.
-    pub(crate) async fn open(&mut self, timeout: Duration) -> Result<(), PeerError> {
+    #[doc(hidden)]
+    pub async fn open(&mut self, timeout: Duration) -> Result<(), PeerError> {
         let connection = tokio::time::timeout(timeout, self.take_connection()).await;
         self.connection = Some(connection.unwrap_or(Err(ClientError::TimedOut.into()))?);
         Ok(())
     }
 
     /// Makes a new connection on which several requests may be in flight.
-    pub(crate) async fn into_pipeline(mut self, timeout: Duration) -> Result<Pipeline, PeerError> {
+    #[doc(hidden)]
+    pub async fn into_pipeline(mut self, timeout: Duration) -> Result<Pipeline, PeerError> {
         let connection = tokio::time::timeout(timeout, Box::pin(self.connect())).await;
         connection
             .unwrap_or(Err(ClientError::TimedOut.into()))
@@ -268,7 +277,8 @@ impl Peer {
     }
 
     /// Makes the next connection try another address of the host first, if it has several.
-    pub(crate) fn distrust_address(&self) {
+    #[doc(hidden)]
+    pub fn distrust_address(&self) {
         if let Some(connection) = &self.connection {
             connection.distrust_address();
         }

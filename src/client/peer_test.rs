@@ -3,10 +3,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
-use crate::client::{ControllerChannel, ControllerNode};
-use crate::protocol::messages::api_versions_response::ApiVersion;
-use crate::protocol::messages::{ListGroupsRequest, ListGroupsResponse, MetadataRequest};
-use crate::protocol::{ApiKey, Encodable, ErrorCode};
+use crate::{ControllerChannel, ControllerNode};
+use kavka_protocol::messages::api_versions_response::ApiVersion;
+use kavka_protocol::messages::{ListGroupsRequest, ListGroupsResponse, MetadataRequest};
+use kavka_protocol::{ApiKey, Encodable, ErrorCode};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

@@ -6,16 +6,16 @@ use std::marker::PhantomData;
 
 use super::connection::Connection;
 use super::{ClientError, codec};
-use crate::protocol::Request;
+use kavka_protocol::Request;
 
 #[derive(Debug)]
-pub(crate) struct Pipeline {
+pub struct Pipeline {
     connection: Connection,
 }
 
 /// A request that was written. A node responds in the order of the requests.
 #[derive(Debug)]
-pub(crate) struct InFlight<R> {
+pub struct InFlight<R> {
     version: i16,
     correlation_id: i32,
     request: PhantomData<fn() -> R>,
@@ -27,7 +27,7 @@ impl Pipeline {
     }
 
     /// Writes the request that `build` makes for the highest version, up to `max_version`, that both know.
-    pub(crate) async fn write<R: Request>(
+    pub async fn write<R: Request>(
         &mut self,
         max_version: i16,
         build: impl FnOnce(i16) -> R,
@@ -42,21 +42,18 @@ impl Pipeline {
     }
 
     /// Reads the response to the oldest request in flight. A cancelled call can be repeated.
-    pub(crate) async fn read<R: Request>(
-        &mut self,
-        oldest: &InFlight<R>,
-    ) -> Result<R::Response, ClientError> {
+    pub async fn read<R: Request>(&mut self, oldest: &InFlight<R>) -> Result<R::Response, ClientError> {
         let frame = self.connection.read_frame().await?;
         codec::decode_response::<R>(frame, oldest.version, oldest.correlation_id)
     }
 
     /// True if the SASL session is about to end, so that further requests need a new connection.
-    pub(crate) fn needs_renewal(&self) -> bool {
+    pub fn needs_renewal(&self) -> bool {
         self.connection.needs_renewal()
     }
 
     /// False if the node has closed the connection. Only ask while no request is in flight.
-    pub(crate) fn is_usable(&self) -> bool {
+    pub fn is_usable(&self) -> bool {
         self.connection.is_usable()
     }
 }

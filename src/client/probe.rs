@@ -16,7 +16,7 @@ use super::{Address, Connector};
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Probe {
+pub enum Probe {
     /// The host of this address is numeric, so that later probes need no name server.
     Accepted(Address),
     /// The machine is up, and nobody listens on the port.
@@ -29,9 +29,10 @@ pub(crate) enum Probe {
 
 impl Connector {
     /// A name with several addresses refuses only if all of them do.
-    pub(crate) async fn probe(&self, address: &Address) -> Probe {
-        #[cfg(test)]
-        if let Some(host) = crate::io::sim_network::SimHost::current() {
+    #[doc(hidden)]
+    pub async fn probe(&self, address: &Address) -> Probe {
+        #[cfg(any(test, feature = "testing"))]
+        if let Some(host) = kavka_io::sim_network::SimHost::current() {
             return match timeout(CONNECT_TIMEOUT, host.connect(&address.host, address.port)).await {
                 Ok(Ok(_)) => Probe::Accepted(address.clone()),
                 Ok(Err(_)) => Probe::Refused,

@@ -7,12 +7,12 @@ use tokio::time::Instant;
 
 use super::connection::Connection;
 use super::{Address, ClientError, LoginFailure, PeerError};
-use crate::io::clock::{Clock, SystemClock};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
-use crate::security::sasl::SaslClient;
-use crate::security::sasl::mechanism::SaslError;
-use crate::telemetry::log_limiter::LogLimiter;
+use kavka_io::clock::{Clock, SystemClock};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use kavka_security::sasl::SaslClient;
+use kavka_security::sasl::mechanism::SaslError;
+use kavka_telemetry::{log_limiter::LogLimiter, warn};
 
 const ANY_VERSION: i16 = i16::MAX;
 /// A connection is replaced after this part of its session.
@@ -51,7 +51,7 @@ pub(super) async fn log_in(
                 reason: cause.to_string(),
             };
             if WARNINGS.admits_now() {
-                tracing::warn!("{error}");
+                warn!("{error}");
             }
             let failure = match cause {
                 LoginError::Refused(_) => LoginFailure::Refused,

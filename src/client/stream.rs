@@ -5,26 +5,26 @@ use std::io;
 use bytes::{Buf, BytesMut};
 
 use super::Address;
-#[cfg(test)]
-use crate::io::sim_network::{SimHost, SimStream};
-use crate::security::Socket;
+#[cfg(any(test, feature = "testing"))]
+use kavka_io::sim_network::{SimHost, SimStream};
+use kavka_security::Socket;
 
 /// The methods behave as those of [`Socket`].
 #[derive(Debug)]
 pub(super) enum Stream {
     Socket(Socket),
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     Simulated(SimStream),
 }
 
 impl Stream {
     /// `connect` makes the socket to `address`.
-    #[cfg_attr(not(test), expect(unused_variables))]
+    #[cfg_attr(not(any(test, feature = "testing")), expect(unused_variables))]
     pub(super) async fn open(
         address: &Address,
         connect: impl Future<Output = io::Result<Socket>>,
     ) -> io::Result<Self> {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         if let Some(host) = SimHost::current() {
             return host
                 .connect(&address.host, address.port)
@@ -42,7 +42,7 @@ impl Stream {
     pub(super) async fn write_all_buf(&mut self, frame: &mut impl Buf) -> io::Result<()> {
         match self {
             Self::Socket(socket) => socket.write_all_buf(frame).await,
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             Self::Simulated(stream) => {
                 stream.send(frame.copy_to_bytes(frame.remaining()));
                 Ok(())
@@ -53,7 +53,7 @@ impl Stream {
     pub(super) async fn read_buf(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
         match self {
             Self::Socket(socket) => socket.read_buf(buffer).await,
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             Self::Simulated(stream) => {
                 let frame = stream.receive().await.unwrap_or_default();
                 buffer.extend_from_slice(&frame);
@@ -66,7 +66,7 @@ impl Stream {
         match self {
             Self::Socket(socket) => socket.try_read(buffer),
             // Only the end of the connection can arrive unasked.
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             Self::Simulated(stream) => match stream.is_readable() {
                 true => Ok(0),
                 false => Err(io::ErrorKind::WouldBlock.into()),
@@ -77,7 +77,7 @@ impl Stream {
     pub(super) async fn readable(&self) -> io::Result<()> {
         match self {
             Self::Socket(socket) => socket.readable().await,
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             Self::Simulated(stream) => {
                 stream.readable().await;
                 Ok(())

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 #[derive(Debug, Default)]
-pub(crate) struct Traffic {
+pub struct Traffic {
     pub(super) outgoing: FrameCounts,
     pub(super) incoming: FrameCounts,
 }
@@ -23,7 +23,7 @@ impl FrameCounts {
 
 impl Traffic {
     /// The totals, under the names that each of Kafka's channels has for them.
-    pub(crate) fn totals(&self) -> [(&'static str, f64); 4] {
+    pub fn totals(&self) -> [(&'static str, f64); 4] {
         let totals = [
             ("request-total", &self.outgoing.frames),
             ("outgoing-byte-total", &self.outgoing.bytes),

@@ -14,8 +14,8 @@ use uuid::Uuid;
 
 use super::series::{ClientSeries, DropCounts, Points, SERIES_MAX};
 use super::subscriptions::{Client, Settings, Subscriptions, Terms};
-use crate::protocol::ErrorCode;
-use crate::record::Compression;
+use kavka_protocol::ErrorCode;
+use kavka_record::Compression;
 
 /// As in Kafka, an instance beyond this replaces the one that has been silent for longest.
 pub(super) const INSTANCES_MAX: usize = 16_384;
@@ -25,14 +25,14 @@ const SWEEP_INTERVAL_MS: i64 = 1_000;
 /// Longer ago than any interval, and safe to subtract.
 const NEVER_MS: i64 = i64::MIN / 2;
 
-pub(crate) struct Caller<'a> {
+pub struct Caller<'a> {
     pub client: Client<'a>,
     /// Something that lives as long as the connection is open.
     pub connection: Weak<dyn Any + Send + Sync>,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Push<'a> {
+pub struct Push<'a> {
     pub subscription_id: i32,
     pub is_terminating: bool,
     pub compression_type: i8,

@@ -68,7 +68,7 @@ enum Content<'a> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub enum Kind {
     /// A gauge, or a sum that may fall.
     Gauge,
     Counter,
@@ -76,13 +76,13 @@ pub(super) enum Kind {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Value {
+pub enum Value {
     Number(f64),
     Histogram(Box<Buckets>),
 }
 
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(super) struct Buckets {
+pub struct Buckets {
     pub bounds: Vec<f64>,
     /// One for each bound and one for all above them, or none at all.
     pub counts: Vec<u64>,
@@ -94,7 +94,7 @@ pub(super) struct Buckets {
 pub(super) type Attribute<'a> = (&'a str, Cow<'a, str>);
 
 #[derive(Debug)]
-pub(super) struct Point<'a> {
+pub struct Point<'a> {
     pub name: &'a str,
     pub kind: Kind,
     /// The value is the change since the last push.
@@ -107,7 +107,7 @@ pub(super) struct Point<'a> {
 }
 
 /// Calls `visit` for each data point. Stops and returns `None` where the payload is malformed.
-pub(super) fn read(payload: &[u8], visit: &mut dyn FnMut(Point<'_>)) -> Option<()> {
+pub fn read(payload: &[u8], visit: &mut dyn FnMut(Point<'_>)) -> Option<()> {
     each_message(payload, field::RESOURCE_METRICS, |of_resource| {
         let mut resource = Vec::new();
         each_message(of_resource, field::RESOURCE, |message| {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use super::otlp::{self, Buckets, Kind, Point, Value};
 use super::subscriptions::Client;
-use crate::stable_sort::StableSort;
+use kavka_collections::stable_sort::StableSort;
 
 /// The lines that all clients together, and one of them, may have on the page.
 pub(super) const SERIES_MAX: usize = 50_000;

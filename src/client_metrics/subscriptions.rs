@@ -10,10 +10,11 @@ use std::sync::Arc;
 use regex::bytes::Regex;
 use uuid::Uuid;
 
-use crate::common::ids::uuid_text;
-use crate::config::java::java_order::sort_as_java_hash_map;
-use crate::config::java::java_pattern;
-use crate::config::value::split_list;
+use kavka_concepts::ids::uuid_text;
+use kavka_config::java::java_order::sort_as_java_hash_map;
+use kavka_config::java::java_pattern;
+use kavka_config::value::split_list;
+use kavka_telemetry::warn;
 
 /// The default of `interval.ms`. No client gets a longer interval, whatever its subscriptions say.
 const DEFAULT_INTERVAL_MS: i32 = 300_000;
@@ -23,7 +24,7 @@ pub(super) type Settings = Arc<BTreeMap<String, String>>;
 
 /// What the broker knows about a client.
 #[derive(Debug, Clone)]
-pub(crate) struct Client<'a> {
+pub struct Client<'a> {
     pub instance_id: Uuid,
     pub client_id: Option<&'a str>,
     pub software_name: &'a str,
@@ -50,7 +51,7 @@ impl Client<'_> {
 
 /// What all subscriptions that match a client ask of it together.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Terms {
+pub struct Terms {
     pub subscription_id: i32,
     pub interval_ms: i32,
     /// Prefixes of names, or `*` alone.
@@ -84,7 +85,7 @@ impl Subscription {
             let property = parts.next().unwrap_or_default();
             let regex = parts.next().and_then(java_pattern::compile_whole);
             if regex.is_none() {
-                tracing::warn!(
+                warn!(
                     "The client metrics subscription {name:?} matches no client, because kavka cannot run \
                      the pattern {entry:?}."
                 );

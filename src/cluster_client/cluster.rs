@@ -19,12 +19,12 @@ use parking_lot::Mutex;
 use super::delays::SilenceWatch;
 use super::nodes::Nodes;
 use super::{ClientSettings, ClusterError, ClusterResult, Metadata, Node, Retry, check, text, topic_name};
-use crate::client::{Address, ClientError, Peer, PeerError};
-use crate::protocol::messages::metadata_request::MetadataRequestTopic;
-use crate::protocol::messages::{
+use kavka_client::{Address, ClientError, Peer, PeerError};
+use kavka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kavka_protocol::messages::{
     ApiVersionsResponse, DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest,
 };
-use crate::protocol::{ApiKey, ErrorCode, Request};
+use kavka_protocol::{ApiKey, ErrorCode, Request};
 
 const ANY_VERSION: i16 = i16::MAX;
 /// If a node has not accepted a connection after this time, the next address is tried alongside it.
@@ -41,13 +41,13 @@ pub(super) const CONTROLLER_ENDPOINT_TYPE: i8 = 2;
 type Wording = fn(&Address, &ClientError) -> String;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum CoordinatorKind {
+pub enum CoordinatorKind {
     Group = 0,
     Transaction = 1,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Route<'a> {
+pub enum Route<'a> {
     /// Any broker, which forwards what is meant for the controller. For a client of the controllers, the
     /// active one.
     Any,
@@ -57,7 +57,7 @@ pub(crate) enum Route<'a> {
 
 /// Clones share their connections and what they know.
 #[derive(Debug, Clone)]
-pub(crate) struct Cluster {
+pub struct Cluster {
     settings: Arc<ClientSettings>,
     nodes: Arc<Mutex<Nodes>>,
     /// See [`Self::only_at`].
@@ -68,7 +68,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Nothing connects before the first call.
-    pub(crate) fn new(settings: ClientSettings) -> Self {
+    pub fn new(settings: ClientSettings) -> Self {
         Self {
             settings: Arc::new(settings),
             nodes: Arc::default(),
@@ -79,7 +79,7 @@ impl Cluster {
 
     /// A client that sends each call to this address, whatever its route, and does not retry. It serves to
     /// ask one node for its own view, so the brokers in that node's metadata are not remembered.
-    pub(crate) fn only_at(&self, address: Address) -> Self {
+    pub fn only_at(&self, address: Address) -> Self {
         Self {
             only_address: Some(address),
             ..self.clone()
@@ -87,22 +87,22 @@ impl Cluster {
     }
 
     /// The same client, with the caller's own words for requests that get no response.
-    pub(crate) fn with_wording(mut self, wording: Wording) -> Self {
+    pub fn with_wording(mut self, wording: Wording) -> Self {
         self.wording = Some(wording);
         self
     }
 
-    pub(crate) fn settings(&self) -> &ClientSettings {
+    pub fn settings(&self) -> &ClientSettings {
         &self.settings
     }
 
     /// For a client that lives on after a burst of calls.
-    pub(crate) fn close_spare_connections(&self) {
+    pub fn close_spare_connections(&self) {
         self.nodes.lock().close_spare_connections();
     }
 
     /// The same client, with other limits for all attempts of a call and for one of them.
-    pub(crate) fn with_timeouts(&self, call_timeout: Duration, request_timeout: Duration) -> Self {
+    pub fn with_timeouts(&self, call_timeout: Duration, request_timeout: Duration) -> Self {
         let mut settings = ClientSettings::clone(&self.settings);
         settings.first_contact_timeout = settings.first_contact_timeout.min(call_timeout);
         (settings.call_timeout, settings.request_timeout) = (call_timeout, request_timeout);
@@ -119,20 +119,20 @@ impl Cluster {
         i32::try_from((timeout * 9 / 10).as_millis()).unwrap_or(i32::MAX)
     }
 
-    pub(crate) fn retry(&self) -> Retry {
+    pub fn retry(&self) -> Retry {
         Retry::new(self.settings.call_timeout, self.settings.delay_reporter.clone())
     }
 
     /// Tells the delay reporter that attempts have been failing for at least `waited`. A [`Retry`] does this
     /// by itself, so only loops without one call it.
-    pub(crate) fn note_delay(&self, waited: Duration, cause: &str) {
+    pub fn note_delay(&self, waited: Duration, cause: &str) {
         if let Some(reporter) = &self.settings.delay_reporter {
             reporter.note(waited, cause);
         }
     }
 
     /// The same client for a tool that says by itself what it could not read.
-    pub(crate) fn without_delay_reports(mut self) -> Self {
+    pub fn without_delay_reports(mut self) -> Self {
         Arc::make_mut(&mut self.settings).delay_reporter = None;
         self
     }
@@ -151,7 +151,7 @@ impl Cluster {
     /// `read` makes of the response. It tries again while the error `is_misrouted`: the node could not be
     /// reached, or has answered with a code such as NOT_CONTROLLER or NOT_COORDINATOR. So `read` must pass
     /// such errors on.
-    pub(crate) async fn call<R: Request, T>(
+    pub async fn call<R: Request, T>(
         &self,
         route: Route<'_>,
         build: impl Fn(i16) -> R,
@@ -160,7 +160,7 @@ impl Cluster {
         self.call_up_to(ANY_VERSION, route, build, read).await
     }
 
-    pub(crate) async fn call_up_to<R: Request, T>(
+    pub async fn call_up_to<R: Request, T>(
         &self,
         max_version: i16,
         route: Route<'_>,
@@ -188,7 +188,7 @@ impl Cluster {
     }
 
     /// One attempt, for callers that decide by themselves what follows a failure.
-    pub(crate) async fn send_once<R: Request>(
+    pub async fn send_once<R: Request>(
         &self,
         max_version: i16,
         route: Route<'_>,
@@ -199,7 +199,7 @@ impl Cluster {
     }
 
     /// What the node said that it serves when a connection to it was made. This makes one attempt.
-    pub(crate) async fn handshake(&self, route: Route<'_>) -> ClusterResult<ApiVersionsResponse> {
+    pub async fn handshake(&self, route: Route<'_>) -> ClusterResult<ApiVersionsResponse> {
         let peer = self.connect(route).await?;
         let versions = peer.api_versions().cloned().unwrap_or_default();
         self.nodes.lock().keep_idle(peer);
@@ -217,24 +217,24 @@ impl Cluster {
     }
 
     /// Describes these topics, or all. It never creates one.
-    pub(crate) async fn metadata(&self, topics: Option<&[&str]>) -> ClusterResult<Metadata> {
+    pub async fn metadata(&self, topics: Option<&[&str]>) -> ClusterResult<Metadata> {
         self.ask_for_metadata(topics, false).await
     }
 
     /// Like [`Self::metadata`], but a broker that creates topics on demand begins to create the missing ones.
-    pub(crate) async fn metadata_creating(&self, topics: &[&str]) -> ClusterResult<Metadata> {
+    pub async fn metadata_creating(&self, topics: &[&str]) -> ClusterResult<Metadata> {
         self.ask_for_metadata(Some(topics), true).await
     }
 
     /// The brokers that are not fenced. For a client of the controllers, the controllers.
-    pub(crate) async fn nodes(&self) -> ClusterResult<Vec<Node>> {
+    pub async fn nodes(&self) -> ClusterResult<Vec<Node>> {
         self.make_first_contact().await?;
         self.retry()
             .repeat(ClusterError::is_misrouted, || self.discover())
             .await
     }
 
-    pub(crate) async fn coordinator(&self, kind: CoordinatorKind, key: &str) -> ClusterResult<Node> {
+    pub async fn coordinator(&self, kind: CoordinatorKind, key: &str) -> ClusterResult<Node> {
         self.make_first_contact().await?;
         let attempt = || self.find_coordinator(kind, key);
         self.retry().repeat(ClusterError::is_misrouted, attempt).await
@@ -277,7 +277,7 @@ impl Cluster {
     }
 
     /// Waits until a node answers, since a script may start a tool before its node.
-    pub(crate) fn make_first_contact(&self) -> BoxFuture<'_, ClusterResult<()>> {
+    pub fn make_first_contact(&self) -> BoxFuture<'_, ClusterResult<()>> {
         Box::pin(self.wait_for_first_answer())
     }
 

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 
 use super::{Cluster, ClusterError, ClusterResult, Node, Route, check, text};
-use crate::protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse, GroupId};
-use crate::protocol::{ErrorCode, Request};
-use crate::stable_sort::CollectByInsert;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse, GroupId};
+use kavka_protocol::{ErrorCode, Request};
 
 /// This bounds the size of a response, and the time for which a request occupies a coordinator.
 const GROUPS_PER_ROUND: usize = 500;
 
-pub(crate) type ByGroup<T> = BTreeMap<String, ClusterResult<T>>;
+pub type ByGroup<T> = BTreeMap<String, ClusterResult<T>>;
 
 impl Cluster {
     /// Each coordinator gets the request that `build` makes of its groups, and `read` splits its response.
@@ -117,7 +117,7 @@ impl Cluster {
     }
 }
 
-pub(crate) fn take_group<T>(results: &mut ByGroup<T>, group: &str) -> ClusterResult<T> {
+pub fn take_group<T>(results: &mut ByGroup<T>, group: &str) -> ClusterResult<T> {
     let left_out = || ClusterError::left_out(format_args!("the group {group}"));
     results.remove(group).ok_or_else(left_out)?
 }

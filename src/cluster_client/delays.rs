@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use crate::client::Address;
-use crate::protocol::ApiKey;
+use kavka_client::Address;
+use kavka_protocol::ApiKey;
 
 pub(super) const SLOW: Duration = Duration::from_secs(5);
 /// A cause that is not yet reported is forgotten if no attempt fails with it for this long. The pauses
@@ -22,12 +22,12 @@ const MEMORY: Duration = Duration::from_secs(60);
 /// A broker that fails a thousand partitions must not fill the screen.
 const CAUSES_MAX: usize = 10;
 /// The likely reason why a request that needs the active controller gets no answer.
-pub(crate) const NO_QUORUM_ADVICE: &str =
+pub const NO_QUORUM_ADVICE: &str =
     "The quorum may have no leader, as when half of its voters are down. `kavka status` says more.";
 
 /// Clones share what they have reported.
 #[derive(Debug, Clone)]
-pub(crate) struct DelayReporter {
+pub struct DelayReporter {
     report: fn(&str),
     causes: Arc<Mutex<Vec<Cause>>>,
 }
@@ -50,7 +50,7 @@ impl Drop for SilenceWatch {
 }
 
 impl DelayReporter {
-    pub(crate) fn new(report: fn(&str)) -> Self {
+    pub fn new(report: fn(&str)) -> Self {
         Self {
             report,
             causes: Arc::default(),

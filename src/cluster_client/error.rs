@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use crate::client::{ClientError, LoginFailure, PeerError};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_client::{ClientError, LoginFailure, PeerError};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
-pub(crate) type ClusterResult<T> = Result<T, ClusterError>;
+pub type ClusterResult<T> = Result<T, ClusterError>;
 
 /// For an error that a node has sent, the text is what Java's `getMessage` returns.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ClusterError {
+pub enum ClusterError {
     /// A node has answered with an error code.
     #[error("{}", .0.message_or_default())]
     Api(ApiError),
@@ -33,7 +33,7 @@ pub(crate) enum ClusterError {
 }
 
 /// Turns the error code and the message of a response into a result.
-pub(crate) fn check(error_code: i16, message: Option<&StrBytes>) -> ClusterResult<()> {
+pub fn check(error_code: i16, message: Option<&StrBytes>) -> ClusterResult<()> {
     ApiError::check(error_code).map_err(|mut error| {
         error.message = message.filter(|text| !text.is_empty()).map(ToString::to_string);
         error.into()
@@ -41,7 +41,7 @@ pub(crate) fn check(error_code: i16, message: Option<&StrBytes>) -> ClusterResul
 }
 
 /// Gives each of `asked` an entry, so that what a response leaves out does not pass for a success.
-pub(crate) fn completed<K: Ord + Display, T>(
+pub fn completed<K: Ord + Display, T>(
     mut results: BTreeMap<K, ClusterResult<T>>,
     asked: impl IntoIterator<Item = K>,
 ) -> BTreeMap<K, ClusterResult<T>> {
@@ -54,15 +54,15 @@ pub(crate) fn completed<K: Ord + Display, T>(
 }
 
 impl ClusterError {
-    pub(crate) fn api(code: ErrorCode, message: impl Into<String>) -> Self {
+    pub fn api(code: ErrorCode, message: impl Into<String>) -> Self {
         Self::Api(ApiError::new(code, message))
     }
 
-    pub(crate) fn left_out(subject: impl Display) -> Self {
+    pub fn left_out(subject: impl Display) -> Self {
         Self::Invalid(format!("The response says nothing about {subject}."))
     }
 
-    pub(crate) fn code(&self) -> ErrorCode {
+    pub fn code(&self) -> ErrorCode {
         match self {
             Self::Api(error) => error.code,
             Self::Unanswered(_) => ErrorCode::NetworkException,
@@ -74,7 +74,7 @@ impl ClusterError {
     }
 
     /// True if the request may not have reached the node that is in charge of it.
-    pub(crate) fn is_misrouted(&self) -> bool {
+    pub fn is_misrouted(&self) -> bool {
         matches!(
             self.code(),
             ErrorCode::NetworkException
@@ -114,11 +114,11 @@ impl ClusterError {
     }
 
     /// What Java's `toString` returns: the class of the exception, and its message.
-    pub(crate) fn java_text(&self) -> String {
+    pub fn java_text(&self) -> String {
         format!("{}: {self}", self.java_class())
     }
 
-    pub(crate) fn java_class(&self) -> String {
+    pub fn java_class(&self) -> String {
         if self.code() == ErrorCode::InvalidRecord {
             return "org.apache.kafka.common.InvalidRecordException".to_owned();
         }
@@ -210,7 +210,7 @@ mod error_test {
     fn login_is_repeated_only_if_its_connection_broke() {
         let is_repeated = |failure| {
             let error = ClientError::Login {
-                address: crate::client::Address::new("host", 1),
+                address: kavka_client::Address::new("host", 1),
                 mechanism: "PLAIN".to_owned(),
                 reason: "the connection to a database failed".to_owned(),
             };

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 
 use super::{Cluster, ClusterError, ClusterResult, Metadata, Route, topic_name};
-use crate::common::TopicPartition;
-use crate::protocol::messages::TopicName;
-use crate::protocol::{ErrorCode, Request};
-use crate::stable_sort::CollectByInsert;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::messages::TopicName;
+use kavka_protocol::{ErrorCode, Request};
 
-pub(crate) type ByPartition<T> = BTreeMap<TopicPartition, ClusterResult<T>>;
+pub type ByPartition<T> = BTreeMap<TopicPartition, ClusterResult<T>>;
 
 struct LeaderReply<Response> {
     /// False if there was no connection, so that the request cannot have taken effect.
@@ -192,7 +192,7 @@ fn not_found(partition: &TopicPartition, error: ClusterError) -> ClusterError {
 }
 
 /// Groups the entries of partitions by their topic, as requests list them.
-pub(crate) fn by_topic<'a, T>(
+pub fn by_topic<'a, T>(
     entries: impl IntoIterator<Item = (&'a TopicPartition, T)>,
 ) -> impl Iterator<Item = (TopicName, Vec<T>)> {
     let mut topics = BTreeMap::<&str, Vec<T>>::new();

@@ -5,43 +5,43 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use super::{ClusterError, ClusterResult, check};
-use crate::client::Address;
-use crate::common::TopicPartition;
-use crate::protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
-use crate::protocol::messages::{BrokerId, MetadataResponse, TopicName};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::stable_sort::StableSort;
+use kavka_client::Address;
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
+use kavka_protocol::messages::{BrokerId, MetadataResponse, TopicName};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Node {
-    pub(crate) id: i32,
-    pub(crate) address: Address,
-    pub(crate) rack: Option<String>,
+pub struct Node {
+    pub id: i32,
+    pub address: Address,
+    pub rack: Option<String>,
 }
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Metadata {
+pub struct Metadata {
     /// The brokers that are not fenced, in the order of the response.
-    pub(crate) brokers: Vec<Node>,
-    pub(crate) topics: BTreeMap<String, ClusterResult<Topic>>,
+    pub brokers: Vec<Node>,
+    pub topics: BTreeMap<String, ClusterResult<Topic>>,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Topic {
-    pub(crate) id: Uuid,
-    pub(crate) is_internal: bool,
+pub struct Topic {
+    pub id: Uuid,
+    pub is_internal: bool,
     /// In the order of their indexes.
-    pub(crate) partitions: Vec<Partition>,
+    pub partitions: Vec<Partition>,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Partition {
-    pub(crate) index: i32,
-    pub(crate) leader: Option<i32>,
-    pub(crate) leader_epoch: i32,
-    pub(crate) replicas: Vec<i32>,
-    pub(crate) isr: Vec<i32>,
-    pub(crate) offline_replicas: Vec<i32>,
+pub struct Partition {
+    pub index: i32,
+    pub leader: Option<i32>,
+    pub leader_epoch: i32,
+    pub replicas: Vec<i32>,
+    pub isr: Vec<i32>,
+    pub offline_replicas: Vec<i32>,
 }
 
 impl Node {
@@ -67,21 +67,21 @@ impl Metadata {
         })
     }
 
-    pub(crate) fn topic(&self, name: &str) -> ClusterResult<&Topic> {
+    pub fn topic(&self, name: &str) -> ClusterResult<&Topic> {
         match self.topics.get(name) {
             Some(topic) => topic.as_ref().map_err(Clone::clone),
             None => Err(ErrorCode::UnknownTopicOrPartition.into()),
         }
     }
 
-    pub(crate) fn partition(&self, partition: &TopicPartition) -> ClusterResult<&Partition> {
+    pub fn partition(&self, partition: &TopicPartition) -> ClusterResult<&Partition> {
         let partitions = &self.topic(&partition.topic)?.partitions;
         let position = partitions.binary_search_by_key(&partition.partition, |each| each.index);
         Ok(&partitions[position.map_err(|_| ErrorCode::UnknownTopicOrPartition)?])
     }
 
     /// The topics without an error, by name.
-    pub(crate) fn known_topics(&self) -> impl Iterator<Item = (&str, &Topic)> {
+    pub fn known_topics(&self) -> impl Iterator<Item = (&str, &Topic)> {
         let topics = self.topics.iter();
         topics.filter_map(|(name, topic)| Some((name.as_str(), topic.as_ref().ok()?)))
     }
@@ -118,10 +118,10 @@ pub(crate) fn broker_ids(brokers: &[BrokerId]) -> Vec<i32> {
 }
 
 /// A string as requests hold it.
-pub(crate) fn text(text: &str) -> StrBytes {
+pub fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-pub(crate) fn topic_name(name: &str) -> TopicName {
+pub fn topic_name(name: &str) -> TopicName {
     TopicName(text(name))
 }

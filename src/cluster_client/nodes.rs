@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::{CoordinatorKind, Node};
-use crate::client::{Address, Peer};
-use crate::stable_sort::StableSort;
+use kavka_client::{Address, Peer};
+use kavka_collections::stable_sort::StableSort;
 
 const IDLE_PEERS_OF_A_NODE_MAX: usize = 8;
 /// `close_spare_connections` leaves this many for each node.
@@ -103,10 +103,10 @@ impl Nodes {
 
 #[cfg(test)]
 mod nodes_test {
-    use crate::cluster_client::test_support::fake_node;
-    use crate::cluster_client::{ClientSettings, Cluster, Properties, text};
-    use crate::protocol::messages::MetadataResponse;
-    use crate::protocol::messages::metadata_response::MetadataResponseBroker;
+    use crate::test_support::fake_node;
+    use crate::{ClientSettings, Cluster, Properties, text};
+    use kavka_protocol::messages::MetadataResponse;
+    use kavka_protocol::messages::metadata_response::MetadataResponseBroker;
 
     #[tokio::test]
     async fn a_node_that_knows_no_brokers_gives_way_to_the_next_address() {

@@ -6,14 +6,14 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{ClusterError, ClusterResult, DelayReporter};
-use crate::client::Backoff;
-use crate::common::TopicPartition;
+use kavka_client::Backoff;
+use kavka_concepts::TopicPartition;
 
 /// The first pauses are short, because a kavka cluster elects a leader in milliseconds.
 const BACKOFF: Backoff = Backoff::new(5, 500);
 
 #[derive(Debug)]
-pub(crate) struct Retry {
+pub struct Retry {
     began: Instant,
     timeout: Duration,
     backoff: Backoff,
@@ -54,7 +54,7 @@ impl Retry {
     }
 
     /// Waits before the next attempt. If there is no time for one, the error names `failure`.
-    pub(crate) fn pause<'a>(&'a mut self, failure: &'a ClusterError) -> BoxFuture<'a, ClusterResult<()>> {
+    pub fn pause<'a>(&'a mut self, failure: &'a ClusterError) -> BoxFuture<'a, ClusterResult<()>> {
         self.pause_for(None, failure)
     }
 

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::DelayReporter;
-use crate::client::{Address, Connector};
-use crate::config::listeners::parse_host_port;
-use crate::config::{ConfigError, KafkaConfig, ListenerSettings, SecurityProtocol};
-use crate::security::sasl::SaslClient;
-use crate::security::tls::TlsClient;
+use kavka_client::{Address, Connector};
+use kavka_config::listeners::parse_host_port;
+use kavka_config::{ConfigError, KafkaConfig, ListenerSettings, SecurityProtocol};
+use kavka_security::sasl::SaslClient;
+use kavka_security::tls::TlsClient;
 
 /// The keys that name Java classes, which kavka cannot run. A class is accepted only if its name begins with
 /// the prefix beside its key: such a class is built in, or has no effect. `None` accepts no class.
@@ -37,20 +37,20 @@ const SECURITY_PACKAGE: &str = "org.apache.kafka.common.security.";
 
 /// A client's settings by the names that Kafka's Java clients use.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Properties(pub(crate) BTreeMap<String, String>);
+pub struct Properties(pub BTreeMap<String, String>);
 
 impl Properties {
-    pub(crate) fn text(&self, key: &str) -> Option<&str> {
+    pub fn text(&self, key: &str) -> Option<&str> {
         self.0.get(key).map(|value| value.trim())
     }
 
-    pub(crate) fn number<T: FromStr>(&self, key: &str) -> Result<Option<T>, ConfigError> {
+    pub fn number<T: FromStr>(&self, key: &str) -> Result<Option<T>, ConfigError> {
         let invalid = |text| ConfigError::invalid(key, text, "expected a whole number in its range");
         let parse = |text: &str| text.parse().map_err(|_| invalid(text.to_owned()));
         self.text(key).map(parse).transpose()
     }
 
-    pub(crate) fn milliseconds(&self, key: &str, default_ms: u32) -> Result<Duration, ConfigError> {
+    pub fn milliseconds(&self, key: &str, default_ms: u32) -> Result<Duration, ConfigError> {
         // The bound, about 35 years, keeps sums with the present time from overflowing.
         let milliseconds: u64 = self.number(key)?.unwrap_or(default_ms.into());
         Ok(Duration::from_millis(milliseconds.min(1 << 40)))
@@ -64,37 +64,37 @@ impl Properties {
         self.text(key).map(parse).transpose()
     }
 
-    pub(crate) fn set(&mut self, key: &str, value: impl ToString) {
+    pub fn set(&mut self, key: &str, value: impl ToString) {
         self.0.insert(key.to_owned(), value.to_string());
     }
 
-    pub(crate) fn set_if_absent(&mut self, key: &str, value: impl ToString) {
+    pub fn set_if_absent(&mut self, key: &str, value: impl ToString) {
         self.0.entry(key.to_owned()).or_insert_with(|| value.to_string());
     }
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct ClientSettings {
-    pub(crate) bootstrap: Vec<Address>,
+pub struct ClientSettings {
+    pub bootstrap: Vec<Address>,
     /// True if the bootstrap addresses are those of controllers (KIP-919).
-    pub(crate) uses_controllers: bool,
-    pub(crate) connector: Connector,
+    pub uses_controllers: bool,
+    pub connector: Connector,
     /// `request.timeout.ms`: one attempt.
-    pub(crate) request_timeout: Duration,
+    pub request_timeout: Duration,
     /// `default.api.timeout.ms`: all attempts of a call.
-    pub(crate) call_timeout: Duration,
+    pub call_timeout: Duration,
     /// Replaces `call_timeout` until a node has answered for the first time.
-    pub(crate) first_contact_timeout: Duration,
+    pub first_contact_timeout: Duration,
     /// Is told once why no node answers, when the first contact has taken a while.
-    pub(crate) on_slow_contact: Option<fn(&str)>,
+    pub on_slow_contact: Option<fn(&str)>,
     /// Is told why later attempts keep failing.
-    pub(crate) delay_reporter: Option<DelayReporter>,
+    pub delay_reporter: Option<DelayReporter>,
     /// A sentence that follows the cause when no node answers at first.
-    pub(crate) no_contact_advice: Option<&'static str>,
+    pub no_contact_advice: Option<&'static str>,
 }
 
 impl ClientSettings {
-    pub(crate) fn new(properties: &Properties) -> Result<Self, ConfigError> {
+    pub fn new(properties: &Properties) -> Result<Self, ConfigError> {
         refuse_foreign_classes(properties, &CLASS_KEYS)?;
         let uses_controllers = properties.text("bootstrap.controllers").is_some();
         let key = match uses_controllers {
@@ -118,7 +118,7 @@ impl ClientSettings {
     }
 
     /// For a client that only asks nodes whose addresses it is given, through `Cluster::only_at`.
-    pub(crate) fn without_bootstrap(connector: Connector, timeout: Duration) -> Self {
+    pub fn without_bootstrap(connector: Connector, timeout: Duration) -> Self {
         Self {
             bootstrap: Vec::new(),
             uses_controllers: false,
@@ -133,10 +133,7 @@ impl ClientSettings {
     }
 
     /// Gives `connector` the TLS and SASL settings among `properties`.
-    pub(crate) fn secure(
-        properties: &Properties,
-        mut connector: Connector,
-    ) -> Result<Connector, ConfigError> {
+    pub fn secure(properties: &Properties, mut connector: Connector) -> Result<Connector, ConfigError> {
         let config = KafkaConfig::of_client(&properties.0)?;
         let settings = ListenerSettings::new(&config, "client");
         let name = settings.text("security.protocol").unwrap_or("PLAINTEXT");

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::{Cluster, ClusterResult, Route};
-use crate::client::api_versions_request;
+use kavka_client::api_versions_request;
 
 /// A broker that takes longer is in trouble, and is not worth a script's wait.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -18,7 +18,7 @@ const BLIND_WAIT: Duration = Duration::from_millis(200);
 
 impl Cluster {
     /// Returns when each running node has applied the metadata that is committed now, or after a short time.
-    pub(crate) async fn settle(&self) {
+    pub async fn settle(&self) {
         // Apache Kafka's controllers do not show how much metadata they have applied: the epoch of their
         // features moves only when a feature changes. So they get only the short wait.
         let uses_controllers = self.settings().uses_controllers;

@@ -4,10 +4,10 @@ use bytes::{Buf, BufMut, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::client::Address;
-use crate::protocol::messages::ApiVersionsResponse;
-use crate::protocol::messages::api_versions_response::ApiVersion;
-use crate::protocol::{ApiKey, Encodable, HeaderVersion};
+use kavka_client::Address;
+use kavka_protocol::messages::ApiVersionsResponse;
+use kavka_protocol::messages::api_versions_response::ApiVersion;
+use kavka_protocol::{ApiKey, Encodable, HeaderVersion};
 
 /// The highest version that the fake node serves of any request.
 const VERSION: i16 = 8;

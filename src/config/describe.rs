@@ -118,7 +118,8 @@ pub fn topic_configs(
 
 /// Describes the wanted keys. It also describes all that the topic sets, so that a value which cannot be used
 /// fails the call whichever keys are wanted.
-pub(crate) fn some_topic_configs(
+#[doc(hidden)]
+pub fn some_topic_configs(
     config: &KafkaConfig,
     overrides: &BTreeMap<String, String>,
     is_wanted: impl Fn(&str) -> bool,
@@ -216,7 +217,8 @@ fn described_key(name: &str) -> Option<&'static ConfigKey> {
 }
 
 /// True if the value of this key of a node is never described. An unknown key may hold a secret.
-pub(crate) fn is_sensitive(name: &str) -> bool {
+#[doc(hidden)]
+pub fn is_sensitive(name: &str) -> bool {
     described_key(name).is_none_or(|key| key.config_type == ConfigType::Password)
 }
 

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use super::definition::topic_synonyms;
 use super::{ConfigDefinition, support};
-use crate::stable_sort::StableSort;
+use kavka_collections::stable_sort::StableSort;
 
 /// Each pattern with its text. A pattern is a key, in which `*` stands for any text. A line of the file has
 /// patterns separated by spaces, a tab, and their text.

@@ -77,12 +77,14 @@ fn is_per_broker(name: &str) -> bool {
 }
 
 /// True for a key that a running broker changes only if it has a listener's prefix.
-pub(crate) fn needs_listener_prefix(name: &str) -> bool {
+#[doc(hidden)]
+pub fn needs_listener_prefix(name: &str) -> bool {
     DYNAMIC_SECURITY_CONFIGS.contains(&name)
 }
 
 /// If `name` has a listener's prefix and a running broker can change it, this is the key without the prefix.
-pub(crate) fn changeable_for_listener(name: &str) -> Option<&str> {
+#[doc(hidden)]
+pub fn changeable_for_listener(name: &str) -> Option<&str> {
     support::without_listener_prefix(name).filter(|base| {
         let is_of_a_listener = base.starts_with("ssl.")
             || support::is_sasl_key(base)

@@ -45,7 +45,8 @@ pub enum ConfigError {
 }
 
 impl ConfigError {
-    pub(crate) fn invalid(key: &str, value: impl ToString, expected: impl ToString) -> Self {
+    #[doc(hidden)]
+    pub fn invalid(key: &str, value: impl ToString, expected: impl ToString) -> Self {
         Self::InvalidValue {
             key: key.to_owned(),
             value: hide_password(&value.to_string()),
@@ -54,7 +55,8 @@ impl ConfigError {
     }
 
     /// What is wrong, without the value, which may be a secret.
-    pub(crate) fn without_value(&self) -> String {
+    #[doc(hidden)]
+    pub fn without_value(&self) -> String {
         match self {
             Self::InvalidValue { expected, .. } => expected.clone(),
             Self::Unsupported { reason, .. } => format!("kavka does not act on it yet ({reason})"),
@@ -62,7 +64,8 @@ impl ConfigError {
         }
     }
 
-    pub(crate) fn rule(message: impl Into<String>) -> Self {
+    #[doc(hidden)]
+    pub fn rule(message: impl Into<String>) -> Self {
         Self::Rule {
             message: message.into(),
         }

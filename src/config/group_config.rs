@@ -206,7 +206,8 @@ fn check_session_exceeds_heartbeat(
 
 /// Returns the name of the built-in assignor that an entry of `group.consumer.assignors` stands for. As in
 /// Kafka, the entry may be that name or the assignor's class.
-pub(crate) fn built_in_assignor(entry: &str) -> Option<&'static str> {
+#[doc(hidden)]
+pub fn built_in_assignor(entry: &str) -> Option<&'static str> {
     match entry {
         "range" | "org.apache.kafka.coordinator.group.assignor.RangeAssignor" => Some("range"),
         "uniform" | "org.apache.kafka.coordinator.group.assignor.UniformAssignor" => Some("uniform"),

@@ -11,7 +11,7 @@ use super::providers::ConfigProviders;
 use super::secrets;
 use super::value::{self, ConfigValue, FromConfigValue};
 use super::{ConfigDefinition, ConfigError, LogConfig, listener_changes, properties, support};
-use crate::stable_sort::CollectByInsert;
+use kavka_collections::stable_sort::CollectByInsert;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ProcessRole {
@@ -390,7 +390,7 @@ impl KafkaConfig {
     }
 
     /// The configuration that the file alone gives.
-    pub(crate) fn without_dynamic(&self) -> Result<Self, ConfigError> {
+    pub fn without_dynamic(&self) -> Result<Self, ConfigError> {
         Self::from_sources(Sources {
             file: self.sources.file.clone(),
             ..Sources::default()
@@ -433,11 +433,11 @@ impl KafkaConfig {
     }
 
     /// True if new controllers form their first quorum by themselves, without a list of initial voters.
-    pub(crate) fn auto_founds_quorum(&self) -> bool {
+    pub fn auto_founds_quorum(&self) -> bool {
         self.get("kavka.quorum.auto.found.enable").unwrap_or(false)
     }
 
-    pub(crate) fn offers_client_metrics(&self) -> bool {
+    pub fn offers_client_metrics(&self) -> bool {
         self.get("kavka.client.metrics.enable").unwrap_or(true)
     }
 
@@ -465,7 +465,7 @@ impl KafkaConfig {
     }
 
     /// Those of `log_dirs` that get no new replicas (KIP-1066).
-    pub(crate) fn cordoned_log_dirs(&self) -> Vec<PathBuf> {
+    pub fn cordoned_log_dirs(&self) -> Vec<PathBuf> {
         // The value was checked when the configuration was built.
         let named: Vec<String> = self.get("cordoned.log.dirs").unwrap_or_default();
         let is_named = |dir: &&PathBuf| {

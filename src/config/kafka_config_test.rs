@@ -374,7 +374,7 @@ fn debug_print_shows_no_values_that_may_be_secret() {
 
 #[test]
 fn stock_server_properties_start_unchanged() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("config/server.properties");
+    let path = kavka_test_support::repository().join("config/server.properties");
     let config = KafkaConfig::load(Some(&path), &[]).unwrap();
     assert_eq!(
         config.controller_quorum_bootstrap_servers,
@@ -460,5 +460,5 @@ fn comma_may_end_a_map_but_not_a_list() {
     }
     assert!(load(&[("max.connections.per.ip", Some("0")), (overrides, Some(","))]).is_err());
     let change = [(overrides.to_owned(), "127.0.0.1:5 , ".to_owned())].into();
-    assert!(crate::config::dynamic_config::validate_change(&load(&[]).unwrap(), &change, true).is_ok());
+    assert!(crate::dynamic_config::validate_change(&load(&[]).unwrap(), &change, true).is_ok());
 }

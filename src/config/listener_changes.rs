@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 
 use super::dynamic_config::{CLUSTER_LEVEL_LISTENER_CONFIGS, DYNAMIC_SECURITY_CONFIGS};
 use super::{ConfigError, Endpoint, KafkaConfig, SecurityProtocol, listeners, support, value};
-use crate::stable_sort::CollectByInsert;
+use kavka_collections::stable_sort::CollectByInsert;
 
-pub(crate) const LISTENERS: &str = "listeners";
+pub const LISTENERS: &str = "listeners";
 pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 
-pub(crate) fn is_fixed(file: &KafkaConfig, name: &str) -> bool {
+pub fn is_fixed(file: &KafkaConfig, name: &str) -> bool {
     file.controller_listener_names.iter().any(|known| known == name)
         || find(&file.advertised_broker_listeners, name).is_some()
 }
 
-pub(crate) fn find<'a>(endpoints: &'a [Endpoint], name: &str) -> Option<&'a Endpoint> {
+pub fn find<'a>(endpoints: &'a [Endpoint], name: &str) -> Option<&'a Endpoint> {
     endpoints.iter().find(|endpoint| endpoint.listener_name == name)
 }
 
@@ -110,7 +110,7 @@ pub(super) fn as_answer(error: ConfigError) -> ConfigError {
 /// Fails if the listener `endpoint` could have less protection than was asked for, because one of the
 /// broker's `stored` configs is not in force. `file` is the configuration of the properties file, and `now`
 /// is the running one. The error names no value, because a value may be a secret.
-pub(crate) fn check_protection(
+pub fn check_protection(
     file: &KafkaConfig,
     now: &KafkaConfig,
     stored: &BTreeMap<String, String>,

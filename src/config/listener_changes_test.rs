@@ -1,7 +1,7 @@
 //! Messages are those that Apache Kafka 4.4 answered.
 
 use super::*;
-use crate::config::dynamic_config::{effective, message_of, validate_change};
+use crate::dynamic_config::{effective, message_of, validate_change};
 
 const FIXED: &str = "PLAINTEXT://h:1,CONTROLLER://h:2";
 const MAP: &str = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OLD:PLAINTEXT,NEW:PLAINTEXT";

@@ -26,7 +26,8 @@ fn unreadable(path: &Path, reason: impl ToString) -> ConfigError {
 }
 
 /// `bytes` are those of the file at `path`, which errors name.
-pub(crate) fn parse_file(path: &Path, mut bytes: Vec<u8>) -> Result<BTreeMap<String, String>, ConfigError> {
+#[doc(hidden)]
+pub fn parse_file(path: &Path, mut bytes: Vec<u8>) -> Result<BTreeMap<String, String>, ConfigError> {
     // In UTF-16, with or without a byte-order mark, every ASCII character has a zero byte.
     if bytes.iter().take(4).any(|byte| *byte == 0) {
         return Err(unreadable(

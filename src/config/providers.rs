@@ -187,7 +187,8 @@ impl ConfigProviders {
     }
 
     /// The keys whose values have a variable that names a Secret.
-    pub(crate) fn keys_with_secrets(&self, settings: &BTreeMap<String, String>) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn keys_with_secrets(&self, settings: &BTreeMap<String, String>) -> Vec<String> {
         let names_a_secret = |text: &str| {
             self.0.iter().any(|(name, provider)| {
                 matches!(provider, Provider::Secrets { .. }) && has_variable_of(name, text)
@@ -204,7 +205,8 @@ fn has_variable_of(provider_name: &str, text: &str) -> bool {
 
 /// `look_up` gets the provider's name, the path and the key of each variable. The path is empty if the
 /// variable has none.
-pub(crate) fn replace_variables(
+#[doc(hidden)]
+pub fn replace_variables(
     text: &str,
     mut look_up: impl FnMut(&str, &str, &str) -> Result<Option<String>, ConfigError>,
 ) -> Result<String, ConfigError> {
@@ -250,7 +252,8 @@ pub(super) fn warnings(settings: &BTreeMap<String, String>) -> Vec<String> {
 }
 
 /// The names of the providers that `settings` declare.
-pub(crate) fn names(settings: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
+#[doc(hidden)]
+pub fn names(settings: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
     let list = settings.get(KEY).map_or("", String::as_str);
     value::split_list(list).into_iter()
 }

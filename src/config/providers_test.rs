@@ -1,7 +1,7 @@
 use std::fs;
 
 use super::*;
-use crate::config::KafkaConfig;
+use crate::KafkaConfig;
 
 fn load(class: &str, more: &[(&str, &str)]) -> Result<KafkaConfig, ConfigError> {
     let class = format!("{PACKAGE}{class}ConfigProvider");

@@ -12,28 +12,28 @@ use regex::Regex;
 
 use super::{ConfigError, authorizer_config, describe, providers};
 
-pub(crate) const PROVIDER_CLASS: &str = "io.strimzi.kafka.KubernetesSecretConfigProvider";
+pub const PROVIDER_CLASS: &str = "io.strimzi.kafka.KubernetesSecretConfigProvider";
 
 /// The values of a Secret by their keys.
-pub(crate) type SecretData = BTreeMap<String, String>;
-pub(crate) type SecretReader = fn(&SecretName) -> Result<SecretData, ConfigError>;
+pub type SecretData = BTreeMap<String, String>;
+pub type SecretReader = fn(&SecretName) -> Result<SecretData, ConfigError>;
 
 static READER: OnceLock<SecretReader> = OnceLock::new();
 
-pub(crate) fn set_reader(reader: SecretReader) {
+pub fn set_reader(reader: SecretReader) {
     READER.get_or_init(|| reader);
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SecretName {
+pub struct SecretName {
     /// `None` stands for the pod's own namespace.
-    pub(crate) namespace: Option<String>,
-    pub(crate) name: String,
+    pub namespace: Option<String>,
+    pub name: String,
 }
 
 impl SecretName {
     /// Both parts go into a URL, so they may have only the characters of a name in Kubernetes.
-    pub(crate) fn parse(path: &str) -> Result<Self, ConfigError> {
+    pub fn parse(path: &str) -> Result<Self, ConfigError> {
         let (namespace, name) = match path.split_once('/') {
             Some((namespace, name)) => (Some(namespace), name),
             None => (None, path),
@@ -56,7 +56,7 @@ impl SecretName {
         })
     }
 
-    pub(crate) fn unreadable(&self, reason: impl fmt::Display) -> ConfigError {
+    pub fn unreadable(&self, reason: impl fmt::Display) -> ConfigError {
         ConfigError::rule(format!("Cannot read the Secret {self}: {reason}"))
     }
 }
@@ -126,7 +126,7 @@ fn compile_glob(glob: &str) -> Option<Regex> {
 }
 
 /// Fails if a node shows the value of `key`, so that it must not come from a Secret.
-pub(crate) fn check_hidden(key: &str) -> Result<(), ConfigError> {
+pub fn check_hidden(key: &str) -> Result<(), ConfigError> {
     // Principals and the settings of providers appear in log lines.
     let is_logged = authorizer_config::KEYS.contains(&key) || key.starts_with(providers::KEY);
     if describe::is_sensitive(key) && !is_logged {

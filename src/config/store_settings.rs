@@ -13,7 +13,7 @@ use super::{ConfigError, KafkaConfig, value};
 const MIB: u64 = 1 << 20;
 /// A segment is stored in chunks, each of which is read into memory as a whole. So this limits `chunk.size`,
 /// and also the size that the manifest of a stored segment may name.
-pub(crate) const CHUNK_BYTES_MAX: u64 = 256 * MIB;
+pub const CHUNK_BYTES_MAX: u64 = 256 * MIB;
 /// This setting holds the prefix that the plug-in's keys have in the node's file.
 pub(super) const PREFIX_KEY: &str = "remote.log.storage.manager.impl.prefix";
 const BACKEND_CLASS: &str = "storage.backend.class";
@@ -85,7 +85,7 @@ pub(super) fn is_without_effect(key: &str) -> bool {
 
 /// The plug-in's keys, without their prefix. An empty value counts as none.
 #[derive(Clone)]
-pub(crate) struct PluginKeys {
+pub struct PluginKeys {
     prefix: String,
     values: BTreeMap<String, String>,
 }
@@ -104,11 +104,11 @@ impl PluginKeys {
         Ok(Self { prefix, values })
     }
 
-    pub(crate) fn text(&self, key: &str) -> Option<&str> {
+    pub fn text(&self, key: &str) -> Option<&str> {
         self.values.get(key).map(String::as_str)
     }
 
-    pub(crate) fn invalid(&self, key: &str, expected: impl std::fmt::Display) -> ConfigError {
+    pub fn invalid(&self, key: &str, expected: impl std::fmt::Display) -> ConfigError {
         ConfigError::rule(format!(
             "Invalid value for configuration {}{key}: {expected}",
             self.prefix
@@ -121,7 +121,7 @@ impl PluginKeys {
         })
     }
 
-    pub(crate) fn flag(&self, key: &str) -> Result<Option<bool>, ConfigError> {
+    pub fn flag(&self, key: &str) -> Result<Option<bool>, ConfigError> {
         let parsed = self.text(key).map(|text| text.to_ascii_lowercase().parse());
         parsed
             .transpose()
@@ -153,7 +153,7 @@ impl PluginKeys {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Backend {
+pub enum Backend {
     Directory,
     S3,
     Gcs,
@@ -199,55 +199,55 @@ const BACKENDS: [BackendNames; 4] = [
 ];
 
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Location {
-    pub(crate) backend: Backend,
+pub struct Location {
+    pub backend: Backend,
     /// The bucket, the container or the directory.
-    pub(crate) name: String,
+    pub name: String,
 }
 
 #[derive(Clone)]
-pub(crate) struct KeyPairFiles {
-    pub(crate) id: String,
-    pub(crate) public: PathBuf,
-    pub(crate) private: PathBuf,
+pub struct KeyPairFiles {
+    pub id: String,
+    pub public: PathBuf,
+    pub private: PathBuf,
 }
 
 /// The fields that are written into a segment's custom metadata (KIP-917).
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct CustomFields {
-    pub(crate) size: bool,
-    pub(crate) prefix: bool,
-    pub(crate) key: bool,
+pub struct CustomFields {
+    pub size: bool,
+    pub prefix: bool,
+    pub key: bool,
 }
 
 #[derive(Clone)]
-pub(crate) struct StoreSettings {
-    pub(crate) location: Option<Location>,
-    pub(crate) key_prefix: String,
+pub struct StoreSettings {
+    pub location: Option<Location>,
+    pub key_prefix: String,
     /// Errors do not show the prefix.
-    pub(crate) masks_prefix: bool,
-    pub(crate) chunk_bytes: usize,
-    pub(crate) compresses: bool,
+    pub masks_prefix: bool,
+    pub chunk_bytes: usize,
+    pub compresses: bool,
     /// A segment whose first batch is compressed is stored as it is.
-    pub(crate) skips_compressed: bool,
+    pub skips_compressed: bool,
     /// The pairs are kept while encryption is off too, to read the segments that were encrypted before.
-    pub(crate) key_pairs: Vec<KeyPairFiles>,
+    pub key_pairs: Vec<KeyPairFiles>,
     /// The pair with which new segments are encrypted, if they are.
-    pub(crate) active_key_pair: Option<String>,
-    pub(crate) custom_fields: CustomFields,
-    pub(crate) custom_bytes_max: usize,
-    pub(crate) upload_bytes_per_second: Option<u64>,
+    pub active_key_pair: Option<String>,
+    pub custom_fields: CustomFields,
+    pub custom_bytes_max: usize,
+    pub upload_bytes_per_second: Option<u64>,
     /// The size of each part of a multipart upload.
-    pub(crate) part_bytes: usize,
-    pub(crate) call_timeout: Option<Duration>,
-    pub(crate) attempt_timeout: Option<Duration>,
-    pub(crate) cache_bytes: usize,
+    pub part_bytes: usize,
+    pub call_timeout: Option<Duration>,
+    pub attempt_timeout: Option<Duration>,
+    pub cache_bytes: usize,
     /// For the keys of one backend, such as its credentials.
-    pub(crate) keys: PluginKeys,
+    pub keys: PluginKeys,
 }
 
 impl StoreSettings {
-    pub(crate) fn of(config: &KafkaConfig) -> Result<Self, ConfigError> {
+    pub fn of(config: &KafkaConfig) -> Result<Self, ConfigError> {
         let keys = PluginKeys::of(config)?;
         refuse_unserved(&keys)?;
         let (from_url, url_prefix) = url_of(config)?.unzip();

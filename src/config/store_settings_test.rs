@@ -1,5 +1,5 @@
 use super::*;
-use crate::config::describe::broker_configs;
+use crate::describe::broker_configs;
 
 fn load(url: &str, keys: &[(&str, &str)]) -> Result<KafkaConfig, String> {
     let keys: Vec<_> = keys

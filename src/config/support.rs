@@ -476,16 +476,19 @@ pub(super) fn without_listener_prefix(name: &str) -> Option<&str> {
 }
 
 /// True for the keys that can be set for one listener and for one of its mechanisms.
-pub(crate) fn is_sasl_key(name: &str) -> bool {
+#[doc(hidden)]
+pub fn is_sasl_key(name: &str) -> bool {
     name.starts_with("sasl.") || name == "connections.max.reauth.ms"
 }
 
-pub(crate) const ZOOKEEPER_REFUSAL: &str = "This configuration is for ZooKeeper: it has zookeeper.connect and \
+#[doc(hidden)]
+pub const ZOOKEEPER_REFUSAL: &str = "This configuration is for ZooKeeper: it has zookeeper.connect and \
                                             no process.roles. kavka uses KRaft, as Apache Kafka 4 does.";
 
 /// True if the file is for a broker that uses ZooKeeper. A node with `process.roles` ignores the keys for
 /// ZooKeeper, as in Apache Kafka.
-pub(crate) fn is_for_zookeeper(properties: &BTreeMap<String, String>) -> bool {
+#[doc(hidden)]
+pub fn is_for_zookeeper(properties: &BTreeMap<String, String>) -> bool {
     let is_set = |key: &str| properties.get(key).is_some_and(|text| !text.trim().is_empty());
     is_set("zookeeper.connect") && !is_set("process.roles")
 }
@@ -508,7 +511,8 @@ pub(super) fn refuse_unsupported(config: &KafkaConfig) -> Result<(), ConfigError
 }
 
 /// Checks the keys of a file or of a dynamic change. Only the node's `file` can allow Java reporters.
-pub(crate) fn refuse_unsupported_in(
+#[doc(hidden)]
+pub fn refuse_unsupported_in(
     properties: &BTreeMap<String, String>,
     file: &BTreeMap<String, String>,
 ) -> Result<(), ConfigError> {
@@ -547,7 +551,8 @@ pub(super) fn refusal_of(name: &str, text: &str) -> Option<&'static RefusedKey> 
 
 /// Names the setting, if any, by which the operator lets the node run although this refused key has no
 /// effect.
-pub(crate) fn waiver_of(name: &str) -> Option<&'static str> {
+#[doc(hidden)]
+pub fn waiver_of(name: &str) -> Option<&'static str> {
     REPORTER_KEYS
         .contains(&base_key(name)?.name)
         .then_some(REPORTERS_ALLOWED)

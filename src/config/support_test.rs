@@ -94,10 +94,7 @@ fn other_code() -> String {
         }
     }
     let mut text = String::new();
-    read(
-        &std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src"),
-        &mut text,
-    );
+    read(&kavka_test_support::repository().join("src"), &mut text);
     text
 }
 

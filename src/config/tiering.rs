@@ -6,20 +6,20 @@ use super::KafkaConfig;
 use super::topic_config::topic_value;
 
 pub(crate) const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
-pub(crate) const STORAGE_URL: &str = "kavka.remote.storage.url";
+pub const STORAGE_URL: &str = "kavka.remote.storage.url";
 pub(crate) const TOPIC_ENABLE: &str = "remote.storage.enable";
 const UNLIMITED: i64 = -1;
 /// A local retention of this value is that of the whole log.
 const SAME_AS_WHOLE: i64 = -2;
 
-pub(crate) fn is_enabled(config: &KafkaConfig) -> bool {
+pub fn is_enabled(config: &KafkaConfig) -> bool {
     let has_url = config
         .original(STORAGE_URL)
         .is_some_and(|url| !url.trim().is_empty());
     has_url || config.get(SYSTEM_ENABLE).unwrap_or(false)
 }
 
-pub(crate) fn is_tiered(overrides: &BTreeMap<String, String>) -> bool {
+pub fn is_tiered(overrides: &BTreeMap<String, String>) -> bool {
     overrides
         .get(TOPIC_ENABLE)
         .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
@@ -27,20 +27,20 @@ pub(crate) fn is_tiered(overrides: &BTreeMap<String, String>) -> bool {
 
 /// The configs of a tiered topic. A negative limit is never reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct TierPolicy {
-    pub(crate) local_retention_ms: i64,
-    pub(crate) local_retention_bytes: i64,
+pub struct TierPolicy {
+    pub local_retention_ms: i64,
+    pub local_retention_bytes: i64,
     /// By how much time, and by how many bytes, the copying to remote storage may stay behind the log's end.
-    pub(crate) copy_lag_ms: i64,
-    pub(crate) copy_lag_bytes: i64,
+    pub copy_lag_ms: i64,
+    pub copy_lag_bytes: i64,
     /// While this is set, nothing is copied to remote storage, and the local retention does not apply.
-    pub(crate) is_copy_disabled: bool,
+    pub is_copy_disabled: bool,
 }
 
 impl TierPolicy {
     /// Returns `None` unless the topic is tiered. A retention that cannot be read counts as unlimited, so
     /// that it deletes nothing.
-    pub(crate) fn of(config: &KafkaConfig, overrides: &BTreeMap<String, String>) -> Option<Self> {
+    pub fn of(config: &KafkaConfig, overrides: &BTreeMap<String, String>) -> Option<Self> {
         if !is_tiered(overrides) {
             return None;
         }

@@ -1,6 +1,6 @@
 use super::*;
-use crate::config::dynamic_config::validate_change;
-use crate::config::topic_config::validate_topic_config;
+use crate::dynamic_config::validate_change;
+use crate::topic_config::validate_topic_config;
 
 fn settings(text: &str) -> BTreeMap<String, String> {
     let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));

@@ -9,19 +9,19 @@ use clap::Command;
 use super::gate::{Entrance, Site, SiteSettings, secret};
 use super::server::{self, Backend, Port, SchemaSource};
 use super::{CLIENT_ID, DEFAULT_ADDRESS, machine_name};
-use crate::cluster_client::{ClientSettings, Properties};
-use crate::common::web_port::{ListenAddress, PASSWORD_MECHANISMS};
-use crate::config::SecurityProtocol;
-use crate::config::java::jvm_options::system_property;
-use crate::io::http::TlsSource;
-use crate::io::signals::StopSignals;
-use crate::metrics;
-use crate::registry::client::RegistryClient;
-use crate::security::tls::HttpsServerTls;
-use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::files::read_text;
-use crate::tools::shell::flags::{file, switch, value};
-use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use kavka_cluster_client::{ClientSettings, Properties};
+use kavka_concepts::web_port::{ListenAddress, PASSWORD_MECHANISMS};
+use kavka_config::SecurityProtocol;
+use kavka_config::java::jvm_options::system_property;
+use kavka_io::http::TlsSource;
+use kavka_io::signals::StopSignals;
+use kavka_registry::client::RegistryClient;
+use kavka_security::tls::HttpsServerTls;
+use kavka_tools::shell::connection::broker_flags;
+use kavka_tools::shell::files::read_text;
+use kavka_tools::shell::flags::{file, switch, value};
+use kavka_tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use kavka_tools::{misuse, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "console",
@@ -107,7 +107,7 @@ async fn run(call: &Call) -> ToolResult {
         Entrance::Open | Entrance::Password(_) => say!(call, "The console is at {}", port.site.url()),
     }
     call.out.flush();
-    crate::telemetry::logging::init();
+    kavka_telemetry::logging::init();
     let backend = Backend {
         entrance,
         client,
@@ -131,8 +131,8 @@ fn bind_port(call: &Call) -> ToolResult<Port> {
         misuse!("https needs --tls-certificate and --tls-key.");
     }
     address.uses_tls = tls.is_some();
-    let listener: io::Result<TcpListener> = match metrics::bind(&address.host_and_port) {
-        Err(_) if given.is_none() => metrics::bind("localhost:0"),
+    let listener: io::Result<TcpListener> = match kavka_metrics::bind(&address.host_and_port) {
+        Err(_) if given.is_none() => kavka_metrics::bind("localhost:0"),
         bound => bound,
     };
     let cannot_bind =

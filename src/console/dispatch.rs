@@ -23,9 +23,9 @@ use super::responses;
 use super::server::Console;
 use super::view::{Frame, Page, Section, layout};
 use super::visit::Visit;
-use crate::io::clock::Clock;
-use crate::security::sasl::secrets_are_equal;
-use crate::telemetry::log_limiter::LogLimiter;
+use kavka_io::clock::Clock;
+use kavka_security::sasl::secrets_are_equal;
+use kavka_telemetry::{info, log_limiter::LogLimiter};
 
 /// The time for a page, with the wait for its permits. The HTTP server gives a response more time than this.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -293,7 +293,7 @@ fn log_change(visit: &Visit, outcome: Option<&ConsoleResult>) {
     });
     let (user, action) = (visit.session.user.as_deref(), short(&visit.here.below("")));
     let browser = visit.browser;
-    tracing::info!(user, %browser, action, outcome, "the console was asked for a change");
+    info!(user, %browser, action, outcome, "the console was asked for a change");
 }
 
 async fn form_of(request: Request, limits: &FormLimits) -> ConsoleResult<Fields> {

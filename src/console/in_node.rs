@@ -11,18 +11,19 @@ use tokio::sync::oneshot;
 use super::DEFAULT_ADDRESS;
 use super::gate::{Entrance, Site, SiteError, SiteSettings};
 use super::server::{self, Backend, CALL_TIMEOUT, OwnNode, Port, SchemaSource};
-use crate::client::{Address, Connector};
-use crate::cluster_client::ClientSettings;
-use crate::common::node_view::{NodeView, Observer};
-use crate::common::web_port::{self, ListenAddress};
-use crate::config::{ConfigError, Endpoint, KafkaConfig, authorizer_config};
-use crate::io::http::TlsSource;
-use crate::io::threads;
-use crate::metrics::{self, lower_priority};
-use crate::registry::OwnRegistry;
-use crate::registry::client::RegistryClient;
-use crate::security::acl::Authorizer;
-use crate::security::tls::HttpsServerTls;
+use kavka_client::{Address, Connector};
+use kavka_cluster_client::ClientSettings;
+use kavka_concepts::node_view::{NodeView, Observer};
+use kavka_concepts::web_port::{self, ListenAddress};
+use kavka_config::{ConfigError, Endpoint, KafkaConfig, authorizer_config};
+use kavka_io::http::TlsSource;
+use kavka_io::threads;
+use kavka_metrics::lower_priority;
+use kavka_registry::OwnRegistry;
+use kavka_registry::client::RegistryClient;
+use kavka_security::acl::Authorizer;
+use kavka_security::tls::HttpsServerTls;
+use kavka_telemetry::{info, warn};
 
 const LISTENER: &str = "kavka.console.listener";
 const BROKER_LISTENER: &str = "kavka.console.broker.listener.name";
@@ -36,7 +37,7 @@ const TLS_NAME: &str = "console";
 const TLS_PREFIX: &str = "listener.name.console.";
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ConsoleError {
+pub enum ConsoleError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     #[error("cannot serve the console on {address}: {source}")]
@@ -44,7 +45,7 @@ pub(crate) enum ConsoleError {
 }
 
 /// A console whose port is bound and whose settings are sound.
-pub(crate) struct NodeConsole {
+pub struct NodeConsole {
     port: Port,
     listener_name: String,
     entrance: Entrance,
@@ -58,7 +59,7 @@ impl NodeConsole {
     /// Returns `None` if the node is to have no console. `is_default` is true if the node was started without
     /// a config file. A broker that lacks `kavka.console.listener` then gets a console at the default
     /// address, and a failure to open that one is only logged.
-    pub(crate) fn open(config: &KafkaConfig, is_default: bool) -> Result<Option<Self>, ConsoleError> {
+    pub fn open(config: &KafkaConfig, is_default: bool) -> Result<Option<Self>, ConsoleError> {
         refuse_misspelled_keys(config)?;
         match config.original(LISTENER).map(str::trim) {
             Some("") => Ok(None),
@@ -66,7 +67,7 @@ impl NodeConsole {
             None if is_default && config.is_broker() => match Self::at(config, DEFAULT_ADDRESS) {
                 Ok(console) => Ok(Some(console)),
                 Err(error) => {
-                    tracing::info!("The node runs without its console: {error}");
+                    info!("The node runs without its console: {error}");
                     Ok(None)
                 }
             },
@@ -95,7 +96,7 @@ impl NodeConsole {
 
     /// Serves the port until the process ends. The node calls the returned observer with a view of itself
     /// once it serves its listeners, and the pages work from then on.
-    pub(crate) fn start(mut self, own_registry: Option<OwnRegistry>) -> io::Result<Observer> {
+    pub fn start(mut self, own_registry: Option<OwnRegistry>) -> io::Result<Observer> {
         let schemas = match own_registry {
             Some(registry) => Some(SchemaSource::Own {
                 registry,
@@ -136,12 +137,12 @@ impl NodeConsole {
         threads::spawn("kavka-console", move || {
             lower_priority();
             if let Err(error) = runtime.block_on(server::serve(port, backend)) {
-                tracing::warn!("The console has stopped: {error}");
+                warn!("The console has stopped: {error}");
             }
         })?;
         Ok(Box::new(move |observation| {
             let _ = sender.send(observation);
-            tracing::info!("The console is at {url}");
+            info!("The console is at {url}");
         }))
     }
 }
@@ -154,7 +155,7 @@ fn bind_port(config: &KafkaConfig, text: &str) -> Result<Port, ConsoleError> {
         address: text.to_owned(),
         source,
     };
-    let listener = metrics::bind(&address.host_and_port).map_err(cannot_bind)?;
+    let listener = kavka_metrics::bind(&address.host_and_port).map_err(cannot_bind)?;
     let tls = if address.uses_tls {
         Some(tls_of_port(config)?)
     } else {
@@ -184,7 +185,7 @@ fn warn_of_unused_key_store(config: &KafkaConfig) {
         .keys()
         .any(|key| key.starts_with(&own_store))
     {
-        tracing::warn!("{own_store}* is not used, because {LISTENER} does not begin with https://.");
+        warn!("{own_store}* is not used, because {LISTENER} does not begin with https://.");
     }
 }
 
@@ -212,7 +213,7 @@ fn refuse_misspelled_keys(config: &KafkaConfig) -> Result<(), ConfigError> {
 
 fn refuse_unless_insecure_is_allowed(config: &KafkaConfig, error: &SiteError) -> Result<(), ConfigError> {
     if config.get(ALLOW_INSECURE)? {
-        tracing::warn!("{ALLOW_INSECURE} accepts that {error}.");
+        warn!("{ALLOW_INSECURE} accepts that {error}.");
         return Ok(());
     }
     Err(ConfigError::rule(format!(

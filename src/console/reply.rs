@@ -5,10 +5,10 @@ use maud::Markup;
 
 use super::link::Link;
 use super::view::Page;
-use crate::cluster_client::ClusterError;
-use crate::protocol::ErrorCode;
-use crate::registry::client::RegistryCallError;
-use crate::tools::shell::ToolError;
+use kavka_cluster_client::ClusterError;
+use kavka_protocol::ErrorCode;
+use kavka_registry::client::RegistryCallError;
+use kavka_tools::shell::ToolError;
 
 pub(super) type ConsoleResult<T = Reply> = Result<T, Problem>;
 

@@ -24,13 +24,13 @@ use super::gate::{Entrance, Session, Sessions, Site, addresses};
 use super::history::{TRAFFIC_INTERVAL_MS, TrafficHistory};
 use super::view::layout;
 use super::{pages, responses};
-use crate::cluster_client::ClientSettings;
-use crate::common::node_view::NodeView;
-use crate::io::clock::{Clock, SystemClock};
-use crate::io::http::{ConnectionEnds, HttpServer, TlsSource};
-use crate::registry::OwnRegistry;
-use crate::registry::client::RegistryClient;
-use crate::security::acl::Authorizer;
+use kavka_cluster_client::ClientSettings;
+use kavka_concepts::node_view::NodeView;
+use kavka_io::clock::{Clock, SystemClock};
+use kavka_io::http::{ConnectionEnds, HttpServer, TlsSource};
+use kavka_registry::OwnRegistry;
+use kavka_registry::client::RegistryClient;
+use kavka_security::acl::Authorizer;
 
 /// People open the console when brokers are down, so a page waits for them less long than a command does.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(4);

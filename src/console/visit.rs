@@ -13,8 +13,8 @@ use super::link::Link;
 use super::reply::{ConsoleResult, Problem};
 use super::server::Console;
 use super::view::table::{Table, TableColumn};
-use crate::cluster_client::Cluster;
-use crate::io::http::ConnectionPulse;
+use kavka_cluster_client::Cluster;
+use kavka_io::http::ConnectionPulse;
 
 /// A broker that has just died is still named as the leader. A page gives up on it after this time, and does
 /// not wait for its successor.

@@ -1,9 +1,9 @@
 //! AllocateProducerIds: hands out each block of producer ids once. Pure.
 
 use super::state::{ControllerResult, ControllerState};
-use crate::protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, ProducerId};
-use crate::protocol::records::metadata::ProducerIdsRecord;
-use crate::protocol::{ApiError, ErrorCode};
+use kavka_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, ProducerId};
+use kavka_protocol::records::metadata::ProducerIdsRecord;
+use kavka_protocol::{ApiError, ErrorCode};
 
 pub const PRODUCER_ID_BLOCK_SIZE: i32 = 1000;
 

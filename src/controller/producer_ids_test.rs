@@ -1,7 +1,7 @@
-use crate::controller::test_support::*;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::{AllocateProducerIdsRequest, BrokerId};
-use crate::protocol::records::metadata::MetadataRecord;
+use crate::test_support::*;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::{AllocateProducerIdsRequest, BrokerId};
+use kavka_protocol::records::metadata::MetadataRecord;
 
 fn request(fixture: &Fixture, broker_id: i32) -> AllocateProducerIdsRequest {
     let mut request = AllocateProducerIdsRequest::default();

@@ -7,15 +7,15 @@ use fastrand::Rng;
 
 use super::state::{ControllerResult, ControllerState};
 use super::test_support::*;
-use crate::metadata::image_records::image_to_records;
-use crate::metadata::partition::directory_id;
-use crate::metadata::{LeaderRecoveryState, MetadataDelta, MetadataImage};
-use crate::protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
-use crate::protocol::messages::{
+use kavka_metadata::image_records::image_to_records;
+use kavka_metadata::partition::directory_id;
+use kavka_metadata::{LeaderRecoveryState, MetadataDelta, MetadataImage};
+use kavka_protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
+use kavka_protocol::messages::{
     AssignReplicasToDirsRequest, BrokerId, DeleteTopicsRequest, ElectLeadersRequest, TopicName,
 };
-use crate::raft::{CommittedBatch, VersionedRecord};
-use crate::sim::seeds::run_seeds;
+use kavka_raft::{CommittedBatch, VersionedRecord};
+use kavka_test_support::seeds::run_seeds;
 
 #[test]
 fn standbys_equal_the_active_controller_and_eligible_replicas_lead() {

@@ -12,14 +12,15 @@ use super::nodes::heartbeats::{BrokerIdAndEpoch, Heartbeats};
 use super::partitions::log_reports::LogReports;
 use super::topic_admin::colliding_names::CollidingNames;
 use super::topic_admin::placement::ControllerRandom;
-use crate::config::{KafkaConfig, dynamic_config};
-use crate::metadata::{
+use kavka_config::{KafkaConfig, dynamic_config};
+use kavka_metadata::{
     BrokerRegistration, ConfigResource, ConfigResourceType, MetadataDelta, MetadataImage, MetadataProvenance,
     MetadataVersion, ReplayError,
 };
-use crate::protocol::records::metadata::MetadataRecord;
-use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::{CommittedBatch, VersionedRecord};
+use kavka_protocol::records::metadata::MetadataRecord;
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_raft::{CommittedBatch, VersionedRecord};
+use kavka_telemetry::error;
 
 /// Kafka's limit on the records of one atomic batch.
 pub const MAX_RECORDS_PER_BATCH: usize = 10_000;
@@ -405,7 +406,7 @@ impl ControllerState {
         // them.
         if !self.config.config.is_broker() {
             for left_out in &effective.left_out {
-                tracing::error!("a stored configuration is not in force: {left_out}");
+                error!("a stored configuration is not in force: {left_out}");
             }
         }
         Arc::new(effective.config)

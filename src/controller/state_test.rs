@@ -1,8 +1,8 @@
 use super::{ControllerState, Inputs};
-use crate::controller::ControllerContext;
-use crate::controller::test_support::*;
-use crate::controller::topic_admin::colliding_names::CollidingNames;
-use crate::metadata::{MetadataImage, MetadataProvenance};
+use crate::ControllerContext;
+use crate::test_support::*;
+use crate::topic_admin::colliding_names::CollidingNames;
+use kavka_metadata::{MetadataImage, MetadataProvenance};
 
 fn write_uncommitted(fixture: &mut Fixture, name: &str) {
     let mut inputs = Inputs {
@@ -90,7 +90,7 @@ fn snapshot_replaces_the_state() {
 
 #[test]
 fn dynamic_configs_of_the_cluster_apply_and_bad_ones_do_not() {
-    use crate::protocol::records::metadata::ConfigRecord;
+    use kavka_protocol::records::metadata::ConfigRecord;
     let mut fixture = Fixture::with_brokers(1);
     let set = |value: &str| {
         let record = ConfigRecord {
@@ -125,9 +125,9 @@ fn random_histories_keep_the_indexes_true() {
                 }
                 1 => {
                     let to_remove = fixture.state.image().topics.iter().next().map(|topic| topic.id);
-                    let mut request = crate::protocol::messages::DeleteTopicsRequest::default();
+                    let mut request = kavka_protocol::messages::DeleteTopicsRequest::default();
                     let mut state =
-                        crate::protocol::messages::delete_topics_request::DeleteTopicState::default();
+                        kavka_protocol::messages::delete_topics_request::DeleteTopicState::default();
                     state.name = None;
                     state.topic_id = to_remove.unwrap_or_default();
                     request.topics.push(state);

@@ -2,6 +2,7 @@
 //!
 //! [`Fixture::run`] makes a decision, and writes and commits its records at once. The number beside a record
 //! is its version.
+#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 
@@ -9,24 +10,24 @@ use uuid::Uuid;
 
 use super::runtime::context::ControllerContext;
 use super::state::{ControllerResult, ControllerState, ControllerStateConfig, Inputs};
-use crate::config::KafkaConfig;
-use crate::metadata::PartitionRegistration;
-use crate::protocol::messages::alter_partition_reassignments_request::{
+use kavka_config::KafkaConfig;
+use kavka_metadata::PartitionRegistration;
+use kavka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use crate::protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
-use crate::protocol::messages::broker_registration_request::Feature;
-use crate::protocol::messages::create_topics_request::{
+use kavka_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
+use kavka_protocol::messages::broker_registration_request::Feature;
+use kavka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
-use crate::protocol::messages::{
+use kavka_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionRequest, BrokerHeartbeatRequest,
     BrokerHeartbeatResponse, BrokerId, BrokerRegistrationRequest, CreateTopicsRequest, CreateTopicsResponse,
     TopicName,
 };
-use crate::protocol::records::metadata::{FeatureLevelRecord, MetadataRecord};
-use crate::protocol::{ApiError, StrBytes};
-use crate::raft::VersionedRecord;
+use kavka_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord};
+use kavka_protocol::{ApiError, StrBytes};
+use kavka_raft::VersionedRecord;
 
 pub const CLUSTER_ID: &str = "test-cluster";
 
@@ -91,7 +92,7 @@ impl ControllerState {
         &mut self,
         base_offset: i64,
         records: &[VersionedRecord],
-    ) -> Result<(), crate::metadata::ReplayError> {
+    ) -> Result<(), kavka_metadata::ReplayError> {
         let prepared = self.prepare(base_offset, records)?;
         self.advance(prepared);
         Ok(())
@@ -293,7 +294,7 @@ pub fn names(records: &[VersionedRecord]) -> Vec<(&'static str, i16)> {
 
 pub fn partition_changes(
     records: &[VersionedRecord],
-) -> Vec<&crate::protocol::records::metadata::PartitionChangeRecord> {
+) -> Vec<&kavka_protocol::records::metadata::PartitionChangeRecord> {
     records
         .iter()
         .filter_map(|(record, _)| match record {
@@ -371,7 +372,7 @@ impl Fixture {
 /// The registration of a kavka broker, which is signed. Each process of a broker needs another `start`.
 pub fn kavka_registration(broker_id: i32, start: u128) -> BrokerRegistrationRequest {
     // Signing clears the lowest bit, so `start` is shifted past it.
-    let incarnation = crate::metadata::lifecycle::incarnation::signed(Uuid::from_u128(start << 1));
+    let incarnation = kavka_metadata::lifecycle::incarnation::signed(Uuid::from_u128(start << 1));
     registration(broker_id, incarnation.as_u128())
 }
 
@@ -393,7 +394,7 @@ impl Fixture {
 }
 
 impl super::ControllerService {
-    pub(crate) fn committed_image(&self) -> std::sync::Arc<crate::metadata::MetadataImage> {
+    pub fn committed_image(&self) -> std::sync::Arc<kavka_metadata::MetadataImage> {
         self.status.borrow().image.clone()
     }
 }

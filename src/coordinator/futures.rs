@@ -19,7 +19,7 @@ pub(crate) async fn without_panic<T>(work: impl Future<Output = T>) -> Option<T>
 }
 
 /// Runs the futures concurrently within the calling task, and returns their results in order.
-pub(crate) async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+pub async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     // Every wake-up polls all running futures. So they run in rounds of this size, one round after the other.
     const RUNNING_MAX: usize = 256;
     let mut results: Vec<_> = futures.iter().map(|_| None).collect();

@@ -7,7 +7,8 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::partition_for::partition_for;
-use crate::metadata::{MetadataCache, MetadataImage};
+use kavka_metadata::{MetadataCache, MetadataImage};
+use kavka_telemetry::error;
 
 pub struct CoordinatorPartitions {
     topic: &'static str,
@@ -40,7 +41,7 @@ impl CoordinatorPartitions {
         let now = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let count = *self.count.get_or_init(|| now);
         if count != now && !self.is_change_logged.swap(true, Ordering::Relaxed) {
-            tracing::error!(
+            error!(
                 topic = self.topic,
                 "the number of partitions has changed from {count} to {now}: coordinators use {count} until \
                  this node restarts, and will then not find the state that they have stored"

@@ -1,8 +1,8 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::metadata::{MetadataDelta, MetadataProvenance};
-use crate::protocol::records::metadata::{MetadataRecord, PartitionRecord, TopicRecord};
+use kavka_metadata::{MetadataDelta, MetadataProvenance};
+use kavka_protocol::records::metadata::{MetadataRecord, PartitionRecord, TopicRecord};
 
 const TOPIC: &str = "__consumer_offsets";
 

@@ -31,9 +31,9 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::config::ConfigError;
-use crate::server::ServerError;
-use crate::server::formatting::format_with_defaults;
+use kavka_config::ConfigError;
+use kavka_server::ServerError;
+use kavka_server::formatting::format_with_defaults;
 use node::{EmbeddedNode, NodePorts};
 
 /// Each node is a voter, and has a dozen threads.
@@ -104,7 +104,7 @@ impl Builder {
         let controllers: Vec<SocketAddr> = ports.iter().map(|ports| ports.controller).collect();
         let mut cluster = Cluster {
             nodes: Vec::new(),
-            cluster_id: crate::common::ids::random_uuid(),
+            cluster_id: kavka_concepts::ids::random_uuid(),
             folder,
         };
         for (id, ports) in (1..).zip(ports) {

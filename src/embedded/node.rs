@@ -10,9 +10,9 @@ use socket2::{Domain, Socket, Type};
 use tokio::sync::oneshot;
 
 use super::Error;
-use crate::config::KafkaConfig;
-use crate::metadata::MetadataCache;
-use crate::server::{self, ServerError};
+use kavka_config::KafkaConfig;
+use kavka_metadata::MetadataCache;
+use kavka_server::ServerError;
 
 /// The node's addresses, which no other program gets while this lives.
 #[derive(Debug)]
@@ -95,7 +95,7 @@ impl EmbeddedNode {
             let started = move |cache| drop(shared.set(cache));
             // If the sender is dropped, the node stops without a handover.
             let stop_request = async { stopped.await.unwrap_or_default() };
-            server::run_embedded(config, started, stop_request)
+            kavka_server::run_embedded(config, Box::new(started), Box::pin(stop_request))
         };
         let thread = std::thread::Builder::new().name(format!("kavka-node-{}", self.id()));
         self.run = Some(NodeRun {

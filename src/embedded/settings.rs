@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::Error;
 use super::node::NodePorts;
-use crate::config::KafkaConfig;
+use kavka_config::KafkaConfig;
 
 /// A user may set neither the keys of `own_settings` nor these, which are alternatives to some of them.
 const OTHER_RESERVED_KEYS: [&str; 5] = [

@@ -45,13 +45,13 @@ impl Drop for OuterPoll {
     }
 }
 
-pub(crate) struct WithAlarm<F> {
+pub struct WithAlarm<F> {
     future: Pin<Box<F>>,
     /// The timer, and whom it wakes.
     alarm: Option<(Pin<Box<Sleep>>, WakerId)>,
 }
 
-pub(crate) fn with_alarm<F: Future>(future: F) -> WithAlarm<F> {
+pub fn with_alarm<F: Future>(future: F) -> WithAlarm<F> {
     WithAlarm {
         future: Box::pin(future),
         alarm: None,
@@ -109,7 +109,7 @@ fn report_deadline(deadline: Instant, context: &Context<'_>) -> bool {
 
 /// Like `tokio::time::timeout_at`, and `None` means that the deadline came first. It uses the task's alarm if
 /// it can, and otherwise a timer of its own.
-pub(crate) fn until<F: Future>(
+pub fn until<F: Future>(
     deadline: Instant,
     mut future: Pin<&mut F>,
 ) -> impl Future<Output = Option<F::Output>> {

@@ -177,13 +177,13 @@ impl Drop for Turn<'_> {
 }
 
 /// A future whose wake-ups go through a queue.
-pub(crate) struct Queued<F> {
+pub struct Queued<F> {
     future: Pin<Box<F>>,
     task: Option<Arc<Task>>,
 }
 
 /// Uses the queue of this thread's runtime, if it has one. The result must be spawned on that runtime.
-pub(crate) fn queued<F: Future>(future: F) -> Queued<F> {
+pub fn queued<F: Future>(future: F) -> Queued<F> {
     let task = |queue| Task {
         queue,
         waker: AtomicWaker::new(),

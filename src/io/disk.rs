@@ -139,6 +139,9 @@ pub trait Disk: Send + Sync + Debug + 'static {
     }
     /// Locks a file, creating it if necessary. Returns `None` if it is locked already.
     fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>>;
+    fn is_simulated(&self) -> bool {
+        false
+    }
 }
 
 /// True if the disk or the user's quota is full, so that the same call may succeed later.

@@ -45,34 +45,34 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A port for programs takes a quarter of the descriptors that the process may open, and at most 4096.
 /// `None` means that the process has no limit.
-pub(crate) fn program_connections_max(descriptors: Option<u64>) -> usize {
+pub fn program_connections_max(descriptors: Option<u64>) -> usize {
     descriptors.map_or(u64::MAX, |all| all / 4).min(4096) as usize
 }
 
 /// The server calls this for each connection, so that certificates can be renewed.
-pub(crate) type TlsSource = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
+pub type TlsSource = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
 
 /// The two ends of a connection. Each request has them among its extensions.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ConnectionEnds {
-    pub(crate) local: SocketAddr,
-    pub(crate) peer: SocketAddr,
+pub struct ConnectionEnds {
+    pub local: SocketAddr,
+    pub peer: SocketAddr,
 }
 
 /// Keeps the connection of a long response open. Each request has one among its extensions.
 #[derive(Clone)]
-pub(crate) struct ConnectionPulse(Arc<Activity>);
+pub struct ConnectionPulse(Arc<Activity>);
 
 impl ConnectionPulse {
     /// Says that the response has advanced, which gives it as much time as a new request has.
-    pub(crate) fn beat(&self) {
+    pub fn beat(&self) {
         self.0.progress.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 /// The port and its connections close when this is dropped.
 #[derive(Debug)]
-pub(crate) struct HttpServer {
+pub struct HttpServer {
     accepting: JoinHandle<()>,
 }
 
@@ -84,7 +84,7 @@ impl Drop for HttpServer {
 
 impl HttpServer {
     /// `listener` must not block.
-    pub(crate) fn start(
+    pub fn start(
         listener: TcpListener,
         tls: Option<TlsSource>,
         routes: Router,
@@ -93,7 +93,7 @@ impl HttpServer {
         Self::spawn(listener, tls, PortSettings::new(routes, HEAD_BYTES_MAX), runtime)
     }
 
-    pub(crate) fn start_for_browsers(
+    pub fn start_for_browsers(
         listener: TcpListener,
         tls: Option<TlsSource>,
         routes: Router,
@@ -107,7 +107,7 @@ impl HttpServer {
         )
     }
 
-    pub(crate) fn start_for_programs(
+    pub fn start_for_programs(
         listener: TcpListener,
         tls: Option<TlsSource>,
         routes: Router,
@@ -178,7 +178,7 @@ async fn accept(listener: tokio::net::TcpListener, tls: Option<TlsSource>, port:
         let task = tokio::spawn(async {
             tokio::select! {
                 served = serving => if let Err(error) = served {
-                    tracing::debug!("an HTTP connection failed: {error}");
+                    tracing::debug!(target: "kavka::io::http", "an HTTP connection failed: {error}");
                 },
                 () = overdue => {}
             }

@@ -127,11 +127,7 @@ impl Load {
 
 /// Builds a runtime of `workers` threads, and starts its lookout. Without `uses_calm_queue`, the lookout
 /// still gets a queue, but no thread adopts that queue, so no task ever waits in it.
-pub(crate) fn watched_runtime(
-    builder: &mut Builder,
-    workers: usize,
-    uses_calm_queue: bool,
-) -> io::Result<Runtime> {
+pub fn watched_runtime(builder: &mut Builder, workers: usize, uses_calm_queue: bool) -> io::Result<Runtime> {
     let queue = CalmQueue::new(ROUND_MAX);
     if uses_calm_queue {
         let adopting = queue.clone();

@@ -3,7 +3,7 @@ use std::sync::mpsc;
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::io::calm_queue::queued;
+use crate::calm_queue::queued;
 
 #[test]
 fn timers_go_on_when_the_only_worker_that_was_awake_stalls() {

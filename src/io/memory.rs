@@ -6,7 +6,7 @@ use std::path::Path;
 use super::platform;
 
 /// The machine's memory, or the limit of the process's control group if that is lower.
-pub(crate) fn usable_bytes() -> u64 {
+pub fn usable_bytes() -> u64 {
     // Without that file, the process is taken to be in the root group of cgroup v2.
     let membership = platform::read_proc("self/cgroup").unwrap_or_else(|| "0::/".to_owned());
     let limits = cgroup_limits(Path::new("/sys/fs/cgroup"), &membership);

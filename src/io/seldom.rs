@@ -21,13 +21,13 @@ impl Wake for Relay {
     }
 }
 
-pub(crate) struct Seldom<'a, F> {
+pub struct Seldom<'a, F> {
     future: Pin<&'a mut F>,
     relay: Option<Arc<Relay>>,
 }
 
 impl<'a, F> Seldom<'a, F> {
-    pub(crate) fn new(future: Pin<&'a mut F>) -> Self {
+    pub fn new(future: Pin<&'a mut F>) -> Self {
         Self { future, relay: None }
     }
 }

@@ -11,10 +11,10 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// signals that it has received meanwhile.
 static KEPT: Mutex<Option<StopSignals>> = Mutex::new(None);
 
-pub(crate) struct StopSignals(Vec<Signal>);
+pub struct StopSignals(Vec<Signal>);
 
 impl StopSignals {
-    pub(crate) fn listen() -> io::Result<Self> {
+    pub fn listen() -> io::Result<Self> {
         if let Some(kept) = KEPT.lock().take() {
             return Ok(kept);
         }
@@ -37,11 +37,11 @@ impl StopSignals {
 
     /// Hands this listener to the next [`Self::listen`]. If it were dropped instead, tokio's handlers would
     /// stay installed and swallow a signal that arrives before that call.
-    pub(crate) fn keep_for_the_node(self) {
+    pub fn keep_for_the_node(self) {
         *KEPT.lock() = Some(self);
     }
 
-    pub(crate) async fn received(&mut self) {
+    pub async fn received(&mut self) {
         poll_fn(|context| {
             match self
                 .0

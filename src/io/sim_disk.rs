@@ -113,7 +113,7 @@ struct SimFileSystem {
     failed_write_backs: Vec<Inode>,
     now_ms: i64,
     writes: u64,
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     bytes_read: u64,
     syncs: u64,
     changes: u64,
@@ -377,8 +377,8 @@ impl SimDisk {
     }
 
     /// Makes the calls within these directories fail. Reads still work in one whose value is true.
-    #[cfg(test)]
-    pub(crate) fn set_broken(&self, directories: BTreeMap<PathBuf, bool>) {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn set_broken(&self, directories: BTreeMap<PathBuf, bool>) {
         self.state.lock().broken = directories;
     }
 
@@ -468,8 +468,8 @@ impl SimDisk {
     }
 
     /// The number of bytes that were read so far.
-    #[cfg(test)]
-    pub(crate) fn bytes_read(&self) -> u64 {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn bytes_read(&self) -> u64 {
         self.state.lock().bytes_read
     }
 
@@ -512,6 +512,10 @@ impl SimDisk {
 }
 
 impl Disk for SimDisk {
+    fn is_simulated(&self) -> bool {
+        true
+    }
+
     fn boot_id(&self) -> Option<String> {
         Some(format!("boot {}\n", self.state.lock().power_losses))
     }
@@ -729,7 +733,7 @@ impl DiskFile for SimFile {
         let start = usize::try_from(position).unwrap_or(usize::MAX).min(bytes.len());
         let count = buffer.len().min(bytes.len() - start);
         buffer[..count].copy_from_slice(&bytes[start..start + count]);
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         {
             state.bytes_read += count as u64;
         }

@@ -8,6 +8,7 @@
 //! | has no power | stays silent | stays silent, and is closed if it carries a frame to the next boot |
 //!
 //! A frame travels on after its sender has given up or died, so it can arrive after its own retry.
+#![allow(clippy::expect_used)]
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -25,7 +26,7 @@ thread_local! {
 }
 
 /// The number of a machine, which is also the last byte of its address.
-pub(crate) type HostId = i32;
+pub type HostId = i32;
 
 /// The client's end of a connection has the id `2n`, and the server's has `2n + 1`.
 type EndId = u64;
@@ -40,13 +41,13 @@ fn other_end(id: EndId) -> EndId {
 
 /// Gets the client's machine, a request and its response, and returns the response to send. With `None`, the
 /// connection is closed instead.
-pub(crate) type ResponseFilter = Box<dyn FnMut(HostId, &Bytes, Bytes) -> Option<Bytes> + Send>;
+pub type ResponseFilter = Box<dyn FnMut(HostId, &Bytes, Bytes) -> Option<Bytes> + Send>;
 
 /// Gets the last request that a server has read, and the response that it sends, unless its end is closed.
-pub(crate) type ResponseObserver = Box<dyn FnMut(&Bytes, &Bytes) + Send>;
+pub type ResponseObserver = Box<dyn FnMut(&Bytes, &Bytes) + Send>;
 
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Delays {
+pub struct Delays {
     /// Every packet takes 1 ms and a random part of this.
     pub jitter_ms: i64,
     /// The share of packets that take up to `LATE_MS_MAX`, as if they had to be sent again.
@@ -219,10 +220,10 @@ fn wake(waiter: &mut Option<Waker>) {
 
 /// The network as the simulation controls it. Clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct SimNetwork(Arc<Mutex<NetworkState>>);
+pub struct SimNetwork(Arc<Mutex<NetworkState>>);
 
 impl SimNetwork {
-    pub(crate) fn host(&self, id: HostId) -> SimHost {
+    pub fn host(&self, id: HostId) -> SimHost {
         SimHost {
             network: self.clone(),
             id,
@@ -230,7 +231,7 @@ impl SimNetwork {
     }
 
     /// Sets the time, and returns the machines at which packets are due.
-    pub(crate) fn advance_to(&self, now_ms: i64) -> Vec<HostId> {
+    pub fn advance_to(&self, now_ms: i64) -> Vec<HostId> {
         let mut state = self.0.lock();
         state.now_ms = now_ms;
         let due = state.travelling.iter().filter(|(_, packets)| {
@@ -241,7 +242,7 @@ impl SimNetwork {
     }
 
     /// Hands the packets that are due to the kernel of this machine.
-    pub(crate) fn deliver(&self, host: HostId) {
+    pub fn deliver(&self, host: HostId) {
         let state = &mut *self.0.lock();
         while let Some(first) = state.travelling.get_mut(&host).and_then(BTreeMap::first_entry)
             && first.key().at_ms <= state.now_ms
@@ -251,23 +252,23 @@ impl SimNetwork {
         }
     }
 
-    pub(crate) fn set_delays(&self, delays: Delays) {
+    pub fn set_delays(&self, delays: Delays) {
         self.0.lock().delays = delays;
     }
 
-    pub(crate) fn set_response_filter(&self, filter: Option<ResponseFilter>) {
+    pub fn set_response_filter(&self, filter: Option<ResponseFilter>) {
         self.0.lock().filter = filter;
     }
 
-    pub(crate) fn observe_responses(&self, observer: ResponseObserver) {
+    pub fn observe_responses(&self, observer: ResponseObserver) {
         self.0.lock().observers.push(observer);
     }
 
-    pub(crate) fn cut(&self, links: &[(HostId, HostId)]) {
+    pub fn cut(&self, links: &[(HostId, HostId)]) {
         self.0.lock().cuts.extend(links);
     }
 
-    pub(crate) fn mend(&self, links: &[(HostId, HostId)]) {
+    pub fn mend(&self, links: &[(HostId, HostId)]) {
         let mut state = self.0.lock();
         for link in links {
             if let Some(index) = state.cuts.iter().position(|cut| cut == link) {
@@ -278,7 +279,7 @@ impl SimNetwork {
     }
 
     /// Breaks the connections that `chosen` picks by their client and their server, as a firewall does.
-    pub(crate) fn reset(&self, mut chosen: impl FnMut(HostId, HostId) -> bool) {
+    pub fn reset(&self, mut chosen: impl FnMut(HostId, HostId) -> bool) {
         let mut state = self.0.lock();
         let clients = state.ends.iter().filter(|(id, _)| !is_server_end(**id));
         let clients = clients.map(|(id, end)| (*id, end.host, end.other_host));
@@ -294,7 +295,7 @@ impl SimNetwork {
     }
 
     /// Closes what the ended process of this machine has left open.
-    pub(crate) fn end_process(&self, host: HostId) {
+    pub fn end_process(&self, host: HostId) {
         let mut state = self.0.lock();
         state.ports.retain(|(owner, _), _| *owner != host);
         let ends = state.ends.iter().filter(|(_, end)| end.host == host);
@@ -304,14 +305,14 @@ impl SimNetwork {
     }
 
     /// The machine forgets its connections without telling anybody.
-    pub(crate) fn power_off(&self, host: HostId) {
+    pub fn power_off(&self, host: HostId) {
         let mut state = self.0.lock();
         state.powerless.insert(host);
         state.ends.retain(|_, end| end.host != host);
         state.drop_packets(|packet| packet.from == host);
     }
 
-    pub(crate) fn power_on(&self, host: HostId) {
+    pub fn power_on(&self, host: HostId) {
         let mut state = self.0.lock();
         state.powerless.remove(&host);
         state.release_held_packets();
@@ -320,27 +321,27 @@ impl SimNetwork {
 
 /// The network as the code on one machine sees it.
 #[derive(Clone)]
-pub(crate) struct SimHost {
+pub struct SimHost {
     network: SimNetwork,
     id: HostId,
 }
 
 impl SimHost {
     /// Sets the machine whose code runs on this thread from now on.
-    pub(crate) fn set_current(host: Option<Self>) {
+    pub fn set_current(host: Option<Self>) {
         CURRENT.set(host);
     }
 
-    pub(crate) fn current() -> Option<Self> {
+    pub fn current() -> Option<Self> {
         CURRENT.with_borrow(Clone::clone)
     }
 
     /// The addresses are on the loopback, so that even a mistake reaches no other machine.
-    pub(crate) fn ip_of(id: HostId) -> Ipv4Addr {
+    pub fn ip_of(id: HostId) -> Ipv4Addr {
         Ipv4Addr::new(127, 77, 0, id as u8)
     }
 
-    pub(crate) fn bind(&self, port: u16) -> SimListener {
+    pub fn bind(&self, port: u16) -> SimListener {
         self.network
             .0
             .lock()
@@ -353,7 +354,7 @@ impl SimHost {
     }
 
     /// `ip` is the text of an address from [`Self::ip_of`].
-    pub(crate) async fn connect(&self, ip: &str, port: u16) -> io::Result<SimStream> {
+    pub async fn connect(&self, ip: &str, port: u16) -> io::Result<SimStream> {
         let other_host = ip.parse::<Ipv4Addr>().map_err(io::Error::other)?.octets()[3].into();
         let stream = {
             let mut state = self.network.0.lock();
@@ -379,24 +380,24 @@ impl SimHost {
 }
 
 /// A bound port. It refuses connections until it listens.
-pub(crate) struct SimListener {
+pub struct SimListener {
     host: SimHost,
     port: u16,
 }
 
 impl SimListener {
-    pub(crate) fn local_address(&self) -> SocketAddr {
+    pub fn local_address(&self) -> SocketAddr {
         SocketAddr::from((SimHost::ip_of(self.host.id), self.port))
     }
 
-    pub(crate) fn listen(&self) {
+    pub fn listen(&self) {
         if let Some(port) = self.host.network.0.lock().ports.get_mut(&self.key()) {
             port.is_listening = true;
         }
     }
 
     /// Cancel-safe.
-    pub(crate) async fn accept(&self) -> SimStream {
+    pub async fn accept(&self) -> SimStream {
         poll_fn(|context| {
             let state = &mut *self.host.network.0.lock();
             let port = state.ports.get_mut(&self.key()).expect("the port is bound");
@@ -430,14 +431,14 @@ impl std::fmt::Debug for SimListener {
 }
 
 /// One end of a connection. Its frames begin with their size.
-pub(crate) struct SimStream {
+pub struct SimStream {
     network: SimNetwork,
     id: EndId,
     pub peer: SocketAddr,
 }
 
 impl SimStream {
-    pub(crate) fn send(&self, mut frame: Bytes) {
+    pub fn send(&self, mut frame: Bytes) {
         let state = &mut *self.network.0.lock();
         // Only the server's end sends responses, which the filter and the observers see.
         if is_server_end(self.id) {
@@ -459,7 +460,7 @@ impl SimStream {
     }
 
     /// Returns `None` once the other end has closed the connection. Cancel-safe.
-    pub(crate) async fn receive(&self) -> Option<Bytes> {
+    pub async fn receive(&self) -> Option<Bytes> {
         self.wait_for(|end| {
             end.last_received = end.received.pop_front()?;
             Some(end.last_received.clone())
@@ -468,18 +469,18 @@ impl SimStream {
     }
 
     /// True if a frame or the end of the connection has arrived.
-    pub(crate) fn is_readable(&self) -> bool {
+    pub fn is_readable(&self) -> bool {
         let state = self.network.0.lock();
         let end = state.ends.get(&self.id);
         end.is_none_or(|end| end.is_closed || !end.received.is_empty())
     }
 
-    pub(crate) async fn readable(&self) {
+    pub async fn readable(&self) {
         self.wait_for(|end| end.received.front().map(drop)).await;
     }
 
     /// True if the end of the connection has arrived, even behind frames that are unread.
-    pub(crate) fn is_closed(&self) -> bool {
+    pub fn is_closed(&self) -> bool {
         self.network
             .0
             .lock()
@@ -488,7 +489,7 @@ impl SimStream {
             .is_none_or(|end| end.is_closed)
     }
 
-    pub(crate) async fn closed(&self) {
+    pub async fn closed(&self) {
         self.wait_for(|_| None::<()>).await;
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Work reaches a worker through a blocking queue, which cannot wake a task. The runtime therefore calls
 //! [`SimThreads::look_for_work`] whenever it has nothing else to do.
+#![allow(clippy::expect_used)]
 
 use std::cell::RefCell;
 use std::fmt;
@@ -27,9 +28,9 @@ thread_local! {
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct SimThreads(Arc<Mutex<Vec<Arc<SimThread>>>>);
+pub struct SimThreads(Arc<Mutex<Vec<Arc<SimThread>>>>);
 
-pub(crate) struct SimThread {
+pub struct SimThread {
     name: String,
     is_job: bool,
     /// This is `None` during a turn, and once the thread has ended or was killed.
@@ -43,7 +44,7 @@ pub(crate) struct SimThread {
 
 impl SimThreads {
     /// Sets the process whose code runs on this thread from now on.
-    pub(crate) fn set_current(threads: Option<Self>) {
+    pub fn set_current(threads: Option<Self>) {
         CURRENT.set(threads);
     }
 
@@ -86,7 +87,7 @@ impl SimThreads {
     }
 
     /// Wakes the threads for which work has arrived.
-    pub(crate) fn look_for_work(&self) {
+    pub fn look_for_work(&self) {
         let mut threads = self.0.lock();
         threads.retain(|thread| !thread.is_finished());
         for thread in threads.iter().filter(|thread| !thread.has_work.load(Relaxed)) {
@@ -105,14 +106,14 @@ impl SimThreads {
     }
 
     /// Gives the threads of this name no turn before `until`.
-    pub(crate) fn stall(&self, name: &str, until: Instant) {
+    pub fn stall(&self, name: &str, until: Instant) {
         for thread in self.0.lock().iter().filter(|thread| thread.name == name) {
             *thread.stalled_until.lock() = Some(until);
         }
     }
 
     /// Drops the state of all threads, wherever they stand.
-    pub(crate) fn kill(&self) {
+    pub fn kill(&self) {
         let threads = std::mem::take(&mut *self.0.lock());
         for thread in &threads {
             drop(thread.worker.lock().take());

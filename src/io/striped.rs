@@ -15,10 +15,10 @@ struct Stripe<T>(T);
 
 /// Two threads may get the same stripe, so each stripe must still be safe to share.
 #[derive(Debug)]
-pub(crate) struct Striped<T>(Box<[Stripe<T>]>);
+pub struct Striped<T>(Box<[Stripe<T>]>);
 
 impl<T: Default> Striped<T> {
-    pub(crate) fn new(stripes: usize) -> Self {
+    pub fn new(stripes: usize) -> Self {
         Self(std::iter::repeat_with(Stripe::default).take(stripes).collect())
     }
 }
@@ -36,12 +36,12 @@ impl<T> Striped<T> {
     }
 
     /// This thread's stripe. Panics if the value was made with no stripes.
-    pub(crate) fn own(&self) -> &T {
+    pub fn own(&self) -> &T {
         &self.0[self.own_index()].0
     }
 
     /// All stripes, beginning with this thread's.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
+    pub fn iter(&self) -> impl Iterator<Item = &T> {
         let (before, from_own) = self.0.split_at(self.own_index());
         from_own.iter().chain(before).map(|stripe| &stripe.0)
     }

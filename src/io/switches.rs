@@ -4,7 +4,7 @@
 /// The rules that can be switched off. The first six keep acknowledged records when a partition changes its
 /// leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Rule {
+pub enum Rule {
     /// A broker that misses records registers as unclean.
     UncleanWithoutRecords,
     /// With an empty ISR and ELR, the replicas' logs are compared to elect a leader.
@@ -27,23 +27,23 @@ pub(crate) enum Rule {
     RefuseLateSchemas,
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 thread_local! {
     static SWITCHED_OFF: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
 }
 
 /// Applies to the calling thread. `None` switches all rules on again.
-#[cfg(test)]
-pub(crate) fn switch_off(rule: Option<Rule>) {
+#[cfg(any(test, feature = "testing"))]
+pub fn switch_off(rule: Option<Rule>) {
     SWITCHED_OFF.set(rule);
 }
 
-#[cfg(test)]
-pub(crate) fn is_off(rule: Rule) -> bool {
+#[cfg(any(test, feature = "testing"))]
+pub fn is_off(rule: Rule) -> bool {
     SWITCHED_OFF.get() == Some(rule)
 }
 
-#[cfg(not(test))]
-pub(crate) fn is_off(_: Rule) -> bool {
+#[cfg(not(any(test, feature = "testing")))]
+pub fn is_off(_: Rule) -> bool {
     false
 }

@@ -21,11 +21,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, MutexGuard};
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 use super::sim_threads::{SimThread, SimThreads};
 
 /// The body of a thread that alternates between a turn and a wait. A turn comes first.
-pub(crate) trait Worker: Send + 'static {
+pub trait Worker: Send + 'static {
     /// Does the work that is due, and returns the longest wait before the next turn. `None` ends the thread.
     fn turn(&mut self) -> Option<Duration>;
     /// Returns true as soon as work has arrived, and false after `timeout`. A real thread ignores the result,
@@ -36,42 +36,42 @@ pub(crate) trait Worker: Send + 'static {
 
 /// Dropping the handle does not end the thread.
 #[derive(Debug)]
-pub(crate) enum Thread {
+pub enum Thread {
     System(std::thread::JoinHandle<()>),
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     Simulated(std::sync::Arc<SimThread>),
 }
 
 impl Thread {
-    pub(crate) fn is_finished(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         match self {
             Self::System(thread) => thread.is_finished(),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             Self::Simulated(thread) => thread.is_finished(),
         }
     }
 
     /// Blocks until the thread has ended. A panic of the thread was reported when it happened.
-    pub(crate) fn join(self) {
+    pub fn join(self) {
         match self {
             Self::System(thread) => drop(thread.join()),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             Self::Simulated(thread) => thread.finish(),
         }
     }
 
     /// Like [`Self::join`], for a thread that needs tasks or other nodes to come to its end.
-    pub(crate) async fn ended(self) {
+    pub async fn ended(self) {
         match self {
             Self::System(thread) => drop(tokio::task::spawn_blocking(|| thread.join()).await),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             Self::Simulated(thread) => thread.ended().await,
         }
     }
 }
 
-pub(crate) fn spawn_worker(name: &str, mut worker: impl Worker) -> io::Result<Thread> {
-    #[cfg(test)]
+pub fn spawn_worker(name: &str, mut worker: impl Worker) -> io::Result<Thread> {
+    #[cfg(any(test, feature = "testing"))]
     if let Some(threads) = SimThreads::current() {
         return Ok(Thread::Simulated(threads.spawn_worker(name, Box::new(worker))));
     }
@@ -83,8 +83,8 @@ pub(crate) fn spawn_worker(name: &str, mut worker: impl Worker) -> io::Result<Th
 }
 
 /// Starts a thread for work that waits for nothing but locks and disks.
-pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<Thread> {
-    #[cfg(test)]
+pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<Thread> {
+    #[cfg(any(test, feature = "testing"))]
     if let Some(threads) = SimThreads::current() {
         return Ok(Thread::Simulated(threads.spawn(name, Box::new(work))));
     }
@@ -92,37 +92,41 @@ pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Res
     Ok(Thread::System(thread))
 }
 
-/// How many threads may share a piece of work for which `wanted` are configured.
-pub(crate) fn parallelism(wanted: usize) -> usize {
-    #[cfg(test)]
+/// True on the thread of a simulated cluster. Without the feature `testing`, it is always false.
+pub fn is_simulated() -> bool {
+    #[cfg(any(test, feature = "testing"))]
     if SimThreads::current().is_some() {
-        return 1;
+        return true;
     }
-    wanted
+    false
+}
+
+/// How many threads may share a piece of work for which `wanted` are configured.
+pub fn parallelism(wanted: usize) -> usize {
+    if is_simulated() { 1 } else { wanted }
 }
 
 /// Waits for a signal from a thread that [`spawn`] has started. It may return early.
-pub(crate) fn wait_until<T>(signal: &Condvar, guard: &mut MutexGuard<'_, T>, deadline: Instant) {
-    #[cfg(test)]
+pub fn wait_until<T>(signal: &Condvar, guard: &mut MutexGuard<'_, T>, deadline: Instant) {
+    #[cfg(any(test, feature = "testing"))]
     if let Some(threads) = SimThreads::current() {
         return MutexGuard::unlocked(guard, || threads.finish_oldest_job());
     }
     signal.wait_until(guard, deadline);
 }
 
-pub(crate) fn spawn_blocking<T: Send + 'static>(
+pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> tokio::task::JoinHandle<T> {
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     if SimThreads::current().is_some() {
         return SimThreads::spawn_blocking(work);
     }
     tokio::task::spawn_blocking(work)
 }
 
-pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
-    #[cfg(test)]
-    if SimThreads::current().is_some() {
+pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    if is_simulated() {
         return work();
     }
     tokio::task::block_in_place(work)

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::TopicPartition;
 use super::leader_epoch_cache::EpochEntry;
-use crate::common::ids::uuid_text;
+use kavka_concepts::ids::uuid_text;
 
 pub const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkpoint";
 pub const HIGH_WATERMARK_CHECKPOINT: &str = "replication-offset-checkpoint";

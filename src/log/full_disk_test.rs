@@ -10,11 +10,11 @@ use bytes::Bytes;
 
 use super::log_manager_test::{TestClock, batch, config_with, open_manager};
 use super::*;
-use crate::io::disk::{Disk, SystemDisk};
-use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::log::dirs::gap_mark::gap_mark_name;
-use crate::record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
-use crate::record::{BatchBuilder, BatchOptions, Batches, records_of};
+use crate::dirs::gap_mark::gap_mark_name;
+use kavka_io::disk::{Disk, SystemDisk};
+use kavka_io::sim_disk::{SimDisk, SimOperation};
+use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
+use kavka_record::{BatchBuilder, BatchOptions, Batches, records_of};
 
 const NOW: i64 = 1_700_000_000_000;
 
@@ -97,7 +97,7 @@ fn offsets(log: &UnifiedLog) -> Vec<i64> {
             .unwrap();
         let before = offset;
         for (header, batch) in Batches::of_bytes(&bytes).map_while(Result::ok) {
-            assert!(crate::record::crc_is_valid(&batch));
+            assert!(kavka_record::crc_is_valid(&batch));
             let records = records_of(&batch).unwrap().map(|record| record.unwrap().offset);
             found.extend(records.filter(|found| *found >= before));
             offset = header.next_offset();

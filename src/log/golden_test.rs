@@ -10,13 +10,11 @@ use serde_json::Value;
 
 use super::log_manager_test::{TestClock, kafka_config, open_manager};
 use super::*;
-use crate::io::disk::SystemDisk;
-use crate::record::{Batches, records_of};
+use kavka_io::disk::SystemDisk;
+use kavka_record::{Batches, records_of};
 
 fn golden(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/golden")
-        .join(name)
+    kavka_test_support::repository().join("tests/golden").join(name)
 }
 
 fn copy_dir(from: &Path, to: &Path) {
@@ -185,7 +183,7 @@ fn time_indexes_that_kafka_wrote_are_believed() {
                 assert!(!segment.has_unusable_indexes(), "{}", path.display());
                 let entries = segment.time_index.all().unwrap();
                 for entry in entries {
-                    let allowance = crate::record::effort::Allowance::unlimited();
+                    let allowance = kavka_record::effort::Allowance::unlimited();
                     let found =
                         segment.visit_batches_by_time(entry.timestamp, 0, &allowance, |header, batch| {
                             let found = super::unified_log::search::search_batch(

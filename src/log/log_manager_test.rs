@@ -11,11 +11,11 @@ use super::checkpoint::{
     CLEAN_SHUTDOWN, HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
 };
 use super::*;
-use crate::io::clock::Clock;
-use crate::io::disk::{Disk, SystemDisk};
-use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::io::stalling_disk::{StallingCall, StallingDisk};
-use crate::record::{BatchBuilder, BatchOptions};
+use kavka_io::clock::Clock;
+use kavka_io::disk::{Disk, SystemDisk};
+use kavka_io::sim_disk::{SimDisk, SimOperation};
+use kavka_io::stalling_disk::{StallingCall, StallingDisk};
+use kavka_record::{BatchBuilder, BatchOptions};
 
 /// A clock that stands until it is moved.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ impl Clock for TestClock {
 pub(crate) fn kafka_config(change: impl FnOnce(&mut BTreeMap<String, String>)) -> LogConfig {
     let mut overrides = BTreeMap::new();
     change(&mut overrides);
-    let node = crate::config::KafkaConfig::development_defaults().unwrap();
+    let node = kavka_config::KafkaConfig::development_defaults().unwrap();
     LogConfig::from_overrides(&node, &overrides).unwrap()
 }
 
@@ -69,15 +69,6 @@ pub(crate) fn batch(count: usize, size: usize, timestamp: i64) -> Bytes {
         builder.append(timestamp + index as i64, None, Some(&value), &[]);
     }
     builder.build().unwrap()
-}
-
-impl LogManager {
-    /// As an I/O error in it does.
-    pub(crate) fn fail_log_dir(&self, log_dir: &Path) {
-        let failed = self.dirs.iter().find(|dir| dir.path() == log_dir).unwrap();
-        let error = std::io::Error::other("gone");
-        failed.dir.fail(log_dir, "reading", error);
-    }
 }
 
 fn tp() -> TopicPartition {
@@ -324,7 +315,7 @@ fn kill_between_a_deletion_and_the_checkpoints_leaves_nothing_to_the_next_log_of
     manager.checkpoint_log_start_offsets().unwrap();
     let deleted = format!(
         "/d/{}",
-        crate::log::dirs::folder::Folder::deleted_name(&tp(), Uuid::from_u128(1))
+        crate::dirs::folder::Folder::deleted_name(&tp(), Uuid::from_u128(1))
     );
     disk.rename(&log.dir(), Path::new(&deleted)).unwrap();
     drop((log, manager));

@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use super::dirs::gap_mark::gap_mark_name;
 use super::log_manager_test::{TestClock, batch, config_with};
-use crate::config::tiering::TierPolicy;
-use crate::io::clock::Clock;
-use crate::io::disk::{Disk, OpenMode};
-use crate::io::sim_disk::SimDisk;
-use crate::log::{
+use crate::{
     AppendOrigin, FetchIsolation, LogCleanerConfig, LogConfig, LogError, LogManager, LogManagerConfig,
     TopicPartition, UnifiedLog,
 };
-use crate::record::{BatchBuilder, BatchHeader, BatchOptions};
+use kavka_config::tiering::TierPolicy;
+use kavka_io::clock::Clock;
+use kavka_io::disk::{Disk, OpenMode};
+use kavka_io::sim_disk::SimDisk;
+use kavka_record::{BatchBuilder, BatchHeader, BatchOptions};
 
 pub(super) const NOW: i64 = 1_700_000_000_000;
 

@@ -11,8 +11,8 @@ use super::unified_log::SEGMENTS_A_STEP;
 use super::{
     AppendOrigin, FetchIsolation, LogCleanerConfig, LogConfig, LogError, TopicPartition, UnifiedLog,
 };
-use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::io::stalling_disk::{StallingCall, StallingDisk};
+use kavka_io::sim_disk::{SimDisk, SimOperation};
+use kavka_io::stalling_disk::{StallingCall, StallingDisk};
 
 const SEGMENTS: i64 = SEGMENTS_A_STEP as i64 + 10;
 

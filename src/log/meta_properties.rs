@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 
-use crate::io::disk::Disk;
+use kavka_io::disk::Disk;
 
-pub use crate::common::ids::{
+pub use kavka_concepts::ids::{
     generate_directory_id, is_reserved_directory_id, parse_directory_id, uuid_text as directory_id_text,
 };
-pub use crate::common::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
+pub use kavka_concepts::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
 
 /// The folder of the metadata log.
 pub const CLUSTER_METADATA_DIR_NAME: &str = "__cluster_metadata-0";

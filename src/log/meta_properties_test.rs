@@ -1,5 +1,5 @@
 use super::*;
-use crate::io::sim_disk::SimDisk;
+use kavka_io::sim_disk::SimDisk;
 
 const GOLDEN: &str = "#\n#Sun Nov 29 17:38:48 UTC 2026\nnode.id=1\ndirectory.id=R_4kD0nNTvmfbxxnGOP9EQ\nversion=1\n\
                       cluster.id=4L6g3nShT-eMCtK--X86sw\n";
@@ -196,7 +196,7 @@ fn golden_directories_open_unchanged() {
         ("old-3.9", 1),
         ("crash", 1),
     ] {
-        let real = Path::new(env!("CARGO_MANIFEST_DIR"))
+        let real = kavka_test_support::repository()
             .join("tests/golden")
             .join(set)
             .join("data");

@@ -23,14 +23,15 @@ use super::dirs::partition_files::remove_if_exists;
 use super::dirs::reserve;
 use super::manager::LOCK_FILE;
 use super::meta_properties::CLUSTER_METADATA_DIR_NAME;
-use crate::io::disk::{Disk, DiskLock, OpenMode};
+use kavka_io::disk::{Disk, DiskLock, OpenMode};
+use kavka_telemetry::{info, warn};
 
 const SCRAP: &str = ".metadata-scrap";
 const SET_ASIDE: &str = ".metadata-log";
 const CHUNK_BYTES: usize = 1024 * 1024;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum MetadataMoveError {
+pub enum MetadataMoveError {
     #[error("Cannot move the metadata log, because of {}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
     #[error("Cannot move the metadata log, because another process has locked {}.", .0.display())]
@@ -52,7 +53,7 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> MetadataMoveError {
     }
 }
 
-pub(crate) struct MetadataMove<'a> {
+pub struct MetadataMove<'a> {
     disk: &'a dyn Disk,
     /// All directories of the node, `target` among them.
     dirs: Vec<&'a Path>,
@@ -60,14 +61,14 @@ pub(crate) struct MetadataMove<'a> {
 }
 
 impl<'a> MetadataMove<'a> {
-    pub(crate) fn new(disk: &'a dyn Disk, log_dirs: &'a [PathBuf], target: &'a Path) -> Self {
+    pub fn new(disk: &'a dyn Disk, log_dirs: &'a [PathBuf], target: &'a Path) -> Self {
         let others = log_dirs.iter().map(PathBuf::as_path).filter(|dir| *dir != target);
         let dirs = others.chain([target]).collect();
         Self { disk, dirs, target }
     }
 
     /// The directory to which the metadata log belongs now. A new node has none.
-    pub(crate) fn current_dir(&self) -> MoveResult<Option<&'a Path>> {
+    pub fn current_dir(&self) -> MoveResult<Option<&'a Path>> {
         Ok(self.find()?.map(|(dir, _)| dir))
     }
 
@@ -96,7 +97,7 @@ impl<'a> MetadataMove<'a> {
     }
 
     /// Makes the move or finishes it, if there is one. The target must be formatted.
-    pub(crate) fn run(&self) -> MoveResult {
+    pub fn run(&self) -> MoveResult {
         if !self.dirs.iter().any(|dir| self.has_work(dir)) {
             return Ok(());
         }
@@ -120,7 +121,7 @@ impl<'a> MetadataMove<'a> {
     /// Takes steps 1 to 4. `folder` is the metadata log: it lies in `dir`, or is set aside beside it already.
     fn move_to_target(&self, dir: &Path, folder: PathBuf) -> MoveResult {
         let destination = log_in(self.target);
-        tracing::info!(
+        info!(
             "Moving the metadata log from {} to {}.",
             folder.display(),
             destination.display()
@@ -166,7 +167,7 @@ impl<'a> MetadataMove<'a> {
             // The set-aside log is deleted only if `log` is its copy. The two differ if Apache Kafka has
             // started between steps 2 and 3: it then found no metadata log, and began an empty one.
             if self.lengths_in(&set_aside)? != self.lengths_in(log)? {
-                tracing::warn!(
+                warn!(
                     "An interrupted move has left a metadata log in {}, and the node has begun another since. \
                      Delete the folder if the cluster has all its topics.",
                     set_aside.display()

@@ -1,5 +1,5 @@
 use super::*;
-use crate::io::sim_disk::{SimDisk, SimOperation};
+use kavka_io::sim_disk::{SimDisk, SimOperation};
 
 const FILES: [(&str, usize); 4] = [
     ("0.log", 3000),

@@ -21,11 +21,11 @@ use bytes::Bytes;
 
 use super::log_manager_test::{TestClock, config_with, open_manager};
 use super::*;
-use crate::io::clock::Clock;
-use crate::io::disk::Disk;
-use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::record::{BatchBuilder, BatchOptions, Batches, records_of};
-use crate::sim::seeds::run_seeds;
+use kavka_io::clock::Clock;
+use kavka_io::disk::Disk;
+use kavka_io::sim_disk::{SimDisk, SimOperation};
+use kavka_record::{BatchBuilder, BatchOptions, Batches, records_of};
+use kavka_test_support::seeds::run_seeds;
 
 const NOW: i64 = 1_700_000_000_000;
 
@@ -586,7 +586,7 @@ fn bit_flip_above_the_recovery_point_ends_the_log_before_the_damaged_batch() {
         assert!(log.log_end_offset() <= model.end);
         let bytes = log.read_bytes(0, 1 << 20, FetchIsolation::LogEnd, true).unwrap();
         for (_, batch) in Batches::of_bytes(&bytes).map(Result::unwrap) {
-            assert!(crate::record::crc_is_valid(&batch));
+            assert!(kavka_record::crc_is_valid(&batch));
         }
     }
 }

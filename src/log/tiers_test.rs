@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use super::log_manager_test::config_with;
 use super::lost_data_test::{NOW, TestNode, file};
-use crate::config::tiering::TierPolicy;
-use crate::io::disk::Disk;
-use crate::io::sim_disk::SimDisk;
-use crate::log::{AppendOrigin, LogCleanerConfig, TopicPartition};
-use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
-use crate::record::{BatchBuilder, BatchOptions};
+use crate::{AppendOrigin, LogCleanerConfig, TopicPartition};
+use kavka_config::tiering::TierPolicy;
+use kavka_io::disk::Disk;
+use kavka_io::sim_disk::SimDisk;
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use kavka_record::{BatchBuilder, BatchOptions};
 
 const NOTHING_LOCAL: TierPolicy = TierPolicy {
     local_retention_ms: -1,

@@ -6,11 +6,11 @@ use bytes::Bytes;
 
 use super::log_manager_test::config_with;
 use super::lost_data_test::{NOW, TestNode, file};
-use crate::io::sim_disk::SimOperation;
-use crate::log::cleaner::manager::first_dirty_offset_of;
-use crate::log::{FetchIsolation, LogCleanerConfig, LogError};
-use crate::record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
-use crate::record::{BatchBuilder, BatchOptions, records_of};
+use crate::cleaner::manager::first_dirty_offset_of;
+use crate::{FetchIsolation, LogCleanerConfig, LogError};
+use kavka_io::sim_disk::SimOperation;
+use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
+use kavka_record::{BatchBuilder, BatchOptions, records_of};
 
 #[test]
 fn slice_that_was_made_before_a_truncation_is_refused() {

@@ -1,6 +1,6 @@
 //! The plain values that go into a log and come out of it. Pure.
 
-use crate::io::disk::FileSlice;
+use kavka_io::disk::FileSlice;
 
 /// Says who appends, which decides the checks that apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -5,10 +5,10 @@ use bytes::Bytes;
 
 use super::log_manager_test::{TestClock, batch, config_with, open_manager};
 use super::*;
-use crate::io::sim_disk::SimDisk;
-use crate::io::stalling_disk::{StallingCall, StallingDisk};
-use crate::record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
-use crate::record::{BatchBuilder, BatchOptions, Batches, records_of};
+use kavka_io::sim_disk::SimDisk;
+use kavka_io::stalling_disk::{StallingCall, StallingDisk};
+use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
+use kavka_record::{BatchBuilder, BatchOptions, Batches, records_of};
 
 const NOW: i64 = 1_700_000_000_000;
 
@@ -58,7 +58,7 @@ impl Fixture {
     }
 
     fn disk_names(&self) -> Vec<String> {
-        use crate::io::disk::Disk;
+        use kavka_io::disk::Disk;
         let names = self.disk.list(Path::new("/d/t-0")).unwrap();
         names
             .into_iter()
@@ -126,7 +126,7 @@ fn append_as_leader_assigns_offsets_and_epoch_and_stores_the_rest_as_it_came() {
         .read_bytes(3, 1 << 20, FetchIsolation::LogEnd, true)
         .unwrap();
     assert_eq!(stored[16..], sent[16..]);
-    let header = crate::record::BatchHeader::parse(&stored).unwrap();
+    let header = kavka_record::BatchHeader::parse(&stored).unwrap();
     assert_eq!((header.base_offset, header.partition_leader_epoch), (3, 5));
     assert_eq!(fixture.log.leader_epochs(), [(0, 0), (5, 3)]);
     fixture.log.check_invariants();
@@ -183,7 +183,7 @@ fn read_of_every_offset_finds_its_batch_or_the_next_where_offsets_are_missing() 
             .log
             .read_bytes(offset, 1, FetchIsolation::LogEnd, true)
             .unwrap();
-        let header = crate::record::BatchHeader::parse(&found).unwrap();
+        let header = kavka_record::BatchHeader::parse(&found).unwrap();
         assert_eq!((header.base_offset, header.last_offset()), *wanted, "{offset}");
     }
 }
@@ -635,7 +635,7 @@ fn segment_that_is_rolled_during_a_flush_is_recovered_until_its_indexes_are_dura
     for seed in 0..20 {
         let sim = Arc::new(SimDisk::new());
         let disk = Arc::new(StallingDisk::new(sim.clone()));
-        let open = |disk: Arc<dyn crate::io::disk::Disk>| {
+        let open = |disk: Arc<dyn kavka_io::disk::Disk>| {
             let manager = open_manager(disk, TestClock::at(NOW), &[PathBuf::from("/d")]);
             manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
             let config = LogConfig::default();
@@ -713,7 +713,7 @@ fn flush_that_a_roll_overtook_leaves_the_rest_to_the_flush_of_the_roll() {
 fn room_that_was_set_aside_for_a_segment_is_given_back_when_it_is_closed() {
     use std::os::unix::fs::MetadataExt;
     let dir = tempfile::tempdir().unwrap();
-    let disk = Arc::new(crate::io::disk::SystemDisk::new());
+    let disk = Arc::new(kavka_io::disk::SystemDisk::new());
     let manager = open_manager(disk, TestClock::at(NOW), &[dir.path().to_path_buf()]);
     manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
     let log = manager
@@ -749,7 +749,7 @@ fn room_that_a_killed_run_had_set_aside_is_given_back_by_the_recovery() {
     use std::os::unix::fs::MetadataExt;
     let dir = tempfile::tempdir().unwrap();
     let open = || {
-        let disk = Arc::new(crate::io::disk::SystemDisk::new());
+        let disk = Arc::new(kavka_io::disk::SystemDisk::new());
         let manager = open_manager(disk, TestClock::at(NOW), &[dir.path().to_path_buf()]);
         manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
         manager
@@ -794,7 +794,7 @@ fn batch_gets_its_offsets_and_append_time_when_it_is_appended_and_not_when_it_is
         ("message.timestamp.type", "LogAppendTime"),
         ("compression.type", "lz4"),
     ]);
-    let (log, allowance) = (&fixture.log, crate::record::effort::Allowance::unlimited());
+    let (log, allowance) = (&fixture.log, kavka_record::effort::Allowance::unlimited());
     let slow = log.validate(batch(2, 10, NOW), AppendOrigin::Client, NOW - 5, &allowance);
     fixture.append(&batch(3, 10, NOW));
     let info = log
@@ -802,7 +802,7 @@ fn batch_gets_its_offsets_and_append_time_when_it_is_appended_and_not_when_it_is
         .unwrap();
     assert_eq!((info.first_offset, info.log_append_time), (3, NOW + 1));
     let stored = log.read_bytes(3, 1 << 20, FetchIsolation::LogEnd, true).unwrap();
-    assert!(crate::record::crc_is_valid(&stored));
+    assert!(kavka_record::crc_is_valid(&stored));
     let records = records_of(&stored).unwrap().map(Result::unwrap);
     let read: Vec<_> = records.map(|record| (record.offset, record.timestamp)).collect();
     assert_eq!(read, [(3, NOW + 1), (4, NOW + 1)]);

@@ -10,25 +10,25 @@ use std::fmt;
 
 use bytes::{Bytes, BytesMut};
 
-pub use crate::log::AppendOrigin;
-use crate::log::TopicPartition;
-use crate::record::checksum::batch_crc;
-use crate::record::decompress::InflatedReader;
-use crate::record::effort::{Allowance, EffortMeter};
-use crate::record::reader::RecordReader;
-use crate::record::record::{RecordShape, record_timestamp, walk_inflated, walk_payload};
-use crate::record::record_batch::{
+pub use crate::AppendOrigin;
+use crate::TopicPartition;
+use kavka_record::checksum::batch_crc;
+use kavka_record::decompress::InflatedReader;
+use kavka_record::effort::{Allowance, EffortMeter};
+use kavka_record::reader::RecordReader;
+use kavka_record::record::{RecordShape, record_timestamp, walk_inflated, walk_payload};
+use kavka_record::record_batch::{
     COMPRESSION_CODEC_MASK, CONTROL_MASK, CRC_OFFSET, DELETE_HORIZON_MASK, TIMESTAMP_TYPE_MASK,
     TRANSACTIONAL_MASK,
 };
-use crate::record::writer::{BatchWriter, Written};
-use crate::record::{
+use kavka_record::writer::{BatchWriter, Written};
+use kavka_record::{
     BatchHeader, BatchOptions, Batches, Compression, InvalidRecord, NO_TIMESTAMP, RECORD_BATCH_OVERHEAD,
     RecordError, TimestampType, crc_is_valid,
 };
 
 /// An error names at most this many refused records. A compressed batch can hold far more.
-pub(crate) const RECORD_ERRORS_MAX: usize = 100_000;
+pub const RECORD_ERRORS_MAX: usize = 100_000;
 /// What each byte of the batch costs of an `Allowance`: for its checksum, for walking over it and for writing
 /// it.
 const WORK_PER_STORED_BYTE: u64 = 2;

@@ -7,10 +7,10 @@ use proptest::prelude::*;
 use serde_json::Value;
 
 use super::*;
-use crate::record::decompress::kept_size;
-use crate::record::record_batch::ATTRIBUTES_OFFSET;
-use crate::record::record_batch::{BASE_TIMESTAMP_OFFSET, MAX_TIMESTAMP_OFFSET};
-use crate::record::{BatchBuilder, Record, records_of, test_support};
+use kavka_record::decompress::kept_size;
+use kavka_record::record_batch::ATTRIBUTES_OFFSET;
+use kavka_record::record_batch::{BASE_TIMESTAMP_OFFSET, MAX_TIMESTAMP_OFFSET};
+use kavka_record::{BatchBuilder, Record, records_of, test_support};
 
 const NOW: i64 = 1_700_000_000_000;
 
@@ -381,9 +381,9 @@ fn bomb_of_one_record_is_walked_without_holding_it() {
     const VALUE_SIZE: usize = 1 << 30;
     let body = VALUE_SIZE as i64 + 1 + 1 + 1 + 1 + 5 + 1;
     let mut prefix = Vec::new();
-    crate::record::varint::put_varlong(&mut prefix, body);
+    kavka_record::varint::put_varlong(&mut prefix, body);
     prefix.extend_from_slice(&[0, 0, 0, 1]);
-    crate::record::varint::put_varlong(&mut prefix, VALUE_SIZE as i64);
+    kavka_record::varint::put_varlong(&mut prefix, VALUE_SIZE as i64);
     let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), 1).unwrap();
     std::io::Write::write_all(&mut encoder, &prefix).unwrap();
     for _ in 0..VALUE_SIZE >> 20 {

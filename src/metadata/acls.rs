@@ -6,8 +6,8 @@ use uuid::Uuid;
 
 use super::image::ReplayError;
 use super::shared_map::SharedMap;
-use crate::protocol::records::metadata::{AccessControlEntryRecord, RemoveAccessControlEntryRecord};
-use crate::security::acl::{AccessControlEntry, AclIndex};
+use kavka_protocol::records::metadata::{AccessControlEntryRecord, RemoveAccessControlEntryRecord};
+use kavka_security::acl::{AccessControlEntry, AclIndex};
 
 #[derive(Debug, Clone, Default)]
 pub struct AclsImage {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use super::delta::MetadataDelta;
 use super::image::{MetadataImage, MetadataProvenance, ReplayError};
-use crate::protocol::records::metadata::MetadataRecord;
-use crate::raft::CommittedBatch;
+use kavka_protocol::records::metadata::MetadataRecord;
+use kavka_raft::CommittedBatch;
 
 #[derive(Debug)]
 pub struct Publication {

@@ -1,13 +1,13 @@
 use std::sync::Arc;
 
 use super::BatchLoader;
-use crate::metadata::MetadataImage;
-use crate::protocol::StrBytes;
-use crate::protocol::records::metadata::{
+use crate::MetadataImage;
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::metadata::{
     AbortTransactionRecord, BeginTransactionRecord, EndTransactionRecord, FeatureLevelRecord, MetadataRecord,
     NoOpRecord,
 };
-use crate::raft::CommittedBatch;
+use kavka_raft::CommittedBatch;
 
 fn feature(name: &'static str, level: i16) -> MetadataRecord {
     FeatureLevelRecord {

@@ -8,11 +8,11 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use super::shared_map::SharedMap;
-use crate::protocol::StrBytes;
-use crate::protocol::records::metadata::ClientQuotaRecord;
-use crate::protocol::records::metadata::client_quota_record::EntityData;
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::metadata::ClientQuotaRecord;
+use kavka_protocol::records::metadata::client_quota_record::EntityData;
 
-pub use crate::common::client_quotas::*;
+pub use kavka_concepts::client_quotas::*;
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ClientQuotasImage {
@@ -36,7 +36,7 @@ pub fn quota_record(entity: &ClientQuotaEntity, key: &str, value: Option<f64>) -
 }
 
 /// Older releases of Kafka stored NaN, which is no limit.
-pub(crate) fn limit_in(values: Option<&Arc<BTreeMap<String, f64>>>, key: &str) -> Option<f64> {
+pub fn limit_in(values: Option<&Arc<BTreeMap<String, f64>>>, key: &str) -> Option<f64> {
     values?.get(key).copied().filter(|limit| !limit.is_nan())
 }
 
@@ -50,7 +50,7 @@ impl ClientQuotasImage {
 
     /// The entities of addresses that have a `connection_creation_rate`. They lie next to each other in the
     /// map, beginning with the default, so no other entity is visited.
-    pub(crate) fn connection_rates(&self) -> impl Iterator<Item = (&ClientQuotaEntity, f64)> {
+    pub fn connection_rates(&self) -> impl Iterator<Item = (&ClientQuotaEntity, f64)> {
         let from_first = self
             .by_entity
             .range(ClientQuotaEntity::from([(IP.to_owned(), None)])..);

@@ -8,15 +8,15 @@ use uuid::Uuid;
 use super::image::ReplayError;
 use super::metadata_version::MetadataVersion;
 use super::partition::directory_id;
-use crate::protocol::StrBytes;
-use crate::protocol::records::metadata::register_broker_record::{BrokerEndpoint, BrokerFeature};
-use crate::protocol::records::metadata::register_controller_record::{ControllerEndpoint, ControllerFeature};
-use crate::protocol::records::metadata::{
+use kavka_collections::stable_sort::{CollectByInsert, StableSort};
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::metadata::register_broker_record::{BrokerEndpoint, BrokerFeature};
+use kavka_protocol::records::metadata::register_controller_record::{ControllerEndpoint, ControllerFeature};
+use kavka_protocol::records::metadata::{
     BrokerRegistrationChangeRecord, RegisterBrokerRecord, RegisterControllerRecord,
 };
-use crate::stable_sort::{CollectByInsert, StableSort};
 
-pub use crate::common::feature_table::VersionRange;
+pub use kavka_concepts::feature_table::VersionRange;
 
 /// One advertised listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -144,7 +144,7 @@ impl BrokerRegistration {
     /// True if the broker is a kavka that reports the state of its logs, which it shows by a signature within
     /// its incarnation id. The controller compares such reports when no replica of a partition is known to
     /// have all committed records.
-    pub(crate) fn is_signed(&self) -> bool {
+    pub fn is_signed(&self) -> bool {
         super::lifecycle::incarnation::is_signed(self.incarnation_id)
     }
 

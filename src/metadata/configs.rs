@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::shared_map::SharedMap;
-use crate::protocol::records::metadata::ConfigRecord;
+use kavka_protocol::records::metadata::ConfigRecord;
 
-pub use crate::common::{ConfigResource, ConfigResourceType};
+pub use kavka_concepts::{ConfigResource, ConfigResourceType};
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ConfigsImage {
@@ -31,7 +31,7 @@ impl ConfigsImage {
     }
 
     /// The subscriptions to client metrics by name. The configs of topics and groups are not visited.
-    pub(crate) fn client_metrics(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<BTreeMap<String, String>>)> {
+    pub fn client_metrics(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<BTreeMap<String, String>>)> {
         let kind = ConfigResourceType::ClientMetrics;
         self.by_resource
             .range(ConfigResource::new(kind, "")..)

@@ -13,11 +13,11 @@ use parking_lot::Mutex;
 use super::MetadataCache;
 use super::delegation_tokens::split_principal;
 use super::scram::ScramImage;
-use crate::config::KafkaConfig;
-use crate::raft::{MetadataRecord, RaftClient, RaftError};
-use crate::security::Principal;
-use crate::security::sasl::TokenSecret;
-use crate::security::sasl::scram::{
+use kavka_config::KafkaConfig;
+use kavka_raft::{MetadataRecord, RaftClient, RaftError};
+use kavka_security::Principal;
+use kavka_security::sasl::TokenSecret;
+use kavka_security::sasl::scram::{
     CredentialStore, MIN_ITERATIONS, ScramCredential, ScramIdentity, ScramMechanism,
 };
 

@@ -3,29 +3,10 @@
 use std::sync::Arc;
 
 use super::shared_map::SharedMap;
-use crate::protocol::StrBytes;
-use crate::protocol::records::metadata::{DelegationTokenRecord, RemoveDelegationTokenRecord};
-use crate::raft::VersionedRecord;
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::metadata::{DelegationTokenRecord, RemoveDelegationTokenRecord};
 
-pub use crate::common::DelegationToken;
-
-impl DelegationToken {
-    pub fn to_record(&self, token_id: &str) -> VersionedRecord {
-        let text = |text: &str| StrBytes::from_string(text.to_owned());
-        let record = DelegationTokenRecord {
-            owner: text(&self.owner),
-            requester: text(&self.requester),
-            renewers: self.renewers.iter().map(|renewer| text(renewer)).collect(),
-            issue_timestamp: self.issue_timestamp,
-            max_timestamp: self.max_timestamp,
-            expiration_timestamp: self.expiration_timestamp,
-            token_id: text(token_id),
-            ..DelegationTokenRecord::default()
-        };
-        let record_version = 0;
-        (record.into(), record_version)
-    }
-}
+pub use kavka_concepts::DelegationToken;
 
 /// Returns the type and the name.
 pub fn split_principal(principal: &str) -> (StrBytes, StrBytes) {

@@ -13,7 +13,7 @@ use super::configs::ConfigResource;
 use super::image::{MetadataImage, MetadataProvenance, ReplayError};
 use super::partition::PartitionRegistration;
 use super::topics::TopicImage;
-use crate::protocol::records::metadata::{
+use kavka_protocol::records::metadata::{
     BrokerRegistrationChangeRecord, ClearElrRecord, MetadataRecord, PartitionChangeRecord,
     RegisterBrokerRecord, TopicRecord,
 };
@@ -112,7 +112,7 @@ impl MetadataDelta {
 
     /// True if the delta comes from a snapshot. A topic then counts as deleted only because the snapshot
     /// lacks it, and not because a record has said so.
-    pub(crate) fn is_snapshot(&self) -> bool {
+    pub fn is_snapshot(&self) -> bool {
         self.is_snapshot
     }
 

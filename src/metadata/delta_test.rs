@@ -3,10 +3,10 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::MetadataDelta;
-use crate::metadata::partition::directory_id;
-use crate::metadata::{ConfigResource, MetadataImage, MetadataProvenance, ReplayError};
-use crate::protocol::StrBytes;
-use crate::protocol::records::metadata::{
+use crate::partition::directory_id;
+use crate::{ConfigResource, MetadataImage, MetadataProvenance, ReplayError};
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::metadata::{
     BrokerRegistrationChangeRecord, ClearElrRecord, ConfigRecord, FenceBrokerRecord, MetadataRecord,
     PartitionChangeRecord, PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord, RemoveTopicRecord,
     TopicRecord, UnfenceBrokerRecord, UnregisterBrokerRecord,

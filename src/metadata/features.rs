@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 pub use super::feature_table::SUPPORTED_FEATURES;
 use super::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, KRAFT_VERSION, MetadataVersion};
-use crate::protocol::records::metadata::FeatureLevelRecord;
+use kavka_protocol::records::metadata::FeatureLevelRecord;
 
 /// All finalized features.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

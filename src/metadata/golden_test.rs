@@ -5,60 +5,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base64::Engine;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use serde_json::Value;
 
 use super::batch_loader::BatchLoader;
 use super::image_records::image_to_records;
+use super::test_support::*;
 use super::{ConfigResource, ConfigResourceType, MetadataDelta, MetadataImage, MetadataProvenance};
-use crate::protocol::records::metadata::MetadataRecord;
-use crate::raft::CommittedBatch;
-use crate::record::{Batches, records_of};
-
-fn golden() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden")
-}
-
-fn metadata_dir(folder: &str) -> PathBuf {
-    golden().join(folder).join("data/__cluster_metadata-0")
-}
-
-/// All batches of a log segment or checkpoint, control batches with no records.
-fn batches_of(path: &Path) -> Vec<CommittedBatch> {
-    let bytes = Bytes::from(std::fs::read(path).unwrap());
-    let mut batches = Vec::new();
-    let mut position = 0;
-    for batch in Batches::new(&bytes) {
-        let (header, slice) = batch.unwrap();
-        let batch = bytes.slice(position..position + slice.len());
-        position += slice.len();
-        let records = if header.is_control() {
-            Vec::new()
-        } else {
-            records_of(&batch)
-                .unwrap()
-                .map(|record| {
-                    MetadataRecord::decode_framed(record.unwrap().value.unwrap())
-                        .unwrap()
-                        .0
-                })
-                .collect()
-        };
-        batches.push(CommittedBatch {
-            base_offset: header.base_offset,
-            last_offset: header.last_offset(),
-            epoch: header.partition_leader_epoch,
-            append_timestamp: header.max_timestamp,
-            size_in_bytes: slice.len(),
-            records,
-        });
-    }
-    batches
-}
-
-fn log_of(folder: &str) -> Vec<CommittedBatch> {
-    batches_of(&metadata_dir(folder).join("00000000000000000000.log"))
-}
+use kavka_protocol::records::metadata::MetadataRecord;
+use kavka_record::{Batches, records_of};
 
 /// Checkpoints but the first, with their end offset and epoch.
 fn checkpoints_of(folder: &str) -> Vec<(i64, i32, PathBuf)> {
@@ -78,21 +33,6 @@ fn checkpoints_of(folder: &str) -> Vec<(i64, i32, PathBuf)> {
     checkpoints
 }
 
-fn replay(loader: &mut BatchLoader, batches: &[CommittedBatch]) {
-    for batch in batches {
-        let (mut ready, mut faults) = (Vec::new(), Vec::new());
-        loader.load_batch(batch, &mut ready, &mut faults);
-        assert!(faults.is_empty(), "{faults:?}");
-        loader.flush();
-    }
-}
-
-fn image_of(folder: &str) -> Arc<MetadataImage> {
-    let mut loader = BatchLoader::new(Arc::new(MetadataImage::empty()));
-    replay(&mut loader, &log_of(folder));
-    loader.image().clone()
-}
-
 fn image_before(folder: &str, end_offset: i64) -> Arc<MetadataImage> {
     let mut loader = BatchLoader::new(Arc::new(MetadataImage::empty()));
     let batches: Vec<_> = log_of(folder)
@@ -101,46 +41,6 @@ fn image_before(folder: &str, end_offset: i64) -> Arc<MetadataImage> {
         .collect();
     replay(&mut loader, &batches);
     loader.image().clone()
-}
-
-/// Lists whose order is that of a Java hash map, sorted.
-fn canonical(record: MetadataRecord) -> MetadataRecord {
-    match record {
-        MetadataRecord::RegisterBroker(mut record) => {
-            record.features.sort_by(|left, right| left.name.cmp(&right.name));
-            record
-                .end_points
-                .sort_by(|left, right| left.name.cmp(&right.name));
-            record.into()
-        }
-        MetadataRecord::RegisterController(mut record) => {
-            record.features.sort_by(|left, right| left.name.cmp(&right.name));
-            record
-                .end_points
-                .sort_by(|left, right| left.name.cmp(&right.name));
-            record.into()
-        }
-        MetadataRecord::ClientQuota(mut record) => {
-            record
-                .entity
-                .sort_by(|left, right| left.entity_type.cmp(&right.entity_type));
-            record.into()
-        }
-        other => other,
-    }
-}
-
-fn framed(records: impl Iterator<Item = (MetadataRecord, i16)>) -> Vec<String> {
-    let mut all: Vec<String> = records
-        .map(|(record, version)| {
-            let record = canonical(record);
-            let mut bytes = BytesMut::new();
-            record.encode_framed(version, &mut bytes).unwrap();
-            format!("{} {} {:02x?}", record.name(), version, &bytes[..])
-        })
-        .collect();
-    all.sort();
-    all
 }
 
 fn kinds(records: impl Iterator<Item = MetadataRecord>) -> Vec<&'static str> {
@@ -165,15 +65,6 @@ fn records_of_checkpoint(path: &Path) -> Vec<(MetadataRecord, i16)> {
     }
     all
 }
-
-const FOLDERS: [&str; 6] = [
-    "single",
-    "cluster3/node-1",
-    "cluster3/node-2",
-    "cluster3/node-3",
-    "crash",
-    "old-3.9",
-];
 
 #[test]
 fn every_golden_log_replays_without_a_fault() {
@@ -249,27 +140,6 @@ fn checkpoint_and_the_log_after_it_make_the_image_of_the_whole_log() {
             }
         }
     }
-}
-
-/// Part by part, so that a difference can be read. Brokers apart: their lists have a hash map's order.
-fn assert_same(left: &MetadataImage, right: &MetadataImage, what: &str) {
-    assert_eq!(left.features, right.features, "{what}");
-    assert_eq!(left.topics, right.topics, "{what}");
-    assert_eq!(left.configs, right.configs, "{what}");
-    assert_eq!(left.client_quotas, right.client_quotas, "{what}");
-    assert_eq!(left.producer_ids, right.producer_ids, "{what}");
-    assert_eq!(left.acls, right.acls, "{what}");
-    assert_eq!(left.scram, right.scram, "{what}");
-    assert_eq!(left.delegation_tokens, right.delegation_tokens, "{what}");
-    let framed_cluster = |image: &MetadataImage| {
-        framed(image_to_records(image).filter(|(record, _)| {
-            matches!(
-                record,
-                MetadataRecord::RegisterBroker(_) | MetadataRecord::RegisterController(_)
-            )
-        }))
-    };
-    assert_eq!(framed_cluster(left), framed_cluster(right), "{what}");
 }
 
 fn answers(file: &str) -> Value {
@@ -371,29 +241,6 @@ fn image_of_a_cluster_has_the_topics_that_the_brokers_named() {
         assert_topics(
             &image_of(node),
             &answers("cluster3/known/answers-3-broker-3-back.json"),
-        );
-    }
-}
-
-#[test]
-fn shard_makes_the_same_image_as_the_loader() {
-    use crate::controller::state::{ControllerState, ControllerStateConfig};
-    for folder in FOLDERS {
-        let mut state = ControllerState::new(ControllerStateConfig {
-            config: Arc::new(crate::config::KafkaConfig::development_defaults().unwrap()),
-            cluster_id: "any".to_owned(),
-            own_broker_incarnation: None,
-        });
-        for batch in log_of(folder) {
-            state.replay_committed(&[batch]).unwrap();
-        }
-        let image = image_of(folder);
-        assert_same(state.image(), &image, folder);
-        assert_eq!(state.committed_offset(), image.offset());
-        assert_eq!(
-            state.colliding_names(),
-            &crate::controller::topic_admin::colliding_names::CollidingNames::of(&image),
-            "{folder}"
         );
     }
 }

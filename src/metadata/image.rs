@@ -16,7 +16,7 @@ use super::features::FeaturesImage;
 use super::producer_ids::ProducerIdsImage;
 use super::scram::ScramImage;
 use super::topics::TopicsImage;
-use crate::raft::SnapshotContents;
+use kavka_raft::SnapshotContents;
 
 /// The position in the log at which an image ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 //!
 //! Pure. Everything in the image is written, including the parts that kavka does not act on.
 
-use crate::protocol::StrBytes;
-use crate::protocol::records::metadata::{
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::metadata::{
     AccessControlEntryRecord, ConfigRecord, FeatureLevelRecord, ProducerIdsRecord, TopicRecord,
     UserScramCredentialRecord,
 };
@@ -18,7 +18,7 @@ use super::image::MetadataImage;
 use super::metadata_version::MetadataVersion;
 use super::scram::ScramImage;
 use super::topics::TopicsImage;
-pub use crate::raft::VersionedRecord;
+pub use kavka_raft::VersionedRecord;
 
 /// A `VersionedRecord` is a record and the version in which it is encoded. Most records have this one.
 const FIRST_VERSION: i16 = 0;

@@ -1,5 +1,5 @@
 use super::image_to_records;
-use crate::metadata::MetadataImage;
+use crate::MetadataImage;
 
 #[test]
 fn empty_image_has_no_records() {

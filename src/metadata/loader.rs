@@ -19,12 +19,13 @@ use super::image::{MetadataImage, MetadataProvenance};
 use super::image_records::image_to_records;
 use super::partition::NO_LEADER;
 use super::publisher::MetadataPublisher;
-use crate::io::clock::Clock;
-use crate::io::threads::{self, Thread, Worker};
-use crate::raft::{
+use kavka_io::clock::Clock;
+use kavka_io::threads::{self, Thread, Worker};
+use kavka_raft::{
     CommittedBatch, LeaderAndEpoch, OffsetAndEpoch, RaftClient, RaftError, RaftListener, SnapshotContents,
     VersionedRecord,
 };
+use kavka_telemetry::{debug, error, info};
 
 /// Raft never fills the queue, because it watches [`RaftListener::backlog`].
 const QUEUE_LENGTH: usize = 1024;
@@ -225,7 +226,7 @@ impl LoaderThread {
         }
         if let Some(write) = self.worker.take_due_snapshot() {
             self.snapshot = threads::spawn("metadata-snapshot", write)
-                .inspect_err(|error| tracing::error!("metadata: cannot start a snapshot: {error}"))
+                .inspect_err(|error| error!("metadata: cannot start a snapshot: {error}"))
                 .ok();
         }
     }
@@ -330,7 +331,7 @@ impl LoaderWorker {
         self.snapshots_off = true;
         if !self.has_failed {
             self.has_failed = true;
-            tracing::error!("metadata: {reason}");
+            error!("metadata: {reason}");
             (self.config.on_fatal)(reason);
         }
     }
@@ -341,7 +342,7 @@ impl LoaderWorker {
             self.fail(reason);
         } else {
             self.snapshots_off = true;
-            tracing::error!("metadata: {reason}; no snapshots are made any more");
+            error!("metadata: {reason}; no snapshots are made any more");
         }
     }
 
@@ -356,7 +357,7 @@ impl LoaderWorker {
         let last_committed_offset = high_watermark - 1;
         let offset = self.batches.image().offset();
         if offset >= last_committed_offset && self.batches.has_seen_record() {
-            tracing::debug!(offset, high_watermark, "metadata: caught up with the quorum");
+            debug!(offset, high_watermark, "metadata: caught up with the quorum");
             self.catching_up = false;
         }
     }
@@ -457,7 +458,7 @@ impl LoaderWorker {
     fn publish_first_delta(&mut self, image: &Arc<MetadataImage>) {
         let delta = MetadataDelta::from_nothing_to(image);
         for publisher in std::mem::take(&mut self.waiting) {
-            tracing::debug!(
+            debug!(
                 publisher = publisher.name(),
                 offset = image.offset(),
                 "metadata: first publication"
@@ -507,9 +508,9 @@ fn write_snapshot(raft: &dyn LoaderLog, image: &MetadataImage) {
     let id = OffsetAndEpoch::new(end_offset, provenance.last_contained_epoch);
     let mut records = image_to_records(image);
     match raft.create_snapshot(id, provenance.last_contained_log_time_ms, &mut records) {
-        Ok(true) => tracing::info!("metadata: wrote snapshot {id}"),
-        Ok(false) => tracing::debug!("metadata: snapshot {id} is there already or too old"),
-        Err(error) => tracing::error!("metadata: snapshot {id} failed: {error}"),
+        Ok(true) => info!("metadata: wrote snapshot {id}"),
+        Ok(false) => debug!("metadata: snapshot {id} is there already or too old"),
+        Err(error) => error!("metadata: snapshot {id} failed: {error}"),
     }
 }
 

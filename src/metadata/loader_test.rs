@@ -3,13 +3,13 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use super::{LoaderLog, MetadataLoader, MetadataLoaderConfig};
-use crate::io::clock::SystemClock;
-use crate::metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
-use crate::protocol::StrBytes;
-use crate::protocol::records::metadata::{
+use crate::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_io::clock::SystemClock;
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::metadata::{
     BeginTransactionRecord, EndTransactionRecord, FeatureLevelRecord, MetadataRecord, NoOpRecord,
 };
-use crate::raft::{
+use kavka_raft::{
     CommittedBatch, LeaderAndEpoch, OffsetAndEpoch, RaftError, RaftListener, SnapshotContents,
     VersionedRecord,
 };

@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::image::ReplayError;
 use super::metadata_version::MetadataVersion;
-use crate::protocol::records::metadata::{PartitionChangeRecord, PartitionRecord};
+use kavka_protocol::records::metadata::{PartitionChangeRecord, PartitionRecord};
 
 pub const NO_LEADER: i32 = -1;
 /// In a PartitionChange record: the leader stays.
@@ -81,7 +81,7 @@ impl PartitionRegistration {
     ///
     /// With the ELR feature, `last_known_elr` holds that broker. Without it, the broker stays in the ISR as
     /// its sole member. The ISR counts first, as `last_known_elr` may be left from a time with the feature.
-    pub(crate) fn last_leader(&self) -> Option<i32> {
+    pub fn last_leader(&self) -> Option<i32> {
         if self.has_leader() {
             return None;
         }
@@ -97,7 +97,7 @@ impl PartitionRegistration {
     ///
     /// Without the ELR feature, the last leader stays in the ISR. The state `Recovering` then marks that it
     /// may have lost records.
-    pub(crate) fn needs_comparison(&self) -> bool {
+    pub fn needs_comparison(&self) -> bool {
         let is_isr_trusted =
             !self.isr.is_empty() && self.leader_recovery_state == LeaderRecoveryState::Recovered;
         !self.has_leader() && self.elr.is_empty() && !is_isr_trusted

@@ -1,7 +1,7 @@
 //! The next block of producer ids. Pure.
 
 use super::image::ReplayError;
-use crate::protocol::records::metadata::ProducerIdsRecord;
+use kavka_protocol::records::metadata::ProducerIdsRecord;
 
 /// Where the next block of producer ids starts; -1 before the first block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::shared_map::SharedMap;
-use crate::protocol::records::metadata::{RemoveUserScramCredentialRecord, UserScramCredentialRecord};
-use crate::security::sasl::scram::{ScramCredential, ScramMechanism};
+use kavka_protocol::records::metadata::{RemoveUserScramCredentialRecord, UserScramCredentialRecord};
+use kavka_security::sasl::scram::{ScramCredential, ScramMechanism};
 
 /// Credentials by mechanism number and user.
 #[derive(Debug, Clone, PartialEq, Default)]

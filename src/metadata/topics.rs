@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::image::ReplayError;
 use super::partition::PartitionRegistration;
 use super::shared_map::SharedMap;
-use crate::stable_sort::StableSort;
+use kavka_collections::stable_sort::StableSort;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicImage {
@@ -49,7 +49,7 @@ impl TopicsImage {
     }
 
     /// Returns `None` if the partition does not exist, and `NO_LEADER` if it has no leader.
-    pub(crate) fn leader_of(&self, topic: &str, partition: i32) -> Option<i32> {
+    pub fn leader_of(&self, topic: &str, partition: i32) -> Option<i32> {
         Some(self.by_name(topic)?.partitions.get(&partition)?.leader)
     }
 
@@ -82,7 +82,7 @@ impl TopicsImage {
 }
 
 impl TopicsImage {
-    pub(crate) fn has_leaderships(&self, broker_id: i32) -> bool {
+    pub fn has_leaderships(&self, broker_id: i32) -> bool {
         self.leaderships.contains_key(&broker_id)
     }
 

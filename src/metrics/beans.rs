@@ -22,14 +22,14 @@ const RATES: [&str; 4] = ["MeanRate", "OneMinuteRate", "FiveMinuteRate", "Fiftee
 const QUOTA_TYPES: [&str; 4] = ["Produce", "Fetch", "Request", "ControllerMutation"];
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum AttributeValue {
+pub enum AttributeValue {
     Whole(f64),
     Real(f64),
     Text(String),
 }
 
 impl AttributeValue {
-    pub(crate) fn number(&self) -> Option<f64> {
+    pub fn number(&self) -> Option<f64> {
         match self {
             Self::Whole(number) | Self::Real(number) => Some(*number),
             Self::Text(_) => None,
@@ -49,7 +49,7 @@ impl fmt::Display for AttributeValue {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Attribute<'a> {
+pub struct Attribute<'a> {
     /// Such as `kafka.log:type=Log,name=Size,topic=t,partition=0`.
     pub object_name: &'a str,
     pub name: &'a str,
@@ -66,7 +66,7 @@ struct StoredAttribute {
 
 /// The attributes of one page. The names share one string, because a page may have a million of them.
 #[derive(Debug)]
-pub(crate) struct Beans {
+pub struct Beans {
     names: String,
     attributes: Vec<StoredAttribute>,
     now: Instant,
@@ -77,13 +77,13 @@ pub(crate) struct Beans {
 
 /// What one page leaves to the next.
 #[derive(Debug)]
-pub(crate) struct MeterHistory {
+pub struct MeterHistory {
     time: Instant,
     meters: HashMap<String, Rates>,
 }
 
 impl MeterHistory {
-    pub(crate) fn new(now: Instant) -> Self {
+    pub fn new(now: Instant) -> Self {
         Self {
             time: now,
             meters: HashMap::new(),
@@ -103,14 +103,14 @@ impl Beans {
     }
 
     /// Meters that this page lacks are forgotten.
-    pub(crate) fn into_history(self) -> MeterHistory {
+    pub fn into_history(self) -> MeterHistory {
         MeterHistory {
             time: self.now,
             meters: self.meters,
         }
     }
 
-    pub(crate) fn attributes(&self) -> impl Iterator<Item = Attribute<'_>> {
+    pub fn attributes(&self) -> impl Iterator<Item = Attribute<'_>> {
         self.attributes.iter().map(|stored| Attribute {
             object_name: &self.names[stored.object_name.clone()],
             name: &self.names[stored.name.clone()],

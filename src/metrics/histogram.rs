@@ -64,11 +64,11 @@ struct WindowStarts {
 
 /// All that a histogram had counted at one moment.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Distribution(Vec<u64>);
+pub struct Distribution(Vec<u64>);
 
 impl Distribution {
     /// A quantile of what was counted after `earlier`, in milliseconds, or `None` if that is nothing.
-    pub(crate) fn quantile_ms_since(&self, earlier: &Self, share: f64) -> Option<f64> {
+    pub fn quantile_ms_since(&self, earlier: &Self, share: f64) -> Option<f64> {
         let mut counts = self.0.clone();
         for (count, before) in counts.iter_mut().zip(&earlier.0) {
             *count = count.saturating_sub(*before);
@@ -96,7 +96,7 @@ impl Histogram {
     }
 
     /// Moves all that `other` has counted here.
-    pub(crate) fn take_over(&self, other: &Self) {
+    pub fn take_over(&self, other: &Self) {
         move_counts(&other.counts, &self.counts);
     }
 
@@ -107,7 +107,7 @@ impl Histogram {
             .sum()
     }
 
-    pub(crate) fn distribution(&self) -> Distribution {
+    pub fn distribution(&self) -> Distribution {
         Distribution(
             self.counts
                 .iter()
@@ -158,7 +158,7 @@ impl Histogram {
 }
 
 /// Moves each count of `from` to the same index of `to`. What is counted meanwhile is not lost.
-pub(crate) fn move_counts(from: &[AtomicU64], to: &[AtomicU64]) {
+pub fn move_counts(from: &[AtomicU64], to: &[AtomicU64]) {
     for (from, to) in from.iter().zip(to) {
         if from.load(Ordering::Relaxed) > 0 {
             to.fetch_add(from.swap(0, Ordering::Relaxed), Ordering::Relaxed);

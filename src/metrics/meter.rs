@@ -3,14 +3,14 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 #[derive(Debug, Default)]
-pub(crate) struct Meter(AtomicU64);
+pub struct Meter(AtomicU64);
 
 impl Meter {
-    pub(crate) fn add(&self, count: usize) {
+    pub fn add(&self, count: usize) {
         self.0.fetch_add(count as u64, Ordering::Relaxed);
     }
 
-    pub(crate) fn total(&self) -> f64 {
+    pub fn total(&self) -> f64 {
         self.0.load(Ordering::Relaxed) as f64
     }
 }

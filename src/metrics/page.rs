@@ -45,7 +45,7 @@ impl Page {
     }
 
     /// False if the page is made for the rules of a JMX agent.
-    pub(crate) fn is_own(&self) -> bool {
+    pub fn is_own(&self) -> bool {
         self.beans.is_none()
     }
 
@@ -69,12 +69,12 @@ impl Page {
     }
 
     /// Writes a gauge that has no further keys.
-    pub(crate) fn value(&mut self, mbean: MBean<'_>, value: f64) {
+    pub fn value(&mut self, mbean: MBean<'_>, value: f64) {
         self.gauge(mbean, [(&[][..], value)]);
     }
 
     /// Writes a gauge whose value is a text. On the own page the text becomes a label, and the value is 1.
-    pub(crate) fn text_value(&mut self, mbean: MBean<'_>, label: &str, text: &str) {
+    pub fn text_value(&mut self, mbean: MBean<'_>, label: &str, text: &str) {
         match &mut self.beans {
             Some(beans) => beans.add_value(mbean, &[], AttributeValue::Text(text.to_owned())),
             None => self.gauge(mbean, [(&[(label, text)][..], 1.0)]),
@@ -97,7 +97,7 @@ impl Page {
         self.write(mbean, &suffix, "counter", samples);
     }
 
-    pub(crate) fn histogram<'a>(
+    pub fn histogram<'a>(
         &mut self,
         mbean: MBean<'_>,
         samples: impl IntoIterator<Item = (Keys<'a>, &'a Histogram)>,
@@ -155,7 +155,7 @@ impl Page {
     }
 
     /// For metrics that are no MBeans. The caller must write whole lines, under names of its own.
-    pub(crate) fn text_mut(&mut self) -> &mut String {
+    pub fn text_mut(&mut self) -> &mut String {
         &mut self.text
     }
 

@@ -7,7 +7,7 @@ use rustix::process::{Resource, getrlimit};
 
 use super::Page;
 use super::text::push_metric;
-use crate::io::platform::{open_descriptors, read_proc};
+use kavka_io::platform::{open_descriptors, read_proc};
 
 // The numbers that proc(5) gives to the fields of `/proc/self/stat`, counted from 1.
 const FIRST_AFTER_NAME: usize = 3;
@@ -19,7 +19,7 @@ const VIRTUAL_BYTES: usize = 23;
 const RESIDENT_PAGES: usize = 24;
 
 /// `server_type` is the type of the MBeans under which Kafka shows the disk's traffic for this node's role.
-pub(crate) fn collect_metrics(server_type: &str, page: &mut Page) {
+pub fn collect_metrics(server_type: &str, page: &mut Page) {
     collect_process_metrics(page);
     collect_disk_traffic(server_type, page);
 }

@@ -49,7 +49,7 @@ impl Rates {
 
 /// For a gauge whose value is a rate. The count must be 0 when this is created.
 #[derive(Debug)]
-pub(crate) struct RecentRate(Mutex<Rates>);
+pub struct RecentRate(Mutex<Rates>);
 
 impl Default for RecentRate {
     fn default() -> Self {
@@ -59,7 +59,7 @@ impl Default for RecentRate {
 
 impl RecentRate {
     /// Events per second, over about the last minute. `count` is the total so far.
-    pub(crate) fn of(&self, count: f64) -> f64 {
+    pub fn of(&self, count: f64) -> f64 {
         let [_mean, one_minute, ..] = self.0.lock().update(count, Instant::now());
         one_minute
     }

@@ -17,11 +17,11 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::Registry;
-use crate::io::http::HttpServer;
-use crate::io::threads;
+use kavka_io::http::HttpServer;
+use kavka_io::threads;
 
 /// The most pages that one port makes at the same time.
-pub(crate) const PAGES_MAX: usize = 4;
+pub const PAGES_MAX: usize = 4;
 /// The nice value of `lower_priority`. On a busy processor such a thread still gets a tenth of the time, so
 /// even an overloaded node shows its metrics.
 const NICENESS: i32 = 10;
@@ -57,21 +57,21 @@ impl MetricsServer {
 
 /// Lets the calling thread give way to those that serve requests, for the rest of its life. A page's
 /// collector calls this once it is past the locks that requests need. A failure is ignored.
-pub(crate) fn lower_priority() {
-    crate::io::platform::lower_thread_priority(NICENESS);
+pub fn lower_priority() {
+    kavka_io::platform::lower_thread_priority(NICENESS);
 }
 
 /// Runs a bounded number of jobs, each on a new thread, so that it may call [`lower_priority`].
 #[derive(Clone)]
-pub(crate) struct QuietThreads(Arc<Semaphore>);
+pub struct QuietThreads(Arc<Semaphore>);
 
 impl QuietThreads {
-    pub(crate) fn new(threads_max: usize) -> Self {
+    pub fn new(threads_max: usize) -> Self {
         Self(Arc::new(Semaphore::new(threads_max)))
     }
 
     /// Returns `None` if no thread can be started, or if the job panics.
-    pub(crate) async fn run<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    pub async fn run<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         let permit = self.0.clone().acquire_owned().await.ok()?;
         let (sender, outcome) = oneshot::channel();
         // The thread holds the permit, because it goes on even if the caller is dropped.
@@ -84,7 +84,7 @@ impl QuietThreads {
     }
 
     /// Answers a request that has these headers with the page that `make` returns.
-    pub(crate) async fn respond(
+    pub async fn respond(
         &self,
         headers: &HeaderMap,
         make: impl FnOnce() -> String + Send + 'static,

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 /// Writes the two lines that come before the samples of a metric.
-pub(crate) fn push_head(text: &mut String, name: &str, metric_type: &str, help: &str) {
+pub fn push_head(text: &mut String, name: &str, metric_type: &str, help: &str) {
     let help = help.replace('\\', "\\\\").replace('\n', "\\n");
     text.extend([
         "# HELP ",
@@ -19,7 +19,7 @@ pub(crate) fn push_head(text: &mut String, name: &str, metric_type: &str, help: 
 }
 
 /// Writes a whole metric that has one sample and no labels.
-pub(crate) fn push_metric(text: &mut String, name: &str, help: &str, value: f64) {
+pub fn push_metric(text: &mut String, name: &str, help: &str, value: f64) {
     let metric_type = if name.ends_with("_total") {
         "counter"
     } else {
@@ -31,7 +31,7 @@ pub(crate) fn push_metric(text: &mut String, name: &str, help: &str, value: f64)
 }
 
 /// Writes `name="value"`.
-pub(crate) fn push_label(text: &mut String, name: &str, value: &str) {
+pub fn push_label(text: &mut String, name: &str, value: &str) {
     let legal = |letter: char| {
         if letter.is_ascii_alphanumeric() {
             letter

@@ -13,10 +13,11 @@ use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 
-use crate::config::listeners::{MAX_CONNECTION_CREATION_RATE, MAX_CONNECTIONS};
-use crate::config::{KafkaConfig, ListenerSettings};
-use crate::io::clock::Clock;
-use crate::quota::{ConnectionRates, QuotaWindow};
+use kavka_config::listeners::{MAX_CONNECTION_CREATION_RATE, MAX_CONNECTIONS};
+use kavka_config::{KafkaConfig, ListenerSettings};
+use kavka_io::clock::Clock;
+use kavka_quota::{ConnectionRates, QuotaWindow};
+use kavka_telemetry::debug;
 
 /// A refused connection is closed after a delay. Only this many wait for that at a time, because each holds a
 /// descriptor. Further ones are closed at once.
@@ -110,7 +111,7 @@ impl AcceptLimits {
         let Err(close_delay_ms) = admitted else {
             return Some(stream);
         };
-        tracing::debug!("a connection from {address} is above its connection_creation_rate and is closed");
+        debug!("a connection from {address} is above its connection_creation_rate and is closed");
         // The delay keeps the client from connecting again at once.
         if let Ok(permit) = self.delayed_closes.clone().try_acquire_owned() {
             tokio::spawn(async move {

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::api::ResponsePart;
-use crate::io::disk::FileSlice;
+use kavka_api::ResponsePart;
+use kavka_io::disk::FileSlice;
 
 /// One device may hold this many threads of the pool. Readers of other devices do not wait for it.
 const READERS_MAX: usize = 16;

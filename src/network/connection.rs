@@ -31,12 +31,13 @@ use super::peer_watch::PeerWatch;
 use super::pending::{InFlightLimits, PendingAnswers};
 use super::request_metrics::{RequestMetrics, TimedRequest};
 use super::sendfile::write_frame;
-use crate::api::reply::EncodeError;
-use crate::api::{Answer, ConnectionContext, LastContext, RequestError, ResponseFrame};
-use crate::io::seldom::Seldom;
-use crate::quota::Mute;
-use crate::security::Socket;
-use crate::security::tls::{HandshakeError, ListenerTls};
+use kavka_api::reply::EncodeError;
+use kavka_api::{Answer, ConnectionContext, LastContext, RequestError, ResponseFrame};
+use kavka_io::seldom::Seldom;
+use kavka_quota::Mute;
+use kavka_security::Socket;
+use kavka_security::tls::{HandshakeError, ListenerTls};
+use kavka_telemetry::debug;
 
 /// The highest value of `kavka.max.in.flight.requests.per.connection`.
 pub const PENDING_ANSWERS_MAX: usize = 128;
@@ -181,7 +182,7 @@ impl ServedConnection {
         if end.allows_earlier_answers()
             && let Err(failed) = self.finish(pending).await
         {
-            tracing::debug!("the last answers of a connection were not sent: {failed}");
+            debug!("the last answers of a connection were not sent: {failed}");
         }
         end
     }

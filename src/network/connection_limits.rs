@@ -7,8 +7,8 @@ use std::sync::Arc;
 use super::NetworkError;
 use super::accept_limits::AcceptLimits;
 use super::connection_quota::ConnectionQuota;
-use crate::config::KafkaConfig;
-use crate::metrics::Page;
+use kavka_config::KafkaConfig;
+use kavka_metrics::Page;
 
 #[derive(Debug, Clone)]
 pub struct ConnectionLimits {
@@ -31,7 +31,7 @@ impl ConnectionLimits {
 
     /// True if the broker takes no connection at all from `address`. With `None`, true if there is any such
     /// address.
-    pub(crate) fn may_shut_out(&self, address: Option<IpAddr>) -> bool {
+    pub fn may_shut_out(&self, address: Option<IpAddr>) -> bool {
         self.broker_quota.may_shut_out(address)
     }
 

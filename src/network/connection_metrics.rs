@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::api::ConnectionContext;
-use crate::io::striped::Striped;
-use crate::metrics::{Page, RecentRate};
+use kavka_api::ConnectionContext;
+use kavka_io::striped::Striped;
+use kavka_metrics::{Page, RecentRate};
 
 /// Clients choose the name and version of their software freely. So a listener tells only this many pairs of
 /// name and version apart, and counts the other connections as "unknown".

@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::buffer_pool::{BufferPool, POOLED_FROM, SLACK};
 use super::connection_quota::RequestBytes;
-use crate::security::Socket;
+use kavka_security::Socket;
 
 /// The size of a read through the stack.
 const SMALL_READ: usize = 4096;

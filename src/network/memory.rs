@@ -1,6 +1,6 @@
 //! Derives the limit on request memory, because `queued.max.request.bytes` sets none by default.
 
-use crate::io::memory::usable_bytes;
+use kavka_io::memory::usable_bytes;
 
 const SHARE: u64 = 4;
 

@@ -11,9 +11,9 @@ use std::task::Poll;
 use bytes::Bytes;
 
 use super::RequestHandler;
-use crate::api::{Answer, ConnectionContext, LastContext, ListenerScope, RequestError, UnsentDeliveries};
-use crate::io::switches::{Rule, is_off};
-use crate::protocol::ApiKey;
+use kavka_api::{Answer, ConnectionContext, LastContext, ListenerScope, RequestError, UnsentDeliveries};
+use kavka_io::switches::{Rule, is_off};
+use kavka_protocol::ApiKey;
 
 /// Any other request runs to its end, because it is worth doing even if nobody hears the answer.
 const WATCHED: [ApiKey; 4] = [

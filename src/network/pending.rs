@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::api::reply::{BoxFuture, EncodeError};
-use crate::api::{Answer, ResponseFrame};
-use crate::config::KafkaConfig;
+use kavka_api::reply::{BoxFuture, EncodeError};
+use kavka_api::{Answer, ResponseFrame};
+use kavka_config::KafkaConfig;
 
 /// How many small answers are held back to be sent by one call. Producers keep five requests in flight; if
 /// all five were answered at once, client and broker would take turns at being idle.
@@ -28,7 +28,7 @@ const PATIENCE_MAX: Duration = Duration::from_millis(500);
 const AVERAGED_WAITS: u32 = 8;
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct InFlightLimits {
+pub struct InFlightLimits {
     /// While this many answers are pending, no further request is read.
     pub(super) requests_max: usize,
     /// No request is late before it has waited this long.
@@ -45,7 +45,7 @@ impl Default for InFlightLimits {
 }
 
 impl InFlightLimits {
-    pub(crate) fn of(config: &KafkaConfig) -> Self {
+    pub fn of(config: &KafkaConfig) -> Self {
         let configured = config.get::<i32>("kavka.max.in.flight.requests.per.connection");
         let default = Self::default();
         Self {

@@ -18,10 +18,10 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::connection_metrics::ConnectionMetrics;
-use crate::api::{ResponseFrame, ResponsePart};
-use crate::io::striped::Striped;
-use crate::metrics::{Distribution, Histogram, Page, move_counts};
-use crate::protocol::{ApiKey, ErrorCode, layout};
+use kavka_api::{ResponseFrame, ResponsePart};
+use kavka_io::striped::Striped;
+use kavka_metrics::{Distribution, Histogram, Page, move_counts};
+use kavka_protocol::{ApiKey, ErrorCode, layout};
 
 /// These two slots lie beyond all API keys. They count the fetches once more, by their sender.
 const FETCH_CONSUMER: usize = 128;
@@ -241,7 +241,7 @@ impl RequestMetrics {
     }
 
     /// How long the requests of this API have taken from their arrival until their answer was written.
-    pub(crate) fn total_times(&self, key: ApiKey) -> Distribution {
+    pub fn total_times(&self, key: ApiKey) -> Distribution {
         self.gather();
         let slot = usize::try_from(key.code())
             .ok()

@@ -16,11 +16,11 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 use super::cold_read::{Copier, file_too_short, join_parts, load_into_page_cache};
-use crate::api::{ResponseFrame, ResponsePart};
-use crate::io::disk::FileSlice;
-use crate::io::platform;
-use crate::security::Socket;
-use crate::security::tls::RecordWriter;
+use kavka_api::{ResponseFrame, ResponsePart};
+use kavka_io::disk::FileSlice;
+use kavka_io::platform;
+use kavka_security::Socket;
+use kavka_security::tls::RecordWriter;
 
 /// The most buffers in one sendmsg call.
 const PIECES_MAX: usize = 64;

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use tokio::io::AsyncReadExt;
 
 use super::*;
-use crate::io::disk::{Disk, DiskFile, OpenMode, SystemDisk};
-use crate::network::cold_read::COPY_BYTES;
+use crate::cold_read::COPY_BYTES;
+use kavka_io::disk::{Disk, DiskFile, OpenMode, SystemDisk};
 
 #[test]
 fn small_answer_is_gathered_if_all_of_its_records_are_at_hand() {
@@ -48,7 +48,7 @@ async fn records_of_a_log_that_was_truncated_meanwhile_are_not_sent() {
         file,
         position: 0,
         length: 11,
-        guard: crate::io::disk::TruncationGuard::new(&truncations),
+        guard: kavka_io::disk::TruncationGuard::new(&truncations),
     };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();

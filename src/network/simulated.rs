@@ -2,6 +2,7 @@
 //!
 //! It shares two sets of rules with the real connections. `pending` keeps the responses in order and limits
 //! how many may wait. `peer_watch` ends a waiting request when its peer closes the connection.
+#![allow(clippy::expect_used)]
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,9 +14,9 @@ use tokio::task::JoinSet;
 use super::peer_watch::PeerWatch;
 use super::pending::PendingAnswers;
 use super::{InFlightLimits, RequestHandler, wait_for_signal};
-use crate::api::{ConnectionContext, LastContext, ListenerScope, Principal, RequestError, ResponsePart};
-use crate::io::alarm::with_alarm;
-use crate::io::sim_network::{SimListener, SimStream};
+use kavka_api::{ConnectionContext, LastContext, ListenerScope, Principal, RequestError, ResponsePart};
+use kavka_io::alarm::with_alarm;
+use kavka_io::sim_network::{SimListener, SimStream};
 
 const SIZE_PREFIX_BYTES: usize = 4;
 

@@ -26,13 +26,14 @@ use super::log_limiter::LogLimiter;
 use super::login::ListenerLogin;
 use super::request_metrics::RequestMetrics;
 use super::{ConnectionLimits, InFlightLimits, NetworkError, RequestHandler};
-use crate::api::{ConnectionContext, ListenerScope, Principal};
-use crate::config::{Endpoint, KafkaConfig};
-use crate::io::alarm::with_alarm;
-use crate::io::calm_queue;
-use crate::io::clock::Clock;
-use crate::security::tls::ListenerTls;
-use crate::stable_sort::StableSort;
+use kavka_api::{ConnectionContext, ListenerScope, Principal};
+use kavka_collections::stable_sort::StableSort;
+use kavka_config::{Endpoint, KafkaConfig};
+use kavka_io::alarm::with_alarm;
+use kavka_io::calm_queue;
+use kavka_io::clock::Clock;
+use kavka_security::tls::ListenerTls;
+use kavka_telemetry::{debug, error, info, warn};
 
 /// How long an accept loop rests after the process ran out of descriptors or memory.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -123,14 +124,14 @@ pub struct BoundListener {
 #[derive(Debug)]
 enum BoundSocket {
     Tcp(TcpListener),
-    #[cfg(test)]
-    Simulated(crate::io::sim_network::SimListener),
+    #[cfg(any(test, feature = "testing"))]
+    Simulated(kavka_io::sim_network::SimListener),
 }
 
 impl BoundSocket {
     fn bind(endpoint: &Endpoint, config: &NetworkConfig) -> io::Result<(Self, SocketAddr)> {
-        #[cfg(test)]
-        if let Some(host) = crate::io::sim_network::SimHost::current() {
+        #[cfg(any(test, feature = "testing"))]
+        if let Some(host) = kavka_io::sim_network::SimHost::current() {
             let listener = host.bind(endpoint.port);
             let local = listener.local_address();
             return Ok((Self::Simulated(listener), local));
@@ -154,10 +155,10 @@ impl BoundListener {
     }
 
     /// From now on the kernel accepts connections, which wait until the listener is served.
-    pub(crate) fn listen(&self, config: &NetworkConfig) -> Result<(), NetworkError> {
+    pub fn listen(&self, config: &NetworkConfig) -> Result<(), NetworkError> {
         let listening = match &self.listener {
             BoundSocket::Tcp(listener) => SockRef::from(listener).listen(config.socket_listen_backlog_size),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             BoundSocket::Simulated(listener) => {
                 listener.listen();
                 Ok(())
@@ -170,7 +171,7 @@ impl BoundListener {
     }
 
     /// Binds the port, which refuses connections until [`Self::listen`].
-    pub(crate) fn reserve(
+    pub fn reserve(
         endpoint: &Endpoint,
         scope: ListenerScope,
         config: &NetworkConfig,
@@ -303,7 +304,7 @@ pub struct SocketServer {
 }
 
 /// The accept loops. A broker adds and removes some while it runs.
-pub(crate) struct ServedListeners {
+pub struct ServedListeners {
     shared: Arc<AcceptorContext>,
     stop_accepting: watch::Sender<bool>,
     shutdown: watch::Sender<bool>,
@@ -320,7 +321,7 @@ impl SocketServer {
         Self::with_limits(config, InFlightLimits::default(), handler, clock)
     }
 
-    pub(crate) fn with_limits(
+    pub fn with_limits(
         config: NetworkConfig,
         in_flight: InFlightLimits,
         handler: Arc<dyn RequestHandler>,
@@ -350,7 +351,7 @@ impl SocketServer {
     }
 
     /// The reference is weak, so that the listeners end with this server.
-    pub(crate) fn served_listeners(&self) -> Weak<ServedListeners> {
+    pub fn served_listeners(&self) -> Weak<ServedListeners> {
         Arc::downgrade(&self.served)
     }
 
@@ -391,7 +392,7 @@ impl SocketServer {
         let mut accept_loops = std::mem::take(&mut *self.served.accept_loops.lock());
         let drained = async { while accept_loops.join_next().await.is_some() {} };
         if tokio::time::timeout(grace, drained).await.is_err() {
-            tracing::info!("connections still busy after {grace:?} are closed");
+            info!("connections still busy after {grace:?} are closed");
         }
         // Aborting an accept loop also aborts its connections.
         accept_loops.shutdown().await;
@@ -399,7 +400,7 @@ impl SocketServer {
 }
 
 impl ServedListeners {
-    pub(crate) fn serve(
+    pub fn serve(
         &self,
         listeners: Vec<BoundListener>,
         runtime: &tokio::runtime::Handle,
@@ -443,7 +444,7 @@ impl ServedListeners {
                 let accepting = acceptor.run(self.stop_accepting.subscribe());
                 self.accept_loops.lock().spawn_on(accepting, runtime)
             }
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             BoundSocket::Simulated(listener) => {
                 let acceptor = super::simulated::SimAcceptor {
                     listener,
@@ -463,7 +464,7 @@ impl ServedListeners {
 
     /// Closes a listener and, as Kafka does, its connections at once. It blocks until the port is free,
     /// because another listener may be about to take it.
-    pub(crate) fn close(&self, name: &str) {
+    pub fn close(&self, name: &str) {
         let Some((scope, accept_loop)) = self.by_name.lock().remove(name) else {
             return;
         };
@@ -585,13 +586,13 @@ impl Acceptor {
         if let Err(error) = result
             && error.is_panic()
         {
-            tracing::error!("a connection's task panicked: {error}");
+            error!("a connection's task panicked: {error}");
         }
     }
 
     async fn log_and_back_off(&self, error: &io::Error) {
         if let Some(left_out) = self.shared.log_limiter.admit(self.shared.clock.monotonic_ms()) {
-            tracing::error!(
+            error!(
                 "accepting on {} failed: {error} ({left_out} lines left out)",
                 self.listener_name
             );
@@ -603,7 +604,7 @@ impl Acceptor {
 
     fn log_rejection(&self, address: IpAddr, limit: usize) {
         if let Some(left_out) = self.shared.log_limiter.admit(self.shared.clock.monotonic_ms()) {
-            tracing::info!(
+            info!(
                 "Rejected connection from /{address}, address already has the configured maximum of {limit} \
                  connections. ({left_out} lines left out)"
             );
@@ -703,13 +704,13 @@ fn is_out_of_resources(error: &io::Error) -> bool {
 
 fn log_end(shared: &AcceptorContext, peer: SocketAddr, end: &ConnectionEnd) {
     if !end.is_misbehaviour() {
-        tracing::debug!("connection from {peer}: {end}");
+        debug!("connection from {peer}: {end}");
         return;
     }
     if let Some(left_out) = shared.log_limiter.admit(shared.clock.monotonic_ms()) {
         match left_out {
-            0 => tracing::warn!("closed the connection from {peer}: {end}"),
-            _ => tracing::warn!("closed the connection from {peer}: {end} ({left_out} such lines left out)"),
+            0 => warn!("closed the connection from {peer}: {end}"),
+            _ => warn!("closed the connection from {peer}: {end} ({left_out} such lines left out)"),
         }
     }
 }

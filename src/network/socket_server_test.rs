@@ -6,12 +6,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::api::{Answer, RequestError, ResponseFrame, ResponsePart};
-use crate::config::SecurityProtocol;
-use crate::io::clock::SystemClock;
-use crate::io::disk::{Disk, DiskFile, FileSlice, OpenMode, SystemDisk};
-use crate::io::stalling_disk::{StallingCall, StallingDisk};
-use crate::network::Handling;
+use crate::Handling;
+use kavka_api::{Answer, RequestError, ResponseFrame, ResponsePart};
+use kavka_config::SecurityProtocol;
+use kavka_io::clock::SystemClock;
+use kavka_io::disk::{Disk, DiskFile, FileSlice, OpenMode, SystemDisk};
+use kavka_io::stalling_disk::{StallingCall, StallingDisk};
 
 /// Answers by the first byte of a request: `e`cho, `l`ater (when `release` says), `n`othing, `f`ile, a
 /// `g`reat file, `b`ad, `p`anic.
@@ -764,7 +764,7 @@ impl DiskFile for TestFile {
 #[tokio::test(start_paused = true)]
 async fn client_that_never_logs_in_is_closed_long_before_the_idle_timeout() {
     let clock = Arc::new(SystemClock::new());
-    let sasl = crate::security::sasl::SaslServer {
+    let sasl = kavka_security::sasl::SaslServer {
         mechanisms: Vec::new(),
         max_receive_size: 100,
     };

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::connection::{ConnectionEnd, ServedConnection};
-use crate::security::tls::{HandshakeError, ListenerTls};
+use kavka_security::tls::{HandshakeError, ListenerTls};
 
 /// Kafka's clients do not wait longer than this either (`socket.connection.setup.timeout.max.ms`).
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);

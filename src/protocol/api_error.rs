@@ -34,7 +34,8 @@ impl ApiError {
 
     /// The message for the responses in which Kafka leaves out both the code's default text and the details
     /// of an internal error (`ApiError.fromThrowable`).
-    pub(crate) fn telling_message(&self) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn telling_message(&self) -> Option<&str> {
         let message = self.message.as_deref()?;
         (self.code != ErrorCode::UnknownServerError && message != self.code.message()).then_some(message)
     }

@@ -21,7 +21,7 @@ thread_local! {
     static SMALL_MESSAGES: Cell<Option<BytesMut>> = const { Cell::new(None) };
 }
 
-pub(crate) struct MessageReader<'a> {
+pub struct MessageReader<'a> {
     left: &'a [u8],
     /// The version has compact lengths and tagged fields (KIP-482).
     is_flexible: bool,
@@ -30,7 +30,7 @@ pub(crate) struct MessageReader<'a> {
 }
 
 impl<'a> MessageReader<'a> {
-    pub(crate) fn new(bytes: &'a [u8], is_flexible: bool) -> Self {
+    pub fn new(bytes: &'a [u8], is_flexible: bool) -> Self {
         Self {
             left: bytes,
             is_flexible,
@@ -48,23 +48,23 @@ impl<'a> MessageReader<'a> {
         Some(*bytes)
     }
 
-    pub(crate) fn i8(&mut self) -> Option<i8> {
+    pub fn i8(&mut self) -> Option<i8> {
         self.fixed().map(i8::from_be_bytes)
     }
 
-    pub(crate) fn i16(&mut self) -> Option<i16> {
+    pub fn i16(&mut self) -> Option<i16> {
         self.fixed().map(i16::from_be_bytes)
     }
 
-    pub(crate) fn i32(&mut self) -> Option<i32> {
+    pub fn i32(&mut self) -> Option<i32> {
         self.fixed().map(i32::from_be_bytes)
     }
 
-    pub(crate) fn i64(&mut self) -> Option<i64> {
+    pub fn i64(&mut self) -> Option<i64> {
         self.fixed().map(i64::from_be_bytes)
     }
 
-    pub(crate) fn uuid(&mut self) -> Option<Uuid> {
+    pub fn uuid(&mut self) -> Option<Uuid> {
         self.fixed().map(Uuid::from_bytes)
     }
 
@@ -82,7 +82,7 @@ impl<'a> MessageReader<'a> {
     }
 
     /// The length of an array or of bytes. The inner `None` is null.
-    pub(crate) fn nullable_length(&mut self) -> Option<Option<usize>> {
+    pub fn nullable_length(&mut self) -> Option<Option<usize>> {
         match self.is_flexible {
             // A compact length is stored plus one, so that 0 can stand for null.
             true => Some(self.unsigned_varint()?.checked_sub(1)),
@@ -91,20 +91,20 @@ impl<'a> MessageReader<'a> {
     }
 
     /// The number of elements of an array. Each takes at least one of the bytes that are left.
-    pub(crate) fn count(&mut self) -> Option<usize> {
+    pub fn count(&mut self) -> Option<usize> {
         let count = self.nullable_length()??;
         self.elements += count;
         (count <= self.left.len() && self.elements <= ELEMENTS_MAX).then_some(count)
     }
 
-    pub(crate) fn nullable_bytes(&mut self) -> Option<Option<&'a [u8]>> {
+    pub fn nullable_bytes(&mut self) -> Option<Option<&'a [u8]>> {
         match self.nullable_length()? {
             Some(length) => self.take(length).map(Some),
             None => Some(None),
         }
     }
 
-    pub(crate) fn nullable_string(&mut self) -> Option<Option<&'a str>> {
+    pub fn nullable_string(&mut self) -> Option<Option<&'a str>> {
         let length = match self.is_flexible {
             true => self.nullable_length()?,
             false => length_or_null(self.i16()?.into())?,
@@ -117,12 +117,12 @@ impl<'a> MessageReader<'a> {
         }
     }
 
-    pub(crate) fn string(&mut self) -> Option<&'a str> {
+    pub fn string(&mut self) -> Option<&'a str> {
         self.nullable_string()?
     }
 
     /// Reads the end of a struct that has no tagged fields.
-    pub(crate) fn no_tags(&mut self) -> Option<()> {
+    pub fn no_tags(&mut self) -> Option<()> {
         if !self.is_flexible {
             return Some(());
         }
@@ -131,7 +131,7 @@ impl<'a> MessageReader<'a> {
     }
 
     /// Reads the end of a struct. `read` gets each tag with its value, and must read all of that value.
-    pub(crate) fn tags(&mut self, mut read: impl FnMut(usize, &mut Self) -> Option<()>) -> Option<()> {
+    pub fn tags(&mut self, mut read: impl FnMut(usize, &mut Self) -> Option<()>) -> Option<()> {
         if !self.is_flexible {
             return Some(());
         }
@@ -155,14 +155,14 @@ fn length_or_null(length: i32) -> Option<Option<usize>> {
 }
 
 /// Writes the fields whose form depends on the version. The caller puts numbers into `bytes` itself.
-pub(crate) struct MessageWriter {
+pub struct MessageWriter {
     pub bytes: BytesMut,
     pub is_flexible: bool,
 }
 
 impl MessageWriter {
     /// The message may grow beyond `room`.
-    pub(crate) fn new(room: usize, is_flexible: bool) -> Self {
+    pub fn new(room: usize, is_flexible: bool) -> Self {
         let mut bytes = if room <= SMALL_MESSAGE_MAX {
             let rest = SMALL_MESSAGES.take();
             rest.unwrap_or_else(|| BytesMut::with_capacity(SMALL_MESSAGE_MAX))
@@ -173,7 +173,7 @@ impl MessageWriter {
         Self { bytes, is_flexible }
     }
 
-    pub(crate) fn finish(mut self) -> Bytes {
+    pub fn finish(mut self) -> Bytes {
         let message = self.bytes.split().freeze();
         // The thread keeps the rest of the buffer for its next message, unless the buffer has grown large.
         let buffer_size = message.len() + self.bytes.capacity();
@@ -184,14 +184,14 @@ impl MessageWriter {
     }
 
     /// The length of an array or of bytes. It must fit an int32, as every length within a frame does.
-    pub(crate) fn length(&mut self, length: usize) {
+    pub fn length(&mut self, length: usize) {
         match self.is_flexible {
             true => self.unsigned_varint(length + 1),
             false => self.bytes.put_i32(length as i32),
         }
     }
 
-    pub(crate) fn null_array(&mut self) {
+    pub fn null_array(&mut self) {
         match self.is_flexible {
             true => self.bytes.put_u8(0),
             false => self.bytes.put_i32(-1),
@@ -199,7 +199,7 @@ impl MessageWriter {
     }
 
     /// The length of `text` must fit an int16. That is true of every string that was read from a request.
-    pub(crate) fn string(&mut self, text: &str) {
+    pub fn string(&mut self, text: &str) {
         match self.is_flexible {
             true => self.unsigned_varint(text.len() + 1),
             false => self.bytes.put_i16(text.len() as i16),
@@ -207,20 +207,20 @@ impl MessageWriter {
         self.bytes.put_slice(text.as_bytes());
     }
 
-    pub(crate) fn null_string(&mut self) {
+    pub fn null_string(&mut self) {
         match self.is_flexible {
             true => self.bytes.put_u8(0),
             false => self.bytes.put_i16(-1),
         }
     }
 
-    pub(crate) fn no_tags(&mut self) {
+    pub fn no_tags(&mut self) {
         if self.is_flexible {
             self.bytes.put_u8(0);
         }
     }
 
-    pub(crate) fn unsigned_varint(&mut self, mut value: usize) {
+    pub fn unsigned_varint(&mut self, mut value: usize) {
         while value >= 0x80 {
             self.bytes.put_u8(value as u8 | 0x80);
             value >>= 7;

@@ -7,8 +7,10 @@
 mod error_codes;
 mod text;
 
-pub(crate) use error_codes::visit_error_codes;
-pub(crate) use text::request_text;
+#[doc(hidden)]
+pub use error_codes::visit_error_codes;
+#[doc(hidden)]
+pub use text::request_text;
 
 use super::java_text;
 use super::wire::{LengthWidth, WireError};

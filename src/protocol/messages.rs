@@ -6,7 +6,7 @@ pub use kafka_protocol::messages::{
     BrokerId, GroupId, ProducerId, RequestHeader, ResponseHeader, TopicName, TransactionalId,
 };
 
-use crate::protocol::wire::rpc;
+use crate::wire::rpc;
 use kafka_protocol::protocol::{HeaderVersion, Request};
 
 include!(concat!(env!("OUT_DIR"), "/messages.rs"));

@@ -1,6 +1,6 @@
 //! The partition that Kafka's Java producer gives a key. Pure.
 
-pub(crate) fn partition_of_key(key: &[u8], partitions: usize) -> usize {
+pub fn partition_of_key(key: &[u8], partitions: usize) -> usize {
     (murmur2(key) & 0x7fff_ffff) as usize % partitions.max(1)
 }
 

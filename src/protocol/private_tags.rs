@@ -4,12 +4,12 @@
 //! The numbers only have to be high and distinct.
 
 /// In BrokerHeartbeat: the broker's reports on its logs.
-pub(crate) const LOG_REPORTS_TAG: i32 = 27_489;
+pub const LOG_REPORTS_TAG: i32 = 27_489;
 /// In ApiVersions: the question of `kavka health`, and its answer.
-pub(crate) const HEALTH_TAG: i32 = 27_480;
+pub const HEALTH_TAG: i32 = 27_480;
 /// In ApiVersions: whether a controller has ever been part of a quorum.
-pub(crate) const FOUNDING_TAG: i32 = 27_481;
+pub const FOUNDING_TAG: i32 = 27_481;
 /// In DescribeCluster and DescribeQuorum: the question for a node's troubles, and its report.
-pub(crate) const REPORT_TAG: i32 = 27_482;
+pub const REPORT_TAG: i32 = 27_482;
 /// In DescribeShareGroupOffsets: the question for a group's records in flight, and its answer.
-pub(crate) const IN_FLIGHT_TAG: i32 = 27_483;
+pub const IN_FLIGHT_TAG: i32 = 27_483;

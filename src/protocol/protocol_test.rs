@@ -226,7 +226,7 @@ fn request_that_promises_a_huge_array_is_refused_by_the_check() {
 #[test]
 fn request_with_bytes_behind_its_end_is_valid_as_in_kafka() {
     let mut body = BytesMut::new();
-    crate::protocol::messages::HeartbeatRequest::default()
+    crate::messages::HeartbeatRequest::default()
         .encode(&mut body, 4)
         .unwrap();
     assert!(layout::check_request(12, 4, &body).is_ok());

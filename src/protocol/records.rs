@@ -2,10 +2,13 @@
 //!
 //! An unknown type or version is kept as raw bytes, so that nothing found in a log is lost.
 
-use crate::protocol::wire::{BufSink, Reader, Wire, WireError, put_unsigned_varint};
+use crate::wire::{BufSink, Reader, Wire, WireError, put_unsigned_varint};
 use bytes::{BufMut, Bytes, BytesMut};
 
 include!(concat!(env!("OUT_DIR"), "/records.rs"));
+
+/// A metadata record and the record version it is written in.
+pub type VersionedRecord = (metadata::MetadataRecord, i16);
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct UnknownRecord {

@@ -6,17 +6,14 @@ use super::metadata::{FeatureLevelRecord, MetadataRecord, TopicRecord};
 use super::share::{ShareRecordKey, ShareRecordValue};
 use super::transaction::{TransactionRecordKey, TransactionRecordValue};
 use super::{control, group};
-use crate::protocol::{Decodable, Encodable, StrBytes, WireError};
+use crate::{Decodable, Encodable, StrBytes, WireError};
 use base64::Engine;
 use bytes::{Bytes, BytesMut};
 use serde_json::Value;
 use std::fmt::Debug;
-use std::path::Path;
 
 fn golden(path: &str) -> Value {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/golden")
-        .join(path);
+    let path = kavka_test_support::repository().join("tests/golden").join(path);
     serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap()
 }
 

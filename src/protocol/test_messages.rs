@@ -1,4 +1,5 @@
 //! For tests: random messages of any layout and version, whole and damaged.
+#![allow(clippy::unwrap_used)]
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -7,7 +8,7 @@ use super::layout::{Field, Kind, Layout, within};
 /// Returns 30 copies of a message, each with one to three faults: an inserted byte, a cut, or one or four
 /// overwritten bytes. Most of the new bytes look like a small length, a tag or -1, so that many copies are
 /// still well formed.
-pub(crate) fn damaged(message: &Bytes, seed: u64) -> impl Iterator<Item = Bytes> {
+pub fn damaged(message: &Bytes, seed: u64) -> impl Iterator<Item = Bytes> {
     let mut random = fastrand::Rng::with_seed(seed);
     (0..30).map(move |_| {
         let mut bytes = message.to_vec();
@@ -26,7 +27,7 @@ pub(crate) fn damaged(message: &Bytes, seed: u64) -> impl Iterator<Item = Bytes>
 }
 
 /// Writes random values into a layout.
-pub(crate) struct Random {
+pub struct Random {
     random: fastrand::Rng,
     version: i16,
     flexible: bool,
@@ -34,7 +35,7 @@ pub(crate) struct Random {
 }
 
 impl Random {
-    pub(crate) fn message(layout: &Layout, version: i16, seed: u64) -> Bytes {
+    pub fn message(layout: &Layout, version: i16, seed: u64) -> Bytes {
         let mut random = Random {
             random: fastrand::Rng::with_seed(seed),
             version,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::rate::{QuotaWindow, SampledRate, TokenBucket};
 use super::rules::{QuotaClient, QuotaRules};
 use super::sensors::{Prehashed, Sensors};
-use crate::metadata::client_quotas as keys;
+use kavka_metadata::client_quotas as keys;
 
 /// A client with longer names is limited like any other, but it has no metrics.
 const NAME_BYTES_MAX: usize = 512;

@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use super::client_quota::{ClientQuota, ClientReading, QuotaType};
 use super::rate::{QuotaWindow, SampledRate};
 use super::rules::QuotaClient;
-use crate::config::KafkaConfig;
-use crate::io::clock::Clock;
-use crate::metadata::client_quotas::{ClientQuotasImage, limit_in};
-use crate::metrics::Page;
+use kavka_config::KafkaConfig;
+use kavka_io::clock::Clock;
+use kavka_metadata::client_quotas::{ClientQuotasImage, limit_in};
+use kavka_metrics::Page;
 
 const NO_LABELS: &[(&str, &str)] = &[];
 

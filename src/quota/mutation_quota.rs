@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use super::{ClientQuotas, QuotaClient, QuotaType};
-use crate::protocol::{ApiError, ErrorCode};
+use kavka_protocol::{ApiError, ErrorCode};
 
 pub struct MutationQuota {
     quotas: Arc<ClientQuotas>,

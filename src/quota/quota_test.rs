@@ -7,7 +7,7 @@ use super::client_quota::ClientQuota;
 use super::rate::SampledRate;
 use super::sensors::{GENERATION_MS, GENERATION_SENSORS_MAX};
 use super::*;
-use crate::metadata::client_quotas::{CLIENT_ID, ClientQuotasImage, PRODUCER_BYTE_RATE, USER};
+use kavka_metadata::client_quotas::{CLIENT_ID, ClientQuotasImage, PRODUCER_BYTE_RATE, USER};
 
 const APP: QuotaClient<'static> = client("writer", "app");
 
@@ -154,11 +154,11 @@ fn refused_address_does_not_use_up_the_rate_of_others() {
 
 #[test]
 fn change_of_one_quota_leaves_the_other_rules_alone() {
-    use crate::metadata::client_quotas::{ClientQuotaEntity, quota_record};
-    use crate::metadata::{MetadataDelta, MetadataImage};
+    use kavka_metadata::client_quotas::{ClientQuotaEntity, quota_record};
+    use kavka_metadata::{MetadataDelta, MetadataImage};
 
-    let config = crate::config::KafkaConfig::development_defaults().unwrap();
-    let quotas = super::ClientQuotas::new(&config, Arc::new(crate::io::clock::SystemClock::new()));
+    let config = kavka_config::KafkaConfig::development_defaults().unwrap();
+    let quotas = super::ClientQuotas::new(&config, Arc::new(kavka_io::clock::SystemClock::new()));
     let user = |number: usize| ClientQuotaEntity::from([(USER.to_owned(), Some(format!("user-{number}")))]);
     let mut delta = MetadataDelta::new(Arc::new(MetadataImage::empty()));
     let mut set = |users: std::ops::Range<usize>, limit| {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::RaftEndpoint;
-use crate::config::KafkaConfig;
-use crate::log::LogConfig;
+use kavka_config::KafkaConfig;
+use kavka_log::LogConfig;
 
 #[derive(Debug, Clone)]
 pub struct RaftConfig {
@@ -37,12 +37,12 @@ pub struct RaftConfig {
     pub retention_check_interval_ms: i64,
     /// The seed of the election timeouts.
     pub seed: u64,
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub planted_bug: Option<PlantedBug>,
 }
 
 /// Mistakes that the simulation switches on to prove that it finds them.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PlantedBug {
     OldEpochIsCommittedByCounting,
@@ -73,7 +73,7 @@ impl RaftConfig {
             metadata_max_retention_ms: 7 * 24 * 3_600_000,
             retention_check_interval_ms: 60_000,
             seed: fastrand::u64(..),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             planted_bug: None,
         }
     }

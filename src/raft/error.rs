@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use super::OffsetAndEpoch;
-use crate::io::disk::is_no_space;
+use kavka_io::disk::is_no_space;
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum RaftError {

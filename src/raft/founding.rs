@@ -10,7 +10,7 @@ use super::rpc::RaftRequest;
 
 /// What a controller says about itself to the first controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum QuorumPast {
+pub enum QuorumPast {
     /// It has no record, knows no voters and has heard of no election.
     Blank(ReplicaKey),
     /// It has been part of a quorum, or has heard of one.
@@ -18,7 +18,7 @@ pub(crate) enum QuorumPast {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Founding {
+pub enum Founding {
     /// A controller that has not answered may hold the last copy of the metadata.
     Wait,
     Join,
@@ -28,7 +28,7 @@ pub(crate) enum Founding {
 
 impl Founding {
     /// `answers` has an entry for each other controller, which is `None` if that one has not answered.
-    pub(crate) fn decide(answers: &[Option<QuorumPast>]) -> Self {
+    pub fn decide(answers: &[Option<QuorumPast>]) -> Self {
         if answers.contains(&Some(QuorumPast::Member)) {
             return Self::Join;
         }

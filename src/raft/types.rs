@@ -6,16 +6,13 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::MetadataRecord;
+pub use kavka_protocol::records::VersionedRecord;
 
 /// The topic that holds the cluster's metadata. It has one partition.
 pub const CLUSTER_METADATA_TOPIC_NAME: &str = "__cluster_metadata";
 
 /// Kafka reserves this topic id and prints it as AAAAAAAAAAAAAAAAAAAAAQ.
 pub const CLUSTER_METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
-
-/// A metadata record and the record version it is written in.
-pub type VersionedRecord = (MetadataRecord, i16);
 
 /// Who leads the quorum in an epoch, as far as this node knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

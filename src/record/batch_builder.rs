@@ -5,13 +5,13 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::record::checksum::batch_crc;
-use crate::record::compression::compress;
-use crate::record::record_batch::{
+use crate::checksum::batch_crc;
+use crate::compression::compress;
+use crate::record_batch::{
     CONTROL_MASK, CRC_OFFSET, DELETE_HORIZON_MASK, TIMESTAMP_TYPE_MASK, TRANSACTIONAL_MASK,
 };
-use crate::record::varint::{put_varint, put_varlong, size_of_varint, size_of_varlong};
-use crate::record::{
+use crate::varint::{put_varint, put_varlong, size_of_varint, size_of_varlong};
+use crate::{
     BatchHeader, Compression, LOG_OVERHEAD, NO_PARTITION_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID,
     NO_SEQUENCE, NO_TIMESTAMP, RECORD_BATCH_OVERHEAD, RawRecord, RecordError, TimestampType,
 };
@@ -142,7 +142,8 @@ fn offset_delta(options: &BatchOptions, offset: i64) -> Result<i32, RecordError>
 }
 
 /// Writes the header, with the length and the CRC, into the space that `batch` has for it at its start.
-pub(crate) fn finish(mut header: BatchHeader, mut batch: BytesMut) -> Result<Bytes, RecordError> {
+#[doc(hidden)]
+pub fn finish(mut header: BatchHeader, mut batch: BytesMut) -> Result<Bytes, RecordError> {
     let length = i32::try_from(batch.len() - LOG_OVERHEAD);
     header.batch_length = length.map_err(|_| RecordError::InvalidBatch("it would be larger than 2 GiB"))?;
     batch[..RECORD_BATCH_OVERHEAD].copy_from_slice(&header.encode());
@@ -282,7 +283,8 @@ impl BatchBuilder {
     }
 
     /// Space for the header, followed by the encoded records.
-    pub(crate) fn bytes(&mut self) -> &mut BytesMut {
+    #[doc(hidden)]
+    pub fn bytes(&mut self) -> &mut BytesMut {
         &mut self.batch
     }
 
@@ -338,7 +340,8 @@ impl BatchBuilder {
     }
 
     /// The header without its length and CRC.
-    pub(crate) fn header(&self) -> Result<BatchHeader, RecordError> {
+    #[doc(hidden)]
+    pub fn header(&self) -> Result<BatchHeader, RecordError> {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
         }

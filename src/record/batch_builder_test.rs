@@ -1,5 +1,5 @@
 use super::*;
-use crate::record::{Batches, crc_is_valid, records_of};
+use crate::{Batches, crc_is_valid, records_of};
 
 fn builder() -> BatchBuilder {
     BatchBuilder::new(BatchOptions {

@@ -4,10 +4,10 @@
 
 use crc_fast::CrcAlgorithm;
 
-use crate::record::record_batch::ATTRIBUTES_OFFSET;
+use crate::record_batch::ATTRIBUTES_OFFSET;
 
 /// The CRC-32C of a whole batch from its attributes on. `Crc32Iscsi` is another name for CRC-32C.
-pub(crate) fn batch_crc(batch: &[u8]) -> u32 {
+pub fn batch_crc(batch: &[u8]) -> u32 {
     crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, &batch[ATTRIBUTES_OFFSET..]) as u32
 }
 

@@ -9,8 +9,8 @@ use std::io::Write;
 use flate2::write::GzEncoder;
 use zstd::zstd_safe::CParameter;
 
-use crate::record::decompress::Inflater;
-use crate::record::{RecordError, lz4_high};
+use crate::decompress::Inflater;
+use crate::{RecordError, lz4_high};
 
 /// A snappy-java stream starts with these bytes, its version and the lowest compatible version.
 pub(crate) const SNAPPY_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];

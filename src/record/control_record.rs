@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 
-use crate::record::reader::DECODED_SIZE_MAX;
-use crate::record::{BatchBuilder, BatchOptions, Compression, RecordError, records_of_bounded};
+use crate::reader::DECODED_SIZE_MAX;
+use crate::{BatchBuilder, BatchOptions, Compression, RecordError, records_of_bounded};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ControlRecordType {

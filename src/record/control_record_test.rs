@@ -1,5 +1,5 @@
 use super::*;
-use crate::record::BatchHeader;
+use crate::BatchHeader;
 
 #[test]
 fn keys_made_are_the_keys_parsed() {

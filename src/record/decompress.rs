@@ -19,12 +19,12 @@ use bytes::BytesMut;
 use flate2::bufread::GzDecoder;
 use zstd::zstd_safe;
 
-use crate::record::compression::{LZ4_MAGIC, LZ4_UNCOMPRESSED_BLOCK, SNAPPY_MAGIC, lz4_header_checksum};
-use crate::record::effort::EffortMeter;
-use crate::record::large_snappy::LargeSnappyBlock;
-use crate::record::record_batch::read_i32;
-use crate::record::varint::{read_varint, read_varlong};
-use crate::record::{Compression, RecordError};
+use crate::compression::{LZ4_MAGIC, LZ4_UNCOMPRESSED_BLOCK, SNAPPY_MAGIC, lz4_header_checksum};
+use crate::effort::EffortMeter;
+use crate::large_snappy::LargeSnappyBlock;
+use crate::record_batch::read_i32;
+use crate::varint::{read_varint, read_varlong};
+use crate::{Compression, RecordError};
 
 /// Gzip and zstd produce this many bytes at a time.
 const CHUNK_SIZE: usize = 64 * 1024;
@@ -382,8 +382,8 @@ impl Drop for Inflater<'_> {
 }
 
 /// The bytes that this thread keeps for its next batch, or `None` if it keeps nothing.
-#[cfg(test)]
-pub(crate) fn kept_size() -> Option<usize> {
+#[cfg(any(test, feature = "testing"))]
+pub fn kept_size() -> Option<usize> {
     KEPT.with_borrow(|kept| Some(kept.output.capacity() + kept.zstd.as_ref()?.sizeof()))
 }
 
@@ -450,7 +450,7 @@ fn read_lz4_header(input: &mut &[u8], ignore_checksum: bool) -> Result<Lz4Frame,
 }
 
 /// Reads the fields of records from an inflater, across its chunks.
-pub(crate) struct InflatedReader<'a> {
+pub struct InflatedReader<'a> {
     inflater: Inflater<'a>,
     /// How much of the current chunk has been read.
     position: usize,
@@ -461,7 +461,7 @@ pub(crate) struct InflatedReader<'a> {
 }
 
 impl<'a> InflatedReader<'a> {
-    pub(crate) fn new(
+    pub fn new(
         compression: Compression,
         payload: &'a [u8],
         magic: i8,

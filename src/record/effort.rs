@@ -5,18 +5,18 @@
 
 use std::cell::Cell;
 
-use crate::record::compression::LZ4_DEFAULT_LEVEL;
-use crate::record::{Compression, RecordError};
+use crate::compression::LZ4_DEFAULT_LEVEL;
+use crate::{Compression, RecordError};
 
 /// Brief work takes a few milliseconds at most.
-pub(crate) const BRIEF_WORK_MAX: u64 = 16 << 20;
+pub const BRIEF_WORK_MAX: u64 = 16 << 20;
 /// The memory that `Brief` and `Long` allow. It covers the zstd windows of the levels up to 19, whose largest
 /// has 8 MiB.
 const HELD_BYTES_MAX: usize = 12 << 20;
 
 /// How much an attempt may take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Effort {
+pub enum Effort {
     /// It may run on a thread that serves other clients too.
     Brief,
     /// It may take any time, but only so much memory that several can run at once.
@@ -28,7 +28,7 @@ pub(crate) enum Effort {
 impl Effort {
     /// Returns `None` if `work` needs more than this effort. The caller may then run it again with a higher
     /// effort, so `work` must have no side effects until it has passed its last check of the allowance.
-    pub(crate) fn attempt<T>(self, work: impl FnOnce(&Allowance) -> T) -> Option<T> {
+    pub fn attempt<T>(self, work: impl FnOnce(&Allowance) -> T) -> Option<T> {
         let allowance = Allowance::of(self);
         let result = work(&allowance);
         if allowance.is_exceeded.get() {
@@ -41,7 +41,7 @@ impl Effort {
 
 /// What one attempt has taken so far.
 #[derive(Debug)]
-pub(crate) struct Allowance {
+pub struct Allowance {
     effort: Effort,
     spent: Cell<u64>,
     is_exceeded: Cell<bool>,
@@ -56,15 +56,15 @@ impl Allowance {
         }
     }
 
-    pub(crate) fn unlimited() -> Self {
+    pub fn unlimited() -> Self {
         Self::of(Effort::Unlimited)
     }
 
-    pub(crate) fn spent(&self) -> u64 {
+    pub fn spent(&self) -> u64 {
         self.spent.get()
     }
 
-    pub(crate) fn spend(&self, work: u64) -> Result<(), RecordError> {
+    pub fn spend(&self, work: u64) -> Result<(), RecordError> {
         self.foresee(work)?;
         self.spent.set(self.spent.get().saturating_add(work));
         Ok(())
@@ -81,7 +81,7 @@ impl Allowance {
     }
 
     /// Ends the attempt if so many bytes may not be in memory at once.
-    pub(crate) fn hold(&self, bytes: usize) -> Result<(), RecordError> {
+    pub fn hold(&self, bytes: usize) -> Result<(), RecordError> {
         match self.effort {
             Effort::Brief | Effort::Long if bytes > HELD_BYTES_MAX => Err(self.mark_exceeded(HELD_BYTES_MAX)),
             _ => Ok(()),
@@ -98,13 +98,13 @@ impl Allowance {
 
 /// Charges an allowance for each byte that is inflated.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct EffortMeter<'a> {
+pub struct EffortMeter<'a> {
     pub allowance: &'a Allowance,
     pub work_per_byte: u64,
 }
 
 impl<'a> EffortMeter<'a> {
-    pub(crate) fn for_reading(allowance: &'a Allowance, source: Compression) -> Self {
+    pub fn for_reading(allowance: &'a Allowance, source: Compression) -> Self {
         let work_per_byte = match source {
             Compression::None => 1,
             Compression::Snappy | Compression::Lz4 | Compression::Zstd => 4,
@@ -117,7 +117,7 @@ impl<'a> EffortMeter<'a> {
     }
 
     /// Adds the work of compressing each byte again. A `level` of `None` is the codec's default.
-    pub(crate) fn and_writing(mut self, target: Compression, level: Option<i32>) -> Self {
+    pub fn and_writing(mut self, target: Compression, level: Option<i32>) -> Self {
         self.work_per_byte += match (target, level) {
             (Compression::None, _) => 1,
             (Compression::Snappy, _) | (Compression::Lz4, None | Some(LZ4_DEFAULT_LEVEL)) => 8,

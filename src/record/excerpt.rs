@@ -7,16 +7,16 @@ use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::record::batch_builder::finish;
-use crate::record::decompress::InflatedReader;
-use crate::record::effort::{Allowance, EffortMeter};
-use crate::record::record::parse_record;
-use crate::record::record_batch::COMPRESSION_CODEC_MASK;
-use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, crc_is_valid};
+use crate::batch_builder::finish;
+use crate::decompress::InflatedReader;
+use crate::effort::{Allowance, EffortMeter};
+use crate::record::parse_record;
+use crate::record_batch::COMPRESSION_CODEC_MASK;
+use crate::{BatchHeader, RECORD_BATCH_OVERHEAD, crc_is_valid};
 
 /// A batch whose records are decompressed and indexed, so that excerpts can be cut from it.
 #[derive(Debug)]
-pub(crate) struct InflatedBatch {
+pub struct InflatedBatch {
     header: BatchHeader,
     records: Bytes,
     index: Vec<RecordPlace>,
@@ -33,7 +33,7 @@ impl InflatedBatch {
     /// Returns `None` if the batch is not of magic 2, inflates beyond `size_max`, or takes more work or
     /// memory than `allowance` grants. A damaged batch gives `None` too, since an excerpt gets a new checksum
     /// that would hide the damage.
-    pub(crate) fn new(batch: Bytes, size_max: usize, allowance: &Allowance) -> Option<Self> {
+    pub fn new(batch: Bytes, size_max: usize, allowance: &Allowance) -> Option<Self> {
         let header = BatchHeader::parse(&batch).ok()?;
         if header.magic != 2 || !crc_is_valid(&batch) {
             return None;
@@ -60,16 +60,12 @@ impl InflatedBatch {
         })
     }
 
-    pub(crate) fn size_in_memory(&self) -> usize {
+    pub fn size_in_memory(&self) -> usize {
         self.records.len() + self.index.capacity() * size_of::<RecordPlace>()
     }
 
     /// The ranges must ascend. Returns `None` if they hold no record, or more than `size_max` bytes.
-    pub(crate) fn excerpt(
-        &self,
-        offsets: impl Iterator<Item = Range<i64>>,
-        size_max: usize,
-    ) -> Option<Bytes> {
+    pub fn excerpt(&self, offsets: impl Iterator<Item = Range<i64>>, size_max: usize) -> Option<Bytes> {
         // The number of the first record at or after `offset`.
         let index_of = |offset: i64| {
             let delta = offset.saturating_sub(self.header.base_offset);
@@ -125,7 +121,7 @@ fn inflate_at_most(
 #[cfg(test)]
 mod excerpt_test {
     use super::*;
-    use crate::record::{BatchBuilder, BatchOptions, Compression, Record, records_of};
+    use crate::{BatchBuilder, BatchOptions, Compression, Record, records_of};
 
     /// The offsets are 100, 102, 104 and so on.
     fn batch(compression: Compression) -> Bytes {

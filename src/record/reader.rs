@@ -7,22 +7,20 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::record::decompress::InflatedReader;
-use crate::record::effort::EffortMeter;
-use crate::record::legacy::Messages;
-use crate::record::record::{RecordShape, parse_body, read_size, record_timestamp};
-use crate::record::record_batch::first_batch;
-use crate::record::varint::{read_varint, read_varlong};
-use crate::record::{
-    BatchHeader, Compression, InvalidRecord, RECORD_BATCH_OVERHEAD, RawRecord, Record, RecordError,
-};
+use crate::decompress::InflatedReader;
+use crate::effort::EffortMeter;
+use crate::legacy::Messages;
+use crate::record::{RecordShape, parse_body, read_size, record_timestamp};
+use crate::record_batch::first_batch;
+use crate::varint::{read_varint, read_varlong};
+use crate::{BatchHeader, Compression, InvalidRecord, RECORD_BATCH_OVERHEAD, RawRecord, Record, RecordError};
 
 /// A record up to this size is gathered if it spans several chunks.
 const GATHERED_SIZE_MAX: usize = 256 * 1024;
 /// The node's own records, which it has to hold in order to decode them, may inflate to this size.
-pub(crate) const DECODED_SIZE_MAX: usize = 64 << 20;
+pub const DECODED_SIZE_MAX: usize = 64 << 20;
 
-pub(crate) struct RecordReader<'a>(Format<'a>);
+pub struct RecordReader<'a>(Format<'a>);
 
 enum Format<'a> {
     Current(CurrentRecords<'a>),
@@ -31,13 +29,13 @@ enum Format<'a> {
 
 impl<'a> RecordReader<'a> {
     /// The batch's checksum is not verified.
-    pub(crate) fn new(batch: &'a [u8]) -> Result<Self, RecordError> {
+    pub fn new(batch: &'a [u8]) -> Result<Self, RecordError> {
         Self::limited(batch, None, i32::MAX)
     }
 
     /// The `meter` limits the work and the memory that inflating may take. `record_size_max` only applies to
     /// the records of a compressed batch of magic 2.
-    pub(crate) fn limited(
+    pub fn limited(
         batch: &'a [u8],
         meter: Option<EffortMeter<'a>>,
         record_size_max: i32,
@@ -66,7 +64,7 @@ impl<'a> RecordReader<'a> {
     }
 
     /// The size of the records without compression, once all of them have been read.
-    pub(crate) fn inflated_size(&self) -> usize {
+    pub fn inflated_size(&self) -> usize {
         match &self.0 {
             Format::Current(records) => records.input.inflated_size(),
             Format::Legacy(messages) => messages.inflated_size,
@@ -75,7 +73,7 @@ impl<'a> RecordReader<'a> {
 
     /// After an error the reader must not be used again.
     #[inline]
-    pub(crate) fn next_record(&mut self) -> Result<Option<StreamedRecord<'_, 'a>>, RecordError> {
+    pub fn next_record(&mut self) -> Result<Option<StreamedRecord<'_, 'a>>, RecordError> {
         match &mut self.0 {
             Format::Current(records) => records.next_record(),
             Format::Legacy(messages) => messages.next_record(),
@@ -160,7 +158,7 @@ impl<'a> CurrentRecords<'a> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Field {
+pub enum Field {
     Key,
     Value,
     HeaderKey,
@@ -170,13 +168,13 @@ pub(crate) enum Field {
 /// What [`StreamedRecord::visit`] passes on. A field comes as its start and any number of pieces. A field
 /// that is null does not come at all.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Part<'a> {
+pub enum Part<'a> {
     Start(Field),
     Piece(Field, &'a [u8]),
 }
 
 /// A record whose key, value and headers can be read once.
-pub(crate) struct StreamedRecord<'r, 'a> {
+pub struct StreamedRecord<'r, 'a> {
     pub offset: i64,
     pub timestamp: i64,
     /// With magic 0 and 1, the message with its own header and checksum.
@@ -191,7 +189,7 @@ pub(super) enum Fields<'r, 'a> {
 
 /// A record in memory, and the sizes that its key and value have in the batch.
 #[derive(Debug)]
-pub(crate) struct KeptRecord {
+pub struct KeptRecord {
     pub record: Record,
     pub shape: RecordShape,
     pub is_cut: bool,
@@ -210,7 +208,7 @@ impl<'r, 'a> StreamedRecord<'r, 'a> {
 
     /// Checks the rest of the record, and passes its fields to `visit`.
     #[inline]
-    pub(crate) fn visit(self, mut visit: impl FnMut(Part<'_>)) -> Result<RecordShape, RecordError> {
+    pub fn visit(self, mut visit: impl FnMut(Part<'_>)) -> Result<RecordShape, RecordError> {
         let record = match self.fields {
             Fields::Whole(record) => record,
             Fields::Large(fields) => return fields.walk(visit, |_| {}),
@@ -231,7 +229,7 @@ impl<'r, 'a> StreamedRecord<'r, 'a> {
     }
 
     /// Copies the record into memory. Its key, its value and its headers are each cut off at `size_max`.
-    pub(crate) fn keep(self, size_max: usize) -> Result<KeptRecord, RecordError> {
+    pub fn keep(self, size_max: usize) -> Result<KeptRecord, RecordError> {
         let (offset, timestamp) = (self.offset, self.timestamp);
         let mut kept = KeptFields {
             size_max,
@@ -253,7 +251,7 @@ impl<'r, 'a> StreamedRecord<'r, 'a> {
     }
 
     /// Like [`Self::keep`], but fails if the record would be cut off.
-    pub(crate) fn keep_whole(self, size_max: usize) -> Result<Record, RecordError> {
+    pub fn keep_whole(self, size_max: usize) -> Result<Record, RecordError> {
         match self.keep(size_max)? {
             KeptRecord { is_cut: true, .. } => Err(RecordError::InflatedTooLarge { limit: size_max }),
             kept => Ok(kept.record),

@@ -3,10 +3,10 @@
 use std::io::Write;
 
 use super::*;
-use crate::record::compression::compress;
-use crate::record::effort::{Allowance, Effort};
-use crate::record::writer::{BatchWriter, Written};
-use crate::record::{BatchBuilder, BatchOptions, crc_is_valid, records_of};
+use crate::compression::compress;
+use crate::effort::{Allowance, Effort};
+use crate::writer::{BatchWriter, Written};
+use crate::{BatchBuilder, BatchOptions, crc_is_valid, records_of};
 
 const LARGE: usize = GATHERED_SIZE_MAX + 1000;
 

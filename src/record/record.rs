@@ -12,10 +12,10 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::record::decompress::{InflatedReader, Inflater};
-use crate::record::error::InvalidRecord;
-use crate::record::varint::{read_varint, read_varlong};
-use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError, TimestampType, legacy};
+use crate::decompress::{InflatedReader, Inflater};
+use crate::error::InvalidRecord;
+use crate::varint::{read_varint, read_varlong};
+use crate::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError, TimestampType, legacy};
 
 /// A header: keys may repeat, and their order is kept.
 pub type Header = (Bytes, Option<Bytes>);
@@ -254,7 +254,8 @@ fn to_record(header: &BatchHeader, raw: &RawRecord<'_>, owner: &Bytes) -> Record
 }
 
 #[inline]
-pub(crate) fn record_timestamp(header: &BatchHeader, timestamp_delta: i64) -> i64 {
+#[doc(hidden)]
+pub fn record_timestamp(header: &BatchHeader, timestamp_delta: i64) -> i64 {
     match header.timestamp_type() {
         TimestampType::LogAppendTime => header.max_timestamp,
         _ => header.base_timestamp.wrapping_add(timestamp_delta),
@@ -284,17 +285,18 @@ impl Iterator for Records {
 
 /// The fields of a record that the validator needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct RecordShape {
-    pub(crate) timestamp_delta: i64,
-    pub(crate) offset_delta: i32,
+#[doc(hidden)]
+pub struct RecordShape {
+    pub timestamp_delta: i64,
+    pub offset_delta: i32,
     /// A negative size stands for null.
-    pub(crate) key_size: i32,
-    pub(crate) value_size: i32,
+    pub key_size: i32,
+    pub value_size: i32,
 }
 
 impl RecordShape {
     #[inline]
-    pub(crate) fn of(record: &RawRecord<'_>) -> Self {
+    pub fn of(record: &RawRecord<'_>) -> Self {
         let size = |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| bytes.len() as i32);
         Self {
             timestamp_delta: record.timestamp_delta,
@@ -306,7 +308,8 @@ impl RecordShape {
 }
 
 /// Visits the records of an uncompressed payload. It checks each in full, and that they fill the payload.
-pub(crate) fn walk_payload<'a>(
+#[doc(hidden)]
+pub fn walk_payload<'a>(
     payload: &'a [u8],
     count: i32,
     mut visit: impl FnMut(&RawRecord<'a>),
@@ -326,7 +329,8 @@ pub(crate) fn walk_payload<'a>(
 
 /// Visits the records of a compressed payload, skipping keys and values. Like Kafka's skipping reader, it
 /// does not compare a record's declared size with its fields.
-pub(crate) fn walk_inflated(
+#[doc(hidden)]
+pub fn walk_inflated(
     mut reader: InflatedReader<'_>,
     count: i32,
     record_size_max: i32,

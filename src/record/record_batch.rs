@@ -8,14 +8,14 @@
 //!
 //! The CRC-32C covers all from the attributes on, so that base offset and leader epoch can be written by
 //! the broker. Messages of magic 0 and 1 share the first two fields and the place of the magic byte; for
-//! them [`BatchHeader`] holds what a log needs, and [`crate::record::legacy`] reads the rest.
+//! them [`BatchHeader`] holds what a log needs, and [`crate::legacy`] reads the rest.
 
 use std::fmt;
 
 use bytes::Bytes;
 
-use crate::record::checksum::batch_crc;
-use crate::record::{Compression, RecordError, legacy};
+use crate::checksum::batch_crc;
+use crate::{Compression, RecordError, legacy};
 
 /// The size of the base offset and the batch length, which the length itself does not count.
 pub const LOG_OVERHEAD: usize = 12;
@@ -29,7 +29,8 @@ pub const NO_SEQUENCE: i32 = -1;
 pub const NO_PARTITION_LEADER_EPOCH: i32 = -1;
 
 // The positions of the header's fields.
-pub(crate) const LENGTH_OFFSET: usize = 8;
+#[doc(hidden)]
+pub const LENGTH_OFFSET: usize = 8;
 const PARTITION_LEADER_EPOCH_OFFSET: usize = 12;
 pub const MAGIC_OFFSET: usize = 16;
 pub const CRC_OFFSET: usize = 17;

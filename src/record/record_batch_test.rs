@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::record::{BatchBuilder, BatchOptions};
+use crate::{BatchBuilder, BatchOptions};
 
 fn batch(base_offset: i64, count: usize) -> Bytes {
     let mut builder = BatchBuilder::new(BatchOptions {
@@ -111,7 +111,7 @@ proptest! {
             prop_assert_eq!(header.size_in_bytes(), batch.len());
             let _ = (header.last_offset(), header.last_sequence(), header.next_offset());
             let _ = legacy::base_offset(&batch);
-            if let Ok(records) = crate::record::records_of_bounded(&batch, 1 << 20) {
+            if let Ok(records) = crate::records_of_bounded(&batch, 1 << 20) {
                 records.for_each(drop);
             }
         }

@@ -1,8 +1,8 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::record::varint::{put_varint, put_varlong, size_of_varint, size_of_varlong};
-use crate::record::{BatchBuilder, BatchOptions, Compression};
+use crate::varint::{put_varint, put_varlong, size_of_varint, size_of_varlong};
+use crate::{BatchBuilder, BatchOptions, Compression};
 
 fn bytes(values: &[u8]) -> Bytes {
     Bytes::copy_from_slice(values)
@@ -211,7 +211,7 @@ proptest! {
         }
         let options = BatchOptions { base_offset, compression: Compression::ALL[codec], ..BatchOptions::default() };
         let batch = build(options, &records);
-        prop_assert!(crate::record::crc_is_valid(&batch));
+        prop_assert!(crate::crc_is_valid(&batch));
         prop_assert_eq!(read(&batch).unwrap(), records);
     }
 

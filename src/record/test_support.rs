@@ -27,16 +27,16 @@ pub(crate) const FOLDERS: [&str; 13] = [
 ];
 
 /// A partition's folder with what a correct reader finds in it.
-pub(crate) struct GoldenPartition {
+pub struct GoldenPartition {
     /// Names the golden folder and the partition in failure messages.
     pub(crate) name: String,
-    pub(crate) directory: PathBuf,
+    pub directory: PathBuf,
     /// `tests/golden/README.md` describes the fields.
     pub(crate) expected: Value,
 }
 
-pub(crate) fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden")
+pub fn root() -> PathBuf {
+    kavka_test_support::repository().join("tests/golden")
 }
 
 pub(crate) fn read_json(path: impl AsRef<Path>) -> Value {
@@ -66,7 +66,7 @@ pub(crate) fn partitions(folder: &str) -> Vec<GoldenPartition> {
     partitions
 }
 
-pub(crate) fn partition(folder: &str, name: &str) -> GoldenPartition {
+pub fn partition(folder: &str, name: &str) -> GoldenPartition {
     let name = format!("{folder}/{name}");
     partitions(folder)
         .into_iter()

@@ -1,21 +1,21 @@
-//! Writes the records that a [`crate::record::reader`] yields into a new batch, in bounded memory.
+//! Writes the records that a [`crate::reader`] yields into a new batch, in bounded memory.
 //!
 //! The records are compressed a MiB at a time, and the work ends as soon as the batch has become too large.
 //! A batch below that MiB gets the same bytes as from a [`BatchBuilder`].
 
 use bytes::Bytes;
 
-use crate::record::batch_builder::{self, fields_size};
-use crate::record::compression::Deflater;
-use crate::record::reader::{Fields, StreamedRecord};
-use crate::record::record::RecordShape;
-use crate::record::varint::put_varlong;
-use crate::record::{BatchBuilder, BatchOptions, RECORD_BATCH_OVERHEAD, RecordError};
+use crate::batch_builder::{self, fields_size};
+use crate::compression::Deflater;
+use crate::reader::{Fields, StreamedRecord};
+use crate::record::RecordShape;
+use crate::varint::put_varlong;
+use crate::{BatchBuilder, BatchOptions, RECORD_BATCH_OVERHEAD, RecordError};
 
 const PENDING_SIZE_MAX: usize = 1024 * 1024;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Written {
+pub enum Written {
     Batch(Bytes),
     /// The batch would have at least this many bytes.
     TooLarge(usize),
@@ -29,7 +29,7 @@ enum Output {
     Abandoned(Result<Written, RecordError>),
 }
 
-pub(crate) struct BatchWriter {
+pub struct BatchWriter {
     /// The builder keeps the header's fields. Its `bytes()` are space for the header, followed by the records
     /// that are not compressed yet.
     builder: BatchBuilder,
@@ -38,7 +38,7 @@ pub(crate) struct BatchWriter {
 }
 
 impl BatchWriter {
-    pub(crate) fn new(options: BatchOptions, size_max: usize) -> Self {
+    pub fn new(options: BatchOptions, size_max: usize) -> Self {
         Self {
             builder: BatchBuilder::new(options),
             output: Output::Pending,
@@ -46,27 +46,23 @@ impl BatchWriter {
         }
     }
 
-    pub(crate) fn next_offset(&self) -> i64 {
+    pub fn next_offset(&self) -> i64 {
         self.builder.next_offset()
     }
 
     /// Lets the batch end at an offset above its last record's, as compaction does.
-    pub(crate) fn override_last_offset(&mut self, last_offset: i64) {
+    pub fn override_last_offset(&mut self, last_offset: i64) {
         self.builder.override_last_offset(last_offset);
     }
 
     /// True once further records can change nothing.
-    pub(crate) fn is_abandoned(&self) -> bool {
+    pub fn is_abandoned(&self) -> bool {
         matches!(self.output, Output::Abandoned(_))
     }
 
     /// Appends the record at `offset`, and returns its deltas and sizes for the validator. This only fails if
     /// the record cannot be read. A failure to write it is remembered, and `finish` returns it.
-    pub(crate) fn copy(
-        &mut self,
-        offset: i64,
-        record: StreamedRecord<'_, '_>,
-    ) -> Result<RecordShape, RecordError> {
+    pub fn copy(&mut self, offset: i64, record: StreamedRecord<'_, '_>) -> Result<RecordShape, RecordError> {
         let size = match &record.fields {
             Fields::Whole(raw) => {
                 fields_size(raw.key, raw.value, raw.header_count as usize, raw.headers.len())
@@ -129,7 +125,7 @@ impl BatchWriter {
         Ok(())
     }
 
-    pub(crate) fn finish(mut self) -> Result<Written, RecordError> {
+    pub fn finish(mut self) -> Result<Written, RecordError> {
         let batch = match self.output {
             Output::Pending => self.builder.build()?,
             Output::Deflating(mut deflater) => {

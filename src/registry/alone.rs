@@ -9,12 +9,13 @@ use super::cluster::Identity;
 use super::port::RegistryPort;
 use super::remote;
 use super::service::{Registry, RegistrySettings};
-use crate::cluster_client::{ClientSettings, Properties};
-use crate::common::web_port::ListenAddress;
-use crate::config::ConfigError;
-use crate::config::providers::{self, ConfigProviders};
-use crate::io::clock::SystemClock;
-use crate::io::signals::StopSignals;
+use kavka_cluster_client::{ClientSettings, Properties};
+use kavka_concepts::web_port::ListenAddress;
+use kavka_config::ConfigError;
+use kavka_config::providers::{self, ConfigProviders};
+use kavka_io::clock::SystemClock;
+use kavka_io::signals::StopSignals;
+use kavka_telemetry::{info, warn};
 
 const STORE_PREFIX: &str = "kafkastore.";
 /// The wait for a connection to a broker. It is as long as the default `RegistrySettings::request_timeout`.
@@ -34,7 +35,7 @@ const REFUSED: [(&str, &str); 10] = [
     ("websocket.servlet.initializor.classes", ""),
 ];
 
-pub(crate) struct LoneRegistry {
+pub struct LoneRegistry {
     ports: Vec<RegistryPort>,
     settings: RegistrySettings,
     client: ClientSettings,
@@ -95,17 +96,14 @@ impl Unread {
         let with_value = self.properties.iter().filter(|(_, value)| !value.is_empty());
         let ignored = Vec::from_iter(with_value.map(|(key, _)| key.as_str()));
         if !ignored.is_empty() {
-            tracing::warn!("These properties have no effect: {}.", ignored.join(", "));
+            warn!("These properties have no effect: {}.", ignored.join(", "));
         }
     }
 }
 
 impl LoneRegistry {
     /// Checks the properties, binds the ports, and warns of the properties that have no effect.
-    pub(crate) fn open(
-        properties: &BTreeMap<String, String>,
-        machine_name: &str,
-    ) -> Result<Self, ConfigError> {
+    pub fn open(properties: &BTreeMap<String, String>, machine_name: &str) -> Result<Self, ConfigError> {
         let properties = ConfigProviders::declared_in(properties)?.resolve(properties, |_| true)?;
         let mut unread = Unread { properties };
         // The keys that declare the config providers have just had their effect.
@@ -128,9 +126,9 @@ impl LoneRegistry {
     }
 
     /// Returns when a signal has stopped it.
-    pub(crate) async fn serve(self, connections_max: usize) -> io::Result<()> {
+    pub async fn serve(self, connections_max: usize) -> io::Result<()> {
         let mut signals = StopSignals::listen()?;
-        tracing::info!("The schema registry is at {}", self.settings.identity.url());
+        info!("The schema registry is at {}", self.settings.identity.url());
         let registry = Registry::new(
             self.settings,
             self.client,
@@ -145,7 +143,7 @@ impl LoneRegistry {
             .map(|port| port.serve(registry.clone(), None, connections_per_port));
         let servers = servers.collect::<io::Result<Vec<_>>>()?;
         // Scripts and test containers wait for this line of Confluent's registry.
-        tracing::info!("Server started, listening for requests...");
+        info!("Server started, listening for requests...");
         tokio::select! {
             never = registry.run() => match never {},
             () = signals.received() => drop(servers),

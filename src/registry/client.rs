@@ -16,11 +16,11 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 use super::api::Caller;
-use super::formats::SchemaType;
 use super::remote::{RemoteError, RemoteRegistry};
 use super::service::Registry;
 use super::{ApiRequest, ApiResponse, subject};
-use crate::io::threads;
+use kavka_io::threads;
+use kavka_schema_formats::SchemaType;
 
 /// A change may have to wait for the election of a writer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
@@ -34,10 +34,10 @@ const MESSAGE_CHARS_MAX: usize = 4000;
 const NO_SUCH_SUBJECT: u32 = 40401;
 const ESCAPED_IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
-pub(crate) type RegistryCallResult<T> = Result<T, RegistryCallError>;
+pub type RegistryCallResult<T> = Result<T, RegistryCallError>;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RegistryCallError {
+pub enum RegistryCallError {
     /// The message does not repeat the URL, which may hold a password.
     #[error("The URL of a schema registry looks like http://HOST:PORT, and holds no login.")]
     Url,
@@ -61,12 +61,12 @@ pub(crate) enum RegistryCallError {
 }
 
 impl RegistryCallError {
-    pub(crate) fn is_missing_subject(&self) -> bool {
+    pub fn is_missing_subject(&self) -> bool {
         matches!(self, Self::Refused { code, .. } if *code == NO_SUCH_SUBJECT)
     }
 
     /// True if any other request would fail too.
-    pub(crate) fn is_outage(&self) -> bool {
+    pub fn is_outage(&self) -> bool {
         matches!(
             self,
             Self::Unreachable { .. }
@@ -106,15 +106,15 @@ impl RegistryCallError {
 }
 
 #[derive(Debug, Clone, Hash, Serialize, Deserialize)]
-pub(crate) struct SchemaReference {
-    pub(crate) name: String,
+pub struct SchemaReference {
+    pub name: String,
     pub(crate) subject: String,
-    pub(crate) version: i32,
+    pub version: i32,
 }
 
 impl SchemaReference {
     /// Reads `NAME=SUBJECT:VERSION`. The subject may have the colons of a context.
-    pub(crate) fn parse(text: &str) -> RegistryCallResult<Self> {
+    pub fn parse(text: &str) -> RegistryCallResult<Self> {
         let parts = || {
             let (name, rest) = text.split_once('=')?;
             let (subject, version) = rest.rsplit_once(':')?;
@@ -128,7 +128,7 @@ impl SchemaReference {
     }
 
     /// A plain subject lies in the context of the one that refers to it.
-    pub(crate) fn subject_seen_from(&self, referrer: &str) -> String {
+    pub fn subject_seen_from(&self, referrer: &str) -> String {
         subject::qualified(subject::context_of(referrer), &self.subject)
     }
 }
@@ -141,9 +141,9 @@ impl fmt::Display for SchemaReference {
 
 /// A schema as requests and answers have it. Early registries know only the field `schema`.
 #[derive(Debug, Clone, Hash, Serialize, Deserialize)]
-pub(crate) struct SchemaText {
+pub struct SchemaText {
     #[serde(rename = "schema")]
-    pub(crate) text: String,
+    pub text: String,
     #[serde(rename = "schemaType", skip_serializing_if = "Option::is_none")]
     kind: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -153,7 +153,7 @@ pub(crate) struct SchemaText {
 impl SchemaText {
     /// Drops a byte order mark and turns CRLF into LF, so that a schema gets the same id whichever editor or
     /// browser its text comes from.
-    pub(crate) fn new(kind: SchemaType, text: &str, references: Vec<SchemaReference>) -> Self {
+    pub fn new(kind: SchemaType, text: &str, references: Vec<SchemaReference>) -> Self {
         Self {
             text: text.trim_start_matches('\u{feff}').replace("\r\n", "\n"),
             kind: (kind != SchemaType::Avro).then(|| kind.name().to_owned()),
@@ -161,33 +161,33 @@ impl SchemaText {
         }
     }
 
-    pub(crate) fn type_name(&self) -> &str {
+    pub fn type_name(&self) -> &str {
         self.kind.as_deref().unwrap_or(SchemaType::Avro.name())
     }
 
-    pub(crate) fn references(&self) -> &[SchemaReference] {
+    pub fn references(&self) -> &[SchemaReference] {
         self.references.as_deref().unwrap_or_default()
     }
 }
 
 #[derive(Debug, Deserialize)]
-pub(crate) struct SubjectVersion {
+pub struct SubjectVersion {
     /// If an alias was asked for, this is the subject behind it.
-    pub(crate) subject: String,
-    pub(crate) version: u32,
-    pub(crate) id: u32,
+    pub subject: String,
+    pub version: u32,
+    pub id: u32,
     #[serde(flatten)]
-    pub(crate) schema: SchemaText,
+    pub schema: SchemaText,
 }
 
 #[derive(Debug)]
-pub(crate) struct CompatibilityVerdict {
-    pub(crate) is_compatible: bool,
-    pub(crate) reasons: Vec<String>,
+pub struct CompatibilityVerdict {
+    pub is_compatible: bool,
+    pub reasons: Vec<String>,
 }
 
 #[derive(Clone)]
-pub(crate) struct RegistryClient(WayToRegistry);
+pub struct RegistryClient(WayToRegistry);
 
 #[derive(Clone)]
 enum WayToRegistry {
@@ -204,7 +204,7 @@ enum WayToRegistry {
 impl RegistryClient {
     /// `urls` are parted by commas, `ssl_keys` are a client's `ssl.` properties, and `login` is
     /// `USER:PASSWORD`.
-    pub(crate) fn remote(
+    pub fn remote(
         urls: &str,
         ssl_keys: &BTreeMap<String, String>,
         login: Option<&str>,
@@ -227,14 +227,14 @@ impl RegistryClient {
     }
 
     /// Returns the subjects in sorted order.
-    pub(crate) async fn subjects(&self) -> RegistryCallResult<Vec<String>> {
+    pub async fn subjects(&self) -> RegistryCallResult<Vec<String>> {
         let mut subjects: Vec<String> = self.ask(Method::GET, "/subjects", None).await?;
         subjects.sort_unstable();
         Ok(subjects)
     }
 
     /// The oldest comes first.
-    pub(crate) async fn versions(&self, subject: &str) -> RegistryCallResult<Vec<u32>> {
+    pub async fn versions(&self, subject: &str) -> RegistryCallResult<Vec<u32>> {
         let target = format!("/subjects/{}/versions", in_path(subject)?);
         let mut versions: Vec<u32> = self.ask(Method::GET, &target, None).await?;
         versions.sort_unstable();
@@ -242,22 +242,18 @@ impl RegistryClient {
     }
 
     /// Without a `number`, it is the latest.
-    pub(crate) async fn version(
-        &self,
-        subject: &str,
-        number: Option<u32>,
-    ) -> RegistryCallResult<SubjectVersion> {
+    pub async fn version(&self, subject: &str, number: Option<u32>) -> RegistryCallResult<SubjectVersion> {
         let number = number.map_or_else(|| "latest".to_owned(), |number| number.to_string());
         let target = format!("/subjects/{}/versions/{number}", in_path(subject)?);
         self.ask(Method::GET, &target, None).await
     }
 
-    pub(crate) async fn schema_with_id(&self, id: u32) -> RegistryCallResult<SchemaText> {
+    pub async fn schema_with_id(&self, id: u32) -> RegistryCallResult<SchemaText> {
         self.ask(Method::GET, &format!("/schemas/ids/{id}"), None).await
     }
 
     /// Returns the schema's id.
-    pub(crate) async fn register(
+    pub async fn register(
         &self,
         subject: &str,
         schema: &SchemaText,
@@ -274,7 +270,7 @@ impl RegistryClient {
     }
 
     /// Makes the check that a registration would make.
-    pub(crate) async fn check(
+    pub async fn check(
         &self,
         subject: &str,
         schema: &SchemaText,
@@ -330,7 +326,7 @@ impl RegistryClient {
     }
 
     /// Deletes one version, or else the subject. Returns the numbers of the deleted versions.
-    pub(crate) async fn delete(
+    pub async fn delete(
         &self,
         subject: &str,
         version: Option<u32>,
@@ -351,7 +347,7 @@ impl RegistryClient {
     }
 
     /// The level of compatibility that is in force for a subject, or else for the registry.
-    pub(crate) async fn level(&self, subject: Option<&str>) -> RegistryCallResult<String> {
+    pub async fn level(&self, subject: Option<&str>) -> RegistryCallResult<String> {
         #[derive(Deserialize)]
         struct ConfigBody {
             #[serde(rename = "compatibilityLevel")]
@@ -371,7 +367,7 @@ impl RegistryClient {
         body.level.ok_or(RegistryCallError::Foreign(200))
     }
 
-    pub(crate) async fn set_level(&self, subject: Option<&str>, level: &str) -> RegistryCallResult<()> {
+    pub async fn set_level(&self, subject: Option<&str>, level: &str) -> RegistryCallResult<()> {
         let target = match subject {
             Some(subject) => format!("/config/{}", in_path(subject)?),
             None => "/config".to_owned(),

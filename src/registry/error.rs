@@ -1,6 +1,6 @@
 //! The errors of the REST API. Pure.
 
-use super::formats::SchemaError;
+use kavka_schema_formats::SchemaError;
 
 pub(crate) type RegistryResult<T> = Result<T, RegistryError>;
 

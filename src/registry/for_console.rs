@@ -12,11 +12,11 @@ use super::api::Permissions;
 use super::client::RegistryClient;
 use super::gate::UserOfNode;
 use super::service::Registry;
-use crate::common::node_view::NodeView;
-use crate::security::Principal;
+use kavka_concepts::node_view::NodeView;
+use kavka_security::Principal;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NoAdmission {
+pub enum NoAdmission {
     #[error("The schema registry of this node requires a client certificate, so the console cannot use it.")]
     Certificate,
     #[error(
@@ -40,7 +40,7 @@ pub(super) struct RunningRegistry {
 }
 
 /// The registry, with the conditions that its port sets.
-pub(crate) struct OwnRegistry {
+pub struct OwnRegistry {
     /// This is `None` until the registry has started.
     pub(super) running: watch::Receiver<Option<RunningRegistry>>,
     /// The name of the listener that checks passwords, if the port asks for one.
@@ -51,17 +51,17 @@ pub(crate) struct OwnRegistry {
 
 /// Somebody whom the console has let in.
 #[derive(Clone, Copy)]
-pub(crate) struct ConsoleGuest<'a> {
+pub struct ConsoleGuest<'a> {
     /// The listener through which the console reaches the brokers.
-    pub(crate) listener: &'a str,
+    pub listener: &'a str,
     /// The user whose password that listener has accepted.
-    pub(crate) user: Option<&'a str>,
-    pub(crate) address: IpAddr,
-    pub(crate) is_on_this_machine: bool,
+    pub user: Option<&'a str>,
+    pub address: IpAddr,
+    pub is_on_this_machine: bool,
 }
 
 impl OwnRegistry {
-    pub(crate) async fn client_for(&self, guest: ConsoleGuest<'_>) -> Result<RegistryClient, NoAdmission> {
+    pub async fn client_for(&self, guest: ConsoleGuest<'_>) -> Result<RegistryClient, NoAdmission> {
         let user = self.admit(guest)?;
         let mut receiver = self.running.clone();
         let running = receiver

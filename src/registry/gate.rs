@@ -17,13 +17,13 @@ use tokio::time::Instant;
 
 use super::api::Permissions;
 use super::error::{Code, RegistryResult};
-use crate::client::{Address, Connector, LoginFailure};
-use crate::cluster_client::{ClientSettings, Cluster, ClusterError, Route};
-use crate::common::node_view::NodeView;
-use crate::security::Principal;
-use crate::security::acl::{AclOperation, CLUSTER_NAME, ClientIdentity, ResourceType};
-use crate::security::sasl::SaslClient;
-use crate::telemetry::log_limiter::LogLimiter;
+use kavka_client::{Address, Connector, LoginFailure};
+use kavka_cluster_client::{ClientSettings, Cluster, ClusterError, Route};
+use kavka_concepts::node_view::NodeView;
+use kavka_security::Principal;
+use kavka_security::acl::{AclOperation, CLUSTER_NAME, ClientIdentity, ResourceType};
+use kavka_security::sasl::SaslClient;
+use kavka_telemetry::{info, log_limiter::LogLimiter};
 
 /// A password that was changed or deleted works for this long.
 const LOGIN_LIFETIME: Duration = Duration::from_secs(60);
@@ -62,7 +62,7 @@ impl Gate {
             listener,
             address,
             node,
-            salt: crate::io::random(),
+            salt: kavka_io::random(),
             known: Mutex::default(),
             logins: Semaphore::new(LOGINS_AT_A_TIME),
             address_groups: std::array::from_fn(|_| Semaphore::new(LOGINS_PER_ADDRESS_GROUP)),
@@ -159,7 +159,7 @@ impl Gate {
         }
         // The broker logs the refusal too, but with the registry's address, and not with the client's.
         if REFUSALS.admits_now() {
-            tracing::info!(%client, "the broker refused a login to the schema registry");
+            info!(%client, "the broker refused a login to the schema registry");
         }
         Err(Code::NoLogin.because("The broker refused this name or password."))
     }

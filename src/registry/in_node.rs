@@ -17,13 +17,14 @@ use super::gate::{Gate, LOGIN_TIMEOUT, LoginListener};
 use super::port::RegistryPort;
 use super::service::{Registry, RegistrySettings};
 use super::{CLIENT_ID, remote};
-use crate::client::{Address, Connector};
-use crate::cluster_client::ClientSettings;
-use crate::common::node_view::{NodeView, Observer};
-use crate::common::web_port::{self, ListenAddress};
-use crate::config::{ConfigError, KafkaConfig, authorizer_config};
-use crate::io::clock::SystemClock;
-use crate::io::threads;
+use kavka_client::{Address, Connector};
+use kavka_cluster_client::ClientSettings;
+use kavka_concepts::node_view::{NodeView, Observer};
+use kavka_concepts::web_port::{self, ListenAddress};
+use kavka_config::{ConfigError, KafkaConfig, authorizer_config};
+use kavka_io::clock::SystemClock;
+use kavka_io::threads;
+use kavka_telemetry::{error, info, warn};
 
 const LISTENER: &str = "kavka.schema.registry.listener";
 const BROKER_LISTENER: &str = "kavka.schema.registry.broker.listener.name";
@@ -33,7 +34,7 @@ const LEVEL: &str = "kavka.schema.registry.compatibility.level";
 const TLS_NAME: &str = "registry";
 
 /// A registry whose port is bound and whose settings are sound.
-pub(crate) struct NodeRegistry {
+pub struct NodeRegistry {
     port: RegistryPort,
     settings: RegistrySettings,
     ssl_keys: BTreeMap<String, String>,
@@ -45,7 +46,7 @@ pub(crate) struct NodeRegistry {
 impl NodeRegistry {
     /// Returns `None` if the node is to have no registry. A controller has none, so that all nodes can share
     /// their settings.
-    pub(crate) fn open(config: &KafkaConfig) -> Result<Option<Self>, ConfigError> {
+    pub fn open(config: &KafkaConfig) -> Result<Option<Self>, ConfigError> {
         let text = config.original(LISTENER).map(str::trim);
         let Some(text) = text.filter(|text| !text.is_empty() && config.is_broker()) else {
             return Ok(None);
@@ -82,7 +83,7 @@ impl NodeRegistry {
         }))
     }
 
-    pub(crate) fn for_console(&self) -> OwnRegistry {
+    pub fn for_console(&self) -> OwnRegistry {
         let is_required = |value: &String| !matches!(value.to_lowercase().trim(), "none" | "requested");
         OwnRegistry {
             running: self.running.subscribe(),
@@ -95,7 +96,7 @@ impl NodeRegistry {
 
     /// Starts the thread. The node calls the returned observer once its broker serves its listeners, and from
     /// then on the thread serves the port. `connector` has the node's credentials for other brokers.
-    pub(crate) fn start(self, connector: Connector, connections_max: usize) -> io::Result<Observer> {
+    pub fn start(self, connector: Connector, connections_max: usize) -> io::Result<Observer> {
         let (sender, observed) = oneshot::channel();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -105,7 +106,7 @@ impl NodeRegistry {
                 return;
             };
             let Err(error) = runtime.block_on(self.serve(node, connector, connections_max));
-            tracing::error!("The schema registry has stopped: {error}");
+            error!("The schema registry has stopped: {error}");
         })?;
         Ok(Box::new(move |node| drop(sender.send(node))))
     }
@@ -138,7 +139,7 @@ impl NodeRegistry {
         };
         let mut client = ClientSettings::without_bootstrap(connector, self.settings.request_timeout);
         client.bootstrap.push(own);
-        tracing::info!("The schema registry is at {}", self.settings.identity.url());
+        info!("The schema registry is at {}", self.settings.identity.url());
         let registry = Registry::new(
             self.settings,
             client,
@@ -172,7 +173,7 @@ fn check_security(config: &KafkaConfig, has_login: bool, is_exposed: bool) -> Re
              https://host:port in {LISTENER}. {ALLOW_INSECURE}=true accepts the risk."
         )));
     }
-    tracing::warn!("{ALLOW_INSECURE} accepts that {risk}.");
+    warn!("{ALLOW_INSECURE} accepts that {risk}.");
     Ok(())
 }
 

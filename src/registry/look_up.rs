@@ -6,21 +6,21 @@ use std::fmt;
 use uuid::Uuid;
 
 use super::client::{RegistryCallError, RegistryCallResult, RegistryClient, SchemaText, in_path};
-use super::formats::{Dependency, Schema, SchemaAge, SchemaType};
 use super::subject;
+use kavka_schema_formats::{Dependency, Schema, SchemaAge, SchemaType};
 
 const REFERENCES_MAX: usize = 200;
 const TEXT_BYTES_MAX: usize = 8 << 20;
 
 /// A record has the number in its prefix, or the GUID in a header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum SchemaId {
+pub enum SchemaId {
     Number(u32),
     Guid(Uuid),
 }
 
 impl SchemaId {
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let guid = || Uuid::try_parse(text).ok().map(Self::Guid);
         text.parse().ok().map(Self::Number).or_else(guid)
     }
@@ -47,7 +47,7 @@ struct Referenced {
 impl RegistryClient {
     /// Reads what a user has typed to choose a schema: its id, or a subject for its latest version. The name
     /// of a Protobuf message may follow a `#`, and is returned too.
-    pub(crate) async fn choose(&self, typed: &str) -> RegistryCallResult<(SchemaId, Option<String>)> {
+    pub async fn choose(&self, typed: &str) -> RegistryCallResult<(SchemaId, Option<String>)> {
         let (name, message) = match typed.trim().rsplit_once('#') {
             Some((name, message)) => (name, Some(message.to_owned()).filter(|name| !name.is_empty())),
             None => (typed.trim(), None),
@@ -65,7 +65,7 @@ impl RegistryClient {
     }
 
     /// Returns the schema, and the length of its text together with those that it refers to. The call blocks.
-    pub(crate) fn look_up(&self, id: SchemaId) -> RegistryCallResult<(Schema, usize)> {
+    pub fn look_up(&self, id: SchemaId) -> RegistryCallResult<(Schema, usize)> {
         let path = match id {
             SchemaId::Number(id) => format!("/schemas/ids/{id}"),
             SchemaId::Guid(guid) => format!("/schemas/guids/{guid}"),

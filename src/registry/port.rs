@@ -16,15 +16,14 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::error::{Code, RegistryError, RegistryResult};
-use super::formats::SCHEMA_BYTES_MAX;
 use super::gate::Gate;
 use super::service::Registry;
 use super::{ApiRequest, ApiResponse, FORWARDED_HEADER, MEDIA_TYPE};
-use crate::common::web_port::ListenAddress;
-use crate::config::ConfigError;
-use crate::io::http::{ConnectionEnds, HttpServer};
-use crate::metrics;
-use crate::security::tls::HttpsServerTls;
+use kavka_concepts::web_port::ListenAddress;
+use kavka_config::ConfigError;
+use kavka_io::http::{ConnectionEnds, HttpServer};
+use kavka_schema_formats::SCHEMA_BYTES_MAX;
+use kavka_security::tls::HttpsServerTls;
 
 /// The escapes of JSON make a schema longer.
 const BODY_BYTES_MAX: usize = 3 * SCHEMA_BYTES_MAX;
@@ -60,9 +59,9 @@ impl RegistryPort {
         };
         let tls = address.uses_tls.then(|| HttpsServerTls::new(ssl_keys, None));
         let tls = tls.transpose().map_err(|error| refusal(&error))?;
-        // `metrics::bind` is a general helper, for which `:port` means every interface. Its socket listens
+        // `bind` is a general helper, for which `:port` means every interface. Its socket listens
         // already, so the second `listen` only sets the backlog.
-        let bound = metrics::bind(&address.host_and_port).and_then(|listener| {
+        let bound = kavka_metrics::bind(&address.host_and_port).and_then(|listener| {
             rustix::net::listen(&listener, BACKLOG)?;
             Ok((listener.local_addr()?, listener))
         });

@@ -12,9 +12,9 @@ use ureq::{Agent, AsSendBody, Body};
 
 use super::service::{ForwardFailure, Forwarder};
 use super::{ApiRequest, ApiResponse, FORWARDED_HEADER, MEDIA_TYPE};
-use crate::config::ConfigError;
-use crate::io::threads;
-use crate::security::https_client;
+use kavka_config::ConfigError;
+use kavka_io::threads;
+use kavka_security::https_client;
 
 const ANSWER_BYTES_MAX: u64 = 64 * 1024 * 1024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -23,7 +23,7 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 const FORWARDS_MAX: usize = 8;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RemoteError {
+pub enum RemoteError {
     #[error(transparent)]
     Tls(#[from] ConfigError),
     #[error(transparent)]

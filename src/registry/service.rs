@@ -15,10 +15,10 @@ use super::api::{ApiRequest, ApiResponse, Call, Caller, Decider, Defaults, Outco
 use super::cluster::{Appended, Identity, Member, Store, TopicSettings, Writer};
 use super::error::{Code, RegistryResult};
 use super::state::State;
-use crate::cluster_client::{ClientSettings, Cluster};
-use crate::io::clock::Clock;
-use crate::io::threads;
-use crate::metrics::lower_priority;
+use kavka_cluster_client::{ClientSettings, Cluster};
+use kavka_io::clock::Clock;
+use kavka_io::threads;
+use kavka_metrics::lower_priority;
 
 /// This many requests parse, compare or list at a time, each on a thread of low priority.
 const SLOW_REQUESTS_MAX: usize = 2;
@@ -30,29 +30,29 @@ const LOOK_UP_PATIENCE: Duration = Duration::from_secs(1);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Why no answer came from the writer.
-pub(crate) struct ForwardFailure {
-    pub(crate) reason: String,
+pub struct ForwardFailure {
+    pub reason: String,
     /// False only if the request cannot have reached it.
-    pub(crate) may_have_arrived: bool,
+    pub may_have_arrived: bool,
 }
 
 /// Sends a request to the instance at a URL.
-pub(crate) type Forwarder =
+pub type Forwarder =
     Box<dyn Fn(String, ApiRequest) -> BoxFuture<'static, Result<ApiResponse, ForwardFailure>> + Send + Sync>;
 
-pub(crate) struct RegistrySettings {
+pub struct RegistrySettings {
     pub(crate) topic: TopicSettings,
     pub(crate) group: String,
     pub(crate) identity: Identity,
     pub(crate) defaults: Defaults,
     /// The other instances notice the end of this one after this time.
-    pub(crate) session_timeout: Duration,
+    pub session_timeout: Duration,
     /// The limit for one request to a broker. A call with its retries has twice as long.
-    pub(crate) request_timeout: Duration,
+    pub request_timeout: Duration,
 }
 
 impl RegistrySettings {
-    pub(crate) fn new(identity: Identity) -> Self {
+    pub fn new(identity: Identity) -> Self {
         Self {
             topic: TopicSettings {
                 name: "_schemas".to_owned(),
@@ -75,7 +75,7 @@ struct Decided {
     outcome: Outcome,
 }
 
-pub(crate) struct Registry {
+pub struct Registry {
     store: Store,
     member: Member,
     defaults: Defaults,
@@ -94,7 +94,7 @@ pub(crate) struct Registry {
 
 impl Registry {
     /// It answers nothing until [`Self::run`] is polled.
-    pub(crate) fn new(
+    pub fn new(
         settings: RegistrySettings,
         mut client: ClientSettings,
         clock: Arc<dyn Clock>,
@@ -123,7 +123,7 @@ impl Registry {
     }
 
     /// Follows the topic and takes part in the election, for as long as it is polled.
-    pub(crate) async fn run(&self) -> Infallible {
+    pub async fn run(&self) -> Infallible {
         // An instance that cannot read the topic must not be elected. `loaded` waits for the first
         // state and fails after a timeout, so the loop does not spin.
         let take_part = async {
@@ -161,7 +161,7 @@ impl Registry {
         }
     }
 
-    pub(crate) async fn handle(self: &Arc<Self>, request: ApiRequest, caller: Caller) -> ApiResponse {
+    pub async fn handle(self: &Arc<Self>, request: ApiRequest, caller: Caller) -> ApiResponse {
         self.answer(request, caller)
             .await
             .unwrap_or_else(ApiResponse::from)
@@ -250,7 +250,7 @@ impl Registry {
         let decided = threads::spawn_blocking(move || {
             let _permit = permit;
             // The simulation has only one thread.
-            if !cfg!(test) {
+            if !threads::is_simulated() {
                 lower_priority();
             }
             Decider {

@@ -15,9 +15,9 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
-use super::formats::{self, SchemaType};
 use super::records::{MARKER_KEY, Marker, RecordKey, Reference, SchemaValue, StoreRecord};
 use super::subject::{self, DEFAULT_CONTEXT};
+use kavka_schema_formats::SchemaType;
 
 /// The state keeps this many of the newest markers. A writer looks for its own marker among them.
 const MARKERS_MAX: usize = 64;
@@ -110,7 +110,7 @@ impl StoredSchema {
 
     /// A hash that needs no parsing, and is equal for any two schemas that may count as the same.
     pub(super) fn rough_fingerprint(&self) -> u64 {
-        let compute = || formats::rough_fingerprint(self.kind.unwrap_or_default(), &self.text);
+        let compute = || kavka_schema_formats::rough_fingerprint(self.kind.unwrap_or_default(), &self.text);
         *self.rough_fingerprint.get_or_init(compute)
     }
 

@@ -11,15 +11,15 @@ use uuid::Uuid;
 
 use super::events::{Event, SegmentUpdate};
 use super::{RemoteSegment, SegmentState};
-use crate::log::leader_epoch_cache::EpochEntry;
+use kavka_log::leader_epoch_cache::EpochEntry;
 
 /// What one partition of `__remote_log_metadata` says, by topic id and partition.
 #[derive(Debug, Default)]
-pub(crate) struct Catalog(BTreeMap<(Uuid, i32), Arc<RemoteLog>>);
+pub struct Catalog(BTreeMap<(Uuid, i32), Arc<RemoteLog>>);
 
 impl Catalog {
     /// `at` is the event's offset in the topic. As in Kafka, a step that is not allowed is skipped.
-    pub(crate) fn apply(&mut self, at: i64, event: Event) {
+    pub fn apply(&mut self, at: i64, event: Event) {
         match event {
             Event::Announced(segment) if segment.state == SegmentState::CopyStarted => {
                 let log = self
@@ -38,35 +38,35 @@ impl Catalog {
     }
 
     /// The offset in the topic of the oldest announcement whose segment is still in the store.
-    pub(crate) fn oldest_announcement(&self) -> Option<i64> {
+    pub fn oldest_announcement(&self) -> Option<i64> {
         let places = self.0.values().flat_map(|log| log.places.values());
         places.map(|place| place.announced_at).min()
     }
 
-    pub(crate) fn log(&self, key: (Uuid, i32)) -> Arc<RemoteLog> {
+    pub fn log(&self, key: (Uuid, i32)) -> Arc<RemoteLog> {
         self.0.get(&key).cloned().unwrap_or_default()
     }
 
-    pub(crate) fn logs(&self) -> impl Iterator<Item = (&(Uuid, i32), &Arc<RemoteLog>)> {
+    pub fn logs(&self) -> impl Iterator<Item = (&(Uuid, i32), &Arc<RemoteLog>)> {
         self.0.iter()
     }
 
     /// Forgets the partitions that have no segments left and whose topic `is_gone`.
-    pub(crate) fn forget(&mut self, is_gone: impl Fn(Uuid) -> bool) {
+    pub fn forget(&mut self, is_gone: impl Fn(Uuid) -> bool) {
         self.0
             .retain(|(topic_id, _), log| !log.is_empty() || !is_gone(*topic_id));
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Piece {
-    pub(crate) segment: Arc<RemoteSegment>,
-    pub(crate) offsets: Range<i64>,
+pub struct Piece {
+    pub segment: Arc<RemoteSegment>,
+    pub offsets: Range<i64>,
 }
 
 impl Piece {
     /// A part of a segment counts by its share of the offsets.
-    pub(crate) fn size_bytes(&self) -> u64 {
+    pub fn size_bytes(&self) -> u64 {
         let count = |offsets: &Range<i64>| u128::from(offsets.end.abs_diff(offsets.start));
         (u128::from(self.segment.size_bytes) * count(&self.offsets) / count(&self.segment.offsets)) as u64
     }
@@ -81,7 +81,7 @@ struct Place {
 
 /// The segments of one partition whose deletion has not finished.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct RemoteLog {
+pub struct RemoteLog {
     /// By their first offsets.
     segments: BTreeMap<(i64, Uuid), Arc<RemoteSegment>>,
     places: BTreeMap<Uuid, Place>,
@@ -92,7 +92,7 @@ pub(crate) struct RemoteLog {
     /// The offset of the last barrier in the topic.
     barrier_at: i64,
     /// No replica had the records below this offset on its disk at the last barrier, so they are given up.
-    pub(crate) given_up_until: i64,
+    pub given_up_until: i64,
 }
 
 impl RemoteLog {
@@ -155,35 +155,35 @@ impl RemoteLog {
         (segment.state, segment.custom_metadata) = (update.state, update.custom_metadata);
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.segments.is_empty()
     }
 
     /// In all states, and of all histories.
-    pub(crate) fn segments(&self) -> impl Iterator<Item = &Arc<RemoteSegment>> {
+    pub fn segments(&self) -> impl Iterator<Item = &Arc<RemoteSegment>> {
         self.segments.values()
     }
 
-    pub(crate) fn segment(&self, id: Uuid) -> Option<&Arc<RemoteSegment>> {
+    pub fn segment(&self, id: Uuid) -> Option<&Arc<RemoteSegment>> {
         self.segments.get(&(self.places.get(&id)?.first_offset, id))
     }
 
-    pub(crate) fn finished(&self) -> impl Iterator<Item = &Arc<RemoteSegment>> {
+    pub fn finished(&self) -> impl Iterator<Item = &Arc<RemoteSegment>> {
         self.segments()
             .filter(|segment| segment.state == SegmentState::CopyFinished)
     }
 
-    pub(crate) fn is_retired(&self, segment: &RemoteSegment) -> bool {
+    pub fn is_retired(&self, segment: &RemoteSegment) -> bool {
         let place = self.places.get(&segment.id);
         place.is_some_and(|place| place.announced_at < self.barrier_at)
     }
 
-    pub(crate) fn is_all_retired(&self) -> bool {
+    pub fn is_all_retired(&self) -> bool {
         self.segments().all(|segment| self.is_retired(segment))
     }
 
     /// A hole is a stretch of `offsets` that no finished segment of any history holds.
-    pub(crate) fn end_of_last_hole(&self, offsets: Range<i64>) -> Option<i64> {
+    pub fn end_of_last_hole(&self, offsets: Range<i64>) -> Option<i64> {
         let (mut covered, mut hole_end) = (offsets.start, None);
         let within = |segment: &&Arc<RemoteSegment>| segment.offsets.start < offsets.end;
         for segment in self.finished().take_while(within) {
@@ -199,7 +199,7 @@ impl RemoteLog {
     }
 
     /// The finished segments of all histories that hold this offset.
-    pub(crate) fn holding(&self, offset: i64) -> impl Iterator<Item = &Arc<RemoteSegment>> {
+    pub fn holding(&self, offset: i64) -> impl Iterator<Item = &Arc<RemoteSegment>> {
         let near = (offset.saturating_sub(self.offsets_max), Uuid::nil())..=(offset, Uuid::max());
         let segments = self.segments.range(near).map(|(_, segment)| segment);
         segments
@@ -208,7 +208,7 @@ impl RemoteLog {
 
     /// The piece that begins at `offset` and reaches farthest, for a log with these epochs. It ends where the
     /// epochs of its segment no longer agree with those of the log.
-    pub(crate) fn piece_at(&self, offset: i64, epochs: &[EpochEntry]) -> Option<Piece> {
+    pub fn piece_at(&self, offset: i64, epochs: &[EpochEntry]) -> Option<Piece> {
         let reaches = self
             .holding(offset)
             .map(|segment| (segment.agrees_until(offset, epochs), segment));
@@ -222,7 +222,7 @@ impl RemoteLog {
     }
 
     /// The pieces within `offsets`, in order. There are holes between them where no segment has the offsets.
-    pub(crate) fn pieces<'a>(
+    pub fn pieces<'a>(
         &'a self,
         offsets: Range<i64>,
         epochs: &'a [EpochEntry],

@@ -4,27 +4,27 @@ use bytes::{Buf, Bytes, BytesMut};
 use uuid::Uuid;
 
 use super::{RemoteSegment, SegmentState};
-use crate::log::TopicPartition;
-use crate::log::leader_epoch_cache::EpochEntry;
-use crate::protocol::murmur2::partition_of_key;
-use crate::protocol::records::storage::remote_log_segment_metadata_record as announcement;
-use crate::protocol::records::storage::remote_log_segment_metadata_update_record as update;
-use crate::protocol::{Decodable, Encodable, StrBytes};
-use crate::stable_sort::StableSort;
+use kavka_collections::stable_sort::StableSort;
+use kavka_log::TopicPartition;
+use kavka_log::leader_epoch_cache::EpochEntry;
+use kavka_protocol::murmur2::partition_of_key;
+use kavka_protocol::records::storage::remote_log_segment_metadata_record as announcement;
+use kavka_protocol::records::storage::remote_log_segment_metadata_update_record as update;
+use kavka_protocol::{Decodable, Encodable, StrBytes};
 
 /// Each value begins with the version of this frame, the type of its message and the version of that.
 const ANNOUNCEMENT: [u8; 3] = [1, 0, 0];
 const UPDATE: [u8; 3] = [1, 1, 0];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Event {
+pub enum Event {
     /// A broker begins to copy a segment to remote storage.
     Announced(RemoteSegment),
     Updated(SegmentUpdate),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct SegmentUpdate {
+pub struct SegmentUpdate {
     pub(crate) id: Uuid,
     pub(crate) topic_id: Uuid,
     pub(crate) partition: TopicPartition,
@@ -37,7 +37,7 @@ pub(crate) struct SegmentUpdate {
 
 /// Which of the `partitions` of `__remote_log_metadata` has the events of a tiered partition. The key is
 /// Java's `Objects.hash` of the two halves of the topic id and the index, as in Kafka.
-pub(crate) fn partition_of(topic_id: Uuid, partition: i32, partitions: usize) -> i32 {
+pub fn partition_of(topic_id: Uuid, partition: i32, partitions: usize) -> i32 {
     let (high, low) = topic_id.as_u64_pair();
     // Java's hash of a `long` is the XOR of its upper and lower 32 bits.
     let parts = [
@@ -59,12 +59,7 @@ fn state_of(code: i8) -> Option<SegmentState> {
 }
 
 impl Event {
-    pub(crate) fn update_of(
-        segment: &RemoteSegment,
-        state: SegmentState,
-        broker_id: i32,
-        time_ms: i64,
-    ) -> Self {
+    pub fn update_of(segment: &RemoteSegment, state: SegmentState, broker_id: i32, time_ms: i64) -> Self {
         Self::Updated(SegmentUpdate {
             id: segment.id,
             topic_id: segment.topic_id,
@@ -77,7 +72,7 @@ impl Event {
     }
 
     /// Returns `None` for a value that is malformed, or of a type that brokers do not write.
-    pub(crate) fn decode(value: &Bytes) -> Option<Self> {
+    pub fn decode(value: &Bytes) -> Option<Self> {
         let mut body = value.clone();
         let frame = [
             body.try_get_u8().ok()?,
@@ -103,7 +98,7 @@ impl Event {
         }
     }
 
-    pub(crate) fn encode(&self) -> Option<Bytes> {
+    pub fn encode(&self) -> Option<Bytes> {
         match self {
             Self::Announced(segment) => encode_announcement(segment),
             Self::Updated(change) => encode_update(change),

@@ -1,5 +1,5 @@
 use super::*;
-use crate::record::{Batches, records_of};
+use kavka_record::{Batches, records_of};
 
 /// The values that Apache Kafka wrote, each with its partition.
 fn golden_values() -> Vec<(i32, Bytes)> {
@@ -7,7 +7,7 @@ fn golden_values() -> Vec<(i32, Bytes)> {
     for partition in 0..5 {
         let folder = format!(
             "{}/tests/golden/tiered/data/__remote_log_metadata-{partition}",
-            env!("CARGO_MANIFEST_DIR")
+            kavka_test_support::repository().display()
         );
         let log = Bytes::from(std::fs::read(format!("{folder}/00000000000000000000.log")).unwrap());
         for (_, batch) in Batches::of_bytes(&log).map(Result::unwrap) {

@@ -13,34 +13,34 @@ use uuid::Uuid;
 use super::catalog::RemoteLog;
 use super::segment::epoch_at;
 use super::{RemoteSegment, SegmentState};
-use crate::config::tiering::TierPolicy;
-use crate::io::switches::{Rule, is_off};
-use crate::log::leader_epoch_cache::EpochEntry;
-use crate::log::{LocalSegment, LogOutline};
+use kavka_config::tiering::TierPolicy;
+use kavka_io::switches::{Rule, is_off};
+use kavka_log::leader_epoch_cache::EpochEntry;
+use kavka_log::{LocalSegment, LogOutline};
 
 /// A tiered partition as one of its replicas sees it. The catalog must have been read to its end.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Situation<'a> {
-    pub(crate) log: &'a LogOutline,
-    pub(crate) remote: &'a RemoteLog,
-    pub(crate) now_ms: i64,
+pub struct Situation<'a> {
+    pub log: &'a LogOutline,
+    pub remote: &'a RemoteLog,
+    pub now_ms: i64,
 }
 
 /// The limits of both tiers together. A negative one is never reached.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Retention {
-    pub(crate) ms: i64,
-    pub(crate) bytes: i64,
+pub struct Retention {
+    pub ms: i64,
+    pub bytes: i64,
 }
 
 /// The leader that deletes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Deleter<'a> {
-    pub(crate) broker_id: i32,
-    pub(crate) leader_epoch: i32,
+pub struct Deleter<'a> {
+    pub broker_id: i32,
+    pub leader_epoch: i32,
     /// The copies that have taken too long. Another broker's copy is not deleted sooner, because objects that
     /// arrive after the deletion would stay in the store.
-    pub(crate) overdue: &'a [Uuid],
+    pub overdue: &'a [Uuid],
 }
 
 impl Deleter<'_> {
@@ -53,7 +53,7 @@ impl Deleter<'_> {
 
 impl Situation<'_> {
     /// Remote storage has all local records below this offset, and the next copy begins here.
-    pub(crate) fn tiered_end(&self) -> i64 {
+    pub fn tiered_end(&self) -> i64 {
         let (mut start, epochs) = (self.log.local_log_start_offset(), &self.log.epochs);
         // Retired segments do count below the leader's first local offset, because nobody copies those
         // records anew or deletes them.
@@ -71,7 +71,7 @@ impl Situation<'_> {
     }
 
     /// True if only retired segments hold the next records that could leave the disk.
-    pub(crate) fn is_held_back_by_retired(&self) -> bool {
+    pub fn is_held_back_by_retired(&self) -> bool {
         let tiered_end = self.tiered_end();
         self.remote.readable_until(tiered_end, &self.log.epochs) > tiered_end
     }
@@ -79,7 +79,7 @@ impl Situation<'_> {
     /// The newest remote segment, if it reaches beyond the end of this log, its last epoch is not older than
     /// that of the log's last record, and the store has all records that are on disk. For example, a power
     /// loss has cut the only replica at offset 40, and offsets 0 to 59 were copied before.
-    pub(crate) fn continuation(&self) -> Option<&Arc<RemoteSegment>> {
+    pub fn continuation(&self) -> Option<&Arc<RemoteSegment>> {
         let (start, end) = (
             self.log.local_log_start_offset(),
             self.log.segments.last()?.offsets.end,
@@ -97,7 +97,7 @@ impl Situation<'_> {
     }
 
     /// The offset of the next copy, if a segment is due.
-    pub(crate) fn next_copy(&self, policy: &TierPolicy) -> Option<i64> {
+    pub fn next_copy(&self, policy: &TierPolicy) -> Option<i64> {
         let offset = self.tiered_end();
         let (_, closed) = self.log.segments.split_last()?;
         let index = closed
@@ -120,7 +120,7 @@ impl Situation<'_> {
     }
 
     /// The closed segments that wait for their copy.
-    pub(crate) fn uncopied(&self) -> impl Iterator<Item = &LocalSegment> {
+    pub fn uncopied(&self) -> impl Iterator<Item = &LocalSegment> {
         let (tiered_end, closed) = (self.tiered_end(), self.log.segments.len().saturating_sub(1));
         self.log.segments[..closed]
             .iter()
@@ -128,7 +128,7 @@ impl Situation<'_> {
     }
 
     /// The epochs of remote records that the log lacks, because its epoch file was lost.
-    pub(crate) fn lost_epochs(&self) -> Vec<EpochEntry> {
+    pub fn lost_epochs(&self) -> Vec<EpochEntry> {
         let mut lost = Vec::new();
         // This walks backwards. Each round takes the epochs of a segment that holds the offset just below the
         // first known epoch. Of several, the one with the newest epoch that is not above the known one wins.
@@ -153,7 +153,7 @@ impl Situation<'_> {
 
     /// The log start offset that retention and earlier leaders call for. The caller must first have restored
     /// the `lost_epochs`.
-    pub(crate) fn log_start_offset(&self, retention: Retention) -> i64 {
+    pub fn log_start_offset(&self, retention: Retention) -> i64 {
         let (start, local_start) = (self.log.log_start_offset, self.log.local_log_start_offset());
         // After a crash, the start can be back below the first record that any tier still has. A gap in the
         // catalog does not prove that records are gone, because the catalog may have lost entries. So the
@@ -169,7 +169,7 @@ impl Situation<'_> {
     }
 
     /// The first offset from `start` on that the retention keeps.
-    pub(crate) fn retained_from(&self, mut start: i64, retention: Retention) -> i64 {
+    pub fn retained_from(&self, mut start: i64, retention: Retention) -> i64 {
         let offsets = self.log.log_start_offset..self.log.local_log_start_offset();
         // Each remote piece is described like a local segment, so that one loop can judge both tiers.
         let remote = self
@@ -199,7 +199,7 @@ impl Situation<'_> {
     /// True if an abandoned copy reaches into the active segment, because its broker had rolled at another
     /// offset. That copy is garbage only once its records are copied anew, and without a roll an idle
     /// partition would put that off for ever.
-    pub(crate) fn needs_roll(&self, deleter: Deleter<'_>, policy: &TierPolicy) -> bool {
+    pub fn needs_roll(&self, deleter: Deleter<'_>, policy: &TierPolicy) -> bool {
         let active_start = self
             .log
             .segments
@@ -214,7 +214,7 @@ impl Situation<'_> {
     }
 
     /// The segments that nobody needs, the oldest first.
-    pub(crate) fn garbage(&self, deleter: Deleter<'_>) -> Vec<Arc<RemoteSegment>> {
+    pub fn garbage(&self, deleter: Deleter<'_>) -> Vec<Arc<RemoteSegment>> {
         let start = self.log.log_start_offset;
         let is_copied_anew = |segment: &RemoteSegment| {
             let first = segment.offsets.start.max(start);

@@ -3,10 +3,10 @@ use std::ops::Range;
 use uuid::Uuid;
 
 use super::*;
-use crate::log::TopicPartition;
-use crate::remote::catalog::Catalog;
-use crate::remote::events::Event;
+use crate::catalog::Catalog;
+use crate::events::Event;
 use SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted};
+use kavka_log::TopicPartition;
 
 const FOREVER: Retention = Retention { ms: -1, bytes: -1 };
 const AT_ONCE: TierPolicy = TierPolicy {

@@ -5,11 +5,11 @@ use std::ops::Range;
 use bytes::Bytes;
 use uuid::Uuid;
 
-use crate::log::TopicPartition;
-use crate::log::leader_epoch_cache::EpochEntry;
+use kavka_log::TopicPartition;
+use kavka_log::leader_epoch_cache::EpochEntry;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SegmentState {
+pub enum SegmentState {
     CopyStarted = 0,
     /// Only in this state may a segment be read, or its local original be deleted in reliance on it.
     CopyFinished = 1,
@@ -19,24 +19,24 @@ pub(crate) enum SegmentState {
 
 /// These values cannot be trusted: whoever may write to the topic can have chosen them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct RemoteSegment {
-    pub(crate) id: Uuid,
-    pub(crate) topic_id: Uuid,
-    pub(crate) partition: TopicPartition,
+pub struct RemoteSegment {
+    pub id: Uuid,
+    pub topic_id: Uuid,
+    pub partition: TopicPartition,
     /// The range is not empty, and not negative. What Kafka calls the end offset is `offsets.end - 1`.
-    pub(crate) offsets: Range<i64>,
+    pub offsets: Range<i64>,
     /// The leader epochs within `offsets`, in order. There is at least one.
-    pub(crate) epochs: Vec<EpochEntry>,
-    pub(crate) max_timestamp_ms: i64,
+    pub epochs: Vec<EpochEntry>,
+    pub max_timestamp_ms: i64,
     /// The size of the segment's file, before it is compressed or encrypted.
-    pub(crate) size_bytes: u64,
+    pub size_bytes: u64,
     /// If this is false, no transaction was aborted in the segment.
-    pub(crate) may_have_aborts: bool,
-    pub(crate) custom_metadata: Option<Bytes>,
+    pub may_have_aborts: bool,
+    pub custom_metadata: Option<Bytes>,
     /// The broker that began the copy, and when.
-    pub(crate) broker_id: i32,
-    pub(crate) began_ms: i64,
-    pub(crate) state: SegmentState,
+    pub broker_id: i32,
+    pub began_ms: i64,
+    pub state: SegmentState,
 }
 
 impl RemoteSegment {
@@ -44,13 +44,7 @@ impl RemoteSegment {
     ///
     /// Apache Kafka must be able to read the topic, so a barrier is written as an empty segment of no broker,
     /// which is announced and deleted in one batch.
-    pub(crate) fn barrier(
-        topic_id: Uuid,
-        partition: TopicPartition,
-        offset: i64,
-        id: Uuid,
-        now_ms: i64,
-    ) -> Self {
+    pub fn barrier(topic_id: Uuid, partition: TopicPartition, offset: i64, id: Uuid, now_ms: i64) -> Self {
         Self {
             id,
             topic_id,
@@ -74,14 +68,14 @@ impl RemoteSegment {
         self.broker_id == -1 && self.size_bytes == 0
     }
 
-    pub(crate) fn epoch_at(&self, offset: i64) -> Option<i32> {
+    pub fn epoch_at(&self, offset: i64) -> Option<i32> {
         if !self.offsets.contains(&offset) {
             return None;
         }
         epoch_at(&self.epochs, offset)
     }
 
-    pub(crate) fn last_epoch(&self) -> i32 {
+    pub fn last_epoch(&self) -> i32 {
         self.epochs.last().map_or(-1, |entry| entry.epoch)
     }
 

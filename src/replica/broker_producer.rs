@@ -11,13 +11,13 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::client::{Address, Connector, Peer};
-use crate::config::KafkaConfig;
-use crate::metadata::MetadataCache;
-use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use crate::protocol::messages::{ProduceRequest, TopicName};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
-use crate::replica::{ACKS_ALL, TopicIdPartition};
+use crate::{ACKS_ALL, TopicIdPartition};
+use kavka_client::{Address, Connector, Peer};
+use kavka_config::KafkaConfig;
+use kavka_metadata::MetadataCache;
+use kavka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kavka_protocol::messages::{ProduceRequest, TopicName};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 /// Each broker has its own connections, so a slow broker delays no other.
 const CONNECTIONS_TO_A_BROKER_MAX: usize = 4;
@@ -30,7 +30,7 @@ struct Destination {
     idle: Mutex<Vec<Peer>>,
 }
 
-pub(crate) struct BrokerProducer {
+pub struct BrokerProducer {
     metadata: MetadataCache,
     connector: Connector,
     listener_name: String,
@@ -39,7 +39,7 @@ pub(crate) struct BrokerProducer {
 }
 
 impl BrokerProducer {
-    pub(crate) fn new(config: &KafkaConfig, metadata: MetadataCache, connector: Connector) -> Self {
+    pub fn new(config: &KafkaConfig, metadata: MetadataCache, connector: Connector) -> Self {
         Self {
             metadata,
             connector,
@@ -50,7 +50,7 @@ impl BrokerProducer {
     }
 
     /// Returns the offset of the batch's first record.
-    pub(crate) async fn produce(&self, target: &TopicIdPartition, batch: Bytes) -> Result<i64, ApiError> {
+    pub async fn produce(&self, target: &TopicIdPartition, batch: Bytes) -> Result<i64, ApiError> {
         let (leader, address) = self.leader_of(target).ok_or(ErrorCode::LeaderNotAvailable)?;
         let destination = self.destination(leader);
         // The semaphore is never closed.

@@ -8,21 +8,22 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::config::KafkaConfig;
-use crate::io::clock::Clock;
-use crate::log::{LogManager, TopicPartition};
-use crate::metadata::lifecycle::log_report_board::LogReportBoard;
-use crate::metadata::{ConfigResource, MetadataCache};
-use crate::replica::fetcher::{FetcherConfig, FetcherPool};
-use crate::replica::isr::alter_partition::AlterPartitionQueue;
-use crate::replica::isr::check_list::CheckList;
-use crate::replica::isr::replica_state::IsrProposal;
-use crate::replica::metrics::ReplicaCounters;
-use crate::replica::throttle::ReplicationThrottle;
-use crate::replica::tiering::Tiering;
-use crate::replica::{PartitionKey, ReplicaError, ReplicaManagerConfig};
+use crate::fetcher::{FetcherConfig, FetcherPool};
+use crate::isr::alter_partition::AlterPartitionQueue;
+use crate::isr::check_list::CheckList;
+use crate::isr::replica_state::IsrProposal;
+use crate::metrics::ReplicaCounters;
+use crate::throttle::ReplicationThrottle;
+use crate::tiering::Tiering;
+use crate::{PartitionKey, ReplicaError, ReplicaManagerConfig};
+use kavka_config::KafkaConfig;
+use kavka_io::clock::Clock;
+use kavka_log::{LogManager, TopicPartition};
+use kavka_metadata::lifecycle::log_report_board::LogReportBoard;
+use kavka_metadata::{ConfigResource, MetadataCache};
+use kavka_telemetry::warn;
 
-pub(crate) const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+pub const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 const DEFAULT_SESSION_TIMEOUT_MS: i64 = 9_000;
 
@@ -40,9 +41,7 @@ impl From<&KafkaConfig> for ReplicationConfig {
     fn from(config: &KafkaConfig) -> Self {
         let selector = config.replica_selector_class.as_deref().unwrap_or_default();
         if !["", RACK_AWARE_SELECTOR].contains(&selector) {
-            tracing::warn!(
-                "kavka cannot load replica.selector.class {selector}: consumers read from leaders"
-            );
+            warn!("kavka cannot load replica.selector.class {selector}: consumers read from leaders");
         }
         Self {
             fetcher: FetcherConfig {
@@ -61,7 +60,7 @@ impl From<&KafkaConfig> for ReplicationConfig {
 }
 
 /// Kafka's defaults.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 impl Default for ReplicationConfig {
     fn default() -> Self {
         Self {
@@ -105,7 +104,7 @@ pub(crate) struct ReplicationContext {
     /// What heartbeats tell the controller about the logs of partitions that have no leader.
     pub log_reports: Arc<LogReportBoard>,
     pub counters: ReplicaCounters,
-    pub(in crate::replica) tiering: OnceLock<Arc<Tiering>>,
+    pub(crate) tiering: OnceLock<Arc<Tiering>>,
 }
 
 impl ReplicationContext {

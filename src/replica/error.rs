@@ -5,8 +5,8 @@
 
 use thiserror::Error;
 
-use crate::log::LogError;
-use crate::protocol::ErrorCode;
+use kavka_log::LogError;
+use kavka_protocol::ErrorCode;
 
 #[derive(Debug, Clone, Error)]
 pub enum ReplicaError {

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::io::disk::FileSlice;
-pub use crate::log::{AbortedTransaction, FetchIsolation};
-use crate::replica::{ReplicaError, TopicIdPartition};
+use crate::{ReplicaError, TopicIdPartition};
+use kavka_io::disk::FileSlice;
+pub use kavka_log::{AbortedTransaction, FetchIsolation};
 
 /// The parameters that apply to all partitions of a fetch.
 #[derive(Debug, Clone)]
@@ -132,7 +132,7 @@ pub struct OffsetResult {
 pub(crate) fn test_slice(length: usize) -> FileSlice {
     #[derive(Debug)]
     struct NoFile;
-    impl crate::io::disk::DiskFile for NoFile {
+    impl kavka_io::disk::DiskFile for NoFile {
         fn read_at(&self, _: &mut [u8], _: u64) -> std::io::Result<usize> {
             Ok(0)
         }

@@ -5,10 +5,10 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use crate::io::striped::Striped;
-use crate::log::{LogAppendInfo, LogError, UnifiedLog};
-use crate::metrics::{Meter, Page};
-use crate::replica::{Partition, ReplicaError, ReplicaManager};
+use crate::{Partition, ReplicaError, ReplicaManager};
+use kavka_io::striped::Striped;
+use kavka_log::{LogAppendInfo, LogError, UnifiedLog};
+use kavka_metrics::{Meter, Page};
 
 const SERVER: &str = "kafka.server";
 const NO_LABELS: &[(&str, &str)] = &[];
@@ -250,7 +250,7 @@ struct LabelledLag {
 
 impl ReplicaManager {
     /// The bytes that were produced, and those that were consumed.
-    pub(crate) fn client_traffic(&self) -> [f64; 2] {
+    pub fn client_traffic(&self) -> [f64; 2] {
         let counters = &self.context.counters;
         [
             counters.total(|traffic| &traffic.all_topics.bytes_in),

@@ -11,12 +11,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::client::{ControllerChannel, warn_if_denied};
-use crate::io::clock::Clock;
-use crate::metadata::MetadataCache;
-use crate::protocol::messages::AllocateProducerIdsRequest;
-use crate::protocol::{ApiError, ApiKey};
-use crate::replica::isr::replica_state::UNKNOWN_BROKER_EPOCH;
+use crate::isr::replica_state::UNKNOWN_BROKER_EPOCH;
+use kavka_client::{ControllerChannel, warn_if_denied};
+use kavka_io::clock::Clock;
+use kavka_metadata::MetadataCache;
+use kavka_protocol::messages::AllocateProducerIdsRequest;
+use kavka_protocol::{ApiError, ApiKey};
+use kavka_telemetry::{error, info};
 
 const PREFETCH_PERCENT: i64 = 90;
 const RETRY_BACKOFF_MS: i64 = 50;
@@ -82,7 +83,7 @@ impl Blocks {
         if is_usable {
             self.next = Some(block);
         } else {
-            tracing::error!(
+            error!(
                 ?block,
                 "the block of producer ids does not follow the current one"
             );
@@ -199,7 +200,7 @@ impl ProducerIdAllocator for ControllerProducerIdAllocator {
             match allocated.await {
                 Ok(block) => Some(block),
                 Err(error) => {
-                    tracing::info!(%error, "the controller gave no producer ids");
+                    info!(%error, "the controller gave no producer ids");
                     None
                 }
             }

@@ -11,17 +11,18 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use uuid::Uuid;
 
-use crate::client::{Connector, ControllerChannel, warn_if_denied};
-use crate::log::TopicPartition;
-use crate::metadata::PartitionRegistration;
-use crate::metadata::partition::directory_id;
-use crate::protocol::ApiKey;
-use crate::protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
-use crate::replica::fetcher::FetcherPool;
-use crate::replica::fetcher::task::run_fetchers;
-use crate::replica::isr::alter_partition;
-use crate::replica::isr::handover::{HandoverAction, SilentFollowers};
-use crate::replica::{Partition, ReplicaManager};
+use crate::fetcher::FetcherPool;
+use crate::fetcher::task::run_fetchers;
+use crate::isr::alter_partition;
+use crate::isr::handover::{HandoverAction, SilentFollowers};
+use crate::{Partition, ReplicaManager};
+use kavka_client::{Connector, ControllerChannel, warn_if_denied};
+use kavka_log::TopicPartition;
+use kavka_metadata::PartitionRegistration;
+use kavka_metadata::partition::directory_id;
+use kavka_protocol::ApiKey;
+use kavka_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
+use kavka_telemetry::{debug, info, warn};
 
 const ALTER_PARTITION_TIMEOUT: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
@@ -47,7 +48,7 @@ impl ReplicaManager {
     }
 
     /// The periodic checks have to notice a stalled disk, so they belong on a runtime that does no file work.
-    pub(crate) async fn replicate_and_check_on(self: Arc<Self>, links: ClusterLinks, checker: Handle) {
+    pub async fn replicate_and_check_on(self: Arc<Self>, links: ClusterLinks, checker: Handle) {
         let links = Arc::new(links);
         self.reconcile_queues.use_threads();
         let mut checks = JoinSet::new();
@@ -90,7 +91,7 @@ impl ReplicaManager {
             let response = links.controller.send(ALTER_PARTITION_TIMEOUT, build).await;
             match &response {
                 Ok(response) => warn_if_denied(ApiKey::AlterPartition, response.error_code),
-                Err(error) => tracing::debug!(%error, "AlterPartition is sent again"),
+                Err(error) => debug!(%error, "AlterPartition is sent again"),
             }
             for partition in self.on_alter_partition_response(response.ok().as_ref()) {
                 // Each has its own task, so that a stalled disk does not hold up the other partitions.
@@ -222,7 +223,7 @@ impl ReplicaManager {
             && registration.isr.len() > 1
             && registration.isr.contains(&self.config.node_id)
         {
-            tracing::warn!(partition = %name, "this replica leaves the ISR because its disk is full");
+            warn!(partition = %name, "this replica leaves the ISR because its disk is full");
             self.directories
                 .assign(topic_id, name.partition, directory_id::LOST, None);
         }
@@ -241,14 +242,14 @@ impl ReplicaManager {
         let name = partition.topic_partition();
         match action {
             HandoverAction::Withdraw { reason } => {
-                tracing::warn!(partition = %name, "this replica gives up leadership and leaves the ISR because {reason}");
+                warn!(partition = %name, "this replica gives up leadership and leaves the ISR because {reason}");
                 self.directories
                     .assign(partition.id().topic_id, name.partition, directory_id::LOST, None);
             }
             // A damaged log is repaired by fetching it anew, which the restart of the fetcher below begins.
             HandoverAction::StartRepair => {}
             HandoverAction::Return => {
-                tracing::info!(partition = %name, "this replica asks to be eligible for the ISR again");
+                info!(partition = %name, "this replica asks to be eligible for the ISR again");
                 self.announce_directory(partition);
             }
         }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::io::stalling_disk::StallingCall;
-use crate::metadata::lifecycle::log_report::{LogReport, START_OF_A_DAMAGED_LOG};
-use crate::protocol::records::metadata::{PartitionChangeRecord, RegisterBrokerRecord};
-use crate::replica::hosting::reconcile_queues::QueueId;
-use crate::replica::test_brokers::{BROKER_EPOCH, Brokers};
-use crate::replica::test_support::*;
+use crate::hosting::reconcile_queues::QueueId;
+use crate::test_brokers::{BROKER_EPOCH, Brokers};
+use crate::test_support::*;
+use kavka_io::stalling_disk::StallingCall;
+use kavka_metadata::lifecycle::log_report::{LogReport, START_OF_A_DAMAGED_LOG};
+use kavka_protocol::records::metadata::{PartitionChangeRecord, RegisterBrokerRecord};
 
 const ALL: &[i32] = &[1, 2, 3];
 

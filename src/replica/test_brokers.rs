@@ -6,25 +6,25 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::io::disk::Disk;
-use crate::io::sim_disk::SimDisk;
-use crate::log::{FetchIsolation, LogError, UnifiedLog};
-use crate::metadata::partition::NO_LEADER_CHANGE;
-use crate::metadata::partition::directory_id::LOST;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
-use crate::protocol::messages::list_offsets_response::{
-    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
-};
-use crate::protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse};
-use crate::protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, PartitionChangeRecord};
-use crate::protocol::special_timestamps::LATEST;
-use crate::replica::fetcher::FetcherAction;
-use crate::replica::test_support::*;
-use crate::replica::{
+use crate::fetcher::FetcherAction;
+use crate::test_support::*;
+use crate::{
     FetchParams, FetchPartition, FetchPartitionData, OffsetSpec, Partition, ReplicaError, ReplicaManager,
     TopicIdPartition,
 };
+use kavka_io::disk::Disk;
+use kavka_io::sim_disk::SimDisk;
+use kavka_log::{FetchIsolation, LogError, UnifiedLog};
+use kavka_metadata::partition::NO_LEADER_CHANGE;
+use kavka_metadata::partition::directory_id::LOST;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use kavka_protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
+use kavka_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse};
+use kavka_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, PartitionChangeRecord};
+use kavka_protocol::special_timestamps::LATEST;
 
 pub const BROKER_EPOCH: i64 = 7;
 
@@ -248,7 +248,7 @@ pub fn serve_list_offsets(leader: &ReplicaManager, request: &ListOffsetsRequest)
         let mut listed = ListOffsetsTopicResponse::default();
         listed.name = topic.name.clone();
         for asked in &topic.partitions {
-            let name = crate::log::TopicPartition::new(topic.name.as_str(), asked.partition_index);
+            let name = kavka_log::TopicPartition::new(topic.name.as_str(), asked.partition_index);
             let spec = if asked.timestamp == LATEST {
                 OffsetSpec::Latest
             } else {

@@ -1,4 +1,5 @@
 //! For tests: a replica manager of node 1 over a disk in memory, fed with metadata records as a loader would.
+#![allow(clippy::unwrap_used, clippy::new_without_default)]
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,21 +9,22 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use bytes::Bytes;
 use uuid::Uuid;
 
-use crate::io::clock::Clock;
-use crate::io::sim_disk::SimDisk;
-use crate::io::stalling_disk::StallingDisk;
-use crate::log::{FetchIsolation, LogConfig, LogManager, LogManagerConfig, TopicPartition};
-use crate::metadata::partition::NO_LEADER_CHANGE;
-use crate::metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataProvenance, MetadataPublisher};
-use crate::protocol::StrBytes;
-use crate::protocol::records::metadata::{
+use crate::{
+    FetchParams, FetchPartition, ReplicaManager, ReplicaManagerConfig, TopicIdPartition, TopicLogConfig,
+};
+use kavka_io::clock::Clock;
+use kavka_io::sim_disk::SimDisk;
+use kavka_io::stalling_disk::StallingDisk;
+use kavka_log::{FetchIsolation, LogConfig, LogManager, LogManagerConfig, TopicPartition};
+use kavka_metadata::partition::NO_LEADER_CHANGE;
+use kavka_metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataProvenance, MetadataPublisher};
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::metadata::{
     ConfigRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord,
     RemoveTopicRecord, TopicRecord,
 };
-use crate::record::{BatchBuilder, BatchOptions};
-use crate::replica::{
-    FetchParams, FetchPartition, ReplicaManager, ReplicaManagerConfig, TopicIdPartition, TopicLogConfig,
-};
+use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
+use kavka_record::{BatchBuilder, BatchOptions};
 
 pub const NODE: i32 = 1;
 
@@ -154,7 +156,7 @@ impl Fixture {
 
     /// Appends to partition 0, with a timeout of a second. Like a client, it may not write to internal
     /// topics.
-    pub fn append(&self, topic: &str, acks: i16, records: Bytes) -> crate::replica::Appended {
+    pub fn append(&self, topic: &str, acks: i16, records: Bytes) -> crate::Appended {
         let partition = TopicIdPartition::new(Uuid::nil(), topic, 0);
         at_once(self.manager.append_records(
             1_000,
@@ -279,7 +281,7 @@ pub fn broker(broker_id: i32, broker_epoch: i64) -> MetadataRecord {
     RegisterBrokerRecord {
         broker_id,
         broker_epoch,
-        incarnation_id: crate::metadata::lifecycle::incarnation::signed(Uuid::nil()),
+        incarnation_id: kavka_metadata::lifecycle::incarnation::signed(Uuid::nil()),
         fenced: false,
         ..Default::default()
     }
@@ -324,4 +326,19 @@ pub fn keyed(key: &str, value: Option<&[u8]>) -> Bytes {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(1_699_999_999_000, Some(key.as_bytes()), value, &[]);
     builder.build().unwrap()
+}
+
+/// The marker that ends a transaction of the producer's first epoch.
+pub fn marker_batch(producer_id: i64, control_type: ControlRecordType) -> Bytes {
+    let marker = EndTransactionMarker {
+        control_type,
+        coordinator_epoch: 0,
+    };
+    let options = BatchOptions {
+        producer_id,
+        producer_epoch: 0,
+        is_transactional: true,
+        ..Default::default()
+    };
+    control_batch(options, control_type, &marker.value(), 1_700_000_000_000).unwrap()
 }

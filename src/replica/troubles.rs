@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use super::isr::handover::STALL_MS_MIN;
 use super::{Partition, ReplicaManager};
-use crate::common::node_report::TroubleKind;
-use crate::common::trouble_list::TroubleList;
-use crate::log::label_of;
+use kavka_concepts::node_report::TroubleKind;
+use kavka_concepts::trouble_list::TroubleList;
+use kavka_log::label_of;
 
 /// How long a look at a log's transactions waits for a write to end.
 const LOG_PATIENCE: Duration = Duration::from_millis(20);
@@ -29,7 +29,7 @@ impl ReplicaManager {
         }
     }
 
-    pub(crate) fn add_troubles(&self, list: &mut TroubleList) {
+    pub fn add_troubles(&self, list: &mut TroubleList) {
         for (dir, since_ms) in &*self.context.stalled_dirs.lock() {
             list.add(Some(*since_ms), TroubleKind::DiskStalled { path: label_of(dir) });
         }

@@ -16,10 +16,10 @@ use ureq::unversioned::transport::{
 use ureq::{Agent, Error};
 
 use super::tls::TlsClient;
-use crate::config::{ConfigError, KafkaConfig, ListenerSettings};
+use kavka_config::{ConfigError, KafkaConfig, ListenerSettings};
 
 /// `ssl_keys` are a client's `ssl.` properties. Without them the agent speaks only http.
-pub(crate) fn agent(config: Config, ssl_keys: Option<&[(&str, &str)]>) -> Result<Agent, ConfigError> {
+pub fn agent(config: Config, ssl_keys: Option<&[(&str, &str)]>) -> Result<Agent, ConfigError> {
     // In ureq, `()` is the empty chain of connectors.
     let tcp = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
     let Some(ssl_keys) = ssl_keys else {
@@ -106,7 +106,7 @@ impl Transport for HttpsTransport {
 /// Replaces an error of rustls by a text for the operator, and keeps any other error.
 fn explain_tls_error(error: std::io::Error) -> std::io::Error {
     match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-        Some(cause) => std::io::Error::other(crate::security::tls::explain(cause)),
+        Some(cause) => std::io::Error::other(crate::tls::explain(cause)),
         None => error,
     }
 }

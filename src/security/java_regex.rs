@@ -2,7 +2,7 @@
 
 use regex::bytes::{Captures, Regex};
 
-use crate::config::java::java_pattern;
+use kavka_config::java::java_pattern;
 
 #[derive(Debug)]
 pub struct JavaRegex {

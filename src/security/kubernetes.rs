@@ -11,8 +11,8 @@ use serde_json::Value;
 use ureq::Agent;
 
 use super::https_client;
-use crate::config::ConfigError;
-use crate::config::secrets::{SecretData, SecretName};
+use kavka_config::ConfigError;
+use kavka_config::secrets::{SecretData, SecretName};
 
 const ACCOUNT_FOLDER: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// A Secret has at most 1 MiB, which Base64 and the annotations make longer.
@@ -50,7 +50,7 @@ impl SecretError {
     }
 }
 
-pub(crate) fn read_secret(name: &SecretName) -> Result<SecretData, ConfigError> {
+pub fn read_secret(name: &SecretName) -> Result<SecretData, ConfigError> {
     let variable = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
     let server = ApiServer::of_pod(&variable, REQUEST_TIMEOUT);
     (server.and_then(|server| server.read(name, PATIENCE))).map_err(|error| name.unreadable(error))

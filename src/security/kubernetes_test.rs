@@ -6,7 +6,7 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use super::*;
-use crate::security::tls::crypto_provider;
+use crate::tls::crypto_provider;
 
 const SECRET: &str = r#"{"kind":"Secret","data":{"a.key":"aHVzaA=="}}"#;
 const LONG: Duration = Duration::from_secs(60);

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use super::sasl::gssapi;
 use super::tls;
-use crate::config::java::java_pattern;
-use crate::config::{KafkaConfig, value};
+use kavka_config::java::java_pattern;
+use kavka_config::{KafkaConfig, value};
 
 /// Returns each warning once, however many listeners share its pattern.
-pub(crate) fn of(config: &KafkaConfig) -> BTreeSet<String> {
+pub fn of(config: &KafkaConfig) -> BTreeSet<String> {
     let mut warnings = BTreeSet::new();
     for (key, text) in config.file_properties() {
         if key.ends_with("ssl.principal.mapping.rules") {

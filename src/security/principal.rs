@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::protocol::StrBytes;
+use kavka_protocol::StrBytes;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Principal {

@@ -7,7 +7,7 @@ use tokio::io::{AsyncWriteExt, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::tls::{RecordWriter, TlsSession};
-use crate::io::platform;
+use kavka_io::platform;
 
 #[derive(Debug)]
 pub struct Socket {
@@ -53,7 +53,7 @@ impl Socket {
     }
 
     /// Like [`Self::readable`], and cheaper. But only the task that called this last is woken.
-    pub(crate) async fn readable_for_one_task(&self) -> io::Result<()> {
+    pub async fn readable_for_one_task(&self) -> io::Result<()> {
         match self.is_tls() {
             true => self.readable().await,
             false => std::future::poll_fn(|context| self.tcp.poll_read_ready(context)).await,
@@ -61,12 +61,12 @@ impl Socket {
     }
 
     /// Waits until the peer has closed its side, even if some of its bytes are unread. Cancel-safe.
-    pub(crate) async fn closed(&self) {
+    pub async fn closed(&self) {
         platform::peer_closed(&self.tcp).await;
     }
 
     /// Asks the kernel, which knows of the end before [`Self::closed`] does.
-    pub(crate) fn is_closed(&self) -> bool {
+    pub fn is_closed(&self) -> bool {
         platform::has_peer_closed(&self.tcp)
     }
 
@@ -78,7 +78,7 @@ impl Socket {
     }
 
     /// Like [`Self::try_read`]. Without TLS, only the part of the buffer that is filled is touched.
-    pub(crate) fn try_read_uncleared(&self, buffer: &mut ReadBuf<'_>) -> io::Result<usize> {
+    pub fn try_read_uncleared(&self, buffer: &mut ReadBuf<'_>) -> io::Result<usize> {
         let Some(session) = &self.session else {
             return self.read_and_note_if_drained(buffer.remaining(), || self.tcp.try_read_buf(buffer));
         };

@@ -13,11 +13,12 @@ use tokio::runtime::Handle;
 
 use super::sasl::NodeSasl;
 use super::{NodeEnvironment, ServerError};
-use crate::api::ListenerScope;
-use crate::config::{Endpoint, KafkaConfig, listener_changes};
-use crate::network::login::ListenerLogin;
-use crate::network::{BoundListener, NetworkConfig, ServedListeners};
-use crate::security::tls::NodeTls;
+use kavka_api::ListenerScope;
+use kavka_config::{Endpoint, KafkaConfig, listener_changes};
+use kavka_network::login::ListenerLogin;
+use kavka_network::{BoundListener, NetworkConfig, ServedListeners};
+use kavka_security::tls::NodeTls;
+use kavka_telemetry::{error, info, warn};
 
 pub(super) struct BrokerListeners {
     file: Arc<KafkaConfig>,
@@ -105,7 +106,7 @@ impl BrokerListeners {
             let is_wanted = config.listeners.contains(endpoint)
                 && listener_changes::check_protection(&self.file, config, stored, endpoint).is_ok();
             if !is_wanted {
-                tracing::warn!("the stored configs replace the file's listener {endpoint}");
+                warn!("the stored configs replace the file's listener {endpoint}");
             }
             // With a stored `listeners`, a TLS listener may have been removed and added again with other
             // settings. So its socket is given up, and `reconcile` opens it anew with all stored TLS
@@ -139,16 +140,16 @@ impl BrokerListeners {
                 Ok(()) => {
                     // Older versions ignored a stored list, so the operator may have forgotten it.
                     match is_start && !self.file.listeners.contains(endpoint) {
-                        true => tracing::warn!(
+                        true => warn!(
                             "the listener {endpoint} is open, because a stored `listeners` overrides the \
                              file's; delete it with kafka-configs.sh if you do not want that"
                         ),
-                        false => tracing::info!("the listener {endpoint} is open"),
+                        false => info!("the listener {endpoint} is open"),
                     }
                     open.push(endpoint.clone());
                 }
                 Err(error) => {
-                    tracing::error!("the listener {endpoint} stays closed: {error}");
+                    error!("the listener {endpoint} stays closed: {error}");
                     self.forget(&endpoint.listener_name);
                 }
             }
@@ -166,13 +167,13 @@ impl BrokerListeners {
                 && wanted.security_protocol == endpoint.security_protocol
             {
                 if wanted != endpoint {
-                    tracing::warn!("the listener {endpoint} moves to {wanted} only with the next restart");
+                    warn!("the listener {endpoint} moves to {wanted} only with the next restart");
                 }
                 return true;
             }
             served.close(name);
             self.forget(name);
-            tracing::info!("the listener {endpoint} is closed");
+            info!("the listener {endpoint} is closed");
             false
         });
     }

@@ -8,14 +8,14 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::fatal::Fatal;
-use crate::io::threads;
-use crate::log::LogManager;
-use crate::metadata::lifecycle::incarnation;
-use crate::metadata::{
+use kavka_io::threads;
+use kavka_log::LogManager;
+use kavka_metadata::lifecycle::incarnation;
+use kavka_metadata::{
     BrokerLifecycleManager, MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher,
     PartitionRegistration,
 };
-use crate::replica::ReplicaManager;
+use kavka_replica::ReplicaManager;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -1,18 +1,16 @@
 //! Compares a starting broker with the cluster that it joins, and words what does not fit. Pure.
 
-use crate::config::{KafkaConfig, authorizer_config};
-use crate::metadata::MetadataImage;
-use crate::metadata::features::SUPPORTED_FEATURES;
-use crate::protocol::internal_topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
-use crate::raft::{ReplicaKey, VoterSet};
+use kavka_config::{KafkaConfig, authorizer_config};
+use kavka_metadata::MetadataImage;
+use kavka_metadata::features::SUPPORTED_FEATURES;
+use kavka_protocol::internal_topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
+use kavka_raft::{ReplicaKey, VoterSet};
 
 /// Describes the finalized features that kavka does not serve and how to switch them off.
 ///
 /// Clients and other brokers take a finalized feature as served by every broker. A feature of a later release
 /// of Apache Kafka would stop working as soon as its work moved to this broker.
-pub(crate) fn unserved_features<'a>(
-    finalized: impl IntoIterator<Item = (&'a String, &'a i16)>,
-) -> Option<String> {
+pub fn unserved_features<'a>(finalized: impl IntoIterator<Item = (&'a String, &'a i16)>) -> Option<String> {
     let (mut levels, mut flags) = (Vec::new(), String::new());
     for (name, level) in finalized {
         let served = SUPPORTED_FEATURES

@@ -7,12 +7,13 @@ use uuid::Uuid;
 
 use super::storage::Storage;
 use super::{NodeEnvironment, ServerError, cluster_checks, millis, registration};
-use crate::client::ControllerChannel;
-use crate::config::{Endpoint, KafkaConfig};
-use crate::controller::{ControllerService, ControllerServiceConfig};
-use crate::metadata::lifecycle::incarnation;
-use crate::metadata::{MetadataCache, MetadataLoader, MetadataLoaderConfig};
-use crate::raft::{self, RaftClient, RaftConfig, ReplicaKey};
+use kavka_client::ControllerChannel;
+use kavka_config::{Endpoint, KafkaConfig};
+use kavka_controller::{ControllerService, ControllerServiceConfig};
+use kavka_metadata::lifecycle::incarnation;
+use kavka_metadata::{MetadataCache, MetadataLoader, MetadataLoaderConfig};
+use kavka_raft::{RaftClient, RaftConfig, ReplicaKey};
+use kavka_telemetry::warn;
 
 pub(super) struct ControlPlane {
     pub raft: RaftClient,
@@ -37,7 +38,8 @@ impl ControlPlane {
         let connector = &node.security.to_controllers;
         let Storage { identities, logs, .. } = storage;
         let cluster_id = identities.cluster_id.clone();
-        let log = logs.open_metadata_log(&config.metadata_log_dir, raft::metadata_log_config(config))?;
+        let log =
+            logs.open_metadata_log(&config.metadata_log_dir, kavka_raft::metadata_log_config(config))?;
         let settings = RaftConfig {
             listeners: advertised.iter().map(registration::raft_endpoint).collect(),
             // Tests shorten the delay before old metadata is deleted. So the check runs once per delay, but
@@ -85,7 +87,7 @@ impl ControlPlane {
             if !config.auto_founds_quorum() {
                 return Err(ServerError::Fatal(reason));
             }
-            tracing::warn!(
+            warn!(
                 "{reason}. The node goes on waiting, because the first of these founds a quorum only while all \
                  others run"
             );
@@ -107,7 +109,7 @@ impl ControlPlane {
         match cluster_checks::unserved_features(&features.finalized) {
             // The only controller must start, or nobody could switch the features off.
             Some(advice) if config.is_controller() && self.raft.voters().ids().eq([config.node_id]) => {
-                tracing::warn!("{advice}")
+                warn!("{advice}")
             }
             Some(advice) => return Err(ServerError::Unsupported(advice)),
             None => {}
@@ -143,7 +145,8 @@ fn start_controller(
     channel: &ControllerChannel,
 ) -> Result<ControllerService, ServerError> {
     let (config, control) = (&node.config, &node.control);
-    let bootstrap_records = raft::storage::read_bootstrap_records(&*node.disk, &config.metadata_log_dir)?;
+    let bootstrap_records =
+        kavka_raft::storage::read_bootstrap_records(&*node.disk, &config.metadata_log_dir)?;
     // A fixed prefix in the id tells other nodes that this process can compare the logs of replicas.
     let incarnation = incarnation::signed(Uuid::from_u128(fastrand::u128(..)));
     let settings = ControllerServiceConfig {
@@ -178,7 +181,7 @@ fn warn_of_unexpected_voters(
         if first_image(published).await
             && let Some(warning) = cluster_checks::voter_warning(&config, &own, &raft.voters())
         {
-            tracing::warn!("{warning}");
+            warn!("{warning}");
         }
     });
 }
@@ -193,7 +196,7 @@ fn warn_of_unenforced_acls(node: &NodeEnvironment, loader: &MetadataLoader) {
         if first_image(published).await
             && let Some(warning) = cluster_checks::unenforced_acls(&config, &cache.load())
         {
-            tracing::warn!("{warning}");
+            warn!("{warning}");
         }
     });
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::dynamic_config::stored_configs;
-use crate::config::{CurrentConfig, KafkaConfig, dynamic_config};
-use crate::metadata::{BrokerLifecycleManager, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_config::{CurrentConfig, KafkaConfig, dynamic_config};
+use kavka_metadata::{BrokerLifecycleManager, MetadataDelta, MetadataImage, MetadataPublisher};
 
 /// This publisher must be installed after the publisher that updates `current`.
 pub(super) struct CordonPublisher {

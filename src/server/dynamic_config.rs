@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use super::broker_listeners::BrokerListeners;
 use super::log_tasks::log_cleaner_config;
-use crate::config::{CurrentConfig, KafkaConfig, dynamic_config, support};
-use crate::coordinator::group::GroupCoordinatorService;
-use crate::log::LogManager;
-use crate::metadata::{ConfigResource, MetadataDelta, MetadataImage, MetadataPublisher};
-use crate::network::ConnectionLimits;
-use crate::replica::ReplicaManager;
+use kavka_config::{CurrentConfig, KafkaConfig, dynamic_config, support};
+use kavka_coordinator::group::GroupCoordinatorService;
+use kavka_log::LogManager;
+use kavka_metadata::{ConfigResource, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_network::ConnectionLimits;
+use kavka_replica::ReplicaManager;
+use kavka_telemetry::{error, info, warn};
 
 pub(super) struct DynamicConfigPublisher {
     pub current: Arc<CurrentConfig>,
@@ -37,10 +38,10 @@ impl DynamicConfigPublisher {
             self.replica_manager.update_log_configs(image);
         }
         if let Err(error) = self.connection_limits.update(now) {
-            tracing::error!(%error, "the limits of connections stay as they were");
+            error!(%error, "the limits of connections stay as they were");
         }
         if let Err(error) = self.log_manager.update_cleaner(log_cleaner_config(now)) {
-            tracing::error!(%error, "more threads of the log cleaner could not be started");
+            error!(%error, "more threads of the log cleaner could not be started");
         }
         self.log_manager
             .set_producer_id_expiration_ms(now.producer_id_expiration_ms);
@@ -75,14 +76,14 @@ impl MetadataPublisher for DynamicConfigPublisher {
         let before = self.current.load();
         let (now, left_out) = self.current.update(cluster_default, own);
         for config in left_out {
-            tracing::error!("a stored configuration is not in force: {config}");
+            error!("a stored configuration is not in force: {config}");
         }
         self.apply(&before, &now, image);
         // This comes after the limits, so that a new listener has them from its first connection.
         if let Some(listeners) = &self.listeners {
             listeners.update(now.clone(), own);
         }
-        tracing::info!("the node's configs were changed by the metadata log");
+        info!("the node's configs were changed by the metadata log");
         warn_of_configs_without_effect(self.current.file(), &now);
     }
 }
@@ -90,7 +91,7 @@ impl MetadataPublisher for DynamicConfigPublisher {
 fn warn_of_configs_without_effect(file: &KafkaConfig, now: &KafkaConfig) {
     let waiting = dynamic_config::waiting_for_restart(file, now);
     if !waiting.is_empty() {
-        tracing::warn!(
+        warn!(
             "Stored configurations that differ from the file's, by which this node goes on: {}.",
             waiting.join(", ")
         );
@@ -98,7 +99,7 @@ fn warn_of_configs_without_effect(file: &KafkaConfig, now: &KafkaConfig) {
     let stored = [now.dynamic_default(), now.dynamic_broker()];
     let neglected: Vec<&str> = stored.into_iter().flat_map(support::neglected).collect();
     if !neglected.is_empty() {
-        tracing::warn!(
+        warn!(
             "Configurations that kavka accepts but does not act on: {}.",
             neglected.join(", ")
         );

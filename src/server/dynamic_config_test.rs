@@ -3,15 +3,15 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::api::ConnectionContext;
-use crate::coordinator::group::GroupConfig;
-use crate::coordinator::runtime::ReplicaLog;
-use crate::metadata::MetadataProvenance;
-use crate::network::{Handling, NetworkConfig, RequestHandler, SocketServer};
-use crate::protocol::records::metadata::ConfigRecord;
-use crate::record::BatchOptions;
-use crate::replica::ReplicaError;
-use crate::replica::test_support::{Fixture, NODE, batch_of, id, text, topic};
+use kavka_api::ConnectionContext;
+use kavka_coordinator::group::GroupConfig;
+use kavka_coordinator::runtime::ReplicaLog;
+use kavka_metadata::MetadataProvenance;
+use kavka_network::{Handling, NetworkConfig, RequestHandler, SocketServer};
+use kavka_protocol::records::metadata::ConfigRecord;
+use kavka_record::BatchOptions;
+use kavka_replica::ReplicaError;
+use kavka_replica::test_support::{Fixture, NODE, batch_of, id, text, topic};
 
 struct Deaf;
 

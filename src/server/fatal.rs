@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use kavka_telemetry::error;
+
 #[derive(Debug, Clone)]
 pub(super) struct Fatal {
     reason: Arc<watch::Sender<Option<String>>>,
@@ -18,7 +20,7 @@ impl Fatal {
 
     /// Only the first reason is kept.
     pub(super) fn end(&self, reason: &str) {
-        tracing::error!(reason, "the node ends");
+        error!(reason, "the node ends");
         self.reason.send_if_modified(|current| {
             let is_first = current.is_none();
             if is_first {

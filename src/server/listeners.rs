@@ -6,10 +6,9 @@ use std::net::TcpListener;
 
 use super::security::NodeSecurity;
 use super::{ServerError, registration};
-use crate::api::ListenerScope;
-use crate::config::{ConfigError, Endpoint, KafkaConfig};
-use crate::metrics;
-use crate::network::{BoundListener, NetworkConfig};
+use kavka_api::ListenerScope;
+use kavka_config::{ConfigError, Endpoint, KafkaConfig};
+use kavka_network::{BoundListener, NetworkConfig};
 
 /// The sockets wait here until the node is ready to serve them.
 pub(super) struct NodeListeners {
@@ -64,7 +63,7 @@ impl NodeListeners {
 }
 
 fn bind_metrics(address: &str) -> Result<TcpListener, ServerError> {
-    metrics::bind(address).map_err(|source| match source.kind() {
+    kavka_metrics::bind(address).map_err(|source| match source.kind() {
         io::ErrorKind::InvalidInput => {
             ConfigError::invalid("kavka.metrics.listener", address, "host:port").into()
         }

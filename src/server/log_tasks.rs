@@ -7,10 +7,11 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 
-use crate::config::KafkaConfig;
-use crate::io::threads;
-use crate::log::{BackgroundIntervals, LogCleanerConfig, LogManager, LogScrubConfig};
-use crate::replica::ReplicaManager;
+use kavka_config::KafkaConfig;
+use kavka_io::threads;
+use kavka_log::{BackgroundIntervals, LogCleanerConfig, LogManager, LogScrubConfig};
+use kavka_replica::ReplicaManager;
+use kavka_telemetry::error;
 
 const ROOM_CHECK: Duration = Duration::from_secs(1);
 
@@ -43,12 +44,12 @@ impl LogTasks {
         };
         let producer_check_ms = config.producer_id_expiration_check_interval_ms.into();
         if let Err(error) = log_manager.start_background_with(intervals, producer_check_ms) {
-            tracing::error!(%error, "could not start the thread of the logs: no retention, no checkpoints");
+            error!(%error, "could not start the thread of the logs: no retention, no checkpoints");
         }
         if config.log_cleaner_enable
             && let Err(error) = log_manager.start_cleaner(log_cleaner_config(config))
         {
-            tracing::error!(%error, "the log cleaner's threads could not be started: compacted topics grow");
+            error!(%error, "the log cleaner's threads could not be started: compacted topics grow");
         }
         let scrub = LogScrubConfig {
             bytes_per_second: config.kavka_log_scrub_io_max_bytes_per_second as f64,
@@ -58,7 +59,7 @@ impl LogTasks {
         if scrub.bytes_per_second > 0.0
             && let Err(error) = log_manager.start_scrub(scrub)
         {
-            tracing::error!(%error, "the scrub's thread could not be started: closed segments are not checked");
+            error!(%error, "the scrub's thread could not be started: closed segments are not checked");
         }
         Self {
             room_check: runtime.spawn(check_room(log_manager.clone(), replica_manager.clone())),
@@ -90,7 +91,7 @@ async fn check_room(logs: Arc<LogManager>, replicas: Arc<ReplicaManager>) {
             replicas.retry_log_creation();
         };
         if let Err(error) = threads::spawn_blocking(look).await {
-            tracing::error!(%error, "the check of free space panicked and is tried again");
+            error!(%error, "the check of free space panicked and is tried again");
         }
     }
 }

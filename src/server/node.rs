@@ -25,14 +25,15 @@ use super::{
     NodeEnvironment, Observation, ServerError, claims, cluster_checks, millis, registration, services,
     tiered_topics,
 };
-use crate::api::{Broker, InProcessController, Router};
-use crate::client::LocalController;
-use crate::config::authorizer_config;
-use crate::metadata::lifecycle::heartbeat_channel::HeartbeatChannel;
-use crate::metadata::lifecycle::incarnation;
-use crate::metadata::{BrokerLifecycleManager, MetadataCache, MetadataPublisher};
-use crate::network::{InFlightLimits, NetworkConfig, SocketServer};
-use crate::replica::ClusterLinks;
+use kavka_api::{Broker, InProcessController, Router};
+use kavka_client::LocalController;
+use kavka_config::authorizer_config;
+use kavka_metadata::lifecycle::heartbeat_channel::HeartbeatChannel;
+use kavka_metadata::lifecycle::incarnation;
+use kavka_metadata::{BrokerLifecycleManager, MetadataCache, MetadataPublisher};
+use kavka_network::{InFlightLimits, NetworkConfig, SocketServer};
+use kavka_replica::ClusterLinks;
+use kavka_telemetry::{info, warn};
 
 /// At shutdown, connections get this long to finish their current request.
 const CONNECTIONS_GRACE: Duration = Duration::from_secs(5);
@@ -104,7 +105,7 @@ impl Node {
         })
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub(super) fn services(&self) -> Arc<Broker> {
         self.broker.clone()
     }
@@ -164,7 +165,7 @@ impl Node {
         let (config, replicas) = (self.broker.current_config.load(), &self.broker.replica_manager);
         self.log_tasks = Some(LogTasks::start(&config, &self.storage.logs, replicas, control));
         self.environment.progress.mark_started();
-        tracing::info!(
+        info!(
             node_id = self.broker.node_id,
             cluster_id = self.broker.cluster_id,
             listeners = %registration::text_of(advertised),
@@ -173,9 +174,9 @@ impl Node {
         );
         // Testcontainers and many scripts wait for these lines of Apache Kafka, and then connect at once.
         if self.broker.config.is_broker() {
-            tracing::info!("The broker has been unfenced. Transitioning from RECOVERY to RUNNING.");
+            info!("The broker has been unfenced. Transitioning from RECOVERY to RUNNING.");
         }
-        tracing::info!("Kafka Server started");
+        info!("Kafka Server started");
         Ok(())
     }
 
@@ -187,7 +188,7 @@ impl Node {
             .partition(|bound| authorizer_config::starts_early(config, &bound.endpoint().listener_name));
         self.sockets.start(early, control)?;
         if !late.is_empty() {
-            tracing::info!("controller listeners that are not in early.start.listeners wait for the ACLs");
+            info!("controller listeners that are not in early.start.listeners wait for the ACLs");
             first_image(self.plane.loader.published_offset()).await;
             self.sockets.start(late, control)?;
         }
@@ -289,7 +290,7 @@ impl Node {
             .await;
         let voters = plane.raft.voters();
         for warning in cluster_checks::replication_factor_warnings(config, &broker.metadata.load(), &voters) {
-            tracing::warn!("{warning}");
+            warn!("{warning}");
         }
         self.broker_listeners.start(take(&mut self.listeners.broker))
     }
@@ -402,14 +403,14 @@ impl Node {
 
     /// Shuts down cleanly, so that the next start has nothing to recover.
     pub(super) async fn stop(self, handover_timeout: Duration) -> Result<(), ServerError> {
-        tracing::info!("shutting down");
+        info!("shutting down");
         let began = Instant::now();
         self.storage.logs.stop_loading();
         if let Some(lifecycle) = &self.lifecycle {
             if self.broker.config.controlled_shutdown_enable && !handover_timeout.is_zero() {
                 let handover = tokio::time::timeout(handover_timeout, lifecycle.controlled_shutdown());
                 if handover.await.is_err() {
-                    tracing::warn!("the controlled shutdown timed out, so the broker stops without it");
+                    warn!("the controlled shutdown timed out, so the broker stops without it");
                 }
             }
             lifecycle.shutdown().await;
@@ -438,7 +439,7 @@ impl Node {
             .lifecycle
             .map_or(NO_BROKER_EPOCH, |lifecycle| lifecycle.broker_epoch());
         self.storage.logs.shutdown(broker_epoch)?;
-        tracing::info!(milliseconds = began.elapsed().as_millis() as u64, "shut down");
+        info!(milliseconds = began.elapsed().as_millis() as u64, "shut down");
         Ok(())
     }
 

@@ -3,13 +3,13 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::api::Broker;
-use crate::common::node_view::{ClientTotals, NodeView};
-use crate::config::Endpoint;
-use crate::network::ConnectionLimits;
-use crate::network::request_metrics::RequestMetrics;
-use crate::protocol::ApiKey;
-use crate::security::acl::{AccessControlEntry, AclFilter, AclOperation, ClientIdentity, ResourceType};
+use kavka_api::Broker;
+use kavka_concepts::node_view::{ClientTotals, NodeView};
+use kavka_config::Endpoint;
+use kavka_network::ConnectionLimits;
+use kavka_network::request_metrics::RequestMetrics;
+use kavka_protocol::ApiKey;
+use kavka_security::acl::{AccessControlEntry, AclFilter, AclOperation, ClientIdentity, ResourceType};
 
 pub(super) struct Observation {
     pub(super) broker: Arc<Broker>,

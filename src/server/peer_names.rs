@@ -7,10 +7,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::client::look_up_ahead;
-use crate::config::KafkaConfig;
-use crate::metadata::{MetadataDelta, MetadataImage, MetadataPublisher};
-use crate::stable_sort::CollectByInsert;
+use kavka_client::look_up_ahead;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_config::KafkaConfig;
+use kavka_metadata::{MetadataDelta, MetadataImage, MetadataPublisher};
 
 pub(super) struct PeerNames(pub Arc<KafkaConfig>);
 
@@ -58,8 +58,8 @@ fn changed_hosts<'a>(
 #[cfg(test)]
 mod peer_names_test {
     use super::*;
-    use crate::protocol::records::metadata::register_broker_record::BrokerEndpoint;
-    use crate::protocol::records::metadata::{MetadataRecord, RegisterBrokerRecord};
+    use kavka_protocol::records::metadata::register_broker_record::BrokerEndpoint;
+    use kavka_protocol::records::metadata::{MetadataRecord, RegisterBrokerRecord};
 
     #[test]
     fn voters_and_the_inner_listeners_of_other_brokers_are_looked_up() {

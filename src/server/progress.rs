@@ -5,12 +5,12 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::sync::watch;
 
-use crate::log::{LogManager, RecoveryProgress};
-use crate::metadata::lifecycle::broker_lifecycle_manager::BrokerLifecycleStatus;
-use crate::metadata::{BrokerLifecycleManager, BrokerState};
+use kavka_log::{LogManager, RecoveryProgress};
+use kavka_metadata::lifecycle::broker_lifecycle_manager::BrokerLifecycleStatus;
+use kavka_metadata::{BrokerLifecycleManager, BrokerState};
 
 #[derive(Default)]
-pub(crate) struct NodeProgress {
+pub struct NodeProgress {
     /// Both are set when the broker begins to register.
     broker: OnceLock<(watch::Receiver<BrokerLifecycleStatus>, Arc<RecoveryProgress>)>,
     has_started: AtomicBool,
@@ -26,19 +26,19 @@ impl NodeProgress {
         self.has_started.store(true, Ordering::Release);
     }
 
-    pub(crate) fn broker_state(&self) -> BrokerState {
+    pub fn broker_state(&self) -> BrokerState {
         let status = self.broker.get().map(|(status, _)| status);
         status.map_or(BrokerState::Starting, |status| status.borrow().state)
     }
 
     /// `None` unless the broker is in the state `Recovery`.
-    pub(crate) fn recovery(&self) -> Option<&RecoveryProgress> {
+    pub fn recovery(&self) -> Option<&RecoveryProgress> {
         let (status, recovery) = self.broker.get()?;
         (status.borrow().state == BrokerState::Recovery).then_some(recovery)
     }
 
     /// True once all listeners are served. A controller needs no quorum for that, and a broker no ISR.
-    pub(crate) fn has_started(&self) -> bool {
+    pub fn has_started(&self) -> bool {
         self.has_started.load(Ordering::Acquire)
     }
 }

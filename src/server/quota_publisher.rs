@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::metadata::client_quotas::{CONNECTION_CREATION_RATE, IP, limit_in};
-use crate::metadata::{MetadataDelta, MetadataImage, MetadataPublisher};
-use crate::network::ConnectionLimits;
-use crate::quota::{ClientQuotas, address};
+use kavka_metadata::client_quotas::{CONNECTION_CREATION_RATE, IP, limit_in};
+use kavka_metadata::{MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_network::ConnectionLimits;
+use kavka_quota::{ClientQuotas, address};
+use kavka_telemetry::error;
 
 pub(super) struct QuotaPublisher {
     pub quotas: Arc<ClientQuotas>,
@@ -36,7 +37,7 @@ impl MetadataPublisher for QuotaPublisher {
             let name = entity.get(IP).and_then(Option::as_deref);
             let address = name.and_then(address::resolve);
             if let (Some(name), None) = (name, address) {
-                tracing::error!("the quota of {name:?} is not in force, because that host has no address");
+                error!("the quota of {name:?} is not in force, because that host has no address");
                 continue;
             }
             rates.insert(address, rate);

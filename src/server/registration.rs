@@ -2,17 +2,17 @@
 
 use uuid::Uuid;
 
-use crate::config::{Endpoint, KafkaConfig, listeners};
-use crate::log::meta_properties::LogDirIdentities;
-use crate::metadata::MetadataImage;
-use crate::metadata::features::SUPPORTED_FEATURES;
-use crate::metadata::lifecycle::broker_lifecycle::BrokerLifecycleConfig;
-use crate::network::BoundListener;
-use crate::protocol::StrBytes;
-use crate::protocol::messages::{
+use kavka_config::{Endpoint, KafkaConfig, listeners};
+use kavka_log::meta_properties::LogDirIdentities;
+use kavka_metadata::MetadataImage;
+use kavka_metadata::features::SUPPORTED_FEATURES;
+use kavka_metadata::lifecycle::broker_lifecycle::BrokerLifecycleConfig;
+use kavka_network::BoundListener;
+use kavka_protocol::StrBytes;
+use kavka_protocol::messages::{
     ControllerRegistrationRequest, broker_registration_request, controller_registration_request,
 };
-use crate::raft::RaftEndpoint;
+use kavka_raft::RaftEndpoint;
 
 /// Fills in the host name where none is given, and the port that the system picked where it is 0.
 pub(super) fn resolve(advertised: &[Endpoint], bound: &[BoundListener]) -> Vec<Endpoint> {
@@ -23,7 +23,7 @@ pub(super) fn resolve(advertised: &[Endpoint], bound: &[BoundListener]) -> Vec<E
             .map(|listener| listener.local_address().port())
     };
     let needs_host = advertised.iter().any(|endpoint| endpoint.host.is_empty());
-    let host = needs_host.then(crate::network::host_name::canonical_host_name);
+    let host = needs_host.then(kavka_network::host_name::canonical_host_name);
     listeners::resolve_advertised(advertised, port_of, &host.unwrap_or_default())
 }
 
@@ -117,7 +117,7 @@ pub(super) fn of_controller(
             .with_port(endpoint.port)
             .with_security_protocol(endpoint.security_protocol.id())
     };
-    let feature = |(name, range): &(&'static str, crate::metadata::VersionRange)| {
+    let feature = |(name, range): &(&'static str, kavka_metadata::VersionRange)| {
         controller_registration_request::Feature::default()
             .with_name(StrBytes::from_static_str(name))
             .with_min_supported_version(range.min)

@@ -6,15 +6,16 @@ use std::sync::Arc;
 
 use super::control_plane::ControlPlane;
 use super::millis;
-use crate::client::Connector;
-use crate::config::{ConfigError, KafkaConfig, ListenerSettings, support};
-use crate::io::clock::Clock;
-use crate::metadata::credentials::ClusterCredentials;
-use crate::network::login::ListenerLogin;
-use crate::security::sasl::scram::{CredentialStore, ScramMechanism};
-use crate::security::sasl::{
+use kavka_client::Connector;
+use kavka_config::{ConfigError, KafkaConfig, ListenerSettings, support};
+use kavka_io::clock::Clock;
+use kavka_metadata::credentials::ClusterCredentials;
+use kavka_network::login::ListenerLogin;
+use kavka_security::sasl::scram::{CredentialStore, ScramMechanism};
+use kavka_security::sasl::{
     INTER_BROKER_MECHANISM, SaslClient, SaslServer, inter_broker_mechanism, scram_login_of_node,
 };
+use kavka_telemetry::{error, warn};
 
 const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 const STORED_SETTINGS: &str = "kavka.stored.sasl.settings.enable";
@@ -79,9 +80,7 @@ impl NodeSasl {
                     .any(|scram| login.server.load().mechanism(scram.name()).is_some())
             });
         if controller_offers_scram && let Err(error) = self.credentials.load_users_on_disk(&plane.raft) {
-            tracing::warn!(
-                "this controller knows no SCRAM user until it has caught up with the quorum: {error}"
-            );
+            warn!("this controller knows no SCRAM user until it has caught up with the quorum: {error}");
         }
     }
 
@@ -104,7 +103,7 @@ impl NodeSasl {
                 continue;
             };
             if !is_wanted {
-                tracing::warn!(
+                warn!(
                     "The listener {name} follows the file and ignores these stored SASL settings, as Apache \
                      Kafka does: {keys}. Delete them with kafka-configs.sh. Only if an older kavka has \
                      applied them, copy their values into the file first."
@@ -119,7 +118,7 @@ impl NodeSasl {
                      passwords of the file, and correct the stored settings with kafka-configs.sh."
                     ))
                 })?;
-            tracing::warn!(
+            warn!(
                 "Because of {STORED_SETTINGS}, the listener {name} follows these stored SASL settings, \
                  which Apache Kafka would ignore: {keys}."
             );
@@ -153,7 +152,7 @@ impl NodeSasl {
         let store: Arc<dyn CredentialStore> = self.credentials.clone();
         let log_switched_off = |what: &str, error: ConfigError| {
             let keys = stored_keys(current, name).join(", ");
-            tracing::error!(
+            error!(
                 "The listener {name} has switched off {what}, for which its stored SASL settings ({keys}) \
                  cannot be used: {error}"
             );
@@ -227,7 +226,7 @@ pub(super) fn client_to_controllers(config: &KafkaConfig) -> Result<Option<SaslC
 }
 
 /// The mechanism, the name and the password with which this node logs in to controllers, if it uses SCRAM.
-pub(crate) fn scram_login_to_controllers(
+pub fn scram_login_to_controllers(
     config: &KafkaConfig,
 ) -> Result<Option<(ScramMechanism, String, String)>, ConfigError> {
     let Some(settings) = sasl_settings(config, config.controller_listener_name()) else {

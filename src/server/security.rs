@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::sasl::{self, NodeSasl};
 use super::{ServerError, millis};
-use crate::client::Connector;
-use crate::config::java::jvm_options;
-use crate::config::{ConfigError, CurrentConfig, KafkaConfig, ListenerSettings};
-use crate::io::clock::{Clock, SystemClock};
-use crate::log::meta_properties::CLUSTER_METADATA_DIR_NAME;
-use crate::metadata::{ConfigResource, MetadataDelta, MetadataImage, MetadataPublisher};
-use crate::raft::QUORUM_STATE_FILE_NAME;
-use crate::security::tls::{NodeTls, TlsClient};
+use kavka_client::Connector;
+use kavka_config::java::jvm_options;
+use kavka_config::{ConfigError, CurrentConfig, KafkaConfig, ListenerSettings};
+use kavka_io::clock::{Clock, SystemClock};
+use kavka_log::meta_properties::CLUSTER_METADATA_DIR_NAME;
+use kavka_metadata::{ConfigResource, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_raft::QUORUM_STATE_FILE_NAME;
+use kavka_security::tls::{NodeTls, TlsClient};
 
 pub(super) struct NodeSecurity {
     pub tls: Arc<NodeTls>,
@@ -54,7 +54,7 @@ impl NodeSecurity {
 }
 
 /// Reads the key stores and the JAAS settings as a start would, for `kavka check`.
-pub(crate) fn check(config: &KafkaConfig, may_have_stored_configs: bool) -> Result<NodeTls, ConfigError> {
+pub fn check(config: &KafkaConfig, may_have_stored_configs: bool) -> Result<NodeTls, ConfigError> {
     jvm_options::check()?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let tls = NodeTls::new(config, may_have_stored_configs)?;
@@ -67,7 +67,7 @@ pub(crate) fn check(config: &KafkaConfig, may_have_stored_configs: bool) -> Resu
 }
 
 /// Gives a command the credentials with which the node itself connects to this listener.
-pub(crate) fn own_connector(
+pub fn own_connector(
     config: &KafkaConfig,
     listener_name: &str,
     mut connector: Connector,

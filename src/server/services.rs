@@ -8,29 +8,28 @@ use std::sync::Arc;
 use super::NodeEnvironment;
 use super::control_plane::ControlPlane;
 use super::storage::Storage;
-use crate::api::{Broker, auto_topic_creation};
-use crate::client_metrics::ClientMetrics;
-use crate::config::{CurrentConfig, LogConfig};
-use crate::coordinator::group::{GroupConfig, GroupCoordinatorService};
-use crate::coordinator::runtime::ReplicaLog;
-use crate::coordinator::share::{
+use kavka_api::{Broker, auto_topic_creation};
+use kavka_client_metrics::ClientMetrics;
+use kavka_config::{CurrentConfig, LogConfig};
+use kavka_coordinator::group::{GroupConfig, GroupCoordinatorService};
+use kavka_coordinator::runtime::ReplicaLog;
+use kavka_coordinator::share::{
     LatestOffsets, ShareCoordinatorConfig, ShareCoordinatorService, SharePersister,
 };
-use crate::coordinator::transaction::{
+use kavka_coordinator::transaction::{
     BrokerDirectory, LocalMarkerWriter, MarkerRouter, TransactionConfig, TransactionCoordinatorParts,
     TransactionCoordinatorService, TransactionVerifier,
 };
-use crate::metadata::MetadataCache;
-use crate::protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
-use crate::quota::ClientQuotas;
-use crate::remote::store::SegmentStore;
-use crate::replica::broker_producer::BrokerProducer;
-use crate::replica::tiering::TieringParts;
-use crate::replica::{
-    ControllerProducerIdAllocator, ProducerIdManager, ReplicaManager, ReplicaManagerConfig,
-};
-use crate::security::acl::Authorizer;
-use crate::share::{SharePartitionParts, SharePartitionService};
+use kavka_metadata::MetadataCache;
+use kavka_protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
+use kavka_quota::ClientQuotas;
+use kavka_remote::store::SegmentStore;
+use kavka_replica::broker_producer::BrokerProducer;
+use kavka_replica::tiering::TieringParts;
+use kavka_replica::{ControllerProducerIdAllocator, ProducerIdManager, ReplicaManager, ReplicaManagerConfig};
+use kavka_security::acl::Authorizer;
+use kavka_share::{SharePartitionParts, SharePartitionService};
+use kavka_telemetry::{error, warn};
 
 pub(super) fn build(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane) -> Arc<Broker> {
     let broker = Arc::new(build_broker(node, storage, plane));
@@ -222,10 +221,10 @@ fn build_replica_manager(
 /// Applies a topic's configs to the broker's current defaults.
 fn log_config_of_topic(current: &CurrentConfig, overrides: &BTreeMap<String, String>) -> LogConfig {
     for error in LogConfig::invalid_overrides(overrides) {
-        tracing::warn!(%error, "a topic has an invalid config; its other configs are in force");
+        warn!(%error, "a topic has an invalid config; its other configs are in force");
     }
     LogConfig::from_overrides(&current.load(), overrides).unwrap_or_else(|error| {
-        tracing::error!(%error, "the configs of a topic are invalid, so the defaults are used");
+        error!(%error, "the configs of a topic are invalid, so the defaults are used");
         current.load().log_config.clone()
     })
 }

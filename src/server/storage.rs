@@ -6,11 +6,12 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::Notify;
 
 use super::{NodeEnvironment, ServerError, millis};
-use crate::config::KafkaConfig;
-use crate::log::meta_properties::{self, LogDirIdentities};
-use crate::log::{LogDirFailureListener, LogManager, LogManagerConfig, Reserve};
-use crate::metadata::BrokerLifecycleManager;
-use crate::replica::ReplicaManager;
+use kavka_config::KafkaConfig;
+use kavka_log::meta_properties::{self, LogDirIdentities};
+use kavka_log::{LogDirFailureListener, LogManager, LogManagerConfig, Reserve};
+use kavka_metadata::BrokerLifecycleManager;
+use kavka_replica::ReplicaManager;
+use kavka_telemetry::error;
 
 pub(super) struct Storage {
     pub identities: LogDirIdentities,
@@ -38,7 +39,7 @@ impl Storage {
             || fastrand::u128(..),
         )?;
         for (dir, reason) in &identities.failed {
-            tracing::error!(dir = %dir.display(), reason, "a log directory cannot be read; the node goes on without it");
+            error!(dir = %dir.display(), reason, "a log directory cannot be read; the node goes on without it");
         }
         let on_failure = Arc::<OnceLock<LogDirFailureListener>>::default();
         let listener = on_failure.clone();
@@ -50,7 +51,7 @@ impl Storage {
             max_transaction_timeout_ms: config.transaction_max_timeout_ms,
             producer_id_expiration_ms: config.producer_id_expiration_ms,
             on_log_dir_failure: Arc::new(move |dir, error| {
-                tracing::error!(dir = %dir.display(), %error, "a log directory failed and is offline");
+                error!(dir = %dir.display(), %error, "a log directory failed and is offline");
                 if let Some(listener) = listener.get() {
                     listener(dir, error);
                 }

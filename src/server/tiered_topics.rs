@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use super::fatal::Fatal;
 use super::{NodeEnvironment, ServerError};
-use crate::config::{KafkaConfig, tiering};
-use crate::io::disk::Disk;
-use crate::log::TIER_MARK;
-use crate::metadata::{ConfigResourceType, MetadataDelta, MetadataImage, MetadataPublisher};
-use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
-use crate::remote::store::SegmentStore;
+use kavka_config::{KafkaConfig, tiering};
+use kavka_io::disk::Disk;
+use kavka_log::TIER_MARK;
+use kavka_metadata::{ConfigResourceType, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use kavka_remote::store::SegmentStore;
 
 const TOPICS_NAMED_MAX: usize = 20;
 

@@ -16,18 +16,19 @@ use bytes::Bytes;
 use super::service::SharePartitionService;
 use super::share_partition::SharePartition;
 use super::window::{Cause, DeadLetter};
-use crate::common::node_report::DeadLetterObstacle;
-use crate::config::KafkaConfig;
-use crate::log::FetchIsolation;
-use crate::metadata::MetadataImage;
-use crate::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use crate::protocol::messages::{CreateTopicsRequest, TopicName};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
-use crate::record::effort::{Allowance, Effort, EffortMeter};
-use crate::record::reader::RecordReader;
-use crate::record::record_batch::check_crc;
-use crate::record::{BatchBuilder, BatchOptions, HeaderRef, RecordError};
-use crate::replica::TopicIdPartition;
+use kavka_concepts::node_report::DeadLetterObstacle;
+use kavka_config::KafkaConfig;
+use kavka_log::FetchIsolation;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kavka_protocol::messages::{CreateTopicsRequest, TopicName};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_record::effort::{Allowance, Effort, EffortMeter};
+use kavka_record::reader::RecordReader;
+use kavka_record::record_batch::check_crc;
+use kavka_record::{BatchBuilder, BatchOptions, HeaderRef, RecordError};
+use kavka_replica::TopicIdPartition;
+use kavka_telemetry::{info, warn};
 
 const TOPIC_SWITCH: &str = "errors.deadletterqueue.group.enable";
 const LETTERS_IN_BATCH_MAX: usize = 1000;
@@ -108,7 +109,7 @@ pub(super) async fn write_all(service: Arc<SharePartitionService>, source: Arc<S
             Ok(count) => {
                 failures = 0;
                 if logged_cause.take().is_some() {
-                    tracing::info!(group, %partition, "dead letters no longer wait");
+                    info!(group, %partition, "dead letters no longer wait");
                 }
                 if let Some(window) = writer.source.state.lock().open_window() {
                     window.archive(&letters[..count]);
@@ -121,7 +122,7 @@ pub(super) async fn write_all(service: Arc<SharePartitionService>, source: Arc<S
                 let is_new_cause = logged_cause.as_ref().is_some_and(|logged| *logged != error);
                 let is_warning_due = failures % ATTEMPTS_BETWEEN_WARNINGS == ATTEMPTS_BEFORE_WARNING;
                 if is_new_cause || is_warning_due {
-                    tracing::warn!(group, %partition, %error, "dead letters wait, and so may the group");
+                    warn!(group, %partition, %error, "dead letters wait, and so may the group");
                     logged_cause = Some(error);
                 }
                 tokio::time::sleep(backoff(failures)).await;
@@ -210,7 +211,7 @@ impl LetterWriter {
             self.source.partition.topic_partition(),
         );
         let (first_offset, count) = (letters[0].offset, letters.len());
-        tracing::warn!(group, %partition, first_offset, count, reason, "dead letters are given up");
+        warn!(group, %partition, first_offset, count, reason, "dead letters are given up");
         self.service.meters.dropped_letters.add(count);
         count
     }
@@ -384,7 +385,7 @@ impl CopyCollector {
         allowance: &Allowance,
     ) -> Result<usize, RecordError> {
         check_crc(batch)?;
-        let compression = crate::record::BatchHeader::parse(batch)?.compression()?;
+        let compression = kavka_record::BatchHeader::parse(batch)?.compression()?;
         let meter = EffortMeter::for_reading(allowance, compression);
         let record_size_max = i32::MAX;
         let mut reader = RecordReader::limited(batch, Some(meter), record_size_max)?;

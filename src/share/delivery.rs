@@ -18,12 +18,12 @@ use super::sessions::Session;
 use super::settings::GroupSettings;
 use super::share_partition::{SharePartition, UnsentRange};
 use super::window::{AcquiredRange, Acquisition};
-use crate::io::disk::FileSlice;
-use crate::log::FetchIsolation;
-use crate::protocol::ErrorCode;
-use crate::record::effort::Effort;
-use crate::record::excerpt::InflatedBatch;
-use crate::replica::LeaderOffsets;
+use kavka_io::disk::FileSlice;
+use kavka_log::FetchIsolation;
+use kavka_protocol::ErrorCode;
+use kavka_record::effort::Effort;
+use kavka_record::excerpt::InflatedBatch;
+use kavka_replica::LeaderOffsets;
 
 /// A broker keeps this many bytes of inflated batches, and a share partition keeps one batch.
 pub(super) const INFLATED_BYTES_MAX: usize = 64 << 20;
@@ -34,14 +34,14 @@ const EXCERPT_FROM_BYTES: usize = 2048;
 const READS_MAX: usize = 32;
 
 #[derive(Debug)]
-pub(crate) enum RecordsPart {
+pub enum RecordsPart {
     File(FileSlice),
     Excerpt(Bytes),
 }
 
 /// What a fetch has acquired of one partition. If it is dropped before it counts as sent, its records are
 /// available again, as if they had never been acquired.
-pub(crate) struct Delivery {
+pub struct Delivery {
     pub acquired: Vec<AcquiredRange>,
     pub records: Vec<RecordsPart>,
     pub bytes: usize,
@@ -65,7 +65,7 @@ impl Drop for Delivery {
 }
 
 impl Delivery {
-    pub(crate) fn count_as_sent(mut self) {
+    pub fn count_as_sent(mut self) {
         self.source.partition.record_bytes_out(self.bytes);
         // This leaves `drop` nothing to take back.
         self.acquired.clear();

@@ -17,15 +17,15 @@ use super::service::SharePartitionService;
 use super::sessions::Session;
 use super::settings::GroupSettings;
 use super::share_partition::{SharePartition, WaitingFetch};
-use crate::protocol::ErrorCode;
-use crate::replica::TopicIdPartition;
+use kavka_protocol::ErrorCode;
+use kavka_replica::TopicIdPartition;
 
 /// A fetch waits this long for a window to load, even beyond its `max_wait`. A new group may start at the
 /// log's end, which the load fixes. So a client misses no record that is produced after its first answer.
 const LOAD_PATIENCE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct FetchLimits {
+pub struct FetchLimits {
     pub max_wait: Duration,
     pub min_bytes: usize,
     pub max_bytes: usize,
@@ -62,7 +62,7 @@ struct ShareFetch<'a> {
 
 impl SharePartitionService {
     /// The results have the order of `partitions`.
-    pub(crate) async fn fetch(
+    pub async fn fetch(
         self: &Arc<Self>,
         session: &Arc<Session>,
         settings: &GroupSettings,

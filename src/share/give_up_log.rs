@@ -3,7 +3,7 @@
 
 use super::share_partition::SharePartition;
 use super::window::{GiveUpReason, GivenUp};
-use crate::telemetry::log_limiter::LogLimiter;
+use kavka_telemetry::{info, log_limiter::LogLimiter, warn};
 
 const LINES_PER_MINUTE: u32 = 1000;
 
@@ -43,11 +43,11 @@ impl GiveUpLog {
         let (first_offset, last_offset) = (records.offsets.start, records.offsets.end - 1);
         let (deliveries, lines_left_out) = (records.delivery_count, (left_out > 0).then_some(left_out));
         match is_rejected {
-            true => tracing::info!(
+            true => info!(
                 group, %partition, first_offset, last_offset, deliveries, lines_left_out,
                 "a share group gives up records: {reason}"
             ),
-            false => tracing::warn!(
+            false => warn!(
                 group, %partition, first_offset, last_offset, deliveries, lines_left_out,
                 "a share group gives up records: {reason}"
             ),

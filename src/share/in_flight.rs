@@ -4,13 +4,13 @@ use std::collections::HashMap;
 
 use super::service::SharePartitionService;
 use super::window::{Holder, RecordState};
-use crate::common::in_flight::{FlightState, InFlight, RANGES_MAX, RangeInFlight, member_digest};
-use crate::protocol::StrBytes;
+use kavka_concepts::in_flight::{FlightState, InFlight, RANGES_MAX, RangeInFlight, member_digest};
+use kavka_protocol::StrBytes;
 
 impl SharePartitionService {
     /// Counts all records in flight, but lists only the first `RANGES_MAX` ranges. The topics that
     /// `is_visible` refuses are left out.
-    pub(crate) fn in_flight(&self, group_id: &StrBytes, is_visible: impl Fn(&str) -> bool) -> InFlight {
+    pub fn in_flight(&self, group_id: &StrBytes, is_visible: impl Fn(&str) -> bool) -> InFlight {
         let table = self.table.lock();
         let partitions = Vec::from_iter(table.partitions_of(group_id).cloned());
         let members = Vec::from_iter(table.sessions.members_of(group_id));

@@ -16,10 +16,10 @@ use super::rewind::StateReader;
 use super::service::SharePartitionService;
 use super::share_partition::{Outcome, SharePartition, State};
 use super::window::{Window, Write};
-use crate::coordinator::share::{StateUpdate, merge_batches};
-use crate::protocol::{ApiError, ErrorCode};
-use crate::replica::{OffsetSpec, PartitionListener};
-use crate::telemetry::log_limiter::LogLimiter;
+use kavka_coordinator::share::{StateUpdate, merge_batches};
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_replica::{OffsetSpec, PartitionListener};
+use kavka_telemetry::{debug, log_limiter::LogLimiter, warn};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// Lets one warning through in ten seconds.
@@ -102,9 +102,9 @@ impl Keeper {
             );
             // Clients get this code without the cause, so the broker's log must name it.
             if error.code == ErrorCode::UnknownServerError && REFUSALS.admits_now() {
-                tracing::warn!(group, %partition, %error, "the share coordinator refuses a share partition");
+                warn!(group, %partition, %error, "the share coordinator refuses a share partition");
             } else {
-                tracing::debug!(group, %partition, %error, "a share partition is given up");
+                debug!(group, %partition, %error, "a share partition is given up");
             }
             self.shared.close(error.code);
         }

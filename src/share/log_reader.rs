@@ -13,12 +13,12 @@ use bytes::Bytes;
 
 use super::share_partition::SharePartition;
 use super::window::BatchSpan;
-use crate::io::disk::FileSlice;
-use crate::log::{BatchScanner, FetchIsolation, HEADER_READ_BYTES, LogError, ScanError};
-use crate::protocol::ErrorCode;
-use crate::record::{BatchHeader, RecordError, crc_is_valid};
-use crate::replica::partition::{PartitionRead, ReadLimits};
-use crate::replica::{AbortedTransaction, FetchParams, FetchPartition, ReplicaError};
+use kavka_io::disk::FileSlice;
+use kavka_log::{BatchScanner, FetchIsolation, HEADER_READ_BYTES, LogError, ScanError};
+use kavka_protocol::ErrorCode;
+use kavka_record::{BatchHeader, RecordError, crc_is_valid};
+use kavka_replica::partition::{PartitionRead, ReadLimits};
+use kavka_replica::{AbortedTransaction, FetchParams, FetchPartition, ReplicaError};
 
 /// One read covers this much, or one larger batch. It bounds the search for aborted transactions.
 const READ_BYTES: usize = 1024 * 1024;
@@ -26,7 +26,7 @@ const READ_BYTES: usize = 1024 * 1024;
 pub(super) fn error_code(error: &ReplicaError) -> ErrorCode {
     match error {
         ReplicaError::Log(LogError::CorruptRecord { .. }) => ErrorCode::CorruptMessage,
-        error => crate::coordinator::runtime::log::error_code(error),
+        error => kavka_coordinator::runtime::log::error_code(error),
     }
 }
 

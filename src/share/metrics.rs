@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::service::SharePartitionService;
 use super::share_partition::{Confirmation, Outcome, SharePartition};
 use super::window::{AcknowledgeType, Acknowledgement};
-use crate::metrics::{Histogram, Meter, Page};
+use kavka_metrics::{Histogram, Meter, Page};
 
 const SERVER: &str = "kafka.server";
 const GROUPS: &str = "ShareGroupMetrics";
@@ -46,7 +46,7 @@ pub(super) struct GroupMeters {
 
 impl SharePartitionService {
     /// Waits for the outcomes of one request's acknowledgements, and counts them.
-    pub(crate) async fn confirm(&self, confirmations: Vec<Confirmation>) -> Vec<Outcome> {
+    pub async fn confirm(&self, confirmations: Vec<Confirmation>) -> Vec<Outcome> {
         let mut outcomes = Vec::with_capacity(confirmations.len());
         for mut confirmation in confirmations {
             let outcome = confirmation.outcome().await;
@@ -63,7 +63,7 @@ impl SharePartitionService {
         outcomes
     }
 
-    pub(crate) fn collect_metrics(&self, page: &mut Page) {
+    pub fn collect_metrics(&self, page: &mut Page) {
         let table = self.table.lock();
         let (sessions, session_partitions) = table.sessions.size();
         let partitions = Vec::from_iter(table.partitions.values().cloned());

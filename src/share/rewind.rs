@@ -17,8 +17,9 @@ use tokio::time::Instant;
 use super::log_reader::error_code;
 use super::service::SharePartitionService;
 use super::share_partition::SharePartition;
-use crate::coordinator::share::{StateAnswer, StateBatch, StateOperation, StateUpdate, StoredState};
-use crate::protocol::{ApiError, ErrorCode};
+use kavka_coordinator::share::{StateAnswer, StateBatch, StateOperation, StateUpdate, StoredState};
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_telemetry::warn;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -105,7 +106,7 @@ impl StateReader<'_> {
     /// also drops the batches below that offset, so these are written again. If that write fails, their
     /// records are delivered once more.
     async fn rewind(&self, stored: &StoredState, end_offset: i64) -> Result<(), ApiError> {
-        tracing::warn!(
+        warn!(
             group = &*self.source.key.group_id, partition = %self.source.partition.topic_partition(),
             from = end_of(stored), to = end_offset,
             "a share group goes back, because the log has lost records and uses their offsets again"

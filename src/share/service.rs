@@ -25,16 +25,16 @@ use super::settings::{BrokerSettings, GroupSettings};
 use super::share_partition::{Confirmation, SharePartition};
 use super::troubles::RecentLosses;
 use super::window::Acknowledgement;
-use crate::client::ControllerChannel;
-use crate::config::CurrentConfig;
-use crate::coordinator::share::{SharePartitionKey, SharePersister, serves_share_groups};
-use crate::io::clock::Clock;
-use crate::metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::replica::broker_producer::BrokerProducer;
-use crate::replica::{PartitionKey, ReplicaError, ReplicaManager, TopicIdPartition};
+use kavka_client::ControllerChannel;
+use kavka_config::CurrentConfig;
+use kavka_coordinator::share::{SharePartitionKey, SharePersister, serves_share_groups};
+use kavka_io::clock::Clock;
+use kavka_metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_replica::broker_producer::BrokerProducer;
+use kavka_replica::{PartitionKey, ReplicaError, ReplicaManager, TopicIdPartition};
 
-pub(crate) struct SharePartitionParts {
+pub struct SharePartitionParts {
     pub config: Arc<CurrentConfig>,
     pub metadata: MetadataCache,
     pub clock: Arc<dyn Clock>,
@@ -72,7 +72,7 @@ fn key_of(group_id: &StrBytes, (topic_id, partition): PartitionKey) -> SharePart
     }
 }
 
-pub(crate) struct SharePartitionService {
+pub struct SharePartitionService {
     pub(super) parts: SharePartitionParts,
     defaults: BrokerSettings,
     /// It is taken before the lock of a share partition.
@@ -94,7 +94,7 @@ pub(crate) struct SharePartitionService {
 }
 
 impl SharePartitionService {
-    pub(crate) fn new(parts: SharePartitionParts) -> Arc<Self> {
+    pub fn new(parts: SharePartitionParts) -> Arc<Self> {
         Arc::new(Self {
             defaults: BrokerSettings::new(parts.config.file()),
             parts,
@@ -110,18 +110,18 @@ impl SharePartitionService {
         })
     }
 
-    pub(crate) fn settings_of(&self, group_id: &str) -> GroupSettings {
+    pub fn settings_of(&self, group_id: &str) -> GroupSettings {
         self.defaults.of_group(&self.parts.metadata.load(), group_id)
     }
 
     /// This broker is about to reset the offsets of a group.
-    pub(crate) fn note_reset(&self) {
+    pub fn note_reset(&self) {
         self.has_served_reset.store(true, Ordering::Release);
     }
 
     /// `member` is the group id and the member id. At the limit of sessions, this waits for a place until the
     /// deadline.
-    pub(crate) async fn open_session(
+    pub async fn open_session(
         &self,
         member: &(StrBytes, StrBytes),
         connection_id: u64,
@@ -157,7 +157,7 @@ impl SharePartitionService {
         Ok(session)
     }
 
-    pub(crate) fn resume_session(
+    pub fn resume_session(
         &self,
         member: &(StrBytes, StrBytes),
         epoch: i32,
@@ -166,7 +166,7 @@ impl SharePartitionService {
     }
 
     /// Ends the session and releases the member's records.
-    pub(crate) fn close_session(&self, session: &Session) {
+    pub fn close_session(&self, session: &Session) {
         let rules = self.settings_of(&session.group_id).rules;
         let mut table = self.table.lock();
         if !table.sessions.remove(session) {
@@ -180,14 +180,14 @@ impl SharePartitionService {
         self.session_ended.notify_waiters();
     }
 
-    pub(crate) fn on_connection_closed(&self, connection_id: u64) {
+    pub fn on_connection_closed(&self, connection_id: u64) {
         let sessions = self.table.lock().sessions.of_connection(connection_id);
         self.meters.evictions.add(sessions.len());
         sessions.iter().for_each(|session| self.close_session(session));
     }
 
     /// The acknowledgements take effect at once, and the result tells when they are stored.
-    pub(crate) fn acknowledge(
+    pub fn acknowledge(
         &self,
         session: &Session,
         settings: &GroupSettings,
@@ -254,7 +254,7 @@ impl SharePartitionService {
     }
 
     /// Ends all sessions, and with them the fetches that wait.
-    pub(crate) fn close_all(&self) {
+    pub fn close_all(&self) {
         let sessions = self.table.lock().sessions.all();
         sessions.iter().for_each(|session| self.close_session(session));
         for partition in self.table.lock().partitions.values() {

@@ -11,11 +11,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 
 use super::window::Holder;
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::replica::PartitionKey;
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_replica::PartitionKey;
 
-pub(crate) const INITIAL_EPOCH: i32 = 0;
-pub(crate) const FINAL_EPOCH: i32 = -1;
+pub const INITIAL_EPOCH: i32 = 0;
+pub const FINAL_EPOCH: i32 = -1;
 
 /// A session keeps this many partitions that the metadata does not know. They may appear a moment later.
 const UNKNOWN_PARTITIONS_MAX: usize = 1000;
@@ -28,7 +28,7 @@ struct SessionOrigin {
 }
 
 #[derive(Debug)]
-pub(crate) struct Session {
+pub struct Session {
     pub(super) group_id: StrBytes,
     member_id: StrBytes,
     /// Stands for the member in the locks on its records. A session that is opened again takes it over.
@@ -62,7 +62,7 @@ impl Session {
     }
 
     /// Adds and forgets partitions as a request asks. Returns the partitions that its fetch reads, sorted.
-    pub(crate) fn change_partitions(
+    pub fn change_partitions(
         &self,
         added: impl Iterator<Item = PartitionKey>,
         forgotten: impl Iterator<Item = PartitionKey>,
@@ -89,7 +89,7 @@ impl Session {
 
     /// A partition without news is listed when it is new in the session, and once after an error. The call
     /// notes `has_error` for the next response.
-    pub(crate) fn must_list(&self, key: PartitionKey, has_error: bool) -> bool {
+    pub fn must_list(&self, key: PartitionKey, has_error: bool) -> bool {
         let mut partitions = self.partitions.lock();
         // A partition that the session has not kept is answered this once.
         let Some(must_list_next) = partitions.get_mut(&key) else {

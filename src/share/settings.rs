@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::window::Rules;
-use crate::config::KafkaConfig;
-use crate::config::value::duration_seconds;
-use crate::log::FetchIsolation;
-use crate::metadata::{ConfigResource, ConfigResourceType, MetadataImage};
-use crate::replica::OffsetSpec;
+use kavka_config::KafkaConfig;
+use kavka_config::value::duration_seconds;
+use kavka_log::FetchIsolation;
+use kavka_metadata::{ConfigResource, ConfigResourceType, MetadataImage};
+use kavka_replica::OffsetSpec;
 
 const SHARE_VERSION: &str = "share.version";
 const FIRST_LEVEL_WITH_DEAD_LETTERS: i16 = 2;
@@ -109,7 +109,7 @@ impl BrokerSettings {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct GroupSettings {
+pub struct GroupSettings {
     pub rules: Rules,
     pub(super) isolation: FetchIsolation,
     configs: GroupConfigs,

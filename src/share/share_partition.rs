@@ -18,17 +18,17 @@ use super::delivery::KeptBatch;
 use super::log_reader::error_code;
 use super::metrics::GroupMeters;
 use super::window::{Acknowledgement, AcquiredRange, Holder, Rules, Window};
-use crate::common::node_report::DeadLetterObstacle;
-use crate::coordinator::share::SharePartitionKey;
-use crate::log::TopicPartition;
-use crate::metrics::Meter;
-use crate::protocol::{ApiError, ErrorCode};
-use crate::replica::{LeaderOffsets, Partition, PartitionListener};
+use kavka_concepts::node_report::DeadLetterObstacle;
+use kavka_coordinator::share::SharePartitionKey;
+use kavka_log::TopicPartition;
+use kavka_metrics::Meter;
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_replica::{LeaderOffsets, Partition, PartitionListener};
 
 pub(super) type Outcome = Result<(), ApiError>;
 
 /// The answer to the acknowledgements for one partition, which may have to wait for a write.
-pub(crate) struct Confirmation {
+pub struct Confirmation {
     pub(super) acknowledgements: Vec<Acknowledgement>,
     progress: ConfirmationState,
 }

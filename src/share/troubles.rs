@@ -13,11 +13,11 @@ use uuid::Uuid;
 use super::dead_letters::check_topic;
 use super::service::SharePartitionService;
 use super::window::{GiveUpReason, GivenUp};
-use crate::common::ConfigResourceType;
-use crate::common::node_report::{TROUBLES_OF_A_KIND_MAX, TroubleKind};
-use crate::common::trouble_list::TroubleList;
-use crate::coordinator::share::{SharePartitionKey, StateOperation};
-use crate::protocol::StrBytes;
+use kavka_concepts::ConfigResourceType;
+use kavka_concepts::node_report::{TROUBLES_OF_A_KIND_MAX, TroubleKind};
+use kavka_concepts::trouble_list::TroubleList;
+use kavka_coordinator::share::{SharePartitionKey, StateOperation};
+use kavka_protocol::StrBytes;
 
 /// A loss is reported for this long.
 const MEMORY_MS: i64 = 3_600_000;
@@ -89,7 +89,7 @@ impl SharePartitionService {
     }
 
     /// `patience` limits the wait for the share coordinators.
-    pub(crate) async fn add_troubles(&self, list: &mut TroubleList, patience: Duration) {
+    pub async fn add_troubles(&self, list: &mut TroubleList, patience: Duration) {
         self.add_waiting_letters(list);
         self.add_unfit_topics(list);
         self.forget_losses_of_reset_groups(patience).await;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use crate::io::clock::Clock;
+use kavka_io::clock::Clock;
 
 const WALL_CLOCK_START_MS: i64 = 1_700_000_000_000;
 

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use parking_lot::Mutex;
 
-use crate::io::clock::{Clock, SystemClock};
+use kavka_io::clock::{Clock, SystemClock};
 
 const LINES_PER_SECOND: u32 = 10;
 
@@ -31,7 +31,7 @@ impl Default for LogLimiter {
 
 impl LogLimiter {
     /// Admits `lines_max` lines in each interval.
-    pub(crate) const fn new(lines_max: u32, interval_ms: i64) -> Self {
+    pub const fn new(lines_max: u32, interval_ms: i64) -> Self {
         let counts = LineCounts {
             interval_end_ms: i64::MIN,
             lines: 0,
@@ -60,7 +60,7 @@ impl LogLimiter {
     }
 
     /// Like `admit`, for a limiter of the whole process, whose callers share no clock.
-    pub(crate) fn admits_now(&self) -> bool {
+    pub fn admits_now(&self) -> bool {
         static CLOCK: LazyLock<SystemClock> = LazyLock::new(SystemClock::new);
         self.admit(CLOCK.monotonic_ms()).is_some()
     }

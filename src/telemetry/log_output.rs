@@ -79,7 +79,7 @@ fn write_until_closed() {
         // The node goes on when the reader is gone or its disk is full.
         let _ = io::stdout().write_all(&lines);
         if let Some(error) = error {
-            crate::io::print_error(&error);
+            kavka_io::print_error(&error);
         }
         if is_closed {
             break;
@@ -91,7 +91,7 @@ fn write_until_closed() {
 
 /// Writes the queued lines and then `error`. The wait is limited for both, because stderr is often the same
 /// pipe as stdout.
-pub(crate) fn finish(error: Option<String>) {
+pub fn finish(error: Option<String>) {
     let mut queue = QUEUE.lock();
     queue.is_closed = true;
     if queue.has_writer {
@@ -99,7 +99,7 @@ pub(crate) fn finish(error: Option<String>) {
         CHANGED.notify_all();
         CHANGED.wait_while_for(&mut queue, |queue| queue.has_writer, FINISH_TIMEOUT);
     } else if let Some(error) = error {
-        crate::io::print_error(&error);
+        kavka_io::print_error(&error);
     }
 }
 

@@ -135,7 +135,7 @@ mod loggers_test {
     fn every_logger_governs_modules_that_exist() {
         for module in super::all().flat_map(|(_, modules)| modules) {
             let path = module.replacen("kavka", "src", 1).replace("::", "/");
-            let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
+            let path = kavka_test_support::repository().join(path);
             assert!(path.is_dir() || path.with_extension("rs").is_file(), "{module}");
         }
     }

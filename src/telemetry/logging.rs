@@ -7,11 +7,11 @@ use super::log_output::LogOutput;
 
 /// The first of these variables that is set gives the log levels.
 const LEVEL_VARIABLES: [&str; 3] = ["KAVKA_LOG", "RUST_LOG", ROOT_LEVEL_VARIABLE];
-pub(crate) const ROOT_LEVEL_VARIABLE: &str = "KAFKA_LOG4J_ROOT_LOGLEVEL";
+pub const ROOT_LEVEL_VARIABLE: &str = "KAFKA_LOG4J_ROOT_LOGLEVEL";
 /// The official image takes the levels of single loggers from this variable.
-pub(crate) const LOGGERS_VARIABLE: &str = "KAFKA_LOG4J_LOGGERS";
+pub const LOGGERS_VARIABLE: &str = "KAFKA_LOG4J_LOGGERS";
 
-pub(crate) fn init() {
+pub fn init() {
     let mut values = LEVEL_VARIABLES.iter().flat_map(std::env::var);
     let mut levels = LogLevels::parse(&values.find(|text| !text.is_empty()).unwrap_or_default());
     levels.add_loggers(&std::env::var(LOGGERS_VARIABLE).unwrap_or_default());
@@ -27,7 +27,7 @@ pub(crate) fn init() {
         return;
     }
     for text in &levels.unknown {
-        tracing::warn!("Unknown log level `{text}` is ignored. Use error, warn, info, debug, trace or off.");
+        crate::warn!("Unknown log level `{text}` is ignored. Use error, warn, info, debug, trace or off.");
     }
     // Reloading fails only when the subscriber is gone, and it lives as long as the process.
     super::install(levels, move |filter| drop(reload.reload(filter)));

@@ -75,13 +75,12 @@ pub(super) fn with_console(directive: String) -> impl Iterator<Item = String> {
 
 #[cfg(test)]
 mod targets_test {
-    use std::path::Path;
 
     use tracing::Level;
     use tracing_subscriber::filter::Targets;
 
     use super::*;
-    use crate::telemetry::LogLevels;
+    use crate::LogLevels;
 
     fn shows_debug(directives: &str, target: &str) -> bool {
         let filter: Targets = LogLevels::parse(directives).directives().parse().unwrap();
@@ -119,7 +118,7 @@ mod targets_test {
 
     #[test]
     fn every_module_in_the_folders_is_selected_by_both_of_its_paths() {
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+        let source = kavka_test_support::repository().join("src");
         for (layer, folders) in FOLDERS {
             for folder in *folders {
                 for entry in std::fs::read_dir(source.join(layer).join(folder)).unwrap() {

@@ -9,21 +9,14 @@ use std::sync::OnceLock;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::common::ids::uuid_text;
-use crate::config::value::java_double;
-
-/// This is the build script's parser. It panics on a bad schema, which would have failed the build already.
-#[allow(dead_code)]
-#[path = "../protocol/codegen/schema.rs"]
-mod schema;
-
-use schema::{MessageSchema, SchemaField, Struct, Type, Versions};
-
-static RECORDS: &str = include_str!("../protocol/schemas/records.schema");
+use kavka_concepts::ids::uuid_text;
+use kavka_config::value::java_double;
+use kavka_protocol::RECORDS_SCHEMA;
+use kavka_protocol::schema::{self, MessageSchema, SchemaField, Struct, Type, Versions};
 
 /// A JSON value; objects keep their order.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Json {
+pub enum Json {
     Null,
     Bool(bool),
     Number(i64),
@@ -35,7 +28,7 @@ pub(crate) enum Json {
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum DecodeError {
+pub enum DecodeError {
     #[error("unexpected end")]
     Short,
     #[error("non-nullable field {0} was serialized as null")]
@@ -122,22 +115,22 @@ fn write_text(text: &str, out: &mut String) {
 
 fn messages() -> &'static [MessageSchema] {
     static MESSAGES: OnceLock<Vec<MessageSchema>> = OnceLock::new();
-    MESSAGES.get_or_init(|| schema::parse(RECORDS))
+    MESSAGES.get_or_init(|| schema::parse(RECORDS_SCHEMA))
 }
 
-pub(crate) fn by_name(name: &str) -> Option<&'static MessageSchema> {
+pub fn by_name(name: &str) -> Option<&'static MessageSchema> {
     messages().iter().find(|message| message.name == name)
 }
 
 /// Finds a schema by its kind (`metadata`, `coordinator-key`, `coordinator-value`), module and key.
-pub(crate) fn by_key(kind: &str, module: &str, key: i16) -> Option<&'static MessageSchema> {
+pub fn by_key(kind: &str, module: &str, key: i16) -> Option<&'static MessageSchema> {
     messages()
         .iter()
         .find(|message| message.kind == kind && message.module == module && message.key == Some(key))
 }
 
 /// `FeatureLevelRecord` as `FEATURE_LEVEL_RECORD`.
-pub(crate) fn screaming_snake(name: &str) -> String {
+pub fn screaming_snake(name: &str) -> String {
     let mut out = String::with_capacity(name.len() + 4);
     for (index, character) in name.chars().enumerate() {
         if index > 0 && character.is_ascii_uppercase() {
@@ -149,7 +142,7 @@ pub(crate) fn screaming_snake(name: &str) -> String {
 }
 
 /// Decodes a whole message body of `version`; all bytes must be used.
-pub(crate) fn decode(message: &MessageSchema, version: i16, bytes: &[u8]) -> Result<Json, DecodeError> {
+pub fn decode(message: &MessageSchema, version: i16, bytes: &[u8]) -> Result<Json, DecodeError> {
     let mut reader = FieldReader { rest: bytes };
     let json = decode_prefix(message, version, &mut reader)?;
     if reader.rest.is_empty() {
@@ -180,7 +173,7 @@ fn includes(versions: Versions, version: i16) -> bool {
     (versions.min..=versions.max).contains(&version)
 }
 
-pub(crate) struct FieldReader<'a> {
+pub struct FieldReader<'a> {
     pub rest: &'a [u8],
 }
 
@@ -365,7 +358,7 @@ fn small_first_letter(name: &str) -> String {
 }
 
 /// Replaces the number in the field `transactionStatus`, if there is one, with the name of that state.
-pub(crate) fn name_transaction_status(json: &mut Json) {
+pub fn name_transaction_status(json: &mut Json) {
     const NAMES: &[&str] = &[
         "Empty",
         "Ongoing",
@@ -392,7 +385,7 @@ fn decode_versioned(schema_name: &str, bytes: &[u8]) -> Option<Json> {
 }
 
 /// Decodes the subscriptions and assignments of a group's members. Those that do not decode stay bytes.
-pub(crate) fn decode_members(json: &mut Json) {
+pub fn decode_members(json: &mut Json) {
     if json.get_mut("protocolType") != Some(&mut Json::Text("consumer".to_owned())) {
         return;
     }

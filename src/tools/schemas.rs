@@ -9,13 +9,13 @@ use serde_json::{Value, json};
 use super::shell::flags::{file, switch, value};
 use super::shell::java_style::joined;
 use super::shell::{Call, Syntax, Tool, ToolError, ToolResult, files};
-use crate::cluster_client::Properties;
-use crate::config::providers::ConfigProviders;
-use crate::registry::Level;
-use crate::registry::client::{RegistryCallError, RegistryClient, SchemaReference, SchemaText};
-use crate::registry::formats::SchemaType;
+use kavka_cluster_client::Properties;
+use kavka_config::providers::ConfigProviders;
+use kavka_registry::Level;
+use kavka_registry::client::{RegistryCallError, RegistryClient, SchemaReference, SchemaText};
+use kavka_schema_formats::SchemaType;
 
-pub(crate) const TOOLS: &[Tool] = &[TOOL];
+pub const TOOLS: &[Tool] = &[TOOL];
 
 const TOOL: Tool = Tool {
     name: "schemas",

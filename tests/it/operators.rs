@@ -204,10 +204,9 @@ fn only_the_main_package_has_binaries() {
                 continue;
             }
             if let Ok(manifest) = std::fs::read_to_string(path.join("Cargo.toml")) {
-                assert!(
-                    manifest.contains("autobins = false") && !manifest.contains("\n[[bin]]"),
-                    "{path:?}"
-                );
+                // Cargo finds binaries by itself only in a package's `src/`.
+                let finds_none = manifest.contains("autobins = false") || !path.join("src").exists();
+                assert!(finds_none && !manifest.contains("\n[[bin]]"), "{path:?}");
             }
             search(&path);
         }

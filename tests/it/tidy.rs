@@ -1,7 +1,8 @@
 //! Checks the rules that ARCHITECTURE.md states and that the compiler does not know.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 const ARCHITECTURE: &str = include_str!("../../ARCHITECTURE.md");
@@ -18,8 +19,7 @@ const PURE_CORES: &[&str] = &[
     "src/coordinator/group/migration/",
     "src/coordinator/group/offsets/",
     "src/coordinator/group/shard/",
-    "src/timeline/",
-    "src/shared_map.rs",
+    "src/collections/",
 ];
 
 const IMPURE_WORDS: &[&str] = &[
@@ -65,7 +65,7 @@ fn sources() -> Vec<(String, String)> {
         .collect()
 }
 
-/// Returns the modules in the table of ARCHITECTURE.md, from the top layer to the bottom.
+/// Returns the folders in the table of ARCHITECTURE.md, from the top layer to the bottom.
 fn layers() -> Vec<&'static str> {
     let rows = ARCHITECTURE.lines().filter_map(|line| line.strip_prefix("| `"));
     rows.map(module_of).collect()
@@ -103,28 +103,34 @@ fn every_file_begins_with_its_purpose() {
     fail_with("files without a `//!` header that says what they own", offences);
 }
 
+/// Returns the folders of the crates that the manifest of `folder` names, also for its tests.
+fn dependencies_of(folder: &str) -> Vec<String> {
+    let manifest = fs::read_to_string(root().join(format!("src/{folder}/Cargo.toml"))).unwrap_or_default();
+    let names = manifest
+        .lines()
+        .filter_map(|line| line.strip_prefix("kavka-")?.split(['.', ' ']).next());
+    names.map(|name| name.replace('-', "_")).collect()
+}
+
+/// The compiler lets a crate import only what its manifest names. This keeps the map true to the manifests.
 #[test]
 fn imports_point_down_only() {
     let layers = layers();
     let mut offences = Vec::new();
-    for (name, text) in sources() {
-        let module = module_of(&name);
-        let Some(own) = layers.iter().position(|layer| *layer == module) else {
-            assert!(
-                ["lib", "main"].contains(&module),
-                "ARCHITECTURE.md lacks {module}"
-            );
+    for entry in fs::read_dir(root().join("src")).unwrap().map(Result::unwrap) {
+        if !entry.path().is_dir() {
             continue;
-        };
-        for path in code_of(&text).split("crate::").skip(1) {
-            let above = first_names(path)
-                .into_iter()
-                .filter(|imported| layers[..own].contains(imported));
-            offences.extend(above.map(|imported| format!("{name} imports crate::{imported}")));
         }
+        let folder = entry.file_name().into_string().unwrap();
+        let own = layers.iter().position(|layer| *layer == folder);
+        let above = &layers[..own.unwrap_or_else(|| panic!("ARCHITECTURE.md lacks {folder}"))];
+        let upward = dependencies_of(&folder)
+            .into_iter()
+            .filter(|name| above.contains(&name.as_str()));
+        offences.extend(upward.map(|name| format!("{folder} depends on {name}")));
     }
     fail_with(
-        "imports that point up: hand the value in, or move it down",
+        "dependencies that point up: hand the value in, or move it down",
         offences,
     );
 }
@@ -133,22 +139,91 @@ fn imports_point_down_only() {
 #[test]
 fn tools_import_nothing_of_the_inside_of_a_node() {
     let layers = layers();
-    let place = |module: &str| layers.iter().position(|layer| *layer == module).unwrap();
-    let (tools, inside) = (
-        &layers[place("console")..place("server")],
-        &layers[place("server")..place("client")],
-    );
+    let place = |folder: &str| layers.iter().position(|layer| *layer == folder).unwrap();
+    let inside = &layers[place("server")..place("client")];
     let mut offences = Vec::new();
-    for (name, text) in sources()
-        .iter()
-        .filter(|(name, _)| tools.contains(&module_of(name)))
-    {
-        let code = code_of(text);
-        let imports = code.split("crate::").skip(1).flat_map(first_names);
-        let forbidden = imports.filter(|module| inside.contains(module));
-        offences.extend(forbidden.map(|module| format!("{name} imports crate::{module}")));
+    for tool in &layers[place("console")..place("server")] {
+        let forbidden = dependencies_of(tool)
+            .into_iter()
+            .filter(|name| inside.contains(&name.as_str()));
+        offences.extend(forbidden.map(|name| format!("{tool} depends on {name}")));
     }
-    fail_with("tools that import the node: move the item to common/", offences);
+    fail_with(
+        "tools that depend on the node: move the item to concepts/",
+        offences,
+    );
+}
+
+/// A comment defines a word of kavka's own by setting it in italics.
+#[test]
+fn each_word_is_defined_once_and_in_a_map() {
+    let (mut places, mut offences) = (BTreeMap::new(), Vec::new());
+    for (name, text) in sources() {
+        for comment in text
+            .lines()
+            .map(str::trim_start)
+            .filter(|line| line.starts_with("//"))
+        {
+            let prose = String::from_iter(comment.split('`').step_by(2));
+            for (word, _) in prose.split(" *").skip(1).filter_map(|rest| rest.split_once('*')) {
+                if !word.starts_with(char::is_alphabetic) {
+                    continue;
+                }
+                if !comment.starts_with("//!") || !(name.ends_with("/mod.rs") || name.ends_with("/lib.rs")) {
+                    offences.push(format!(
+                        "{name}: {word} belongs in the header of a mod.rs or lib.rs"
+                    ));
+                }
+                let singular = word.to_lowercase().trim_end_matches('s').to_owned();
+                if let Some(first) = places.insert(singular, name.clone()) {
+                    offences.push(format!("{name}: {word} is defined in {first} too"));
+                }
+            }
+        }
+    }
+    assert!(places.contains_key("parked"));
+    fail_with("words of our own", offences);
+}
+
+/// The compiler takes each public item of a crate for used. One whose name stands only once is not.
+#[test]
+fn public_items_are_used_or_released() {
+    let mut paths = Vec::new();
+    for folder in ["src", "tests", "benches"] {
+        rust_files(&root().join(folder), &mut paths);
+    }
+    let mut text = String::from_iter(
+        paths
+            .iter()
+            .map(|path| code_of(&fs::read_to_string(path).unwrap())),
+    );
+    for release in fs::read_dir(root().join("tests/api")).unwrap() {
+        let file = fs::File::open(release.unwrap().path()).unwrap();
+        flate2::read::GzDecoder::new(file)
+            .read_to_string(&mut text)
+            .unwrap();
+    }
+    let is_outside_name = |letter: char| !letter.is_alphanumeric() && letter != '_';
+    let mut counts = HashMap::<&str, usize>::new();
+    for word in text.split(is_outside_name).filter(|word| !word.is_empty()) {
+        *counts.entry(word).or_default() += 1;
+    }
+    let keywords = [
+        "", "async", "const", "enum", "fn", "static", "struct", "trait", "type",
+    ];
+    let mut offences = Vec::new();
+    for (name, text) in sources() {
+        for item in text
+            .lines()
+            .filter_map(|line| line.trim_start().strip_prefix("pub "))
+        {
+            let word = item.split(is_outside_name).find(|word| !keywords.contains(word));
+            if word.is_some_and(|word| counts[word] == 1) {
+                offences.push(format!("{name}: pub {item}"));
+            }
+        }
+    }
+    fail_with("dead code", offences);
 }
 
 #[test]
@@ -325,10 +400,12 @@ fn types_are_imported_by_their_own_names() {
     let mut offences = Vec::new();
     for (name, text) in sources() {
         for statement in code_of(&text).split(';').map(str::trim) {
-            let is_ours = statement.starts_with("use crate::") || statement.starts_with("use super::");
+            let is_ours = ["use crate::", "use super::", "use kavka_"]
+                .iter()
+                .any(|start| statement.starts_with(start));
             let mut aliases = statement.split(" as ").skip(1);
             let renames_type = aliases.any(|alias| alias.starts_with(char::is_uppercase));
-            if is_ours && renames_type && !statement.starts_with("use crate::protocol::") {
+            if is_ours && renames_type && !statement.starts_with("use kavka_protocol::") {
                 offences.push(format!("{name}: {statement}"));
             }
         }
@@ -406,9 +483,9 @@ fn first_names(text: &str) -> Vec<&str> {
 }
 
 /// Returns each file of `api/` and `api/pipeline/` with the modules of `api/` that it imports. A name that
-/// `api/mod.rs` re-exports stands for the module that it comes from.
+/// `api/lib.rs` re-exports stands for the module that it comes from.
 fn imports_of_the_machinery() -> BTreeMap<String, BTreeSet<String>> {
-    let map = code_of(&fs::read_to_string(root().join("src/api/mod.rs")).unwrap());
+    let map = code_of(&fs::read_to_string(root().join("src/api/lib.rs")).unwrap());
     let mut origins = BTreeMap::new();
     for export in map.split(" use ").skip(1) {
         let (module, rest) = export.split_once("::").unwrap();
@@ -417,11 +494,10 @@ fn imports_of_the_machinery() -> BTreeMap<String, BTreeSet<String>> {
     let mut imports = BTreeMap::new();
     for (name, text) in sources() {
         let (folder, file) = name.rsplit_once('/').unwrap();
-        if !["src/api", "src/api/pipeline"].contains(&folder) || file == "mod.rs" {
+        if !["src/api", "src/api/pipeline"].contains(&folder) || ["lib.rs", "mod.rs"].contains(&file) {
             continue;
         }
-        let code =
-            code_of(text.split("#[cfg(test)]\nmod ").next().unwrap()).replace("crate::api::", "super::");
+        let code = code_of(text.split("#[cfg(test)]\nmod ").next().unwrap()).replace("crate::", "super::");
         let names = code.split("super::").skip(1).flat_map(first_names);
         let modules = names.map(|name| origins.get(name).unwrap_or(&name).to_string());
         imports.insert(module_of(file).to_owned(), modules.collect());

@@ -4,10 +4,10 @@
 
 use uuid::Uuid;
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::StrBytes;
-use crate::protocol::messages::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse};
-use crate::record::Compression;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::StrBytes;
+use kavka_protocol::messages::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse};
+use kavka_record::Compression;
 
 /// In order of preference: a client compresses its metrics with the first of these that it supports.
 const CODECS: [Compression; 4] = [

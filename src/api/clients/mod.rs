@@ -8,7 +8,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::RequestContext;
-use crate::client_metrics::{Caller, Client};
+use kavka_client_metrics::{Caller, Client};
 
 /// Kafka's name and version for software that has not named itself.
 const UNKNOWN: &str = "unknown";

@@ -2,9 +2,9 @@
 //!
 //! A payload that cannot be inflated within `telemetry.max.bytes`, or cannot be read, gets INVALID_RECORD.
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::client_metrics::Push;
-use crate::protocol::messages::{PushTelemetryRequest, PushTelemetryResponse};
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_client_metrics::Push;
+use kavka_protocol::messages::{PushTelemetryRequest, PushTelemetryResponse};
 
 pub(crate) async fn handle(
     context: &RequestContext,

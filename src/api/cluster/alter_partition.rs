@@ -2,9 +2,9 @@
 //!
 //! - 3: each member of the ISR comes with its broker epoch (KIP-903).
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
-use crate::security::acl::AclOperation;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
+use kavka_security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,

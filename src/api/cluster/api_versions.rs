@@ -6,16 +6,14 @@
 //!
 //! A newer version is answered in version 0, with UNSUPPORTED_VERSION and the range of ApiVersions itself.
 
-use crate::api::table::{self, ApiRow};
-use crate::api::{ApiError, ErrorResponse, ListenerScope, Reply, RequestContext};
-use crate::metadata::features::SUPPORTED_FEATURES;
-use crate::metadata::metadata_version::KRAFT_VERSION;
-use crate::metadata::{MetadataImage, MetadataVersion};
-use crate::protocol::messages::api_versions_response::{
-    ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
-};
-use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use crate::protocol::{ApiKey, ErrorCode, StrBytes};
+use crate::table::{self, ApiRow};
+use crate::{ApiError, ErrorResponse, ListenerScope, Reply, RequestContext};
+use kavka_metadata::features::SUPPORTED_FEATURES;
+use kavka_metadata::metadata_version::KRAFT_VERSION;
+use kavka_metadata::{MetadataImage, MetadataVersion};
+use kavka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
+use kavka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use kavka_protocol::{ApiKey, ErrorCode, StrBytes};
 
 pub async fn handle(
     context: &RequestContext,
@@ -36,7 +34,7 @@ pub async fn handle(
 }
 
 /// The part of `handle` that also serves a connection before its SASL login.
-pub(in crate::api) fn answer(
+pub(crate) fn answer(
     context: &RequestContext,
     request: &ApiVersionsRequest,
 ) -> Result<ApiVersionsResponse, ApiError> {
@@ -142,7 +140,7 @@ fn remember_client(context: &RequestContext, request: &ApiVersionsRequest) {
     context
         .connection
         .client_information
-        .get_or_init(|| crate::api::context::ClientInformation {
+        .get_or_init(|| crate::context::ClientInformation {
             software_name: copy(&request.client_software_name),
             software_version: copy(&request.client_software_version),
         });

@@ -1,8 +1,8 @@
 //! AssignReplicasToDirs (key 73), version 0: a broker reports the log directories of its replicas (KIP-858).
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
-use crate::security::acl::AclOperation;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
+use kavka_security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,

@@ -3,9 +3,9 @@
 //!
 //! Version 1 adds offline log directories (KIP-858), and 2 adds cordoned ones (KIP-1066).
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
-use crate::security::acl::AclOperation;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use kavka_security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,

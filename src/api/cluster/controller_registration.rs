@@ -1,8 +1,8 @@
 //! ControllerRegistration (key 70), version 0: a controller announces its endpoints and features (KIP-919).
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::{ControllerRegistrationRequest, ControllerRegistrationResponse};
-use crate::security::acl::AclOperation;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::messages::{ControllerRegistrationRequest, ControllerRegistrationResponse};
+use kavka_security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
@@ -21,7 +21,7 @@ impl ErrorResponse<ControllerRegistrationRequest> for ControllerRegistrationResp
     fn error_response(_: &RequestContext, _: &ControllerRegistrationRequest, error: &ApiError) -> Self {
         let mut response = Self::default();
         response.error_code = error.code.code();
-        response.error_message = error.message.clone().map(crate::protocol::StrBytes::from_string);
+        response.error_message = error.message.clone().map(kavka_protocol::StrBytes::from_string);
         response
     }
 }

@@ -4,13 +4,13 @@
 //! demand (KIP-1073).
 
 use super::troubles;
-use crate::api::topics::cluster_view::{BrokerNode, ClusterView};
-use crate::api::{ApiError, ErrorResponse, ListenerScope, Reply, RequestContext};
-use crate::common::node_report::NodeReport;
-use crate::protocol::messages::describe_cluster_response::DescribeClusterBroker;
-use crate::protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::AclOperation;
+use crate::topics::cluster_view::{BrokerNode, ClusterView};
+use crate::{ApiError, ErrorResponse, ListenerScope, Reply, RequestContext};
+use kavka_concepts::node_report::NodeReport;
+use kavka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
+use kavka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::AclOperation;
 
 // The endpoint types.
 const BROKERS: i8 = 1;

@@ -8,15 +8,13 @@ use std::net::IpAddr;
 
 use bytes::{Buf, Bytes};
 
-use crate::api::pipeline::throttling;
-use crate::api::router::{self, RequestHead};
-use crate::api::{
-    Answer, ApiError, ErrorResponse, ListenerScope, Principal, Reply, RequestContext, RequestError,
-};
-use crate::protocol::messages::{EnvelopeRequest, EnvelopeResponse};
-use crate::protocol::records::principal::default_principal_data::DefaultPrincipalData;
-use crate::protocol::{Decodable, ErrorCode};
-use crate::security::acl::AclOperation;
+use crate::pipeline::throttling;
+use crate::router::{self, RequestHead};
+use crate::{Answer, ApiError, ErrorResponse, ListenerScope, Principal, Reply, RequestContext, RequestError};
+use kavka_protocol::messages::{EnvelopeRequest, EnvelopeResponse};
+use kavka_protocol::records::principal::default_principal_data::DefaultPrincipalData;
+use kavka_protocol::{Decodable, ErrorCode};
+use kavka_security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,

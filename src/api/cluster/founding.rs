@@ -10,19 +10,19 @@
 use bytes::Bytes;
 use uuid::Uuid;
 
-use crate::api::{ListenerScope, RequestContext};
-use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use crate::protocol::private_tags::FOUNDING_TAG;
-use crate::raft::ReplicaKey;
-use crate::raft::founding::QuorumPast;
+use crate::{ListenerScope, RequestContext};
+use kavka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use kavka_protocol::private_tags::FOUNDING_TAG;
+use kavka_raft::ReplicaKey;
+use kavka_raft::founding::QuorumPast;
 
-pub(crate) fn add_question(mut request: ApiVersionsRequest) -> ApiVersionsRequest {
+pub fn add_question(mut request: ApiVersionsRequest) -> ApiVersionsRequest {
     request.unknown_tagged_fields.insert(FOUNDING_TAG, Bytes::new());
     request
 }
 
 /// Returns the controller's past and its cluster id. Apache Kafka and earlier releases do not answer.
-pub(crate) fn answer_in(response: &ApiVersionsResponse) -> Option<(QuorumPast, String)> {
+pub fn answer_in(response: &ApiVersionsResponse) -> Option<(QuorumPast, String)> {
     let (id, rest) = response
         .unknown_tagged_fields
         .get(&FOUNDING_TAG)?
@@ -37,7 +37,7 @@ pub(crate) fn answer_in(response: &ApiVersionsResponse) -> Option<(QuorumPast, S
     Some((past, String::from_utf8_lossy(cluster_id).into_owned()))
 }
 
-pub(in crate::api) fn answer(
+pub(crate) fn answer(
     context: &RequestContext,
     request: &ApiVersionsRequest,
     response: &mut ApiVersionsResponse,

@@ -2,16 +2,16 @@
 
 use bytes::Bytes;
 
-use crate::api::{ListenerScope, RequestContext};
-use crate::common::HealthQuestion;
-use crate::metadata::MetadataImage;
-use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use crate::protocol::private_tags::HEALTH_TAG;
-use crate::raft::QuorumContact;
+use crate::{ListenerScope, RequestContext};
+use kavka_concepts::HealthQuestion;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use kavka_protocol::private_tags::HEALTH_TAG;
+use kavka_raft::QuorumContact;
 
 /// The answer is a tagged field with the reason why the node is not healthy, which is empty if it is. A
 /// request without the question gets exactly Kafka's response.
-pub(in crate::api) fn answer(
+pub(crate) fn answer(
     context: &RequestContext,
     request: &ApiVersionsRequest,
     response: &mut ApiVersionsResponse,

@@ -7,14 +7,14 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::api::{Broker, RequestContext};
-use crate::client::Address;
-use crate::common::node_report::{NodeReport, TroubleKind};
-use crate::common::trouble_list::TroubleList;
-use crate::config::value::split_list;
-use crate::metadata::{ConfigResource, MetadataImage};
-use crate::protocol::internal_topics::TRANSACTION_STATE_TOPIC;
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::{Broker, RequestContext};
+use kavka_client::Address;
+use kavka_concepts::node_report::{NodeReport, TroubleKind};
+use kavka_concepts::trouble_list::TroubleList;
+use kavka_config::value::split_list;
+use kavka_metadata::{ConfigResource, MetadataImage};
+use kavka_protocol::internal_topics::TRANSACTION_STATE_TOPIC;
+use kavka_security::acl::{AclOperation, ResourceType};
 
 const WAIT_MAX: Duration = Duration::from_millis(250);
 /// Stands for the id of a voter of which only the address is known.
@@ -28,7 +28,7 @@ const THROTTLES: [&str; 3] = [
 ];
 
 /// Returns `None` if the user may not describe the cluster.
-pub(in crate::api) async fn broker_report(context: &RequestContext) -> Option<NodeReport> {
+pub(crate) async fn broker_report(context: &RequestContext) -> Option<NodeReport> {
     if !context.has_cluster_permission(AclOperation::Describe) {
         return None;
     }
@@ -43,7 +43,7 @@ pub(in crate::api) async fn broker_report(context: &RequestContext) -> Option<No
 
 /// The caller has authorized the request. A node with both roles lists only the controller's troubles here,
 /// because all its others are in its `broker_report`.
-pub(in crate::api) async fn controller_report(context: &RequestContext) -> NodeReport {
+pub(crate) async fn controller_report(context: &RequestContext) -> NodeReport {
     let broker = &context.broker;
     let mut list = match broker.config.is_broker() {
         true => TroubleList::new(&*broker.clock),
@@ -65,7 +65,7 @@ fn report(context: &RequestContext, list: TroubleList) -> NodeReport {
 }
 
 /// All troubles of the node, except those that `controller_report` gets from the active controller.
-pub(crate) async fn of_node(broker: &Broker) -> TroubleList {
+pub async fn of_node(broker: &Broker) -> TroubleList {
     let mut list = known_at_once(broker);
     if broker.config.is_broker() {
         let (groups, shares) = (&broker.group_coordinator, &broker.share_partitions);
@@ -76,7 +76,7 @@ pub(crate) async fn of_node(broker: &Broker) -> TroubleList {
 }
 
 /// The troubles for which no other task has to be asked.
-pub(crate) fn known_at_once(broker: &Broker) -> TroubleList {
+pub fn known_at_once(broker: &Broker) -> TroubleList {
     let mut list = TroubleList::new(&*broker.clock);
     let (config, logs) = (&broker.config, broker.replica_manager.log_manager());
     add_lost_quorum(&mut list, broker);

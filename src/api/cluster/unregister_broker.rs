@@ -1,9 +1,9 @@
 //! UnregisterBroker (key 64), version 0: removes the registration of a decommissioned broker.
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::StrBytes;
-use crate::protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
-use crate::security::acl::AclOperation;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::StrBytes;
+use kavka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use kavka_security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,

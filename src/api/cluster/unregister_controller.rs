@@ -1,9 +1,9 @@
 //! UnregisterController (key 94), version 0: removes the registration of a decommissioned controller.
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::StrBytes;
-use crate::protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
-use crate::security::acl::AclOperation;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::StrBytes;
+use kavka_protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
+use kavka_security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,

@@ -3,10 +3,10 @@
 //! Version 0 cannot downgrade: its flag is ignored, as in Kafka. Version 1 adds upgrade types and
 //! `validate_only`. Version 2 has one result for the whole request.
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::StrBytes;
-use crate::protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
-use crate::security::acl::AclOperation;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::StrBytes;
+use kavka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use kavka_security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,

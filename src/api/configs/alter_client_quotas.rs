@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::io::threads;
-use crate::metadata::client_quotas::IP;
-use crate::protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
-use crate::protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::quota::address;
-use crate::security::acl::AclOperation;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_io::threads;
+use kavka_metadata::client_quotas::IP;
+use kavka_protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
+use kavka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_quota::address;
+use kavka_security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,

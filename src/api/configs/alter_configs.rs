@@ -1,10 +1,10 @@
 //! AlterConfigs (key 33), versions 0-2: replaces all configs of a resource. `config_changes` does the work.
 
 use super::config_changes::{self, ConfigChanges, resource_response};
-use crate::api::pipeline::forwarding;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse as ResourceResponse;
-use crate::protocol::messages::{
+use crate::pipeline::forwarding;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse as ResourceResponse;
+use kavka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, alter_configs_request, alter_configs_response,
     incremental_alter_configs_request,
 };

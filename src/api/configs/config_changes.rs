@@ -7,21 +7,20 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::alter_configs;
-use crate::api::pipeline::forwarding;
-use crate::api::pipeline::repeats::duplicates;
-use crate::api::{ApiError, Broker, ListenerScope, RequestContext};
-use crate::config::dynamic_config::{self, ListChange};
-use crate::controller::settings::configs::{
+use crate::pipeline::forwarding;
+use crate::pipeline::repeats::duplicates;
+use crate::{ApiError, Broker, ListenerScope, RequestContext};
+use kavka_config::dynamic_config::{self, ListChange};
+use kavka_controller::settings::configs::{
     AlterOperation, ConfigAlteration, RequestRoute, ResourceAlteration, ResourceChanges,
 };
-use crate::metadata::{ConfigResource, ConfigResourceType};
-use crate::protocol::messages::IncrementalAlterConfigsRequest;
-use crate::protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use crate::protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
-use crate::security::sasl;
-use crate::telemetry;
+use kavka_metadata::{ConfigResource, ConfigResourceType};
+use kavka_protocol::messages::IncrementalAlterConfigsRequest;
+use kavka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kavka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
+use kavka_security::sasl;
 
 #[derive(Debug)]
 pub(super) struct ConfigChanges {
@@ -389,7 +388,7 @@ fn alter_loggers(broker: &Broker, asked: &AlterConfigsResource, validate_only: b
         changes.push((&*config.name, logger_change(config)?));
     }
     if !validate_only {
-        telemetry::change(&changes);
+        kavka_telemetry::change(&changes);
     }
     Ok(())
 }
@@ -401,18 +400,18 @@ fn logger_change(asked: &AlterableConfig) -> Result<Option<&str>, ApiError> {
         Some(AlterOperation::Set) => {
             check_logger_exists(name)?;
             let level = asked.value.as_deref().unwrap_or_default();
-            match telemetry::LEVELS.contains(&level) {
+            match kavka_telemetry::LEVELS.contains(&level) {
                 true => Ok(Some(level)),
                 false => Err(invalid_config(format!(
                     "Cannot set the log level of {name} to {level} as it is not a supported log level. Valid log levels are \
                      {}",
-                    telemetry::LEVELS.join(", ")
+                    kavka_telemetry::LEVELS.join(", ")
                 ))),
             }
         }
         Some(AlterOperation::Delete) => {
             check_logger_exists(name)?;
-            match name == telemetry::ROOT {
+            match name == kavka_telemetry::ROOT {
                 true => Err(invalid_request(
                     "Removing the log level of the root logger is not allowed",
                 )),
@@ -431,12 +430,12 @@ fn logger_change(asked: &AlterableConfig) -> Result<Option<&str>, ApiError> {
 }
 
 fn check_logger_exists(name: &str) -> Result<(), ApiError> {
-    if telemetry::is_logger(name) {
+    if kavka_telemetry::is_logger(name) {
         return Ok(());
     }
-    let loggers = telemetry::levels().all();
+    let loggers = kavka_telemetry::levels().all();
     let known = Vec::from_iter(loggers.iter().map(|(logger, _)| logger.as_str()));
-    let nearest = telemetry::nearest_logger(name, &known);
+    let nearest = kavka_telemetry::nearest_logger(name, &known);
     Err(invalid_config(format!(
         "Logger {name} does not exist! The nearest one is {nearest}."
     )))

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::metadata::client_quotas::{CLIENT_ID, ClientQuotaEntity, IP, USER};
-use crate::protocol::messages::describe_client_quotas_request::ComponentData;
-use crate::protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
-use crate::protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
-use crate::stable_sort::StableSort;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_collections::stable_sort::StableSort;
+use kavka_metadata::client_quotas::{CLIENT_ID, ClientQuotaEntity, IP, USER};
+use kavka_protocol::messages::describe_client_quotas_request::ComponentData;
+use kavka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
+use kavka_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 const MATCH_TYPE_EXACT: i8 = 0;
 const MATCH_TYPE_DEFAULT: i8 = 1;

@@ -5,20 +5,19 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use crate::api::pipeline::repeats::Repeats;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::config::describe::{self, ConfigSource, ConfigSynonym, DescribedConfig};
-use crate::config::{ConfigError, KafkaConfig, client_metrics_config, documentation};
-use crate::controller::topic_admin::topic_name;
-use crate::metadata::{ConfigResource, ConfigResourceType, MetadataImage};
-use crate::protocol::messages::describe_configs_request::DescribeConfigsResource;
-use crate::protocol::messages::describe_configs_response::{
+use crate::pipeline::repeats::Repeats;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_config::describe::{self, ConfigSource, ConfigSynonym, DescribedConfig};
+use kavka_config::{ConfigError, KafkaConfig, client_metrics_config, documentation};
+use kavka_controller::topic_admin::topic_name;
+use kavka_metadata::{ConfigResource, ConfigResourceType, MetadataImage};
+use kavka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kavka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
-use crate::protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::AclOperation;
-use crate::telemetry;
+use kavka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::AclOperation;
 
 /// The handler yields after this many resources, which take a few milliseconds.
 const RESOURCES_AT_ONCE: usize = 32;
@@ -157,7 +156,7 @@ fn overrides(image: &MetadataImage, resource: &DescribeConfigsResource) -> BTree
 }
 
 fn loggers() -> Vec<DescribedConfig> {
-    let levels = telemetry::levels().all().into_iter();
+    let levels = kavka_telemetry::levels().all().into_iter();
     let described = levels.map(|(name, level)| DescribedConfig {
         name,
         value: Some(level),

@@ -1,5 +1,5 @@
 use super::*;
-use crate::api::test_support::{image, text, topic, topic_config};
+use crate::test_support::{image, text, topic, topic_config};
 
 fn described(resource_type: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsResult {
     let mut records = topic("t", 1, 1, &[1]);

@@ -2,13 +2,13 @@
 //!
 //! Version 0 lists only client metrics subscriptions. Version 1 lists the requested types, or all of them.
 
-use crate::api::topics::cluster_view::ClusterView;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::metadata::{ConfigResourceType, MetadataImage};
-use crate::protocol::messages::list_config_resources_response::ConfigResource;
-use crate::protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::AclOperation;
+use crate::topics::cluster_view::ClusterView;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_metadata::{ConfigResourceType, MetadataImage};
+use kavka_protocol::messages::list_config_resources_response::ConfigResource;
+use kavka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::AclOperation;
 
 /// The response lists the types in this order.
 const KINDS: [ConfigResourceType; 5] = [

@@ -9,22 +9,22 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::api::RequestContext;
-use crate::metadata::{MetadataImage, TopicImage};
-use crate::protocol::messages::TopicName;
-use crate::protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
-use crate::protocol::messages::offset_commit_response::{
+use crate::RequestContext;
+use kavka_metadata::{MetadataImage, TopicImage};
+use kavka_protocol::messages::TopicName;
+use kavka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
+use kavka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
-use crate::protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
-use crate::protocol::messages::txn_offset_commit_response::{
+use kavka_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
+use kavka_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::{AclOperation, ResourceType};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 /// A topic of a request.
-pub(in crate::api) trait CommitTopic: Clone {
+pub(crate) trait CommitTopic: Clone {
     type Response: ResponseTopic;
 
     fn topic_id(&self) -> Uuid;
@@ -37,7 +37,7 @@ pub(in crate::api) trait CommitTopic: Clone {
     fn failed(&self, error: ErrorCode) -> Self::Response;
 }
 
-pub(in crate::api) trait ResponseTopic {
+pub(crate) trait ResponseTopic {
     fn topic_id(&self) -> Uuid;
     fn name(&self) -> &TopicName;
     fn append(&mut self, other: Self);
@@ -109,7 +109,7 @@ commit_topic!(OffsetCommitRequestTopic => OffsetCommitResponseTopic, OffsetCommi
 commit_topic!(TxnOffsetCommitRequestTopic => TxnOffsetCommitResponseTopic, TxnOffsetCommitResponsePartition);
 
 /// Collects the topics of the response.
-pub(in crate::api) struct CommitResults<T> {
+pub(crate) struct CommitResults<T> {
     /// True if this version of the request names its topics by id, and not by name.
     by_id: bool,
     pub topics: Vec<T>,

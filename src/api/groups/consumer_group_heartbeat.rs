@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use crate::api::context::ClientInformation;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::context::ClientInformation;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 /// librdkafka (seen in 2.15.1) leaves its group for good if `unsubscribe()` and `subscribe()` are called
 /// while it is revoking partitions. Apache Kafka hides that fault: its coordinator lingers before an append,

@@ -2,12 +2,12 @@
 //!
 //! Version 3 adds error messages and GROUP_DELETION_FAILED, for which older ones get UNKNOWN_SERVER_ERROR.
 
-use crate::api::pipeline::repeats::each_once;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::delete_groups_response::DeletableGroupResult;
-use crate::protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::pipeline::repeats::each_once;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::delete_groups_response::DeletableGroupResult;
+use kavka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

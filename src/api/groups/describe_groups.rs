@@ -3,12 +3,12 @@
 //! - Version 3 adds authorized operations, and 4 adds static members (KIP-345).
 //! - From version 6 an unknown group gets GROUP_ID_NOT_FOUND; before, it is only called Dead (KIP-1043).
 
-use crate::api::pipeline::repeats::{as_named, each_once};
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::describe_groups_response::DescribedGroup;
-use crate::protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::pipeline::repeats::{as_named, each_once};
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::describe_groups_response::DescribedGroup;
+use kavka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

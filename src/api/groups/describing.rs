@@ -1,16 +1,16 @@
 //! What ConsumerGroupDescribe and ShareGroupDescribe have in common: the order of the groups, and the ACLs.
 
-use crate::api::pipeline::repeats::{as_named, each_once};
-use crate::api::{ApiError, RequestContext};
-use crate::protocol::messages::GroupId;
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::pipeline::repeats::{as_named, each_once};
+use crate::{ApiError, RequestContext};
+use kavka_protocol::messages::GroupId;
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 const HIDDEN_TOPICS_MESSAGE: &str =
     "The group has described topic(s) that the client is not authorized to describe.";
 
 /// One group in a response.
-pub(in crate::api) trait Description: Clone {
+pub(crate) trait Description: Clone {
     fn failed(group_id: &GroupId, error: ErrorCode, message: Option<StrBytes>) -> Self;
     fn id(&self) -> &GroupId;
     fn member_count(&self) -> usize;
@@ -42,12 +42,12 @@ macro_rules! common_description_methods {
         }
     };
 }
-pub(in crate::api) use common_description_methods;
+pub(crate) use common_description_methods;
 
 /// Describes the groups. `ask` gets the descriptions from the coordinator, and is given only the ids that the
 /// client may describe, without repeats. The denied groups come first in the result. A group is also
 /// refused if the client may not describe one of its `assigned_topics`.
-pub(in crate::api) async fn describe<T: Description, Asking: Future<Output = Vec<T>>>(
+pub(crate) async fn describe<T: Description, Asking: Future<Output = Vec<T>>>(
     context: &RequestContext,
     mut group_ids: Vec<GroupId>,
     includes_operations: bool,

@@ -10,16 +10,16 @@ use base64::Engine;
 use base64::alphabet;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
-use crate::api::topics::auto_topic_creation;
-use crate::api::topics::cluster_view::{BrokerNode, ClusterView};
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::internal_topics::{
+use crate::topics::auto_topic_creation;
+use crate::topics::cluster_view::{BrokerNode, ClusterView};
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::internal_topics::{
     GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
 };
-use crate::protocol::messages::find_coordinator_response::Coordinator;
-use crate::protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
+use kavka_protocol::messages::find_coordinator_response::Coordinator;
+use kavka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 const NO_NODE: i32 = -1;
 const FIRST_VERSION_WITH_MANY_KEYS: i16 = 4;

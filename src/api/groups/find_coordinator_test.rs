@@ -1,6 +1,6 @@
 use super::*;
-use crate::api::test_support::{LISTENER, broker, image, topic};
-use crate::coordinator::partition_for::partition_for;
+use crate::test_support::{LISTENER, broker, image, topic};
+use kavka_coordinator::partition_for::partition_for;
 
 /// As on the wire of Apache Kafka 4.4: no host, port and node -1, and an empty message.
 #[test]

@@ -2,9 +2,9 @@
 //!
 //! Version 3 adds static members (KIP-345).
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::{HeartbeatRequest, HeartbeatResponse};
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

@@ -3,10 +3,10 @@
 //! - Versions 0 to 2 name one member, whose error becomes that of the response.
 //! - Version 3 names many members, static ones by instance id (KIP-345). Version 5 adds a reason (KIP-800).
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::leave_group_request::MemberIdentity;
-use crate::protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::messages::leave_group_request::MemberIdentity;
+use kavka_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
@@ -41,8 +41,8 @@ impl ErrorResponse<LeaveGroupRequest> for LeaveGroupResponse {
 #[cfg(test)]
 mod leave_group_test {
     use super::*;
-    use crate::protocol::ErrorCode;
-    use crate::protocol::messages::leave_group_response::MemberResponse;
+    use kavka_protocol::ErrorCode;
+    use kavka_protocol::messages::leave_group_response::MemberResponse;
 
     #[test]
     fn error_of_the_one_member_is_that_of_the_response_before_version_3() {

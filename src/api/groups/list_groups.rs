@@ -2,9 +2,9 @@
 //!
 //! Version 4 adds group states (KIP-518) and version 5 group types (KIP-848), each with a filter.
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::{ListGroupsRequest, ListGroupsResponse};
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

@@ -5,9 +5,9 @@
 //! - Version 9 adds member epochs and GROUP_ID_NOT_FOUND, and 10 names topics by id (KIP-848).
 
 use super::committed_topics::{CommitResults, CommitTopic};
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

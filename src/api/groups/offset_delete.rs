@@ -4,17 +4,17 @@
 
 use indexmap::IndexMap;
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::metadata::MetadataImage;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::offset_delete_request::{
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_metadata::MetadataImage;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use crate::protocol::messages::offset_delete_response::{
+use kavka_protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
-use crate::protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse, TopicName};
-use crate::security::acl::{AclOperation, ResourceType};
+use kavka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse, TopicName};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

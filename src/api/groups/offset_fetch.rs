@@ -6,20 +6,20 @@
 
 use std::collections::HashSet;
 
-use crate::api::pipeline::repeats::{ENTRY_BYTES, Repeats};
-use crate::api::topics::cut_off;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::metadata::MetadataImage;
-use crate::protocol::messages::offset_fetch_request::{
+use crate::pipeline::repeats::{ENTRY_BYTES, Repeats};
+use crate::topics::cut_off;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_metadata::MetadataImage;
+use kavka_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
-use crate::protocol::messages::offset_fetch_response::{
+use kavka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
-use crate::protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicName};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::{AclOperation, ResourceType};
+use kavka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicName};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 /// A group's response with less offset metadata than this is not huge, whatever it repeats. So it is spared
 /// the search for repeated partitions.
@@ -256,7 +256,7 @@ impl ErrorResponse<OffsetFetchRequest> for OffsetFetchResponse {
 #[cfg(test)]
 mod offset_fetch_test {
     use super::*;
-    use crate::protocol::messages::GroupId;
+    use kavka_protocol::messages::GroupId;
 
     fn request() -> OffsetFetchRequestGroup {
         let topic = OffsetFetchRequestTopics::default()

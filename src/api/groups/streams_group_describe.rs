@@ -4,12 +4,12 @@
 //! Version 1 adds the assignor's name and the description of the topology (KIP-1331). The request needs
 //! `streams.version` 1.
 
-use crate::api::pipeline::repeats::{as_named, each_once};
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::streams_group_describe_response::DescribedGroup;
-use crate::protocol::messages::{GroupId, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
-use crate::protocol::{Encodable, ErrorCode, StrBytes};
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::pipeline::repeats::{as_named, each_once};
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::messages::streams_group_describe_response::DescribedGroup;
+use kavka_protocol::messages::{GroupId, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
+use kavka_protocol::{Encodable, ErrorCode, StrBytes};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 const HIDDEN_TOPICS_MESSAGE: &str =
     "The described group uses topics that the client is not authorized to describe.";

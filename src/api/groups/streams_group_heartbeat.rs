@@ -7,15 +7,15 @@
 
 use indexmap::IndexSet;
 
-use crate::api::topics::auto_topic_creation;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::controller::topic_admin::topic_name;
-use crate::coordinator::group::{HeartbeatResult, StreamsClient};
-use crate::protocol::internal_topics::is_internal;
-use crate::protocol::messages::streams_group_heartbeat_request::Topology;
-use crate::protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::topics::auto_topic_creation;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_controller::topic_admin::topic_name;
+use kavka_coordinator::group::{HeartbeatResult, StreamsClient};
+use kavka_protocol::internal_topics::is_internal;
+use kavka_protocol::messages::streams_group_heartbeat_request::Topology;
+use kavka_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 const FAILURES_SHOWN: usize = 3;
 

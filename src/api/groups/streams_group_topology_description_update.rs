@@ -3,12 +3,12 @@
 //!
 //! The request needs `streams.version` 1, and `group.streams.topology.description.plugin.class` must be set.
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::{
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::{
     StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
 };
-use crate::security::acl::{AclOperation, ResourceType};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

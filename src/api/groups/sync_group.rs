@@ -3,10 +3,10 @@
 //! - Version 3 adds static members (KIP-345).
 //! - Version 5 requires the protocol type and name (KIP-559).
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::{SyncGroupRequest, SyncGroupResponse};
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

@@ -6,14 +6,13 @@
 use std::fmt;
 use std::sync::Arc;
 
-use tracing::Level;
-
-use crate::api::context::IN_PROCESS_CONNECTION_ID;
-use crate::api::{ApiError, RequestContext};
-use crate::metadata::ConfigResourceType;
-use crate::metadata::MetadataImage;
-use crate::protocol::{ApiKey, ErrorCode};
-use crate::security::acl::{AclOperation, Authorizer, CLUSTER_NAME, ClientIdentity, Requester, ResourceType};
+use crate::context::IN_PROCESS_CONNECTION_ID;
+use crate::{ApiError, RequestContext};
+use kavka_metadata::ConfigResourceType;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::{ApiKey, ErrorCode};
+use kavka_security::acl::{AclOperation, Authorizer, CLUSTER_NAME, ClientIdentity, Requester, ResourceType};
+use kavka_telemetry::{Level, debug, enabled, info, trace};
 
 /// A client needs these before it has a principal.
 const OPEN_TO_ALL: [ApiKey; 3] = [
@@ -53,7 +52,7 @@ impl RequestContext {
 
     /// Lets only super users in until the node has caught up with the metadata log, which holds the ACLs. The
     /// router calls this before any handler. The error is that of Kafka's `AuthorizerNotReadyException`.
-    pub(in crate::api) fn check_authorizer_is_ready(&self) -> Result<(), ApiError> {
+    pub(crate) fn check_authorizer_is_ready(&self) -> Result<(), ApiError> {
         let Some(authorizer) = self.authorizer() else {
             return Ok(());
         };
@@ -87,7 +86,7 @@ impl RequestContext {
 
     /// Like [`Self::is_authorized`], but by the ACLs of `image` and not by the newest. This is for a caller
     /// that caches the decision until those ACLs change.
-    pub(in crate::api) fn is_authorized_by(
+    pub(crate) fn is_authorized_by(
         &self,
         image: &MetadataImage,
         operation: AclOperation,
@@ -136,24 +135,20 @@ impl RequestContext {
         let principal = || LoggedName(&self.principal.to_string()).to_string();
         match (decision, audit) {
             (Err(_), Audit::Always) => self.log_denial(details),
-            (Err(_), _) => tracing::trace!("Principal = {} is Denied {}", principal(), details()),
-            (Ok(()), Audit::Never) => tracing::trace!("Principal = {} is Allowed {}", principal(), details()),
-            (Ok(()), _) => tracing::debug!("Principal = {} is Allowed {}", principal(), details()),
+            (Err(_), _) => trace!("Principal = {} is Denied {}", principal(), details()),
+            (Ok(()), Audit::Never) => trace!("Principal = {} is Allowed {}", principal(), details()),
+            (Ok(()), _) => debug!("Principal = {} is Allowed {}", principal(), details()),
         }
         decision.is_ok()
     }
 
     /// A denial is not logged, because the caller has other permissions to try.
-    pub(in crate::api) fn has_cluster_permission(&self, operation: AclOperation) -> bool {
+    pub(crate) fn has_cluster_permission(&self, operation: AclOperation) -> bool {
         self.is_authorized_quietly(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
     /// True if the client may perform the operation on at least one resource of the type.
-    pub(in crate::api) fn is_authorized_on_some(
-        &self,
-        operation: AclOperation,
-        resource_type: ResourceType,
-    ) -> bool {
+    pub(crate) fn is_authorized_on_some(&self, operation: AclOperation, resource_type: ResourceType) -> bool {
         self.authorizer().is_none_or(|authorizer| {
             let image = self.broker.metadata.load();
             authorizer.authorize_by_resource_type(&image.acls.index, self.client(), operation, resource_type)
@@ -161,11 +156,7 @@ impl RequestContext {
     }
 
     /// True if the client may perform the operation on every resource of the type.
-    pub(in crate::api) fn is_authorized_on_all(
-        &self,
-        operation: AclOperation,
-        resource_type: ResourceType,
-    ) -> bool {
+    pub(crate) fn is_authorized_on_all(&self, operation: AclOperation, resource_type: ResourceType) -> bool {
         self.authorizer().is_none_or(|authorizer| {
             let image = self.broker.metadata.load();
             authorizer.authorizes_on_all(&image.acls.index, self.client(), operation, resource_type)
@@ -199,7 +190,7 @@ impl RequestContext {
     }
 
     /// Topics and groups have their own permissions for configs. All other configs belong to the cluster.
-    pub(in crate::api) fn authorize_configs(
+    pub(crate) fn authorize_configs(
         &self,
         operation: AclOperation,
         type_id: i8,
@@ -214,7 +205,7 @@ impl RequestContext {
     }
 
     /// Removes the items whose resource is denied from a list of a request, and returns them.
-    pub(in crate::api) fn take_unauthorized<T>(
+    pub(crate) fn take_unauthorized<T>(
         &self,
         operation: AclOperation,
         resource_type: ResourceType,
@@ -229,13 +220,13 @@ impl RequestContext {
     }
 
     /// Returns the operations that the client may perform, as bits (KIP-430).
-    pub(in crate::api) fn authorized_operations(&self, resource_type: ResourceType, name: &str) -> i32 {
+    pub(crate) fn authorized_operations(&self, resource_type: ResourceType, name: &str) -> i32 {
         let operations = resource_type.operations().iter().copied();
         bits(operations.filter(|operation| self.decide(*operation, resource_type, name, Audit::Never)))
     }
 
     /// A client that may not describe the cluster is told of no operation.
-    pub(in crate::api) fn authorized_cluster_operations(&self) -> i32 {
+    pub(crate) fn authorized_cluster_operations(&self) -> i32 {
         match self.is_authorized(AclOperation::Describe, ResourceType::Cluster, CLUSTER_NAME) {
             true => self.authorized_operations(ResourceType::Cluster, CLUSTER_NAME),
             false => 0,
@@ -244,7 +235,7 @@ impl RequestContext {
 
     /// The client, for decisions that are made after its request has been answered. Returns `None` if
     /// everything is allowed.
-    pub(in crate::api) fn requester(&self) -> Option<Arc<Requester>> {
+    pub(crate) fn requester(&self) -> Option<Arc<Requester>> {
         Some(Arc::new(Requester {
             authorizer: self.authorizer()?.clone(),
             principal: self.principal.clone(),
@@ -256,13 +247,13 @@ impl RequestContext {
     fn log_denial(&self, details: impl FnOnce() -> String) {
         // The rate of these lines is limited, except at DEBUG, where every permission is logged as well.
         let mut lines_left_out = None;
-        if !tracing::enabled!(Level::DEBUG) {
+        if !enabled!(Level::DEBUG) {
             let Some(left_out) = self.broker.denial_log.admit(self.broker.clock.monotonic_ms()) else {
                 return;
             };
             lines_left_out = (left_out > 0).then_some(left_out);
         }
-        tracing::info!(
+        info!(
             lines_left_out,
             "Principal = {} is Denied {}",
             LoggedName(&self.principal.to_string()),
@@ -288,7 +279,7 @@ impl fmt::Display for LoggedName<'_> {
 #[cfg(test)]
 mod authorization_test {
     use super::*;
-    use crate::api::{ListenerScope, table};
+    use crate::{ListenerScope, table};
 
     /// Bit n stands for the operation with the code n. So 3576 has the bits 3 (Read) to 8 (Describe), and 10
     /// and 11 for the configs.

@@ -12,12 +12,12 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
 use super::throttling;
-use crate::api::request_error::RequestError;
-use crate::api::row::ApiRow;
-use crate::api::{Answer, RequestContext, request};
-use crate::metadata::{TopicImage, TopicsImage};
-use crate::protocol::messages::MetadataRequest;
-use crate::protocol::{ApiKey, layout};
+use crate::request_error::RequestError;
+use crate::row::ApiRow;
+use crate::{Answer, RequestContext, request};
+use kavka_metadata::{TopicImage, TopicsImage};
+use kavka_protocol::messages::MetadataRequest;
+use kavka_protocol::{ApiKey, layout};
 
 /// A request of this size without records has so many elements that it may take a second to handle.
 const BULKY_BYTES: usize = 256 * 1024;
@@ -27,7 +27,7 @@ const BULKY_ELEMENTS: usize = 2_000;
 const HUGE_ELEMENTS: usize = 100_000;
 
 /// True if the request, or the answer that it asks for, is large.
-pub(in crate::api) fn is_bulky(context: &RequestContext, body: &Bytes) -> bool {
+pub(crate) fn is_bulky(context: &RequestContext, body: &Bytes) -> bool {
     let (api_key, version) = (context.api_key, context.api_version);
     if body.len() >= BULKY_BYTES {
         // A produce is usually large because of its records, so it is bulky only if it has many elements too.
@@ -94,14 +94,14 @@ fn are_bulky_to_list<'a>(topics: impl Iterator<Item = &'a Arc<TopicImage>>) -> b
     false
 }
 
-pub(in crate::api) struct BulkRuntime {
+pub(crate) struct BulkRuntime {
     runtime: Handle,
     /// Its one permit lets a request with more than `HUGE_ELEMENTS` run.
     huge_requests: Arc<Semaphore>,
 }
 
 impl BulkRuntime {
-    pub(in crate::api) fn new(runtime: Handle) -> Self {
+    pub(crate) fn new(runtime: Handle) -> Self {
         Self {
             runtime,
             huge_requests: Arc::new(Semaphore::new(1)),
@@ -110,7 +110,7 @@ impl BulkRuntime {
 
     /// Runs the handler of `row`, the API's entry in the router table, on the bulk runtime. `request_bytes`
     /// includes the header.
-    pub(in crate::api) async fn handle(
+    pub(crate) async fn handle(
         &self,
         row: &'static ApiRow,
         context: RequestContext,

@@ -1,10 +1,10 @@
 use bytes::BytesMut;
 
 use super::*;
-use crate::api::test_support::{image, text, topic, topic_id};
-use crate::protocol::Encodable;
-use crate::protocol::messages::TopicName;
-use crate::protocol::messages::metadata_request::MetadataRequestTopic;
+use crate::test_support::{image, text, topic, topic_id};
+use kavka_protocol::Encodable;
+use kavka_protocol::messages::TopicName;
+use kavka_protocol::messages::metadata_request::MetadataRequestTopic;
 
 #[test]
 fn metadata_request_is_bulky_by_the_size_of_its_answer() {

@@ -11,17 +11,17 @@
 use bytes::Bytes;
 
 use super::forwarding;
-use crate::api::context::{ListenerScope, RequestContext};
-use crate::api::reply::{Answer, ErrorResponse, Reply, ResponseFrame, ResponseHead, ResponsePart};
-use crate::api::request::decode;
-use crate::api::request_error::RequestError;
-use crate::api::row::{Check, Handling, Refuse};
-use crate::protocol::{ApiError, ApiKey, Decodable, Encodable, ErrorCode};
+use crate::context::{ListenerScope, RequestContext};
+use crate::reply::{Answer, ErrorResponse, Reply, ResponseFrame, ResponseHead, ResponsePart};
+use crate::request::decode;
+use crate::request_error::RequestError;
+use crate::row::{Check, Handling, Refuse};
+use kavka_protocol::{ApiError, ApiKey, Decodable, Encodable, ErrorCode};
 
 /// Decodes the request, handles or forwards it, and encodes the response.
 ///
 /// This is compiled once for each API, so all that does not need the message types is in other functions.
-pub(in crate::api) fn answer<'a, Request, Response, Handle, Handled>(
+pub(crate) fn answer<'a, Request, Response, Handle, Handled>(
     context: &'a RequestContext,
     body: Bytes,
     is_forwardable: bool,
@@ -83,7 +83,7 @@ fn forward(context: &RequestContext, body: Bytes, check: Check, refuse: Refuse) 
 
 /// Answers an error of the whole request, for a handler that has parsed the body itself instead of going
 /// through `answer`.
-pub(in crate::api) fn fail<Request: Decodable, Response: Encodable + ErrorResponse<Request>>(
+pub(crate) fn fail<Request: Decodable, Response: Encodable + ErrorResponse<Request>>(
     context: &RequestContext,
     body: Bytes,
     error: ApiError,
@@ -122,7 +122,7 @@ fn refuse<Request: Decodable, Response: Encodable + ErrorResponse<Request>>(
 }
 
 /// Decodes the body into the request type of the given handler.
-pub(in crate::api) fn decode_for<'a, Request, Response, Handle, Handled>(
+pub(crate) fn decode_for<'a, Request, Response, Handle, Handled>(
     api_key: ApiKey,
     version: i16,
     body: Bytes,
@@ -137,7 +137,7 @@ where
 }
 
 /// Encodes the error response for the request type of the given handler, which is not called.
-pub(in crate::api) fn refuse_for<'a, Request, Response, Handle, Handled>(
+pub(crate) fn refuse_for<'a, Request, Response, Handle, Handled>(
     context: &'a RequestContext,
     body: Bytes,
     error: &ApiError,

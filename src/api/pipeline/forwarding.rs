@@ -9,12 +9,13 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::time::Instant;
 
-use crate::api::{ApiError, RequestContext};
-use crate::client::{self, Backoff, ControllerChannel};
-use crate::protocol::messages::{EnvelopeRequest, RequestHeader, ResponseHeader};
-use crate::protocol::records::principal::default_principal_data::DefaultPrincipalData;
-use crate::protocol::{ApiKey, Decodable, Encodable, ErrorCode, Request};
-use crate::security::Principal;
+use crate::{ApiError, RequestContext};
+use kavka_client::{Backoff, ControllerChannel};
+use kavka_protocol::messages::{EnvelopeRequest, RequestHeader, ResponseHeader};
+use kavka_protocol::records::principal::default_principal_data::DefaultPrincipalData;
+use kavka_protocol::{ApiKey, Decodable, Encodable, ErrorCode, Request};
+use kavka_security::Principal;
+use kavka_telemetry::{debug, warn};
 
 /// Kafka's forwarding channel gives up after the same time.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -23,7 +24,7 @@ const PRINCIPAL_DATA_VERSION: i16 = 0;
 
 /// Forwards the body as the client sent it and returns the body of the response. Returns `None` if the
 /// controller does not serve this version: the client must connect again and ask for the versions.
-pub(in crate::api) async fn forward_unchanged(
+pub(crate) async fn forward_unchanged(
     context: &RequestContext,
     body: &[u8],
 ) -> Result<Option<Bytes>, ApiError> {
@@ -48,18 +49,18 @@ pub(in crate::api) async fn forward_unchanged(
 }
 
 /// Forwards a request that this broker has made on behalf of the client. The future may outlive `context`.
-pub(in crate::api) fn forward<R: Request>(
+pub(crate) fn forward<R: Request>(
     context: &RequestContext,
     request: &R,
     version: i16,
 ) -> impl Future<Output = Result<R::Response, ApiError>> + use<R> {
     let correlation_id = context.correlation_id;
-    let frame = client::encode_request(request, version, correlation_id, context.client_id.clone());
+    let frame = kavka_client::encode_request(request, version, correlation_id, context.client_id.clone());
     let envelope = frame.map(|frame| wrap(context, frame)).map_err(unexpected);
     let channel = context.broker.controller_channel.clone();
     async move {
         let response = deliver(&channel, envelope?).await?;
-        client::decode_response::<R>(response, version, correlation_id).map_err(unexpected)
+        kavka_client::decode_response::<R>(response, version, correlation_id).map_err(unexpected)
     }
 }
 
@@ -100,11 +101,11 @@ async fn deliver(channel: &ControllerChannel, envelope: EnvelopeRequest) -> Resu
                 ErrorCode::NotController => {}
                 ErrorCode::UnsupportedVersion => return Err(ErrorCode::UnsupportedVersion.into()),
                 code => {
-                    client::warn_if_denied(ApiKey::Envelope, code.code());
+                    kavka_client::warn_if_denied(ApiKey::Envelope, code.code());
                     return Err(unexpected(code));
                 }
             },
-            Err(error) if error.is_retriable() => tracing::debug!(%error, "a request is forwarded again"),
+            Err(error) if error.is_retriable() => debug!(%error, "a request is forwarded again"),
             Err(error) => return Err(unexpected(error)),
         }
         tokio::time::sleep(backoff.next_delay()).await;
@@ -114,6 +115,6 @@ async fn deliver(channel: &ControllerChannel, envelope: EnvelopeRequest) -> Resu
 
 /// The client gets no details, because the fault lies between this broker and the controller.
 fn unexpected(error: impl std::fmt::Display) -> ApiError {
-    tracing::warn!(%error, "a request could not be forwarded to the active controller");
+    warn!(%error, "a request could not be forwarded to the active controller");
     ErrorCode::UnknownServerError.into()
 }

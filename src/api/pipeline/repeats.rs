@@ -4,18 +4,18 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 
-use crate::api::ApiError;
-use crate::protocol::messages::GroupId;
-use crate::protocol::{ErrorCode, StrBytes};
+use crate::ApiError;
+use kavka_protocol::messages::GroupId;
+use kavka_protocol::{ErrorCode, StrBytes};
 
 /// Repeats are measured in entries, such as a member or a config. This is the rough size of one.
-pub(in crate::api) const ENTRY_BYTES: usize = 200;
+pub(crate) const ENTRY_BYTES: usize = 200;
 /// One response may repeat this many entries.
 const REPEATED_ENTRIES_MAX: usize = 100_000;
 
 /// How many more entries a response may repeat.
 #[derive(Debug)]
-pub(in crate::api) struct Repeats {
+pub(crate) struct Repeats {
     left: usize,
 }
 
@@ -42,7 +42,7 @@ impl Repeats {
 }
 
 /// Returns the names, such as those of topics, that a request has more than once.
-pub(in crate::api) fn duplicates<T: Hash + Eq>(names: impl Iterator<Item = T>) -> HashSet<T> {
+pub(crate) fn duplicates<T: Hash + Eq>(names: impl Iterator<Item = T>) -> HashSet<T> {
     let (mut seen, mut duplicates) = (HashSet::new(), HashSet::new());
     for name in names {
         if let Some(earlier) = seen.replace(name) {
@@ -53,7 +53,7 @@ pub(in crate::api) fn duplicates<T: Hash + Eq>(names: impl Iterator<Item = T>) -
 }
 
 /// Returns the group ids without duplicates.
-pub(in crate::api) fn each_once(group_ids: &[GroupId]) -> Vec<GroupId> {
+pub(crate) fn each_once(group_ids: &[GroupId]) -> Vec<GroupId> {
     let mut seen = HashSet::with_capacity(group_ids.len());
     let mut distinct = Vec::new();
     for group_id in group_ids {
@@ -67,7 +67,7 @@ pub(in crate::api) fn each_once(group_ids: &[GroupId]) -> Vec<GroupId> {
 
 /// Takes one description of each group, and returns one for each id in `named`: the ids `a, b, a` give the
 /// descriptions of `a, b, a`. Fails if the repeats are too large. `entries` gives the size of a description.
-pub(in crate::api) fn as_named<T: Clone>(
+pub(crate) fn as_named<T: Clone>(
     described: Vec<T>,
     named: impl Iterator<Item = StrBytes>,
     group_id: impl Fn(&T) -> &GroupId,

@@ -2,22 +2,19 @@
 
 use std::sync::Arc;
 
-use crate::api::row::Handling;
-use crate::api::{Answer, RequestContext};
-use crate::protocol::layout;
+use crate::row::Handling;
+use crate::{Answer, RequestContext};
+use kavka_protocol::layout;
+use kavka_telemetry::{Level, debug, enabled};
 
 /// While the logger is off, this costs one load of an atomic.
-pub(in crate::api) fn is_on() -> bool {
-    tracing::enabled!(tracing::Level::DEBUG)
+pub(crate) fn is_on() -> bool {
+    enabled!(Level::DEBUG)
 }
 
 /// Wraps `handling`, and writes the line when the response is ready. The line begins like Kafka's and uses
 /// its field names. Names that a client chooses are cut to 300 characters.
-pub(in crate::api) fn logged<'a>(
-    context: &'a RequestContext,
-    body: &[u8],
-    handling: Handling<'a>,
-) -> Handling<'a> {
+pub(crate) fn logged<'a>(context: &'a RequestContext, body: &[u8], handling: Handling<'a>) -> Handling<'a> {
     let header = serde_json::json!({
         "requestApiKey": context.api_key.code(),
         "requestApiKeyName": context.api_key.name(),
@@ -38,7 +35,7 @@ pub(in crate::api) fn logged<'a>(
     let clock = Arc::clone(&context.broker.clock);
     let began_ms = clock.monotonic_ms();
     let write = move |response_bytes: usize| {
-        tracing::debug!(
+        debug!(
             "Completed request:{{{request},\"responseBytes\":{response_bytes},\"totalTimeMs\":{}}}",
             clock.monotonic_ms() - began_ms
         );

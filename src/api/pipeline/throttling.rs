@@ -11,15 +11,15 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 
 use super::request_log;
-use crate::api::request_error::RequestError;
-use crate::api::row::{ApiRow, Handling};
-use crate::api::{Answer, ListenerScope, RequestContext, ResponseFrame, ResponsePart};
-use crate::protocol::{ApiKey, ErrorCode, layout};
-use crate::quota::{QuotaType, Throttle};
-use crate::replica::log_dirs::disk_gate::take_long_work_time;
+use crate::request_error::RequestError;
+use crate::row::{ApiRow, Handling};
+use crate::{Answer, ListenerScope, RequestContext, ResponseFrame, ResponsePart};
+use kavka_protocol::{ApiKey, ErrorCode, layout};
+use kavka_quota::{QuotaType, Throttle};
+use kavka_replica::log_dirs::disk_gate::take_long_work_time;
 
 /// Runs the handler of `row`, the API's entry in the router table. `request_bytes` includes the header.
-pub(in crate::api) async fn handle(
+pub(crate) async fn handle(
     row: &ApiRow,
     context: &RequestContext,
     body: Bytes,
@@ -189,7 +189,7 @@ fn with_throttle_time(mut frame: ResponseFrame, key: ApiKey, version: i16, time_
 impl RequestContext {
     /// Charges a fetch before its session is updated. `response` encodes the body that would be sent. If this
     /// returns true, the fetch is throttled and must get an empty response instead.
-    pub(in crate::api) fn throttle_fetch(&self, response: impl FnOnce() -> Vec<ResponsePart>) -> bool {
+    pub(crate) fn throttle_fetch(&self, response: impl FnOnce() -> Vec<ResponsePart>) -> bool {
         let quotas = &self.broker.quotas;
         if quotas.is_empty() || is_exempt(self) {
             return false;

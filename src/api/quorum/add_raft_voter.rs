@@ -4,12 +4,12 @@
 //! use that (KIP-1186).
 
 use super::quorum_messages::{change_voters, endpoints};
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::StrBytes;
-use crate::protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
-use crate::raft::ReplicaKey;
-use crate::raft::rpc::{AddVoter, RaftRequest};
-use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::StrBytes;
+use kavka_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
+use kavka_raft::ReplicaKey;
+use kavka_raft::rpc::{AddVoter, RaftRequest};
+use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

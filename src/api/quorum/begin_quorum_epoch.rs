@@ -3,13 +3,13 @@
 //! - 1: directory ids and the leader's endpoints (KIP-853).
 
 use super::quorum_messages::{election_response, endpoints, metadata_partition, voter_key};
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::{
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::{
     BeginQuorumEpochRequest, BeginQuorumEpochResponse, begin_quorum_epoch_response,
 };
-use crate::raft::rpc::{BeginEpoch, RaftRequest};
-use crate::security::acl::AclOperation;
+use kavka_raft::rpc::{BeginEpoch, RaftRequest};
+use kavka_security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,

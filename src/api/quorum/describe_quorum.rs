@@ -4,17 +4,17 @@
 //! - 2: directory ids, error messages and the voters' listeners (KIP-853).
 
 use super::quorum_messages::metadata_partition;
-use crate::api::cluster::troubles;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::common::node_report::NodeReport;
-use crate::protocol::messages::describe_quorum_response::{
+use crate::cluster::troubles;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_concepts::node_report::NodeReport;
+use kavka_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
-use crate::protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse, TopicName};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::raft::rpc::{QuorumDescription, RaftRequest, RaftResponse, ReplicaStatus};
-use crate::raft::{CLUSTER_METADATA_TOPIC_NAME, RaftEndpoint};
-use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
+use kavka_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse, TopicName};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_raft::rpc::{QuorumDescription, RaftRequest, RaftResponse, ReplicaStatus};
+use kavka_raft::{CLUSTER_METADATA_TOPIC_NAME, RaftEndpoint};
+use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

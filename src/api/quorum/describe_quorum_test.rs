@@ -1,7 +1,7 @@
 use uuid::Uuid;
 
 use super::*;
-use crate::protocol::Encodable;
+use kavka_protocol::Encodable;
 
 fn description() -> QuorumDescription {
     let status = |replica_id| ReplicaStatus {
@@ -48,7 +48,7 @@ fn description_can_be_sent_in_every_version() {
 
 #[test]
 fn description_of_another_partition_is_an_unknown_partition() {
-    use crate::protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+    use kavka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
     let request = |name: &'static str, index: i32| {
         DescribeQuorumRequest::default().with_topics(vec![
             TopicData::default()

@@ -5,12 +5,12 @@
 use uuid::Uuid;
 
 use super::quorum_messages::{election_response, endpoints, metadata_partition};
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::{EndQuorumEpochRequest, EndQuorumEpochResponse, end_quorum_epoch_response};
-use crate::raft::ReplicaKey;
-use crate::raft::rpc::{EndEpoch, RaftRequest};
-use crate::security::acl::AclOperation;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::{EndQuorumEpochRequest, EndQuorumEpochResponse, end_quorum_epoch_response};
+use kavka_raft::ReplicaKey;
+use kavka_raft::rpc::{EndEpoch, RaftRequest};
+use kavka_security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,

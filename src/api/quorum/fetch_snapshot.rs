@@ -3,13 +3,13 @@
 //! - 1: the replica's directory id and the leader's endpoint (KIP-853).
 
 use super::quorum_messages::node_endpoints;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::fetch_snapshot_response::{self, PartitionSnapshot, TopicSnapshot};
-use crate::protocol::messages::{FetchSnapshotRequest, FetchSnapshotResponse, TopicName};
-use crate::raft::rpc::{CurrentLeader, RaftRequest, RaftResponse, SnapshotFetch};
-use crate::raft::{CLUSTER_METADATA_TOPIC_NAME, OffsetAndEpoch, ReplicaKey, metadata_topic_name};
-use crate::security::acl::AclOperation;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::fetch_snapshot_response::{self, PartitionSnapshot, TopicSnapshot};
+use kavka_protocol::messages::{FetchSnapshotRequest, FetchSnapshotResponse, TopicName};
+use kavka_raft::rpc::{CurrentLeader, RaftRequest, RaftResponse, SnapshotFetch};
+use kavka_raft::{CLUSTER_METADATA_TOPIC_NAME, OffsetAndEpoch, ReplicaKey, metadata_topic_name};
+use kavka_security::acl::AclOperation;
 
 const FIRST_VERSION_WITH_ENDPOINTS: i16 = 1;
 

@@ -8,16 +8,16 @@
 use bytes::Bytes;
 
 use super::quorum_messages::node_endpoints;
-use crate::api::{ApiError, Reply, RequestContext};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::fetch_request::FetchPartition;
-use crate::protocol::messages::fetch_response::{
+use crate::{ApiError, Reply, RequestContext};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::fetch_request::FetchPartition;
+use kavka_protocol::messages::fetch_response::{
     self, EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, PartitionData, SnapshotId,
 };
-use crate::protocol::messages::{FetchRequest, FetchResponse};
-use crate::raft::rpc::{FetchAnswer, FetchContent, MetadataFetch, RaftRequest, RaftResponse};
-use crate::raft::{CLUSTER_METADATA_TOPIC_ID, ReplicaKey, metadata_topic_name};
-use crate::security::acl::AclOperation;
+use kavka_protocol::messages::{FetchRequest, FetchResponse};
+use kavka_raft::rpc::{FetchAnswer, FetchContent, MetadataFetch, RaftRequest, RaftResponse};
+use kavka_raft::{CLUSTER_METADATA_TOPIC_ID, ReplicaKey, metadata_topic_name};
+use kavka_security::acl::AclOperation;
 
 const FIRST_VERSION_WITH_ENDPOINTS: i16 = 17;
 

@@ -1,7 +1,7 @@
 use uuid::Uuid;
 
 use super::*;
-use crate::protocol::messages::fetch_request::{FetchTopic, ReplicaState};
+use kavka_protocol::messages::fetch_request::{FetchTopic, ReplicaState};
 
 fn request() -> FetchRequest {
     let partition = FetchPartition::default()

@@ -4,17 +4,17 @@
 
 use uuid::Uuid;
 
-use crate::api::{ApiError, RequestContext};
-use crate::protocol::messages::BrokerId;
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::raft::ReplicaKey;
-use crate::raft::rpc::{CurrentLeader, RaftRequest, RaftResponse, VoterKey};
+use crate::{ApiError, RequestContext};
+use kavka_protocol::messages::BrokerId;
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_raft::ReplicaKey;
+use kavka_raft::rpc::{CurrentLeader, RaftRequest, RaftResponse, VoterKey};
 
 /// The only partition of a request, or `None` if the request is not about exactly the metadata partition.
 macro_rules! metadata_partition {
     ($request:ident) => {
         match $request.topics.as_slice() {
-            [topic] if topic.topic_name == $crate::raft::metadata_topic_name() => {
+            [topic] if topic.topic_name == kavka_raft::metadata_topic_name() => {
                 match topic.partitions.as_slice() {
                     [partition] if partition.partition_index == 0 => Some(partition),
                     _ => None,
@@ -30,7 +30,7 @@ macro_rules! endpoints {
     ($listeners:expr) => {
         $listeners
             .iter()
-            .map(|listener| $crate::raft::RaftEndpoint::new(&listener.name, &listener.host, listener.port))
+            .map(|listener| kavka_raft::RaftEndpoint::new(&listener.name, &listener.host, listener.port))
             .collect()
     };
 }
@@ -39,7 +39,7 @@ macro_rules! endpoints {
 /// is the module of the response's generated types.
 macro_rules! node_endpoints {
     ($module:ident, $context:ident, $leader:expr, $first_version:expr) => {
-        match $crate::api::quorum::quorum_messages::leader_address($context, $leader) {
+        match $crate::quorum::quorum_messages::leader_address($context, $leader) {
             Some((id, host, port)) if $context.api_version >= $first_version => {
                 let node = $module::NodeEndpoint::default().with_node_id(id);
                 vec![node.with_host(host).with_port(port)]
@@ -60,17 +60,17 @@ macro_rules! election_response {
             .with_leader_id(leader.leader_id_or_sentinel().into())
             .with_leader_epoch(leader.epoch);
         let topic = $module::TopicData::default()
-            .with_topic_name($crate::raft::metadata_topic_name())
+            .with_topic_name(kavka_raft::metadata_topic_name())
             .with_partitions(vec![partition]);
         // All three responses have the endpoints from version 1 on.
-        let nodes = $crate::api::quorum::quorum_messages::node_endpoints!($module, $context, leader, 1);
+        let nodes = $crate::quorum::quorum_messages::node_endpoints!($module, $context, leader, 1);
         $response::default()
             .with_topics(vec![topic])
             .with_node_endpoints(nodes)
     }};
 }
 
-pub(in crate::api) use {election_response, endpoints, metadata_partition, node_endpoints};
+pub(crate) use {election_response, endpoints, metadata_partition, node_endpoints};
 
 /// Returns the leader's id, and its host and port for the listener on which the request arrived. The type of
 /// the port differs between responses.

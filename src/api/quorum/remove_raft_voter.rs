@@ -1,12 +1,12 @@
 //! RemoveRaftVoter (key 81), version 0: makes a voter an observer (KIP-853).
 
 use super::quorum_messages::change_voters;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::StrBytes;
-use crate::protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
-use crate::raft::ReplicaKey;
-use crate::raft::rpc::{RaftRequest, RemoveVoter};
-use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::StrBytes;
+use kavka_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
+use kavka_raft::ReplicaKey;
+use kavka_raft::rpc::{RaftRequest, RemoveVoter};
+use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

@@ -2,11 +2,11 @@
 //! leader (KIP-853).
 
 use super::quorum_messages::{endpoints, leader_address};
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
-use crate::raft::rpc::{RaftRequest, UpdateVoter};
-use crate::raft::{ReplicaKey, VoterNode};
-use crate::security::acl::AclOperation;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::messages::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
+use kavka_raft::rpc::{RaftRequest, UpdateVoter};
+use kavka_raft::{ReplicaKey, VoterNode};
+use kavka_security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::api::RequestContext;
-use crate::api::context::ListenerView;
-use crate::metadata::NO_LEADER;
-use crate::protocol::StrBytes;
-use crate::replica::TopicIdPartition;
+use crate::RequestContext;
+use crate::context::ListenerView;
+use kavka_metadata::NO_LEADER;
+use kavka_protocol::StrBytes;
+use kavka_replica::TopicIdPartition;
 
 /// A broker as one listener's clients reach it.
 #[derive(Debug, Clone, PartialEq, Eq)]

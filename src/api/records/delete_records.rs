@@ -8,17 +8,17 @@ use std::sync::Arc;
 
 use indexmap::IndexMap;
 
-use crate::api::error_map::replica_error;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::io::threads;
-use crate::log::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::TopicName;
-use crate::protocol::messages::delete_records_request::DeleteRecordsRequest;
-use crate::protocol::messages::delete_records_response::{
+use crate::error_map::replica_error;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_io::threads;
+use kavka_log::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::TopicName;
+use kavka_protocol::messages::delete_records_request::DeleteRecordsRequest;
+use kavka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
-use crate::security::acl::{AclOperation, ResourceType};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 const INVALID_LOW_WATERMARK: i64 = -1;
 

@@ -2,19 +2,19 @@
 
 use std::collections::HashSet;
 
-use crate::api::error_map::replica_error;
-use crate::api::pipeline::repeats::Repeats;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::controller::topic_admin::topic_name;
-use crate::log::{ProducerStateSummary, TopicPartition};
-use crate::metadata::MetadataImage;
-use crate::protocol::messages::describe_producers_request::TopicRequest;
-use crate::protocol::messages::describe_producers_response::{
+use crate::error_map::replica_error;
+use crate::pipeline::repeats::Repeats;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_controller::topic_admin::topic_name;
+use kavka_log::{ProducerStateSummary, TopicPartition};
+use kavka_metadata::MetadataImage;
+use kavka_protocol::messages::describe_producers_request::TopicRequest;
+use kavka_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
-use crate::protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::{AclOperation, ResourceType};
+use kavka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

@@ -29,24 +29,24 @@ use smallvec::SmallVec;
 use super::current_leader::CurrentLeaders;
 use super::fetch_request::{FIRST_VERSION_WITH_SESSIONS, FIRST_VERSION_WITH_TOPIC_IDS, FetchFields};
 use super::fetch_response::{FetchAnswerBody, PartitionAnswer};
-use crate::api::error_map::{replica_error, session_error};
-use crate::api::pipeline::dispatch;
-use crate::api::quorum::metadata_fetch;
-use crate::api::reply::ResponseHead;
-use crate::api::row::Handling;
-use crate::api::{Answer, ApiError, ErrorResponse, ListenerScope, Reply, RequestContext, ResponsePart};
-use crate::metadata::MetadataImage;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::fetch_request::FetchRequest;
-use crate::protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
-use crate::replica::sessions::fetch_session::{
+use crate::error_map::{replica_error, session_error};
+use crate::pipeline::dispatch;
+use crate::quorum::metadata_fetch;
+use crate::reply::ResponseHead;
+use crate::row::Handling;
+use crate::{Answer, ApiError, ErrorResponse, ListenerScope, Reply, RequestContext, ResponsePart};
+use kavka_metadata::MetadataImage;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::fetch_request::FetchRequest;
+use kavka_protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
+use kavka_replica::sessions::fetch_session::{
     INVALID_SESSION_ID, SessionError, SessionPartition, SessionResponse,
 };
-use crate::replica::{
+use kavka_replica::{
     FetchIsolation, FetchParams, FetchPartitionData, FetchSender, OpenFetch, ReplicaError, SessionRequest,
     TopicIdPartition,
 };
-use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
+use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 const READ_COMMITTED: i8 = 1;
 const FIRST_VERSION_WITH_CURRENT_LEADER: i16 = 16;
@@ -76,7 +76,7 @@ pub async fn handle(
 
 /// Like `handle`, but reads the body with a hand-written parser instead of decoding a `FetchRequest`. If that
 /// parser does not cover the request, the body comes back as `Err`, and the router passes it to `handle`.
-pub(in crate::api) fn answer_by_hand(context: &RequestContext, body: Bytes) -> Result<Handling<'_>, Bytes> {
+pub(crate) fn answer_by_hand(context: &RequestContext, body: Bytes) -> Result<Handling<'_>, Bytes> {
     if context.scope() != ListenerScope::Broker {
         return Err(body);
     }
@@ -106,7 +106,7 @@ pub(in crate::api) fn answer_by_hand(context: &RequestContext, body: Bytes) -> R
 }
 
 /// Runs only the parser of `answer_by_hand`, for fuzzers.
-pub(in crate::api) fn read_by_hand(version: i16, body: &Bytes) {
+pub(crate) fn read_by_hand(version: i16, body: &Bytes) {
     FetchFields::read(version, body, &Default::default());
 }
 

@@ -11,12 +11,12 @@ use indexmap::IndexMap;
 use smallvec::SmallVec;
 use uuid::Uuid;
 
-use crate::metadata::TopicsImage;
-use crate::protocol::ApiKey;
-use crate::protocol::by_hand::MessageReader;
-use crate::protocol::messages::FetchRequest;
-use crate::replica::FetchPartition;
-use crate::replica::sessions::fetch_session::{FetchMetadata, SessionPartition};
+use kavka_metadata::TopicsImage;
+use kavka_protocol::ApiKey;
+use kavka_protocol::by_hand::MessageReader;
+use kavka_protocol::messages::FetchRequest;
+use kavka_replica::FetchPartition;
+use kavka_replica::sessions::fetch_session::{FetchMetadata, SessionPartition};
 
 pub(super) const FIRST_VERSION_WITH_SESSIONS: i16 = 7;
 pub(super) const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;

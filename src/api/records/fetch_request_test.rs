@@ -3,11 +3,11 @@
 use bytes::{Bytes, BytesMut};
 
 use super::*;
-use crate::api::request::decode;
-use crate::api::test_support::{image, text, topic, topic_id};
-use crate::protocol::messages::fetch_request::{self, FetchTopic};
-use crate::protocol::test_messages::{Random, damaged};
-use crate::protocol::{Encodable, layout};
+use crate::request::decode;
+use crate::test_support::{image, text, topic, topic_id};
+use kavka_protocol::messages::fetch_request::{self, FetchTopic};
+use kavka_protocol::test_messages::{Random, damaged};
+use kavka_protocol::{Encodable, layout};
 
 #[test]
 fn any_body_is_read_as_the_generated_decoder_reads_it_or_is_left_to_that() {

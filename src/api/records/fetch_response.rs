@@ -10,12 +10,12 @@ use smallvec::SmallVec;
 use uuid::Uuid;
 
 use super::current_leader::LeaderEndpoint;
-use crate::api::reply::{EncodeError, ResponseHead};
-use crate::api::{ResponseFrame, ResponsePart};
-use crate::io::disk::FileSlice;
-use crate::protocol::ErrorCode;
-use crate::protocol::by_hand::MessageWriter;
-use crate::replica::FetchPartitionData;
+use crate::reply::{EncodeError, ResponseHead};
+use crate::{ResponseFrame, ResponsePart};
+use kavka_io::disk::FileSlice;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::by_hand::MessageWriter;
+use kavka_replica::FetchPartitionData;
 
 const DIVERGING_EPOCH_TAG: usize = 0;
 const CURRENT_LEADER_TAG: usize = 1;

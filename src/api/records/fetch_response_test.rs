@@ -6,11 +6,11 @@ use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 
 use super::*;
-use crate::io::disk::DiskFile;
-use crate::protocol::messages::fetch_response as wire;
-use crate::protocol::messages::{BrokerId, FetchResponse, ProducerId, TopicName};
-use crate::protocol::{ApiKey, Encodable, StrBytes};
-use crate::replica::{AbortedTransaction, DivergingEpoch};
+use kavka_io::disk::DiskFile;
+use kavka_protocol::messages::fetch_response as wire;
+use kavka_protocol::messages::{BrokerId, FetchResponse, ProducerId, TopicName};
+use kavka_protocol::{ApiKey, Encodable, StrBytes};
+use kavka_replica::{AbortedTransaction, DivergingEpoch};
 
 /// A file in memory: a slice of it is `length` bytes from `position`.
 #[derive(Debug)]
@@ -42,9 +42,9 @@ impl DiskFile for Memory {
     }
 }
 
-fn slice(position: usize, length: usize) -> crate::io::disk::FileSlice {
+fn slice(position: usize, length: usize) -> kavka_io::disk::FileSlice {
     let file = Arc::new(Memory((0..=255).cycle().take(1000).collect()));
-    crate::io::disk::FileSlice {
+    kavka_io::disk::FileSlice {
         file,
         position: position as u64,
         length,
@@ -153,7 +153,7 @@ fn assert_as_the_crate(body: &FetchAnswerBody<'_>) {
     }
 }
 
-fn data(records: Vec<crate::io::disk::FileSlice>) -> FetchPartitionData {
+fn data(records: Vec<kavka_io::disk::FileSlice>) -> FetchPartitionData {
     FetchPartitionData {
         error: None,
         high_watermark: 100,
@@ -250,7 +250,7 @@ fn leaders_diverging_epochs_and_aborted_transactions() {
         producer_id: 9,
         first_offset: 12,
     }]);
-    let failed = FetchPartitionData::failed(crate::replica::ReplicaError::UnknownTopicId);
+    let failed = FetchPartitionData::failed(kavka_replica::ReplicaError::UnknownTopicId);
     let mut moved = answer("c", 3, 0, &failed);
     moved.error = ErrorCode::NotLeaderOrFollower;
     moved.current_leader = Some((2, 9));

@@ -22,20 +22,20 @@ use indexmap::IndexMap;
 use tokio::time::{Instant, timeout_at};
 
 use super::fetch::is_isolation_level;
-use crate::api::error_map::replica_error;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::log::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::TopicName;
-use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
-use crate::protocol::messages::list_offsets_response::{
+use crate::error_map::replica_error;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_log::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::TopicName;
+use kavka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
+use kavka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
-use crate::protocol::special_timestamps::{
+use kavka_protocol::special_timestamps::{
     EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
 };
-use crate::replica::{FetchIsolation, OffsetSpec};
-use crate::security::acl::{AclOperation, ResourceType};
+use kavka_replica::{FetchIsolation, OffsetSpec};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 const SEARCHES_AT_ONCE_MAX: usize = 16;
 const FIRST_VERSION_WITH_LEADER_EPOCHS: i16 = 4;
@@ -270,7 +270,7 @@ impl ErrorResponse<ListOffsetsRequest> for ListOffsetsResponse {
 #[cfg(test)]
 mod list_offsets_test {
     use super::*;
-    use crate::protocol::messages::list_offsets_request::ListOffsetsTopic;
+    use kavka_protocol::messages::list_offsets_request::ListOffsetsTopic;
 
     #[test]
     fn special_time_stamp_below_its_version_or_unknown_is_refused() {
@@ -293,8 +293,7 @@ mod list_offsets_test {
         };
         let topic = |name: &'static str, partitions: &[i32]| {
             let mut topic = ListOffsetsTopic::default();
-            topic.name =
-                crate::protocol::messages::TopicName(crate::protocol::StrBytes::from_static_str(name));
+            topic.name = kavka_protocol::messages::TopicName(kavka_protocol::StrBytes::from_static_str(name));
             topic.partitions = partitions.iter().map(|index| partition(*index)).collect();
             topic
         };

@@ -6,17 +6,17 @@
 //! | 3 | replica id: consumers ask too |
 //! | 4 | compact forms |
 
-use crate::api::error_map::replica_error;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::log::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::offset_for_leader_epoch_request::{
+use crate::error_map::replica_error;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_log::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition,
 };
-use crate::protocol::messages::offset_for_leader_epoch_response::{
+use kavka_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
-use crate::security::acl::{AclOperation, ResourceType};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

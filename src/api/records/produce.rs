@@ -30,22 +30,23 @@ use super::current_leader::CurrentLeaders;
 use super::produce_request::{FIRST_VERSION_WITH_TOPIC_IDS, ProduceFields, SentTopic};
 use super::produce_response::{AnsweredTopic, PartitionOutcome, ResponseLayout};
 use super::produce_transaction;
-use crate::api::error_map::replica_error;
-use crate::api::pipeline::dispatch;
-use crate::api::reply::{EncodeError, ResponseHead};
-use crate::api::row::Handling;
-use crate::api::{Answer, ApiError, Reply, RequestContext, RequestError, ResponseFrame};
-use crate::metadata::{MetadataImage, TopicImage};
-use crate::protocol::ErrorCode;
-use crate::protocol::StrBytes;
-use crate::protocol::messages::{ProduceRequest, ProduceResponse};
-use crate::record::record_batch::{
+use crate::error_map::replica_error;
+use crate::pipeline::dispatch;
+use crate::reply::{EncodeError, ResponseHead};
+use crate::row::Handling;
+use crate::{Answer, ApiError, Reply, RequestContext, RequestError, ResponseFrame};
+use kavka_metadata::{MetadataImage, TopicImage};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::StrBytes;
+use kavka_protocol::messages::{ProduceRequest, ProduceResponse};
+use kavka_record::record_batch::{
     ATTRIBUTES_OFFSET, COMPRESSION_CODEC_MASK, LENGTH_OFFSET, TRANSACTIONAL_MASK,
 };
-use crate::record::{Compression, LOG_OVERHEAD, MAGIC_OFFSET, legacy};
-use crate::replica::waiting::delayed_produce::SentBatches;
-use crate::replica::{Appended, TopicIdPartition, VerificationGuards};
-use crate::security::acl::{AclOperation, ResourceType};
+use kavka_record::{Compression, LOG_OVERHEAD, MAGIC_OFFSET, legacy};
+use kavka_replica::waiting::delayed_produce::SentBatches;
+use kavka_replica::{Appended, TopicIdPartition, VerificationGuards};
+use kavka_security::acl::{AclOperation, ResourceType};
+use kavka_telemetry::info;
 
 /// `AdminUtils.ADMIN_CLIENT_ID`: the one client that may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
@@ -74,7 +75,7 @@ pub async fn handle(
 /// Like `handle`, but faster: it reads the body with a hand-written parser instead of decoding a
 /// `ProduceRequest`. The router tries this first. If the parser does not cover the request, the body comes
 /// back as `Err`, and the router passes it to `handle`.
-pub(in crate::api) fn answer_by_hand(context: &RequestContext, body: Bytes) -> Result<Handling<'_>, Bytes> {
+pub(crate) fn answer_by_hand(context: &RequestContext, body: Bytes) -> Result<Handling<'_>, Bytes> {
     let Some(fields) = ProduceFields::read(context.api_version, &body) else {
         return Err(body);
     };
@@ -97,7 +98,7 @@ pub(in crate::api) fn answer_by_hand(context: &RequestContext, body: Bytes) -> R
 }
 
 /// Runs only the parser of `answer_by_hand`, for fuzzers.
-pub(in crate::api) fn read_by_hand(version: i16, body: &Bytes) {
+pub(crate) fn read_by_hand(version: i16, body: &Bytes) {
     ProduceFields::read(version, body);
 }
 
@@ -197,7 +198,7 @@ fn end_without_response(
     match refused.chain(failed).next() {
         None => FirstStage::Nothing,
         Some(error) => {
-            tracing::info!(
+            info!(
                 client_id = context.client_id_or_empty(), correlation_id = context.correlation_id, %error,
                 "closing connection due to error during produce request with acks=0"
             );

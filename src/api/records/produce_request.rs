@@ -8,9 +8,9 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use uuid::Uuid;
 
-use crate::protocol::by_hand::MessageReader;
-use crate::protocol::messages::ProduceRequest;
-use crate::protocol::{ApiKey, StrBytes};
+use kavka_protocol::by_hand::MessageReader;
+use kavka_protocol::messages::ProduceRequest;
+use kavka_protocol::{ApiKey, StrBytes};
 
 pub(super) const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 

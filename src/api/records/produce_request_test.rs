@@ -1,9 +1,9 @@
 //! The reader by hand against the generated decoder.
 
 use super::*;
-use crate::api::request::decode;
-use crate::protocol::layout;
-use crate::protocol::test_messages::{Random, damaged};
+use crate::request::decode;
+use kavka_protocol::layout;
+use kavka_protocol::test_messages::{Random, damaged};
 
 #[test]
 fn any_body_is_read_as_the_generated_decoder_reads_it_or_is_left_to_that() {

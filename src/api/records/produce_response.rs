@@ -12,18 +12,18 @@ use uuid::Uuid;
 use super::current_leader::CurrentLeaders;
 use super::produce_request::FIRST_VERSION_WITH_TOPIC_IDS;
 use super::produce_transaction::Refusals;
-use crate::api::error_map::replica_error;
-use crate::api::reply::{EncodeError, ResponseHead};
-use crate::api::{ApiError, ErrorResponse, RequestContext, ResponseFrame};
-use crate::log::TopicPartition;
-use crate::protocol::by_hand::MessageWriter;
-use crate::protocol::messages::produce_response::{
+use crate::error_map::replica_error;
+use crate::reply::{EncodeError, ResponseHead};
+use crate::{ApiError, ErrorResponse, RequestContext, ResponseFrame};
+use kavka_log::TopicPartition;
+use kavka_protocol::by_hand::MessageWriter;
+use kavka_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, NodeEndpoint, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
 };
-use crate::protocol::messages::{BrokerId, ProduceRequest, TopicName};
-use crate::protocol::{ApiKey, ErrorCode, StrBytes};
-use crate::replica::waiting::delayed_produce::SentBatches;
-use crate::replica::{AppendResult, TopicIdPartition};
+use kavka_protocol::messages::{BrokerId, ProduceRequest, TopicName};
+use kavka_protocol::{ApiKey, ErrorCode, StrBytes};
+use kavka_replica::waiting::delayed_produce::SentBatches;
+use kavka_replica::{AppendResult, TopicIdPartition};
 
 const FIRST_VERSION_WITH_LOG_START: i16 = 5;
 /// This version adds an error message and the errors of single records (KIP-467).
@@ -218,7 +218,7 @@ fn appended(
     partition.log_start_offset = result.log_start_offset;
     if version >= FIRST_VERSION_WITH_ERROR_DETAILS {
         partition.error_message = result.error_message.map(StrBytes::from_string);
-        let to_response = |error: crate::replica::RefusedRecord| {
+        let to_response = |error: kavka_replica::RefusedRecord| {
             let mut record = BatchIndexAndErrorMessage::default();
             record.batch_index = error.batch_index;
             record.batch_index_error_message = error.message.map(StrBytes::from_string);

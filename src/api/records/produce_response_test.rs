@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::replica::ReplicaError;
+use kavka_replica::ReplicaError;
 
 fn head(version: i16) -> ResponseHead {
     ResponseHead {

@@ -1,7 +1,7 @@
 //! What `ProduceRequest.validateRecords` lets through, and what it answers to the rest.
 
 use super::*;
-use crate::record::{BatchBuilder, BatchOptions};
+use kavka_record::{BatchBuilder, BatchOptions};
 
 fn batch() -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -91,8 +91,8 @@ fn codec_without_a_name_fails_in_general_below_version_seven() {
 }
 
 fn request(transactional_id: Option<&'static str>, records: &[Vec<u8>]) -> ProduceFields {
-    use crate::protocol::messages::TransactionalId;
-    use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+    use kavka_protocol::messages::TransactionalId;
+    use kavka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
     let mut topic = TopicProduceData::default();
     for records in records {
         let records = Some(Bytes::from(records.clone()));

@@ -4,12 +4,12 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 
-use crate::api::RequestContext;
-use crate::coordinator::transaction::{ProducerIdAndEpoch, SupportedOperation, Transaction};
-use crate::log::TopicPartition;
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
-use crate::record::BatchHeader;
-use crate::replica::{TopicIdPartition, VerificationGuards};
+use crate::RequestContext;
+use kavka_coordinator::transaction::{ProducerIdAndEpoch, SupportedOperation, Transaction};
+use kavka_log::TopicPartition;
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_record::BatchHeader;
+use kavka_replica::{TopicIdPartition, VerificationGuards};
 
 /// The partitions that must not be appended to, each with its error code and message.
 pub(super) type Refusals = Vec<(TopicPartition, ErrorCode, Option<String>)>;
@@ -17,7 +17,7 @@ pub(super) type Refusals = Vec<(TopicPartition, ErrorCode, Option<String>)>;
 /// Verifies all transactional batches of a request, which must come from one producer. Returns the guards and
 /// the refused partitions. With a guard, the append proves to a partition's log that the coordinator was
 /// asked after the producer's last transaction marker.
-pub(in crate::api) async fn verify(
+pub(crate) async fn verify(
     context: &RequestContext,
     transactional_id: Option<StrBytes>,
     entries: &[(TopicIdPartition, Bytes)],

@@ -1,5 +1,5 @@
 use super::*;
-use crate::record::{BatchBuilder, BatchOptions};
+use kavka_record::{BatchBuilder, BatchOptions};
 
 fn entry(partition: i32, producer_id: i64, is_transactional: bool) -> (TopicIdPartition, Bytes) {
     let mut builder = BatchBuilder::new(BatchOptions {

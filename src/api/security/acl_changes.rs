@@ -1,9 +1,9 @@
 //! What CreateAcls and DeleteAcls share.
 
-use crate::api::{ApiError, Reply, RequestContext};
-use crate::controller::state::{ControllerResult, ControllerState, Inputs};
-use crate::protocol::ErrorCode;
-use crate::security::acl::{AclOperation, codes};
+use crate::{ApiError, Reply, RequestContext};
+use kavka_controller::state::{ControllerResult, ControllerState, Inputs};
+use kavka_protocol::ErrorCode;
+use kavka_security::acl::{AclOperation, codes};
 
 /// Each entry has the codes of a resource type, a pattern type, an operation and a permission type. Kafka
 /// fails to parse a request in which one of them is UNKNOWN, and so closes the connection.

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
-use crate::protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
-use crate::security::acl::AclOperation;
-use crate::stable_sort::CollectByInsert;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
+use kavka_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
+use kavka_security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,

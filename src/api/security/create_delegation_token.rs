@@ -8,12 +8,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use super::token_requests;
-use crate::api::pipeline::forwarding;
-use crate::api::{ApiError, ErrorResponse, ListenerScope, Principal, Reply, RequestContext};
-use crate::controller::security::delegation_tokens::TokenCreation;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::pipeline::forwarding;
+use crate::{ApiError, ErrorResponse, ListenerScope, Principal, Reply, RequestContext};
+use kavka_controller::security::delegation_tokens::TokenCreation;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

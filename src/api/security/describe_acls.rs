@@ -4,11 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
-use crate::protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::{AccessControlEntry, AclFilter, AclOperation, codes};
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
+use kavka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::{AccessControlEntry, AclFilter, AclOperation, codes};
 
 pub async fn handle(
     context: &RequestContext,

@@ -6,15 +6,15 @@
 use std::collections::HashSet;
 
 use super::token_requests;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::metadata::delegation_tokens::{DelegationToken, split_principal};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::describe_delegation_token_response::{
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_metadata::delegation_tokens::{DelegationToken, split_principal};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::describe_delegation_token_response::{
     DescribedDelegationToken, DescribedDelegationTokenRenewer,
 };
-use crate::protocol::messages::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
-use crate::security::acl::{AclOperation, ResourceType};
-use crate::security::sasl::TokenSecret;
+use kavka_protocol::messages::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
+use kavka_security::acl::{AclOperation, ResourceType};
+use kavka_security::sasl::TokenSecret;
 
 pub async fn handle(
     context: &RequestContext,

@@ -2,16 +2,16 @@
 
 use indexmap::IndexMap;
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::config::java::java_order::sort_as_java_hash_map;
-use crate::metadata::scram::ScramImage;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::describe_user_scram_credentials_response::{
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_config::java::java_order::sort_as_java_hash_map;
+use kavka_metadata::scram::ScramImage;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
-use crate::protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
-use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
-use crate::security::sasl::scram::ScramMechanism;
+use kavka_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
+use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
+use kavka_security::sasl::scram::ScramMechanism;
 
 pub async fn handle(
     context: &RequestContext,

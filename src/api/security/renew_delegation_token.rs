@@ -3,8 +3,8 @@
 //! - 2: flexible.
 
 use super::token_requests;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 
 pub async fn handle(
     context: &RequestContext,

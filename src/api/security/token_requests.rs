@@ -1,10 +1,10 @@
 //! What the requests about delegation tokens share.
 
-use crate::api::pipeline::forwarding;
-use crate::api::{ApiError, ListenerScope, Principal, Reply, RequestContext};
-use crate::config::SecurityProtocol;
-use crate::controller::state::{ControllerResult, ControllerState};
-use crate::protocol::{ErrorCode, Request};
+use crate::pipeline::forwarding;
+use crate::{ApiError, ListenerScope, Principal, Reply, RequestContext};
+use kavka_config::SecurityProtocol;
+use kavka_controller::state::{ControllerResult, ControllerState};
+use kavka_protocol::{ErrorCode, Request};
 
 /// Only a client that has authenticated, and not by a token, may deal with tokens.
 pub(super) fn check_allowed(context: &RequestContext) -> Result<(), ApiError> {

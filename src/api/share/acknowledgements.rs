@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use uuid::Uuid;
 
-use crate::api::records::current_leader::CurrentLeaders;
-use crate::api::{ApiError, RequestContext};
-use crate::metadata::MetadataImage;
-use crate::protocol::messages::GroupId;
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::replica::{PartitionKey, TopicIdPartition};
-use crate::security::acl::{AclOperation, ResourceType};
-use crate::share::{Acknowledgement, Confirmation, GroupSettings, Session};
+use crate::records::current_leader::CurrentLeaders;
+use crate::{ApiError, RequestContext};
+use kavka_metadata::MetadataImage;
+use kavka_protocol::messages::GroupId;
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_replica::{PartitionKey, TopicIdPartition};
+use kavka_security::acl::{AclOperation, ResourceType};
+use kavka_share::{Acknowledgement, Confirmation, GroupSettings, Session};
 
 /// The length is counted in UTF-16 units, as in Java.
 const MEMBER_ID_LENGTH_MAX: usize = 36;

@@ -7,16 +7,16 @@ use indexmap::IndexMap;
 use uuid::Uuid;
 
 use super::{check_share_version, error_fields};
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::share::StateAnswer;
-use crate::metadata::MetadataImage;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic;
-use crate::protocol::messages::alter_share_group_offsets_response::{
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_coordinator::share::StateAnswer;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic;
+use kavka_protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
 };
-use crate::protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
-use crate::security::acl::{AclOperation, ResourceType};
+use kavka_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 /// A topic of the request, with its error if it is refused as a whole.
 type CheckedTopic<'a> = (&'a AlterShareGroupOffsetsRequestTopic, Option<ErrorCode>);

@@ -4,11 +4,11 @@
 use uuid::Uuid;
 
 use super::{check_share_version, error_fields};
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic;
-use crate::protocol::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, TopicName};
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic;
+use kavka_protocol::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, TopicName};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

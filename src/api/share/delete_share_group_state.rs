@@ -2,10 +2,10 @@
 //! partitions (KIP-932).
 
 use super::state_operations::{self, Operations, Results, response_topics};
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::share::StateOperation;
-use crate::protocol::messages::delete_share_group_state_response::{DeleteStateResult, PartitionResult};
-use crate::protocol::messages::{DeleteShareGroupStateRequest, DeleteShareGroupStateResponse};
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_coordinator::share::StateOperation;
+use kavka_protocol::messages::delete_share_group_state_response::{DeleteStateResult, PartitionResult};
+use kavka_protocol::messages::{DeleteShareGroupStateRequest, DeleteShareGroupStateResponse};
 
 pub async fn handle(
     context: &RequestContext,

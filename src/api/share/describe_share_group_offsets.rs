@@ -4,7 +4,7 @@
 //! Kafka, a partition whose state is missing or cannot be read has the start offset -1 and no error.
 //!
 //! kavka's console adds a private tagged field to this request, to ask for a group's
-//! [records in flight](crate::common::in_flight).
+//! [records in flight](kavka_concepts::in_flight).
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
@@ -13,25 +13,25 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::{check_share_version, error_fields};
-use crate::api::pipeline::repeats::Repeats;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::futures::join_all;
-use crate::coordinator::share::{NO_OFFSET, SharePartitionKey, StateOperation};
-use crate::log::TopicPartition;
-use crate::protocol::messages::describe_share_group_offsets_request::{
+use crate::pipeline::repeats::Repeats;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_coordinator::futures::join_all;
+use kavka_coordinator::share::{NO_OFFSET, SharePartitionKey, StateOperation};
+use kavka_log::TopicPartition;
+use kavka_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup as AskedGroup, DescribeShareGroupOffsetsRequestTopic as AskedTopic,
 };
-use crate::protocol::messages::describe_share_group_offsets_response::{
+use kavka_protocol::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponseGroup as DescribedGroup,
     DescribeShareGroupOffsetsResponsePartition as DescribedPartition,
     DescribeShareGroupOffsetsResponseTopic as DescribedTopic,
 };
-use crate::protocol::messages::{
+use kavka_protocol::messages::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, GroupId, TopicName,
 };
-use crate::protocol::private_tags::IN_FLIGHT_TAG;
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::{AclOperation, ResourceType};
+use kavka_protocol::private_tags::IN_FLIGHT_TAG;
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 /// The time for reading the state of all groups of a request.
 const STATE_TIMEOUT: Duration = Duration::from_secs(20);

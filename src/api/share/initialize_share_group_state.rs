@@ -2,12 +2,12 @@
 //! share partitions (KIP-932).
 
 use super::state_operations::{self, Operations, Results, response_topics};
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::share::StateOperation;
-use crate::protocol::messages::initialize_share_group_state_response::{
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_coordinator::share::StateOperation;
+use kavka_protocol::messages::initialize_share_group_state_response::{
     InitializeStateResult, PartitionResult,
 };
-use crate::protocol::messages::{InitializeShareGroupStateRequest, InitializeShareGroupStateResponse};
+use kavka_protocol::messages::{InitializeShareGroupStateRequest, InitializeShareGroupStateResponse};
 
 pub async fn handle(
     context: &RequestContext,

@@ -17,9 +17,9 @@ pub(super) mod share_group_heartbeat;
 mod state_operations;
 pub(super) mod write_share_group_state;
 
-use crate::api::{ApiError, RequestContext};
-use crate::coordinator::share::serves_share_groups;
-use crate::protocol::{ErrorCode, StrBytes};
+use crate::{ApiError, RequestContext};
+use kavka_coordinator::share::serves_share_groups;
+use kavka_protocol::{ErrorCode, StrBytes};
 
 /// The requests of clients need `share.version` 1.
 fn check_share_version(context: &RequestContext) -> Result<(), ApiError> {

@@ -2,10 +2,10 @@
 //! and fences the former leaders (KIP-932).
 
 use super::state_operations::{self, Operations, Results, response_topics};
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::share::{StateAnswer, StateOperation};
-use crate::protocol::messages::read_share_group_state_response::{PartitionResult, ReadStateResult};
-use crate::protocol::messages::{ReadShareGroupStateRequest, ReadShareGroupStateResponse};
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_coordinator::share::{StateAnswer, StateOperation};
+use kavka_protocol::messages::read_share_group_state_response::{PartitionResult, ReadStateResult};
+use kavka_protocol::messages::{ReadShareGroupStateRequest, ReadShareGroupStateResponse};
 
 pub async fn handle(
     context: &RequestContext,

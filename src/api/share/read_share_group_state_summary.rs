@@ -4,12 +4,12 @@
 //! Version 1 adds the number of finished records, from which the lag is counted (KIP-1226).
 
 use super::state_operations::{self, Operations, Results, response_topics};
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::share::{StateAnswer, StateOperation};
-use crate::protocol::messages::read_share_group_state_summary_response::{
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_coordinator::share::{StateAnswer, StateOperation};
+use kavka_protocol::messages::read_share_group_state_summary_response::{
     PartitionResult, ReadStateSummaryResult,
 };
-use crate::protocol::messages::{ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse};
+use kavka_protocol::messages::{ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse};
 
 pub async fn handle(
     context: &RequestContext,

@@ -5,15 +5,15 @@
 use std::collections::BTreeMap;
 
 use super::acknowledgements::{Acknowledged, PendingAcknowledgements, check_member, current_leader};
-use crate::api::records::current_leader::CurrentLeaders;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::share_acknowledge_response::{
+use crate::records::current_leader::CurrentLeaders;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::share_acknowledge_response::{
     NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
 };
-use crate::protocol::messages::{BrokerId, ShareAcknowledgeRequest, ShareAcknowledgeResponse};
-use crate::replica::PartitionKey;
-use crate::share::{Acknowledgement, FINAL_EPOCH, GroupSettings, INITIAL_EPOCH};
+use kavka_protocol::messages::{BrokerId, ShareAcknowledgeRequest, ShareAcknowledgeResponse};
+use kavka_replica::PartitionKey;
+use kavka_share::{Acknowledgement, FINAL_EPOCH, GroupSettings, INITIAL_EPOCH};
 
 pub(crate) async fn handle(
     context: &RequestContext,

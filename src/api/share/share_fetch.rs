@@ -17,12 +17,12 @@ use super::acknowledgements::{
     Acknowledged, PartitionResolver, PendingAcknowledgements, check_member, current_leader,
 };
 use super::share_fetch_response::{ListedPartition, PartitionAnswer, ShareFetchBody};
-use crate::api::records::current_leader::CurrentLeaders;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext, ResponsePart};
-use crate::protocol::messages::{ShareFetchRequest, ShareFetchResponse};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::replica::PartitionKey;
-use crate::share::{
+use crate::records::current_leader::CurrentLeaders;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext, ResponsePart};
+use kavka_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_replica::PartitionKey;
+use kavka_share::{
     Acknowledgement, Delivery, FINAL_EPOCH, FetchLimits, GroupSettings, INITIAL_EPOCH, Session,
 };
 

@@ -5,10 +5,10 @@ use bytes::{BufMut, BytesMut};
 use uuid::Uuid;
 
 use super::acknowledgements::Acknowledged;
-use crate::api::ResponsePart;
-use crate::api::records::current_leader::LeaderEndpoint;
-use crate::protocol::ErrorCode;
-use crate::share::{Delivery, RecordsPart};
+use crate::ResponsePart;
+use crate::records::current_leader::LeaderEndpoint;
+use kavka_protocol::ErrorCode;
+use kavka_share::{Delivery, RecordsPart};
 
 /// A guess at the bytes of one partition without its records, and at those of the top-level fields.
 const ESTIMATED_BYTES: usize = 64;

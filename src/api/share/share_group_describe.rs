@@ -1,11 +1,11 @@
 //! ShareGroupDescribe (key 77), version 1: returns the state and members of share groups (KIP-932).
 
 use super::check_share_version;
-use crate::api::groups::describing::{Description, common_description_methods, describe};
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::share_group_describe_response::DescribedGroup;
-use crate::protocol::messages::{GroupId, ShareGroupDescribeRequest, ShareGroupDescribeResponse};
-use crate::protocol::{ErrorCode, StrBytes};
+use crate::groups::describing::{Description, common_description_methods, describe};
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::messages::share_group_describe_response::DescribedGroup;
+use kavka_protocol::messages::{GroupId, ShareGroupDescribeRequest, ShareGroupDescribeResponse};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 pub async fn handle(
     context: &RequestContext,

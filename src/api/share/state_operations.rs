@@ -4,11 +4,11 @@
 use indexmap::IndexMap;
 use uuid::Uuid;
 
-use crate::api::{ApiError, RequestContext};
-use crate::coordinator::futures::join_all;
-use crate::coordinator::share::{SharePartitionKey, StateAnswer, StateOperation};
-use crate::protocol::StrBytes;
-use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
+use crate::{ApiError, RequestContext};
+use kavka_coordinator::futures::join_all;
+use kavka_coordinator::share::{SharePartitionKey, StateAnswer, StateOperation};
+use kavka_protocol::StrBytes;
+use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 /// The operations by topic id and partition.
 pub(super) type Operations = Vec<(Uuid, Vec<(i32, StateOperation)>)>;
@@ -22,7 +22,7 @@ macro_rules! response_topics {
     ($results:expr, $topic:ty, $partition:ty $(, $with_answer:ident)?) => {
         Vec::from_iter($results.into_iter().map(|(topic_id, partitions)| {
             let partitions = partitions.into_iter().map(|(index, result)| {
-                let (error_code, message) = $crate::api::share::error_fields(&result);
+                let (error_code, message) = $crate::share::error_fields(&result);
                 let partition = <$partition>::default()
                     .with_partition(index)
                     .with_error_code(error_code)

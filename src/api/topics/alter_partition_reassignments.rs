@@ -2,13 +2,13 @@
 //!
 //! - 1: the client can forbid a change of the replication factor (KIP-860).
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::StrBytes;
-use crate::protocol::messages::alter_partition_reassignments_response::{
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::StrBytes;
+use kavka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
-use crate::protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
-use crate::security::acl::AclOperation;
+use kavka_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
+use kavka_security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,

@@ -8,16 +8,17 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext, error_map};
-use crate::io::threads;
-use crate::log::{LogManager, TopicPartition};
-use crate::protocol::messages::alter_replica_log_dirs_response::{
+use crate::{ApiError, ErrorResponse, Reply, RequestContext, error_map};
+use kavka_io::threads;
+use kavka_log::{LogManager, TopicPartition};
+use kavka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
-use crate::protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, TopicName};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::replica::{AlterLogDirError, ReplicaManager};
-use crate::security::acl::AclOperation;
+use kavka_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, TopicName};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_replica::{AlterLogDirError, ReplicaManager};
+use kavka_security::acl::AclOperation;
+use kavka_telemetry::warn;
 
 pub async fn handle(
     context: &RequestContext,
@@ -44,7 +45,7 @@ fn start_move(replicas: &ReplicaManager, topic_partition: &TopicPartition, dir: 
     // If the topic's name is too long for a move, that error takes precedence over a cordoned directory.
     let is_name_short_enough = LogManager::can_be_moved(topic_partition);
     if is_name_short_enough && is_cordoned(replicas.log_manager(), dir) {
-        tracing::warn!(partition = %topic_partition, dir = %dir.display(), "a move to a cordoned log directory is refused");
+        warn!(partition = %topic_partition, dir = %dir.display(), "a move to a cordoned log directory is refused");
         return ErrorCode::InvalidReplicaAssignment;
     }
     let Err(error) = replicas.alter_replica_log_dir(topic_partition, dir) else {
@@ -52,7 +53,7 @@ fn start_move(replicas: &ReplicaManager, topic_partition: &TopicPartition, dir: 
     };
     // Tools name the directory before they assign the replica, so a missing replica is worth no warning.
     if !matches!(error, AlterLogDirError::ReplicaNotAvailable { .. }) {
-        tracing::warn!(partition = %topic_partition, dir = %dir.display(), %error, "unable to alter log dirs");
+        warn!(partition = %topic_partition, dir = %dir.display(), %error, "unable to alter log dirs");
     }
     code_of(&error)
 }

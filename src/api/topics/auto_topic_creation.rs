@@ -6,19 +6,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::pipeline::forwarding;
-pub use crate::api::topics_in_creation::AutoTopicCreation;
-use crate::api::{ApiError, Broker, RequestContext};
-use crate::client::MISSING_PERMISSION_ADVICE;
-use crate::common::failed_creation::FailedCreation;
-use crate::config::KafkaConfig;
-use crate::protocol::internal_topics::{
+use crate::pipeline::forwarding;
+pub use crate::topics_in_creation::AutoTopicCreation;
+use crate::{ApiError, Broker, RequestContext};
+use kavka_client::MISSING_PERMISSION_ADVICE;
+use kavka_concepts::failed_creation::FailedCreation;
+use kavka_config::KafkaConfig;
+use kavka_protocol::internal_topics::{
     GROUP_METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
     is_internal,
 };
-use crate::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use crate::protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
-use crate::protocol::{ErrorCode, StrBytes};
+use kavka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kavka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_telemetry::warn;
 
 /// Every KRaft controller serves this version.
 const CREATE_TOPICS_VERSION: i16 = 7;
@@ -52,7 +53,7 @@ pub fn create(context: &RequestContext, names: Vec<String>) {
 /// Like [`create`], for the internal topics of a streams group, which come with their own settings. A topic
 /// that has failed is not tried again for `failure_pause_ms`. Returns the topics in such a pause, each with
 /// the reason.
-pub(in crate::api) fn create_whole(
+pub(crate) fn create_whole(
     context: &RequestContext,
     topics: Vec<CreatableTopic>,
     failure_pause_ms: i64,
@@ -169,7 +170,7 @@ fn warn_of_failure(topic: &str, error: &ApiError, is_of_streams_group: bool) {
         ErrorCode::TopicAuthorizationFailed if is_internal(topic) => format!(" {MISSING_PERMISSION_ADVICE}"),
         _ => String::new(),
     };
-    tracing::warn!("Topic {topic} cannot be created, so its clients wait. {error}{advice}");
+    warn!("Topic {topic} cannot be created, so its clients wait. {error}{advice}");
 }
 
 /// Keeps the failure of an internal topic for the broker's report of its troubles. A success removes the

@@ -1,9 +1,9 @@
 //! Shows the cluster as a client of one listener sees it (Kafka's `KRaftMetadataCache`). A broker that lacks
 //! this listener counts as offline.
 
-use crate::metadata::{BrokerRegistration, Endpoint, MetadataImage, PartitionRegistration};
-use crate::protocol::StrBytes;
-use crate::protocol::messages::BrokerId;
+use kavka_metadata::{BrokerRegistration, Endpoint, MetadataImage, PartitionRegistration};
+use kavka_protocol::StrBytes;
+use kavka_protocol::messages::BrokerId;
 
 #[derive(Clone, Copy)]
 pub struct ClusterView<'a> {

@@ -1,11 +1,11 @@
 //! CreatePartitions (key 37), versions 0-3: the active controller adds partitions to topics.
 
-use crate::api::pipeline::repeats::duplicates;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
-use crate::protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::pipeline::repeats::duplicates;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
+use kavka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

@@ -2,13 +2,13 @@
 //!
 //! Version 4 lets -1 ask for the defaults (KIP-464), 5 returns the configs (KIP-525), and 7 the topic ids.
 
-use crate::api::pipeline::repeats::duplicates;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::create_topics_response::CreatableTopicResult;
-use crate::protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::raft::metadata_topic_name;
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::pipeline::repeats::duplicates;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::messages::create_topics_response::CreatableTopicResult;
+use kavka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_raft::metadata_topic_name;
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

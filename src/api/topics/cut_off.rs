@@ -10,17 +10,17 @@
 
 use std::time::Duration;
 
-use crate::api::RequestContext;
-use crate::log::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
+use crate::RequestContext;
+use kavka_log::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 
 /// True if another broker may soon coordinate this group, or does already: no controller has responded for
 /// half a session timeout, and a follower that could be elected has not fetched for a quarter of one.
 ///
 /// A quorum that is merely down elects nobody. Then the other replicas go on fetching from this broker, and
 /// it goes on serving offsets, as in Kafka.
-pub(in crate::api) fn may_have_lost_group(context: &RequestContext, group_id: &str) -> bool {
+pub(crate) fn may_have_lost_group(context: &RequestContext, group_id: &str) -> bool {
     let broker = &context.broker;
     let session_ms = i64::from(broker.config.broker_session_timeout_ms);
     if broker.controller_channel.silence() <= Duration::from_millis(session_ms.unsigned_abs()) / 2 {
@@ -38,7 +38,7 @@ pub(in crate::api) fn may_have_lost_group(context: &RequestContext, group_id: &s
 /// Returns the error that the producer gets in place of its coordinator's `error`. If no controller has
 /// responded for a whole session timeout, an error that means "try here again" becomes one that makes it look
 /// for its coordinator.
-pub(in crate::api) fn redirect(context: &RequestContext, error: ErrorCode) -> ErrorCode {
+pub(crate) fn redirect(context: &RequestContext, error: ErrorCode) -> ErrorCode {
     let broker = &context.broker;
     let session = Duration::from_millis(broker.config.broker_session_timeout_ms.unsigned_abs().into());
     after_silence(error, broker.controller_channel.silence(), session)

@@ -6,16 +6,16 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::io::threads;
-use crate::log::{LogDirDescription, TopicPartition};
-use crate::protocol::messages::TopicName;
-use crate::protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
-use crate::protocol::messages::describe_log_dirs_response::{
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_io::threads;
+use kavka_log::{LogDirDescription, TopicPartition};
+use kavka_protocol::messages::TopicName;
+use kavka_protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
+use kavka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::AclOperation;
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::AclOperation;
 
 const UNKNOWN_BYTES: i64 = -1;
 

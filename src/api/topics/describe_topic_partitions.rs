@@ -6,19 +6,19 @@
 use std::collections::BTreeSet;
 
 use super::cluster_view::{ClusterView, broker_ids};
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::controller::topic_admin::topic_name;
-use crate::metadata::{NO_LEADER, PartitionRegistration, TopicImage};
-use crate::protocol::internal_topics::is_internal;
-use crate::protocol::messages::describe_topic_partitions_request::Cursor as RequestCursor;
-use crate::protocol::messages::describe_topic_partitions_response::{
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_controller::topic_admin::topic_name;
+use kavka_metadata::{NO_LEADER, PartitionRegistration, TopicImage};
+use kavka_protocol::internal_topics::is_internal;
+use kavka_protocol::messages::describe_topic_partitions_request::Cursor as RequestCursor;
+use kavka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
-use crate::protocol::messages::{
+use kavka_protocol::messages::{
     BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
 };
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::{AclOperation, ResourceType};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

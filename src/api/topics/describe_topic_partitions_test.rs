@@ -1,7 +1,7 @@
 use super::*;
-use crate::api::test_support::{LISTENER, broker, image, text, topic};
-use crate::metadata::MetadataImage;
-use crate::protocol::messages::describe_topic_partitions_request::TopicRequest;
+use crate::test_support::{LISTENER, broker, image, text, topic};
+use kavka_metadata::MetadataImage;
+use kavka_protocol::messages::describe_topic_partitions_request::TopicRequest;
 
 fn cluster() -> MetadataImage {
     let mut records = vec![broker(1, LISTENER, false)];

@@ -2,11 +2,11 @@
 //!
 //! - 1: unclean elections and a top-level error (KIP-460). 2: flexible encoding.
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::StrBytes;
-use crate::protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
-use crate::protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
-use crate::security::acl::AclOperation;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::StrBytes;
+use kavka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
+use kavka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
+use kavka_security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,

@@ -1,12 +1,12 @@
 //! ListPartitionReassignments (key 46), version 0: lists the moves of replicas in progress (KIP-455).
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::StrBytes;
-use crate::protocol::messages::list_partition_reassignments_response::{
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::StrBytes;
+use kavka_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
-use crate::protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
-use crate::security::acl::AclOperation;
+use kavka_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
+use kavka_security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,

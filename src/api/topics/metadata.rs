@@ -12,17 +12,17 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::cluster_view::{BrokerNode, ClusterView, broker_ids};
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::controller::topic_admin::topic_name;
-use crate::metadata::{PartitionRegistration, TopicImage};
-use crate::protocol::internal_topics::is_internal;
-use crate::protocol::messages::metadata_response::{
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_controller::topic_admin::topic_name;
+use kavka_metadata::{PartitionRegistration, TopicImage};
+use kavka_protocol::internal_topics::is_internal;
+use kavka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use crate::protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::{AclOperation, ResourceType};
-use crate::stable_sort::CollectByInsert;
+use kavka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 const NO_ID: i32 = -1;
 

@@ -1,7 +1,7 @@
 use super::*;
-use crate::api::test_support::{LISTENER, broker as registered, image, text, topic, topic_id};
-use crate::metadata::MetadataImage;
-use crate::protocol::messages::metadata_request::MetadataRequestTopic;
+use crate::test_support::{LISTENER, broker as registered, image, text, topic, topic_id};
+use kavka_metadata::MetadataImage;
+use kavka_protocol::messages::metadata_request::MetadataRequestTopic;
 
 fn view(image: &MetadataImage) -> ClusterView<'_> {
     ClusterView {

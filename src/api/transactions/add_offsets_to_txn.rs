@@ -4,14 +4,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::api::topics::cut_off;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::transaction::{Transaction, TransactionVersion};
-use crate::log::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
-use crate::protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::topics::cut_off;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_coordinator::transaction::{Transaction, TransactionVersion};
+use kavka_log::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
+use kavka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

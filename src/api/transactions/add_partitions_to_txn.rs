@@ -11,23 +11,23 @@ use std::collections::{BTreeSet, HashMap};
 
 use indexmap::{IndexMap, IndexSet};
 
-use crate::api::topics::cut_off;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::futures::join_all;
-use crate::coordinator::transaction::{Transaction, TransactionVersion};
-use crate::log::TopicPartition;
-use crate::metadata::MetadataImage;
-use crate::protocol::internal_topics;
-use crate::protocol::messages::add_partitions_to_txn_request::{
+use crate::topics::cut_off;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_coordinator::futures::join_all;
+use kavka_coordinator::transaction::{Transaction, TransactionVersion};
+use kavka_log::TopicPartition;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::internal_topics;
+use kavka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
-use crate::protocol::messages::add_partitions_to_txn_response::{
+use kavka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
-use crate::protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TopicName};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::{AclOperation, ResourceType};
-use crate::stable_sort::CollectByInsert;
+use kavka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TopicName};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 const FIRST_BROKER_VERSION: i16 = 4;
 

@@ -2,9 +2,9 @@
 //!
 //! Ids that the broker does not use are lost. They are never given out again.
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
-use crate::security::acl::AclOperation;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
+use kavka_security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,

@@ -2,15 +2,15 @@
 
 use std::collections::HashSet;
 
-use crate::api::pipeline::repeats::Repeats;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::transaction::{TransactionMetadata, by_topic};
-use crate::protocol::messages::describe_transactions_response::{TopicData, TransactionState};
-use crate::protocol::messages::{
+use crate::pipeline::repeats::Repeats;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_coordinator::transaction::{TransactionMetadata, by_topic};
+use kavka_protocol::messages::describe_transactions_response::{TopicData, TransactionState};
+use kavka_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TopicName, TransactionalId,
 };
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::{AclOperation, ResourceType};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

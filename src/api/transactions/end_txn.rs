@@ -5,12 +5,12 @@
 //!
 //! The response is sent once the decision is committed. The markers are written afterwards.
 
-use crate::api::topics::cut_off;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::transaction::{Transaction, TransactionVersion};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::topics::cut_off;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_coordinator::transaction::{Transaction, TransactionVersion};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 const FIRST_VERSION_RAISING_EPOCH: i16 = 5;
 

@@ -6,12 +6,12 @@
 //!
 //! For a transactional id, the coordinator aborts any open transaction and raises the epoch.
 
-use crate::api::topics::cut_off;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::transaction::ProducerIdAndEpoch;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::topics::cut_off;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_coordinator::transaction::ProducerIdAndEpoch;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 const NO_PRODUCER_ID: i64 = -1;
 const NO_PRODUCER_EPOCH: i16 = -1;

@@ -5,15 +5,15 @@
 
 use std::collections::HashSet;
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::group::subscription_regex::SubscriptionRegex;
-use crate::coordinator::transaction::{TransactionMetadata, TransactionState};
-use crate::protocol::messages::list_transactions_response::TransactionState as ListedTransaction;
-use crate::protocol::messages::{
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_coordinator::group::subscription_regex::SubscriptionRegex;
+use kavka_coordinator::transaction::{TransactionMetadata, TransactionState};
+use kavka_protocol::messages::list_transactions_response::TransactionState as ListedTransaction;
+use kavka_protocol::messages::{
     ListTransactionsRequest, ListTransactionsResponse, ProducerId, TransactionalId,
 };
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::{AclOperation, ResourceType};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,

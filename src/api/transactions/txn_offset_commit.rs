@@ -3,18 +3,18 @@
 //! - Version 2 adds the leader epoch, 3 the member and its generation (KIP-447), and 4 TRANSACTION_ABORTABLE.
 //! - Version 5 itself adds the group's partition to the transaction (KIP-890), and 6 names topics by id.
 
-use crate::api::groups::committed_topics::{CommitResults, CommitTopic};
-use crate::api::topics::cut_off;
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::runtime::coordinator_error;
-use crate::coordinator::transaction::{SupportedOperation, Transaction};
-use crate::log::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
-use crate::protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponseTopic;
-use crate::protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
-use crate::record::NO_SEQUENCE;
-use crate::security::acl::{AclOperation, ResourceType};
+use crate::groups::committed_topics::{CommitResults, CommitTopic};
+use crate::topics::cut_off;
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_coordinator::runtime::coordinator_error;
+use kavka_coordinator::transaction::{SupportedOperation, Transaction};
+use kavka_log::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
+use kavka_protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponseTopic;
+use kavka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use kavka_record::NO_SEQUENCE;
+use kavka_security::acl::{AclOperation, ResourceType};
 
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 6;
 /// An older producer gets ILLEGAL_GENERATION in place of STALE_MEMBER_EPOCH or GROUP_ID_NOT_FOUND.

@@ -7,17 +7,17 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::futures::join_all;
-use crate::coordinator::runtime::{ProducerIdAndEpoch, TransactionEnd};
-use crate::log::TopicPartition;
-use crate::protocol::messages::write_txn_markers_request::WritableTxnMarker;
-use crate::protocol::messages::write_txn_markers_response::{
+use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_coordinator::futures::join_all;
+use kavka_coordinator::runtime::{ProducerIdAndEpoch, TransactionEnd};
+use kavka_log::TopicPartition;
+use kavka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
+use kavka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
-use crate::protocol::messages::{ProducerId, TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::security::acl::AclOperation;
+use kavka_protocol::messages::{ProducerId, TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,

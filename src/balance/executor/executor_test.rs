@@ -3,10 +3,10 @@ use std::cell::{Cell, RefCell};
 use futures_util::FutureExt;
 
 use super::*;
-use crate::balance::layout::{PartitionLayout, Replica};
-use crate::balance::planner::{Wishes, plan};
-use crate::balance::test_support::{GIB, partition, roomy_brokers};
-use crate::tools::shell::ToolError;
+use crate::layout::{PartitionLayout, Replica};
+use crate::planner::{Wishes, plan};
+use crate::test_support::{GIB, partition, roomy_brokers};
+use kavka_tools::shell::ToolError;
 
 const THROTTLED: Pace = Pace {
     moves_per_broker: 2,

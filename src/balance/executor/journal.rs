@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::balance::layout::Layout;
-use crate::common::TopicPartition;
+use crate::layout::Layout;
+use kavka_concepts::TopicPartition;
 
 const VERSION: u64 = 1;
 

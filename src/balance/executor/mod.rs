@@ -26,9 +26,10 @@ use throttle::Needs;
 
 use super::layout::{Drain, Layout};
 use super::planner::Change;
-use crate::common::TopicPartition;
-use crate::stable_sort::CollectByInsert;
-use crate::tools::shell::ToolResult;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::TopicPartition;
+use kavka_tools::fail;
+use kavka_tools::shell::ToolResult;
 
 /// The controller refuses a request that makes too many records.
 const PARTITIONS_PER_REQUEST: usize = 1000;

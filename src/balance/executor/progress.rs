@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::time::Duration;
 
-use crate::balance::layout::{Layout, PartitionLayout};
-use crate::balance::planner::Change;
-use crate::common::TopicPartition;
-use crate::tools::shell::units::{bytes, duration, listed};
+use crate::layout::{Layout, PartitionLayout};
+use crate::planner::Change;
+use kavka_concepts::TopicPartition;
+use kavka_tools::shell::units::{bytes, duration, listed};
 
 /// The rate is averaged over this time, because a throttle lets bytes through in bursts. They can be a
 /// broker's whole quota window apart, which is 11 s by default.
@@ -193,7 +193,7 @@ impl fmt::Display for Progress {
 #[cfg(test)]
 mod progress_test {
     use super::*;
-    use crate::balance::layout::Replica;
+    use crate::layout::Replica;
 
     fn rate_at(meter: &mut Meter, second: u64, copied_bytes: u64) -> u64 {
         let replica = |broker| Replica {

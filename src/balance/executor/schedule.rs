@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::journal::Journal;
 use super::{PARTITIONS_PER_REQUEST, Refusals};
-use crate::balance::layout::{BRIM_PERCENT, Drain, Layout, PartitionLayout};
-use crate::balance::planner::{Change, Place};
-use crate::common::TopicPartition;
-use crate::stable_sort::CollectByInsert;
+use crate::layout::{BRIM_PERCENT, Drain, Layout, PartitionLayout};
+use crate::planner::{Change, Place};
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::TopicPartition;
 
 /// A move of fewer bytes is small: it is over before the next look at the cluster.
 const SMALL_BYTES: u64 = 1 << 20;

@@ -9,11 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::journal::{Journal, Key, Owner, Stake};
-use crate::balance::layout::Layout;
-use crate::cluster_client::admin::configs::{
+use crate::layout::Layout;
+use kavka_cluster_client::admin::configs::{
     FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, LOG_DIR_RATE,
 };
-use crate::stable_sort::CollectByInsert;
+use kavka_collections::stable_sort::CollectByInsert;
 
 const RATES: [&str; 3] = [LEADER_RATE, FOLLOWER_RATE, LOG_DIR_RATE];
 

@@ -15,8 +15,8 @@ use std::collections::BTreeSet;
 use super::Goal;
 use super::state::{Obstacle, Spot, State};
 use super::swaps::{GAINS_IN_SIZE, Strictness, TOLERANCE_PERCENT};
-use crate::balance::layout::FILL_PERCENT;
-use crate::stable_sort::StableSort;
+use crate::layout::FILL_PERCENT;
+use kavka_collections::stable_sort::StableSort;
 
 /// A disk that is this close to its share is even, however small the share is. If the user's
 /// `min_difference_bytes` is smaller, that applies instead.

@@ -33,19 +33,19 @@ use state::State;
 use swaps::Strictness;
 
 use super::layout::{Drain, Layout};
-use crate::common::TopicPartition;
+use kavka_concepts::TopicPartition;
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Wishes {
+pub struct Wishes {
     /// A drain copies only what it has to. Without one, any replica may move.
-    pub(crate) drain: Drain,
+    pub drain: Drain,
     /// A broker whose bytes are this close to the mean is even, however small the mean is.
-    pub(crate) min_difference_bytes: u64,
+    pub min_difference_bytes: u64,
 }
 
 /// In the order of their rank.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Goal {
+pub enum Goal {
     Drain,
     Racks,
     DiskSpace,
@@ -57,53 +57,53 @@ pub(crate) enum Goal {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Plan {
-    pub(crate) changes: Vec<Change>,
-    pub(crate) unmet: Vec<Unmet>,
+pub struct Plan {
+    pub changes: Vec<Change>,
+    pub unmet: Vec<Unmet>,
     /// For each broker of the layout, its load before and after.
-    pub(crate) loads: Vec<[Load; 2]>,
+    pub loads: Vec<[Load; 2]>,
     /// For each broker of the layout and each of its disks, the bytes of replicas before and after.
     pub(crate) disk_bytes: Vec<Vec<[u64; 2]>>,
     /// Why the drain can never finish with these brokers.
-    pub(crate) refusal: Option<String>,
+    pub refusal: Option<String>,
 }
 
 /// All that happens to one partition. Without moves, it only gets another preferred leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Change {
-    pub(crate) partition: TopicPartition,
-    pub(crate) bytes: u64,
-    pub(crate) before: Vec<i32>,
-    pub(crate) after: Vec<i32>,
+pub struct Change {
+    pub partition: TopicPartition,
+    pub bytes: u64,
+    pub before: Vec<i32>,
+    pub after: Vec<i32>,
     pub(crate) moves: Vec<Move>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Move {
-    pub(crate) from: Place,
-    pub(crate) to: Place,
-    pub(crate) reason: Goal,
+pub struct Move {
+    pub from: Place,
+    pub to: Place,
+    pub reason: Goal,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
-    pub(crate) broker: i32,
+pub struct Place {
+    pub broker: i32,
     /// It is named only if the broker has several.
-    pub(crate) log_dir: Option<String>,
+    pub log_dir: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Unmet {
+pub struct Unmet {
     pub(crate) goal: Goal,
-    pub(crate) explanation: String,
+    pub explanation: String,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Load {
-    pub(crate) replicas: usize,
-    pub(crate) leaders: usize,
-    pub(crate) bytes: u64,
-    pub(crate) fullest_disk_percent: Option<u64>,
+pub struct Load {
+    pub replicas: usize,
+    pub leaders: usize,
+    pub bytes: u64,
+    pub fullest_disk_percent: Option<u64>,
 }
 
 impl Goal {
@@ -132,7 +132,7 @@ pub(crate) fn plan(layout: &Layout, wishes: &Wishes) -> Plan {
 }
 
 /// Gives up, and returns no plan, once `has_time` is false. From then on it must stay false.
-pub(crate) fn plan_while(layout: &Layout, wishes: &Wishes, has_time: &dyn Fn() -> bool) -> Option<Plan> {
+pub fn plan_while(layout: &Layout, wishes: &Wishes, has_time: &dyn Fn() -> bool) -> Option<Plan> {
     let mut state = State::new(layout, wishes);
     state.has_time = has_time;
     let (before, disks_before) = (state.loads(), state.disk_bytes());

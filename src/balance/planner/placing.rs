@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 
 use super::Goal;
 use super::state::{Slot, Spot, State};
-use crate::balance::layout::{BRIM_PERCENT, FILL_PERCENT, FULL_PERCENT};
-use crate::stable_sort::{CollectByInsert, StableSort};
+use crate::layout::{BRIM_PERCENT, FILL_PERCENT, FULL_PERCENT};
+use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 
 // The least that a partition must gain in racks by a move.
 const ONE_MORE_RACK: i32 = 1;

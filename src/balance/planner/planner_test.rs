@@ -3,8 +3,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use fastrand::Rng;
 
 use super::*;
-use crate::balance::layout::{BRIM_PERCENT, Broker, FILL_PERCENT, FULL_PERCENT, PartitionLayout, Replica};
-use crate::balance::test_support::{GIB, applied, broker, disk_at, partition, roomy_brokers};
+use crate::layout::{BRIM_PERCENT, Broker, FILL_PERCENT, FULL_PERCENT, PartitionLayout, Replica};
+use crate::test_support::{GIB, applied, broker, disk_at, partition, roomy_brokers};
 
 const SEEDS: u64 = 400;
 

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::{Change, Goal, Load, Move, Place, Wishes};
-use crate::balance::layout::{Disk, FILL_PERCENT, Layout, PartitionLayout, Replica};
+use crate::layout::{Disk, FILL_PERCENT, Layout, PartitionLayout, Replica};
 
 /// A topic with at most this many partitions has no `topic_counts`. Its replicas are counted when needed.
 const SMALL_TOPIC_PARTITIONS: usize = 8;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Goal;
 use super::state::{Obstacle, Spot, State};
-use crate::stable_sort::StableSort;
+use kavka_collections::stable_sort::StableSort;
 
 pub(super) const TOLERANCE_PERCENT: u64 = 10;
 /// To be worth its copying, a swap must gain the larger replica's size divided by this.

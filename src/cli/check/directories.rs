@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use rustix::fs::Access;
 
 use super::report::{Report, Subject, some_of};
-use crate::config::KafkaConfig;
-use crate::io::disk::{Disk, SystemDisk};
-use crate::log::meta_properties::{META_PROPERTIES_NAME, MetaPropertiesEnsemble};
-use crate::log::{Folder, FolderKind};
+use kavka_config::KafkaConfig;
+use kavka_io::disk::{Disk, SystemDisk};
+use kavka_log::meta_properties::{META_PROPERTIES_NAME, MetaPropertiesEnsemble};
+use kavka_log::{Folder, FolderKind};
 
 /// Every message format has its magic byte at this position of a batch.
 const MAGIC_POSITION: usize = 16;

@@ -31,11 +31,11 @@ use self::settings::SettingsInForce;
 use self::survey::Survey;
 use super::basic_command::BasicCommand;
 use super::{CliError, command_config, print, start};
-use crate::client::{Address, Connector};
-use crate::config::{KafkaConfig, properties};
-use crate::remote::store::SegmentStore;
-use crate::tools::shell::Flags;
-use crate::tools::shell::flags::{file, value};
+use kavka_client::{Address, Connector};
+use kavka_config::{KafkaConfig, properties};
+use kavka_remote::store::SegmentStore;
+use kavka_tools::shell::Flags;
+use kavka_tools::shell::flags::{file, value};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use super::report::{Report, Subject};
 use super::settings::report_plug_in;
-use crate::config::providers::{self, ConfigProviders};
-use crate::config::{ConfigError, KafkaConfig, ListenerSettings, describe, secrets, support, value};
-use crate::security::sasl::oauthbearer;
-use crate::security::tls;
+use kavka_config::providers::{self, ConfigProviders};
+use kavka_config::{ConfigError, KafkaConfig, ListenerSettings, describe, secrets, support, value};
+use kavka_security::sasl::oauthbearer;
+use kavka_security::tls;
 
 /// This text takes the place of each variable, such as `${provider:path:key}`.
 const STAND_IN: &str = "unseen";

@@ -1,7 +1,7 @@
 //! Judges whether the other replicas can do without a node, and whether a node has caught up with them.
 
 use super::report::{Report, Subject, some_of};
-use crate::cluster_client::admin::replica_sets::ReplicaSet;
+use kavka_cluster_client::admin::replica_sets::ReplicaSet;
 
 /// A set is the replicas of a partition, or the voters of the quorum. It `needs` a node if too few would be
 /// in sync without it now, and it `has_spare` if it could do without one once all are in sync.

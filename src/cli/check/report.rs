@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use crate::stable_sort::StableSort;
+use kavka_collections::stable_sort::StableSort;
 
 /// How many names a finding lists before it only counts the others.
 const NAMES_MAX: usize = 8;

@@ -3,9 +3,9 @@
 //! Kafka's protocol does not tell which versions clients use. Only a broker's metrics do.
 
 use super::report::{Report, Subject, some_of};
-use crate::api::table;
-use crate::protocol::ApiKey;
-use crate::protocol::messages::api_versions_response::ApiVersion;
+use kavka_api::table;
+use kavka_protocol::ApiKey;
+use kavka_protocol::messages::api_versions_response::ApiVersion;
 
 /// Checks the versions that the running Apache Kafka broker offers. If the operator has passed its metrics
 /// (`has_metrics`), `check_counted` tells what is really used, so mere possibilities are not reported.

@@ -6,12 +6,12 @@ use std::path::Path;
 use super::report::{Report, Subject, some_of};
 use super::settings::SettingsInForce;
 use super::survey::TIMEOUT;
-use crate::client::{Address, ClientError, Connector};
-use crate::config::KafkaConfig;
-use crate::config::listeners::resolve_advertised;
-use crate::network::host_name::canonical_host_name;
-use crate::protocol::messages::ApiVersionsRequest;
-use crate::server::security;
+use kavka_client::{Address, ClientError, Connector};
+use kavka_config::KafkaConfig;
+use kavka_config::listeners::resolve_advertised;
+use kavka_network::host_name::canonical_host_name;
+use kavka_protocol::messages::ApiVersionsRequest;
+use kavka_server::security;
 
 /// Opens the stores and logins as a start would. `in_force.config` is the file together with the dynamic
 /// configs. `in_force.hidden` names the dynamic configs whose values the broker hides as possible passwords.

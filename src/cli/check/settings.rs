@@ -5,15 +5,15 @@
 use std::collections::BTreeMap;
 
 use super::report::{Report, Subject, some_of};
-use crate::cli::strimzi::plug_ins;
-use crate::config::authorizer_config::STANDARD_AUTHORIZER;
-use crate::config::describe::ConfigSource;
-use crate::config::group_config::built_in_assignor;
-use crate::config::{KafkaConfig, dynamic_config, providers, support, value};
-use crate::protocol::messages::describe_configs_response::{
+use crate::strimzi::plug_ins;
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka_config::describe::ConfigSource;
+use kavka_config::group_config::built_in_assignor;
+use kavka_config::{KafkaConfig, dynamic_config, providers, support, value};
+use kavka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsSynonym,
 };
-use crate::replica::RACK_AWARE_SELECTOR;
+use kavka_replica::RACK_AWARE_SELECTOR;
 
 const DELETE_DYNAMIC: &str =
     "Delete it with `kafka-configs.sh --alter --entity-type brokers --delete-config`.";

@@ -9,25 +9,25 @@ use super::POLL_INTERVAL;
 use super::replication::ReplicaSets;
 use super::topics::{SettingsByTopic, TopicSettings};
 use super::usage::Usage;
-use crate::cli::CliError;
-use crate::client::{Address, ClientError, Connector};
-use crate::cluster_client::admin::configs::ConfigEntry;
-use crate::cluster_client::admin::replica_sets::{MIN_ISR, ReplicaSet};
-use crate::cluster_client::{ClientSettings, Cluster, ClusterError, ClusterResult, Metadata, Route};
-use crate::config::KafkaConfig;
-use crate::config::describe::ConfigSource;
-use crate::metadata::ConfigResource;
-use crate::protocol::messages::api_versions_response::ApiVersion;
-use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::protocol::messages::list_groups_response::ListedGroup;
-use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::protocol::messages::{
+use crate::CliError;
+use kavka_client::{Address, ClientError, Connector};
+use kavka_cluster_client::admin::configs::ConfigEntry;
+use kavka_cluster_client::admin::replica_sets::{MIN_ISR, ReplicaSet};
+use kavka_cluster_client::{ClientSettings, Cluster, ClusterError, ClusterResult, Metadata, Route};
+use kavka_config::KafkaConfig;
+use kavka_config::describe::ConfigSource;
+use kavka_metadata::ConfigResource;
+use kavka_protocol::messages::api_versions_response::ApiVersion;
+use kavka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kavka_protocol::messages::list_groups_response::ListedGroup;
+use kavka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kavka_protocol::messages::{
     ApiVersionsResponse, BrokerId, DescribeAclsRequest, DescribeClientQuotasRequest,
     DescribeUserScramCredentialsRequest, FetchRequest, ListConfigResourcesRequest, ListGroupsRequest,
     ListGroupsResponse, ListOffsetsRequest, TopicName,
 };
-use crate::protocol::special_timestamps::EARLIEST;
-use crate::protocol::{ErrorCode, Request, StrBytes};
+use kavka_protocol::special_timestamps::EARLIEST;
+use kavka_protocol::{ErrorCode, Request, StrBytes};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
 

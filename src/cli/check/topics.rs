@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::report::{Report, Subject, some_of};
-use crate::config::{ConfigDefinition, value};
+use kavka_config::{ConfigDefinition, value};
 
 pub(super) struct TopicSettings {
     pub min_isr: usize,

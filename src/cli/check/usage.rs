@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use super::report::{Report, Subject, some_of};
-use crate::config::{KafkaConfig, authorizer_config};
-use crate::metadata::metadata_version::{GROUP_VERSION, MetadataVersion};
-use crate::protocol::messages::list_groups_response::ListedGroup;
-use crate::server::cluster_checks::unserved_features;
+use kavka_config::{KafkaConfig, authorizer_config};
+use kavka_metadata::metadata_version::{GROUP_VERSION, MetadataVersion};
+use kavka_protocol::messages::list_groups_response::ListedGroup;
+use kavka_server::cluster_checks::unserved_features;
 
 /// A list is `None` if no broker serves the request that would fill it.
 pub(super) struct Usage {

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use super::description::{Container, Description, Source};
 use super::{Settings, WRITTEN_MARK, bitnami_logins, bitnami_tls, official};
-use crate::cli::CliError;
-use crate::config::kafka_config::development_properties;
-use crate::config::value::split_list;
-use crate::config::{SecurityProtocol, support};
+use crate::CliError;
+use kavka_config::kafka_config::development_properties;
+use kavka_config::value::split_list;
+use kavka_config::{SecurityProtocol, support};
 
 pub(super) const PREFIX: &str = "KAFKA_CFG_";
 const CONFIG_DIR: &str = "/opt/bitnami/kafka/config";

@@ -5,9 +5,9 @@
 
 use super::description::{Container, Description};
 use super::{Settings, bitnami};
-use crate::cli::CliError;
-use crate::config::value::split_list;
-use crate::security::sasl::scram::ScramMechanism;
+use crate::CliError;
+use kavka_config::value::split_list;
+use kavka_security::sasl::scram::ScramMechanism;
 
 /// If it is mounted, it takes the place of the entries that the variables would give.
 pub(super) const JAAS_FILE: &str = "kafka_jaas.conf";

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::description::Container;
 use super::{Settings, bitnami};
-use crate::cli::CliError;
+use crate::CliError;
 
 /// Returns the TLS keys for the node, whose other settings are in `node`. A client uses the same stores, so
 /// the keys of the stores are also added to `client`.

@@ -9,16 +9,16 @@ use std::path::{Path, PathBuf};
 use super::Settings;
 use super::description::{Container, Description, Source};
 use super::files::Files;
-use crate::cli::CliError;
-use crate::config::value::split_list;
-use crate::log::meta_properties::{CLUSTER_METADATA_DIR_NAME, META_PROPERTIES_NAME};
-use crate::raft::QUORUM_STATE_FILE_NAME;
-use crate::stable_sort::StableSort;
+use crate::CliError;
+use kavka_collections::stable_sort::StableSort;
+use kavka_config::value::split_list;
+use kavka_log::meta_properties::{CLUSTER_METADATA_DIR_NAME, META_PROPERTIES_NAME};
+use kavka_raft::QUORUM_STATE_FILE_NAME;
 
 /// The default of this image and of cp-kafka. Both declare a volume here.
-pub(in crate::cli) const DATA_DIR: &str = "/var/lib/kafka/data";
+pub(crate) const DATA_DIR: &str = "/var/lib/kafka/data";
 /// The official image's data folders: first for a node that variables configure, then for one without any.
-pub(in crate::cli) const OFFICIAL_IMAGE_DIRS: [&str; 2] = ["/tmp/kafka-logs", "/tmp/kraft-combined-logs"];
+pub(crate) const OFFICIAL_IMAGE_DIRS: [&str; 2] = ["/tmp/kafka-logs", "/tmp/kraft-combined-logs"];
 const BITNAMI_DIR: &str = "/bitnami/kafka/data";
 const MOUNTS: &str = "/proc/self/mountinfo";
 /// A volume is searched for data down to this many levels of folders.

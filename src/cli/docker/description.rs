@@ -5,7 +5,7 @@ use std::path::Path;
 use super::bitnami_logins::ScramUser;
 use super::files::Files;
 use super::{Settings, bitnami, escapes, log_levels, official};
-use crate::cli::CliError;
+use crate::CliError;
 
 /// The target `bitnami` of the Dockerfile sets this to its name.
 const IMAGE_VARIABLE: &str = "KAVKA_STANDS_IN_FOR";

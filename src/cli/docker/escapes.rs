@@ -1,7 +1,7 @@
 //! Values on their way through a properties file. The images of Apache Kafka write each variable into one.
 
 use super::Settings;
-use crate::config::{properties, support};
+use kavka_config::{properties, support};
 
 /// Reads `key=text` as a part of a properties file. It returns `None` for a malformed `\uxxxx`.
 ///
@@ -34,7 +34,7 @@ pub(super) fn read(key: &str, text: &str) -> Option<Settings> {
 fn sets_a_key(line: &str) -> bool {
     let key = line.split_once('=').map(|(key, _)| key.trim());
     key.is_some_and(|key| {
-        support::base_key(key).is_some() || crate::config::authorizer_config::KEYS.contains(&key)
+        support::base_key(key).is_some() || kavka_config::authorizer_config::KEYS.contains(&key)
     })
 }
 

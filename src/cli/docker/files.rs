@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use rustix::fs::Access;
 
 use super::Settings;
-use crate::cli::CliError;
-use crate::config::properties;
+use crate::CliError;
+use kavka_config::properties;
 
 pub(super) trait Files {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;

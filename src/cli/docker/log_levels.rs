@@ -8,8 +8,8 @@ use std::path::Path;
 use yaml_rust2::{Yaml, YamlLoader};
 
 use super::Settings;
-use crate::config::properties;
-use crate::telemetry::logging::{LOGGERS_VARIABLE, ROOT_LEVEL_VARIABLE};
+use kavka_config::properties;
+use kavka_telemetry::logging::{LOGGERS_VARIABLE, ROOT_LEVEL_VARIABLE};
 
 /// The names in Apache Kafka 4 and in earlier releases.
 pub(super) const FILES: [&str; 2] = ["log4j2.yaml", "log4j.properties"];

@@ -34,18 +34,18 @@ use std::process::Command;
 
 use clap::{Arg, ArgAction};
 
-use crate::config::KafkaConfig;
+use kavka_config::KafkaConfig;
 
 use super::basic_command::BasicCommand;
 use super::first_start::{Launch, bootstraps_from_itself, is_loopback};
 use super::{CliError, node_config, scram, start, storage};
-use crate::server::formatting::{DynamicVoter, FormatOptions, InitialControllers};
-use crate::telemetry::logging;
-use crate::tools::shell::Flags;
-use crate::tools::shell::flags::file;
 pub(super) use data_folder::{DATA_DIR, OFFICIAL_IMAGE_DIRS};
 use description::{Container, Description, Source};
 use files::SystemFiles;
+use kavka_server::formatting::{DynamicVoter, FormatOptions, InitialControllers};
+use kavka_telemetry::{logging, warn};
+use kavka_tools::shell::Flags;
+use kavka_tools::shell::flags::file;
 pub(super) use official::key_after_prefix;
 
 /// Variables or properties.
@@ -126,7 +126,7 @@ fn run(flags: &Flags, words: &[OsString]) -> Result<(), CliError> {
     zookeeper::check(&container, &node, flags_set_keys)?;
     choose_data_folder(&container, &mut node)?;
     for warning in &node.warnings {
-        tracing::warn!("{warning}");
+        warn!("{warning}");
     }
     if node.source == Source::Bitnami {
         bitnami::check_complete(&node.properties)?;
@@ -237,7 +237,7 @@ fn format_options(
         options.cluster_id = node
             .cluster_id
             .clone()
-            .unwrap_or_else(crate::common::ids::random_uuid);
+            .unwrap_or_else(kavka_concepts::ids::random_uuid);
     }
     if options.initial_controllers == InitialControllers::NotGiven {
         let is_dynamic_voter = config.is_controller() && config.controller_quorum_voters.is_empty();
@@ -251,7 +251,7 @@ fn format_options(
         };
     }
     for user in &node.scram_users {
-        let record = scram::with_password(user.mechanism, &user.name, &user.password, crate::io::random)?;
+        let record = scram::with_password(user.mechanism, &user.name, &user.password, kavka_io::random)?;
         options.scram_users.push(record);
     }
     Ok(options)
@@ -391,7 +391,7 @@ mod docker_test {
         let described =
             |pairs: &[(&str, &str)]| described_node(&settings(pairs)).unwrap().map(|node| node.config);
         let address = |pairs: &[(&str, &str)]| {
-            let (role, _, address) = crate::cli::health::own_listener(&described(pairs).unwrap()).unwrap();
+            let (role, _, address) = crate::health::own_listener(&described(pairs).unwrap()).unwrap();
             format!("{role:?} {address}").to_lowercase()
         };
         assert_eq!(address(&[("PATH", "/bin")]), "broker localhost:9092");

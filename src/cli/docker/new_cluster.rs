@@ -5,11 +5,11 @@
 
 use super::description::Container;
 use super::{Settings, data_folder};
-use crate::config::authorizer_config::STANDARD_AUTHORIZER;
-use crate::config::kafka_config::development_properties;
-use crate::config::listeners::{Endpoint, parse_endpoints, parse_security_protocol_map};
-use crate::config::value::{split_list, split_text};
-use crate::config::{SecurityProtocol, support};
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka_config::kafka_config::development_properties;
+use kavka_config::listeners::{Endpoint, parse_endpoints, parse_security_protocol_map};
+use kavka_config::value::{split_list, split_text};
+use kavka_config::{SecurityProtocol, support};
 
 const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 const DEFAULT_PROTOCOL_MAP: &str =

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use super::Settings;
 use super::description::{Container, Description, Source};
-use crate::cli::CliError;
-use crate::config::kafka_config::development_properties;
+use crate::CliError;
+use kavka_config::kafka_config::development_properties;
 
 /// The official image uses this id when CLUSTER_ID is not set.
 const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
@@ -179,7 +179,7 @@ pub(super) fn key_of_variable(name: &str) -> Option<String> {
 
 /// The key that the rest of a variable's name spells, if the name begins with `prefix`. With the prefix
 /// `KAFKA_`, the name `KAFKA_A_B__C___D` gives `a.b_c-d`.
-pub(in crate::cli) fn key_after_prefix(prefix: &str, name: &str) -> Option<String> {
+pub(crate) fn key_after_prefix(prefix: &str, name: &str) -> Option<String> {
     let key = name.strip_prefix(prefix)?.to_ascii_lowercase();
     let key = key.replace('_', ".").replace("...", "-").replace("..", "_");
     // Beside a Service named `kafka` or `schema-registry`, Kubernetes sets variables such as KAFKA_PORT and

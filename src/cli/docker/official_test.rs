@@ -2,7 +2,7 @@
 
 use super::super::{described, settings};
 use super::*;
-use crate::config::KafkaConfig;
+use kavka_config::KafkaConfig;
 
 const MOUNTED: &str = "/mnt/shared/config/server.properties";
 

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use super::description::{Container, Description, Source};
 use super::new_cluster::NewCluster;
 use super::{Settings, bitnami, data_folder, official};
-use crate::cli::CliError;
-use crate::config::error::hide_password;
-use crate::config::support::{self, ZOOKEEPER_REFUSAL};
+use crate::CliError;
+use kavka_config::error::hide_password;
+use kavka_config::support::{self, ZOOKEEPER_REFUSAL};
 
 /// With one of these, the variables were written for Bitnami's image. Others with its prefix may be strays.
 const BITNAMIS_OWN: [&str; 4] = [

@@ -2,7 +2,7 @@
 
 use super::super::settings;
 use super::*;
-use crate::config::KafkaConfig;
+use kavka_config::KafkaConfig;
 
 type Pairs<'a> = &'a [(&'a str, &'a str)];
 

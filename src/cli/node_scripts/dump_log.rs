@@ -1,8 +1,8 @@
 //! `kafka-dump-log.sh`: `kavka dump-log` with the syntax of Kafka's tool.
 
-use crate::cli::dump_log;
-use crate::cli::dump_log_options::{self, DECODERS, DumpOptions};
-use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
+use crate::dump_log;
+use crate::dump_log_options::{self, DECODERS, DumpOptions};
+use kavka_tools::shell::{Call, Syntax, Tool, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
     name: "dump-log",

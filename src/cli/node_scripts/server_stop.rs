@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 
 use rustix::process::{Signal, kill_process};
 
-use crate::cli::running_nodes;
-use crate::config::value::split_list;
-use crate::stable_sort::StableSort;
-use crate::tools::shell::flags::value;
-use crate::tools::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult};
+use crate::running_nodes;
+use kavka_collections::stable_sort::StableSort;
+use kavka_config::value::split_list;
+use kavka_tools::shell::flags::value;
+use kavka_tools::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult};
+use kavka_tools::{fail, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "server-stop",

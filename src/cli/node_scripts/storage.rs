@@ -3,10 +3,11 @@
 use clap::Command;
 use serde_json::json;
 
-use crate::cli::{CliError, storage};
-use crate::common::ids::uuid_text;
-use crate::tools::cluster::features;
-use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use crate::{CliError, storage};
+use kavka_concepts::ids::uuid_text;
+use kavka_tools::cluster::features;
+use kavka_tools::misuse;
+use kavka_tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
     name: "storage",

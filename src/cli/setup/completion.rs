@@ -7,9 +7,9 @@ use clap::{Arg, Command};
 use clap_complete::Shell;
 
 use super::topic_names;
-use crate::cli::{commands, help, start};
-use crate::tools::shell::flags::switch;
-use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
+use crate::{commands, help, start};
+use kavka_tools::shell::flags::switch;
+use kavka_tools::shell::{Call, Syntax, Tool, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
     name: "completion",

@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ValueHint};
 
-use crate::cli::commands::script_names;
-use crate::tools::shell::flags::switch;
-use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use crate::commands::script_names;
+use kavka_tools::shell::flags::switch;
+use kavka_tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use kavka_tools::{fail, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "links",
@@ -81,7 +82,7 @@ fn is_foreign(path: &Path) -> bool {
 /// The link is made under another name and then renamed, so that a script that runs meanwhile finds either
 /// the old file or the new link.
 fn replace(link: &Path, target: &Path) -> io::Result<()> {
-    let new = link.with_file_name(format!(".kavka-link-{:x}", crate::io::random()));
+    let new = link.with_file_name(format!(".kavka-link-{:x}", kavka_io::random()));
     symlink(target, &new)?;
     let renamed = fs::rename(&new, link);
     if renamed.is_err() {

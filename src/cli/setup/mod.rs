@@ -4,6 +4,6 @@ mod completion;
 mod links;
 mod topic_names;
 
-use crate::tools::shell::Tool;
+use kavka_tools::shell::Tool;
 
 pub(super) const TOOLS: &[Tool] = &[links::TOOL, completion::TOOL];

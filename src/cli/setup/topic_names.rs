@@ -3,10 +3,10 @@
 use std::io::Read;
 use std::time::Duration;
 
-use crate::cli::commands::tool_named;
-use crate::cluster_client::ClusterError;
-use crate::tools::shell::connection::cluster_of_partial_line;
-use crate::tools::shell::{Call, ToolResult};
+use crate::commands::tool_named;
+use kavka_cluster_client::ClusterError;
+use kavka_tools::shell::connection::cluster_of_partial_line;
+use kavka_tools::shell::{Call, ToolResult};
 
 /// The user's shell stands still while the cluster is asked, so this is short.
 const TIMEOUT: Duration = Duration::from_secs(1);

@@ -13,14 +13,13 @@ use axum::routing::get;
 use serde_json::json;
 use tokio::runtime::Handle;
 
-use crate::cli::CliError;
-use crate::cli::docker::Settings;
-use crate::config::{properties, secrets};
-use crate::io::http::HttpServer;
-use crate::metadata::BrokerState;
-use crate::metrics;
-use crate::security::tls::HttpsServerTls;
-use crate::server::NodeProgress;
+use crate::CliError;
+use crate::docker::Settings;
+use kavka_config::{properties, secrets};
+use kavka_io::http::HttpServer;
+use kavka_metadata::BrokerState;
+use kavka_security::tls::HttpsServerTls;
+use kavka_server::NodeProgress;
 
 pub(super) struct AgentPorts<'a> {
     /// The address at which the operator asks.
@@ -40,7 +39,7 @@ impl AgentPorts<'_> {
     ) -> Result<[HttpServer; 2], CliError> {
         let open = |address: &str, tls, routes| {
             let server =
-                metrics::bind(address).and_then(|port| HttpServer::start(port, tls, routes, runtime));
+                kavka_metrics::bind(address).and_then(|port| HttpServer::start(port, tls, routes, runtime));
             server.map_err(|error| {
                 CliError(format!(
                     "Cannot open the port {address} of Strimzi's agent: {error}"

@@ -6,9 +6,9 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::cli::docker::Settings;
-use crate::config::{ConfigError, properties};
-use crate::telemetry::{self, LogLevels};
+use crate::docker::Settings;
+use kavka_config::{ConfigError, properties};
+use kavka_telemetry::{LogLevels, info, warn};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -22,7 +22,7 @@ pub(super) fn follow(path: PathBuf) -> io::Result<()> {
             std::thread::sleep(CHECK_INTERVAL);
             let file = properties::read(&path);
             if file != last {
-                tracing::info!("{} has changed.", path.display());
+                info!("{} has changed.", path.display());
                 apply(&file);
                 last = file;
             }
@@ -34,11 +34,11 @@ pub(super) fn follow(path: PathBuf) -> io::Result<()> {
 fn apply(file: &Result<Settings, ConfigError>) {
     let (levels, ignored) = match file {
         Ok(file) => levels_of(file),
-        Err(error) => return tracing::warn!("The log levels stay as they are: {error}"),
+        Err(error) => return warn!("The log levels stay as they are: {error}"),
     };
-    telemetry::replace(levels);
+    kavka_telemetry::replace(levels);
     if !ignored.is_empty() {
-        tracing::warn!(
+        warn!(
             "These entries of log4j2.properties are ignored, because kavka has no such logger or level: {}.",
             ignored.join(", ")
         );
@@ -53,12 +53,12 @@ fn levels_of(file: &Settings) -> (LogLevels, Vec<String>) {
         prefix.starts_with("logger.").then_some((prefix, name.trim()))
     });
     let (mut directives, mut ignored) = (Vec::new(), Vec::new());
-    for (prefix, logger) in named.chain([("rootLogger", telemetry::ROOT)]) {
+    for (prefix, logger) in named.chain([("rootLogger", kavka_telemetry::ROOT)]) {
         let Some(text) = file.get(&format!("{prefix}.level")).or(file.get(prefix)) else {
             continue;
         };
         let directive = format!("{logger}={}", text.split(',').next().unwrap_or_default().trim());
-        match telemetry::is_logger(logger) {
+        match kavka_telemetry::is_logger(logger) {
             true => directives.push(directive),
             false => ignored.push(directive),
         }

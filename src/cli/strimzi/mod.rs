@@ -25,12 +25,12 @@ use super::basic_command::BasicCommand;
 use super::docker::Settings;
 use super::first_start::Launch;
 use super::{CliError, start};
-use crate::config::{KafkaConfig, properties};
-use crate::io::signals::StopSignals;
-use crate::server::NodeProgress;
-use crate::telemetry::logging;
-use crate::tools::shell::Flags;
-use crate::tools::shell::flags::value;
+use kavka_config::{KafkaConfig, properties};
+use kavka_io::signals::StopSignals;
+use kavka_server::NodeProgress;
+use kavka_telemetry::{logging, warn};
+use kavka_tools::shell::Flags;
+use kavka_tools::shell::flags::value;
 
 pub(super) const COMMAND: BasicCommand = BasicCommand {
     name: "strimzi-run",
@@ -87,7 +87,7 @@ fn run(flags: &Flags) -> Result<(), CliError> {
     logging::init();
     log_levels::follow(folder.join("log4j2.properties"))?;
     for field in fields_without_effect(&variables) {
-        tracing::warn!("{field} of the Kafka resource has no effect, because kavka has no JVM.");
+        warn!("{field} of the Kafka resource has no effect, because kavka has no JVM.");
     }
     let config = KafkaConfig::load(Some(&folder.join("server.config")), &[])?;
     let progress = Arc::<NodeProgress>::default();

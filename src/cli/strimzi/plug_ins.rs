@@ -33,7 +33,7 @@ const SIMPLE_AUTHORIZATION: &str =
     "Set spec.kafka.authorization.type to simple, and give each KafkaUser its ACLs.";
 
 /// The advice for each plug-in whose class is named in `text`.
-pub(in crate::cli) fn advice_for(text: &str) -> Option<String> {
+pub(crate) fn advice_for(text: &str) -> Option<String> {
     let mut all: Vec<&str> = Vec::new();
     for word in text.split([',', ' ']) {
         let found = PLUG_INS.iter().find(|(class, _)| word.starts_with(class));

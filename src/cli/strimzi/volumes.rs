@@ -7,13 +7,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::cli::{CliError, first_start};
-use crate::config::KafkaConfig;
-use crate::io::disk::{Disk, SystemDisk};
-use crate::log::meta_properties::MetaPropertiesEnsemble;
-use crate::log::metadata_move::MetadataMove;
-use crate::server::formatting::{FormatOptions, is_unused};
-use crate::tools::cluster::feature_levels::parse_release;
+use crate::{CliError, first_start};
+use kavka_config::KafkaConfig;
+use kavka_io::disk::{Disk, SystemDisk};
+use kavka_log::meta_properties::MetaPropertiesEnsemble;
+use kavka_log::metadata_move::MetadataMove;
+use kavka_server::formatting::{FormatOptions, is_unused};
+use kavka_tools::cluster::feature_levels::parse_release;
 
 /// `folder` has the operator's files.
 pub(super) fn prepare(folder: &Path, config: &KafkaConfig) -> Result<(), CliError> {

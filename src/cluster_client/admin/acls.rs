@@ -2,20 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, text};
-use crate::protocol::messages::create_acls_request::AclCreation;
-use crate::protocol::messages::delete_acls_request::DeleteAclsFilter;
-use crate::protocol::messages::{
+use crate::{Cluster, ClusterError, ClusterResult, Route, check, text};
+use kavka_protocol::messages::create_acls_request::AclCreation;
+use kavka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kavka_protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest,
     DescribeAclsResponse,
 };
-use crate::security::acl::{AccessControlEntry, AclFilter};
+use kavka_security::acl::{AccessControlEntry, AclFilter};
 
 impl Cluster {
-    pub(crate) async fn describe_acls(
-        &self,
-        filter: AclFilter<'_>,
-    ) -> ClusterResult<BTreeSet<AccessControlEntry>> {
+    pub async fn describe_acls(&self, filter: AclFilter<'_>) -> ClusterResult<BTreeSet<AccessControlEntry>> {
         let request = |_| {
             DescribeAclsRequest::default()
                 .with_resource_type_filter(filter.resource_type)
@@ -46,7 +43,7 @@ impl Cluster {
     }
 
     /// Fails with the first refusal. The other ACLs may have been created even so.
-    pub(crate) async fn create_acls(&self, acls: &[AccessControlEntry]) -> ClusterResult<()> {
+    pub async fn create_acls(&self, acls: &[AccessControlEntry]) -> ClusterResult<()> {
         let encode = |acl: &AccessControlEntry| {
             AclCreation::default()
                 .with_resource_type(acl.resource_type)
@@ -71,7 +68,7 @@ impl Cluster {
     }
 
     /// Deletes the ACLs that match one of the filters, and returns them.
-    pub(crate) async fn delete_acls(
+    pub async fn delete_acls(
         &self,
         filters: &[AclFilter<'_>],
     ) -> ClusterResult<BTreeSet<AccessControlEntry>> {

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::join_all;
 
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, text};
-use crate::common::{ConfigResource, ConfigResourceType};
-use crate::protocol::Request;
-use crate::protocol::messages::describe_configs_request::DescribeConfigsResource;
-use crate::protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
-use crate::protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use crate::protocol::messages::{
+use crate::{Cluster, ClusterError, ClusterResult, Route, check, text};
+use kavka_concepts::{ConfigResource, ConfigResourceType};
+use kavka_protocol::Request;
+use kavka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kavka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use kavka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kavka_protocol::messages::{
     DescribeConfigsRequest, DescribeConfigsResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
@@ -26,14 +26,14 @@ const SET: i8 = 0;
 const DELETE: i8 = 1;
 
 // The throttles of replication: three rates of a broker, and two lists of a topic.
-pub(crate) const LEADER_RATE: &str = "leader.replication.throttled.rate";
-pub(crate) const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
-pub(crate) const LOG_DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
-pub(crate) const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
-pub(crate) const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
+pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
+pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
+pub const LOG_DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
+pub const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
-pub(crate) type ConfigEntry = DescribeConfigsResourceResult;
-pub(crate) type ByResource<T> = BTreeMap<ConfigResource, ClusterResult<T>>;
+pub type ConfigEntry = DescribeConfigsResourceResult;
+pub type ByResource<T> = BTreeMap<ConfigResource, ClusterResult<T>>;
 
 /// What one node has answered, and the error that ended the requests to it, if any.
 struct NodeAnswers<T> {
@@ -42,7 +42,7 @@ struct NodeAnswers<T> {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum ConfigChange {
+pub enum ConfigChange {
     Set(String, String),
     Delete(String),
 }
@@ -63,7 +63,7 @@ impl ConfigChange {
 impl Cluster {
     /// The names of the resources of one type, in the order of the response. Groups and subscriptions to
     /// metrics are listed if they have configs. Before Kafka 4.1, only subscriptions can be listed.
-    pub(crate) async fn list_config_resources(&self, kind: ConfigResourceType) -> ClusterResult<Vec<String>> {
+    pub async fn list_config_resources(&self, kind: ConfigResourceType) -> ClusterResult<Vec<String>> {
         // Only `request` learns the version that the node speaks, so it leaves this note for `read`.
         let lacks_kind = AtomicBool::new(false);
         let request = |version| {
@@ -89,7 +89,7 @@ impl Cluster {
     }
 
     /// Describes the configs that `keys` names, or all.
-    pub(crate) async fn describe_configs(
+    pub async fn describe_configs(
         &self,
         resources: &[ConfigResource],
         keys: Option<&[&str]>,
@@ -97,7 +97,7 @@ impl Cluster {
         self.ask_configs(resources, keys, false).await
     }
 
-    pub(crate) async fn describe_configs_with_synonyms(
+    pub async fn describe_configs_with_synonyms(
         &self,
         resources: &[ConfigResource],
     ) -> ClusterResult<ByResource<Vec<ConfigEntry>>> {
@@ -135,13 +135,13 @@ impl Cluster {
     }
 
     /// Describes all configs of one resource, with their synonyms.
-    pub(crate) async fn configs_of(&self, resource: &ConfigResource) -> ClusterResult<Vec<ConfigEntry>> {
+    pub async fn configs_of(&self, resource: &ConfigResource) -> ClusterResult<Vec<ConfigEntry>> {
         let resources = std::slice::from_ref(resource);
         only(self.describe_configs_with_synonyms(resources).await?)
     }
 
     /// The changes of each resource are made together or not at all.
-    pub(crate) async fn alter_configs(
+    pub async fn alter_configs(
         &self,
         changes: &BTreeMap<ConfigResource, Vec<ConfigChange>>,
     ) -> ClusterResult<ByResource<()>> {
@@ -171,7 +171,7 @@ impl Cluster {
             .await
     }
 
-    pub(crate) async fn alter_configs_of(
+    pub async fn alter_configs_of(
         &self,
         resource: &ConfigResource,
         changes: Vec<ConfigChange>,

@@ -7,38 +7,38 @@ use bytes::BytesMut;
 
 use super::reassignments::ElectionType;
 use super::transactions::AbortMarker;
-use crate::cluster_client::test_support::{Asked, fake_node_of_many_apis};
-use crate::cluster_client::{ClientSettings, Cluster, ClusterResult, Properties, text, topic_name};
-use crate::common::{ConfigResource, ConfigResourceType, TopicPartition};
-use crate::protocol::messages::delete_records_response::{
+use crate::test_support::{Asked, fake_node_of_many_apis};
+use crate::{ClientSettings, Cluster, ClusterResult, Properties, text, topic_name};
+use kavka_concepts::{ConfigResource, ConfigResourceType, TopicPartition};
+use kavka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
-use crate::protocol::messages::describe_quorum_response::{PartitionData, ReplicaState, TopicData};
-use crate::protocol::messages::find_coordinator_response::Coordinator;
-use crate::protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
-use crate::protocol::messages::list_groups_response::ListedGroup;
-use crate::protocol::messages::list_offsets_response::{
+use kavka_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState, TopicData};
+use kavka_protocol::messages::find_coordinator_response::Coordinator;
+use kavka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
+use kavka_protocol::messages::list_groups_response::ListedGroup;
+use kavka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
-use crate::protocol::messages::metadata_response::{
+use kavka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
-use crate::protocol::messages::offset_fetch_response::{
+use kavka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
-use crate::protocol::messages::write_txn_markers_response::{
+use kavka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
-use crate::protocol::messages::{
+use kavka_protocol::messages::{
     AlterPartitionReassignmentsResponse, AlterUserScramCredentialsResponse, BrokerId, CreateAclsResponse,
     DeleteRecordsResponse, DeleteTopicsResponse, DescribeQuorumResponse, ElectLeadersResponse,
     FindCoordinatorResponse, GroupId, IncrementalAlterConfigsResponse, ListGroupsResponse,
     ListOffsetsResponse, MetadataResponse, OffsetFetchResponse, WriteTxnMarkersResponse,
 };
-use crate::protocol::special_timestamps::EARLIEST;
-use crate::protocol::{ApiKey, ErrorCode};
-use crate::security::acl::AccessControlEntry;
-use crate::security::sasl::scram::ScramMechanism;
+use kavka_protocol::special_timestamps::EARLIEST;
+use kavka_protocol::{ApiKey, ErrorCode};
+use kavka_security::acl::AccessControlEntry;
+use kavka_security::sasl::scram::ScramMechanism;
 
 /// Broker 1 is the only one, and leads both partitions of the topic `t`.
 fn metadata(asked: &Asked) -> Option<BytesMut> {

@@ -2,27 +2,27 @@
 
 use std::collections::BTreeMap;
 
-use crate::client::api_versions_request;
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, text};
-use crate::protocol::messages::update_features_request::FeatureUpdateKey;
-use crate::protocol::messages::{ApiVersionsResponse, UpdateFeaturesRequest, UpdateFeaturesResponse};
-use crate::stable_sort::CollectByInsert;
+use crate::{Cluster, ClusterError, ClusterResult, Route, check, text};
+use kavka_client::api_versions_request;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_protocol::messages::update_features_request::FeatureUpdateKey;
+use kavka_protocol::messages::{ApiVersionsResponse, UpdateFeaturesRequest, UpdateFeaturesResponse};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum UpgradeType {
+pub enum UpgradeType {
     Upgrade = 1,
     SafeDowngrade = 2,
     UnsafeDowngrade = 3,
 }
 
 impl Cluster {
-    pub(crate) async fn api_versions(&self, route: Route<'_>) -> ClusterResult<ApiVersionsResponse> {
+    pub async fn api_versions(&self, route: Route<'_>) -> ClusterResult<ApiVersionsResponse> {
         let read = |response: ApiVersionsResponse| check(response.error_code, None).map(|()| response);
         self.call(route, |_| api_versions_request(), read).await
     }
 
     /// Each of `levels` has an entry in the result. From Kafka 4.0 on, all of them fail if one does.
-    pub(crate) async fn update_features(
+    pub async fn update_features(
         &self,
         levels: &BTreeMap<String, i16>,
         upgrade_type: UpgradeType,
@@ -31,7 +31,7 @@ impl Cluster {
         let mut updates: Vec<_> = levels.iter().collect();
         // The controller stops at the first update that fails. So the updates are sent in the order of Java's
         // client, which makes this tool report the same failure.
-        crate::config::java_order::sort_as_java_hash_map(&mut updates, |(name, _)| name);
+        kavka_config::java_order::sort_as_java_hash_map(&mut updates, |(name, _)| name);
         let request = |_| {
             let updates = updates.iter().map(|(name, level)| {
                 FeatureUpdateKey::default()

@@ -8,17 +8,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::cluster_client::{ByGroup, Cluster, ClusterError, ClusterResult, Node, check, text};
-use crate::common::{TopicPartition, embedded_protocol};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::leave_group_request::MemberIdentity;
-use crate::protocol::messages::{
+use crate::{ByGroup, Cluster, ClusterError, ClusterResult, Node, check, text};
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::{TopicPartition, embedded_protocol};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::leave_group_request::MemberIdentity;
+use kavka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribeGroupsRequest,
     DescribeGroupsResponse, GroupId, LeaveGroupRequest, LeaveGroupResponse, ShareGroupDescribeRequest,
     ShareGroupDescribeResponse, consumer_group_describe_response, describe_groups_response,
     share_group_describe_response,
 };
-use crate::stable_sort::CollectByInsert;
 
 const ANY_VERSION: i16 = i16::MAX;
 const TOPIC_NAME_BYTES_MAX: usize = 249;
@@ -26,38 +26,38 @@ const TOPIC_NAME_BYTES_MAX: usize = 249;
 const CONSUMER_MEMBER_TYPE: i8 = 1;
 
 #[derive(Debug, Clone)]
-pub(crate) struct GroupDescription {
-    pub(crate) state: String,
-    pub(crate) coordinator: Node,
-    pub(crate) protocol_type: String,
-    pub(crate) assignor: String,
+pub struct GroupDescription {
+    pub state: String,
+    pub coordinator: Node,
+    pub protocol_type: String,
+    pub assignor: String,
     /// A classic group has no epochs.
-    pub(crate) group_epoch: Option<i32>,
-    pub(crate) assignment_epoch: Option<i32>,
-    pub(crate) members: Vec<GroupMember>,
+    pub group_epoch: Option<i32>,
+    pub assignment_epoch: Option<i32>,
+    pub members: Vec<GroupMember>,
 }
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct GroupMember {
-    pub(crate) member_id: String,
-    pub(crate) instance_id: Option<String>,
-    pub(crate) client_id: String,
-    pub(crate) host: String,
-    pub(crate) epoch: Option<i32>,
-    pub(crate) assignment: BTreeSet<TopicPartition>,
-    pub(crate) target_assignment: Option<BTreeSet<TopicPartition>>,
+pub struct GroupMember {
+    pub member_id: String,
+    pub instance_id: Option<String>,
+    pub client_id: String,
+    pub host: String,
+    pub epoch: Option<i32>,
+    pub assignment: BTreeSet<TopicPartition>,
+    pub target_assignment: Option<BTreeSet<TopicPartition>>,
     /// In a consumer group, false for a member that still speaks the classic protocol.
-    pub(crate) is_upgraded: Option<bool>,
+    pub is_upgraded: Option<bool>,
 }
 
 /// False for the classic groups of other programs, such as Kafka Connect's workers.
-pub(crate) fn is_consumer_protocol(protocol_type: &str) -> bool {
+pub fn is_consumer_protocol(protocol_type: &str) -> bool {
     matches!(protocol_type, "" | "consumer")
 }
 
 impl Cluster {
     /// Describes consumer and classic groups. Kafka 3.9 calls a group that does not exist `Dead`.
-    pub(crate) async fn describe_consumer_groups(&self, groups: &[String]) -> ByGroup<GroupDescription> {
+    pub async fn describe_consumer_groups(&self, groups: &[String]) -> ByGroup<GroupDescription> {
         let mut described = self.describe_as_consumer_groups(groups).await;
         // A group that ConsumerGroupDescribe does not find, or cannot be asked about, may be a classic one.
         let mut maybe_classic = Vec::new();
@@ -100,7 +100,7 @@ impl Cluster {
         self.call_coordinators(ANY_VERSION, groups, request, read).await
     }
 
-    pub(crate) async fn describe_share_groups(&self, groups: &[String]) -> ByGroup<GroupDescription> {
+    pub async fn describe_share_groups(&self, groups: &[String]) -> ByGroup<GroupDescription> {
         let request = |_, groups| ShareGroupDescribeRequest::default().with_group_ids(groups);
         let read = |response: ShareGroupDescribeResponse, node: &Node| {
             let groups = response.groups.iter();
@@ -112,7 +112,7 @@ impl Cluster {
     }
 
     /// Removes members from a classic or consumer group. A member that has already left is no failure.
-    pub(crate) async fn remove_members(&self, group: &str, members: &[GroupMember]) -> ClusterResult<()> {
+    pub async fn remove_members(&self, group: &str, members: &[GroupMember]) -> ClusterResult<()> {
         let identity = |member: &GroupMember| match &member.instance_id {
             Some(id) => MemberIdentity::default().with_group_instance_id(Some(text(id))),
             None => MemberIdentity::default().with_member_id(text(&member.member_id)),

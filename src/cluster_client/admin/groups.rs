@@ -8,21 +8,21 @@ use std::sync::Arc;
 
 use futures_util::future::{join_all, try_join_all};
 
-use crate::cluster_client::{
+use crate::{
     ByGroup, ByPartition, Cluster, ClusterError, ClusterResult, CoordinatorKind, Node, Route, by_topic,
     check, text,
 };
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::offset_commit_request::{
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use crate::protocol::messages::offset_delete_request::{
+use kavka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use crate::protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-use crate::protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
-use crate::protocol::messages::{
+use kavka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use kavka_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use kavka_protocol::messages::{
     DeleteGroupsRequest, DeleteGroupsResponse, GroupId, ListGroupsRequest, ListGroupsResponse,
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest,
     OffsetFetchResponse,
@@ -33,35 +33,35 @@ const ANY_VERSION: i16 = i16::MAX;
 const LAST_VERSION_WITH_TOPIC_NAMES: i16 = 9;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ListedGroup {
-    pub(crate) group_id: String,
+pub struct ListedGroup {
+    pub group_id: String,
     /// It is empty for a group that only stores offsets.
-    pub(crate) protocol_type: String,
-    pub(crate) state: String,
+    pub protocol_type: String,
+    pub state: String,
     /// As the broker spells it: `classic`, `consumer`, `share` or `streams`.
-    pub(crate) group_type: String,
+    pub group_type: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct CommittedOffset {
-    pub(crate) offset: i64,
-    pub(crate) leader_epoch: i32,
+pub struct CommittedOffset {
+    pub offset: i64,
+    pub leader_epoch: i32,
     pub(crate) metadata: String,
 }
 
 /// What a group has stored for each of its partitions, in the order of the response.
-pub(crate) type GroupOffsets<T> = Vec<(TopicPartition, ClusterResult<T>)>;
+pub type GroupOffsets<T> = Vec<(TopicPartition, ClusterResult<T>)>;
 
 impl Cluster {
     /// The groups of all brokers, each once, in the order of the responses.
-    pub(crate) async fn list_groups(&self) -> ClusterResult<Vec<ListedGroup>> {
+    pub async fn list_groups(&self) -> ClusterResult<Vec<ListedGroup>> {
         let brokers = self.nodes().await?;
         let lists = try_join_all(brokers.iter().map(|broker| self.groups_of(broker.id))).await?;
         Ok(each_once(lists))
     }
 
     /// Like [`Self::list_groups`], but without retries. It also returns the error of each broker that failed.
-    pub(crate) async fn list_reachable_groups(
+    pub async fn list_reachable_groups(
         &self,
     ) -> ClusterResult<(Vec<ListedGroup>, BTreeMap<i32, ClusterError>)> {
         let brokers = self.nodes().await?;
@@ -96,7 +96,7 @@ impl Cluster {
 
     /// The offsets of these partitions, or of all. Partitions without a commit are left out, and an error of
     /// one fails the call. With `require_stable`, it waits for the transactions that commit offsets.
-    pub(crate) async fn committed_offsets(
+    pub async fn committed_offsets(
         &self,
         group: &str,
         partitions: Option<&[TopicPartition]>,
@@ -131,10 +131,7 @@ impl Cluster {
     }
 
     /// All offsets that each group has committed.
-    pub(crate) async fn offsets_of_groups(
-        &self,
-        groups: &[String],
-    ) -> ByGroup<GroupOffsets<CommittedOffset>> {
+    pub async fn offsets_of_groups(&self, groups: &[String]) -> ByGroup<GroupOffsets<CommittedOffset>> {
         let wanted = |group| {
             OffsetFetchRequestGroup::default()
                 .with_group_id(group)
@@ -153,7 +150,7 @@ impl Cluster {
     }
 
     /// Commits offsets from outside the group. The coordinator refuses that while the group has members.
-    pub(crate) async fn alter_committed_offsets(
+    pub async fn alter_committed_offsets(
         &self,
         group: &str,
         offsets: &[(TopicPartition, i64)],
@@ -192,7 +189,7 @@ impl Cluster {
             .await
     }
 
-    pub(crate) async fn delete_committed_offsets(
+    pub async fn delete_committed_offsets(
         &self,
         group: &str,
         partitions: &[TopicPartition],
@@ -226,7 +223,7 @@ impl Cluster {
     }
 
     /// The coordinator refuses to delete a group that has members.
-    pub(crate) async fn delete_groups(&self, groups: &[String]) -> ByGroup<()> {
+    pub async fn delete_groups(&self, groups: &[String]) -> ByGroup<()> {
         let request = |_, groups| DeleteGroupsRequest::default().with_groups_names(groups);
         let read = |response: DeleteGroupsResponse, _: &Node| {
             let results = response.results.iter();

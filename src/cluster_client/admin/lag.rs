@@ -6,17 +6,15 @@ use std::ops::Range;
 use futures_util::future::{join_all, try_join};
 
 use super::offsets::IsolationLevel;
-use crate::cluster_client::{
-    ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Node, Route, check,
-};
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::list_groups_response::ListedGroup;
-use crate::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use crate::protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
-use crate::protocol::messages::{ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest};
-use crate::protocol::special_timestamps::{EARLIEST, LATEST};
-use crate::stable_sort::{CollectByInsert, StableSort};
+use crate::{ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Node, Route, check};
+use kavka_collections::stable_sort::{CollectByInsert, StableSort};
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::list_groups_response::ListedGroup;
+use kavka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use kavka_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use kavka_protocol::messages::{ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest};
+use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 
 const GROUPS_PER_REQUEST: usize = 100;
 /// Later versions of OffsetFetch name topics by their ids.
@@ -24,10 +22,10 @@ const LAST_VERSION_WITH_TOPIC_NAMES: i16 = 9;
 
 /// The committed offsets of consumer and streams groups. Share groups have none.
 #[derive(Debug, Default)]
-pub(crate) struct Commits {
+pub struct Commits {
     groups: BTreeMap<String, GroupCommits>,
     /// The brokers whose groups are missing, in whole or in part.
-    pub(crate) failures: BTreeMap<i32, ClusterError>,
+    pub failures: BTreeMap<i32, ClusterError>,
 }
 
 #[derive(Debug)]
@@ -38,28 +36,28 @@ struct GroupCommits {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct GroupLag {
-    pub(crate) group_id: String,
-    pub(crate) state: String,
-    pub(crate) is_streams_group: bool,
+pub struct GroupLag {
+    pub group_id: String,
+    pub state: String,
+    pub is_streams_group: bool,
     /// The records that are left to read, in the partitions whose end is known.
-    pub(crate) lag: i64,
-    pub(crate) partitions: usize,
-    pub(crate) partitions_without_end: usize,
+    pub lag: i64,
+    pub partitions: usize,
+    pub partitions_without_end: usize,
     /// Where the group stands in the partitions whose end is known.
-    pub(crate) positions: Vec<Position>,
+    pub positions: Vec<Position>,
 }
 
 /// Read the offset before the log. Otherwise a group that keeps up would seem to be beyond the end.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Position {
-    pub(crate) partition: TopicPartition,
-    pub(crate) committed: i64,
+pub struct Position {
+    pub partition: TopicPartition,
+    pub committed: i64,
     log: Range<i64>,
 }
 
 impl Position {
-    pub(crate) fn new(partition: &TopicPartition, committed: i64, log: &Range<i64>) -> Self {
+    pub fn new(partition: &TopicPartition, committed: i64, log: &Range<i64>) -> Self {
         Self {
             partition: partition.clone(),
             committed,
@@ -68,31 +66,31 @@ impl Position {
     }
 
     /// The offsets that are left to read. Those before the log's start are gone, and do not count.
-    pub(crate) fn unread(&self) -> Range<i64> {
+    pub fn unread(&self) -> Range<i64> {
         self.committed.max(self.log.start).min(self.log.end)..self.log.end
     }
 
-    pub(crate) fn lag(&self) -> i64 {
+    pub fn lag(&self) -> i64 {
         self.log.end.saturating_sub(self.unread().start)
     }
 
     /// The records between the offset and the log's start, which were deleted unread.
-    pub(crate) fn missed_records(&self) -> i64 {
+    pub fn missed_records(&self) -> i64 {
         self.log.start.saturating_sub(self.committed).max(0)
     }
 
-    pub(crate) fn is_before_start(&self) -> bool {
+    pub fn is_before_start(&self) -> bool {
         self.committed < self.log.start
     }
 
-    pub(crate) fn is_beyond_end(&self) -> bool {
+    pub fn is_beyond_end(&self) -> bool {
         self.committed > self.log.end
     }
 }
 
 impl Cluster {
     /// Asks each broker once for the groups that it coordinates.
-    pub(crate) async fn commits_of_all_groups(&self, brokers: &[Node]) -> Commits {
+    pub async fn commits_of_all_groups(&self, brokers: &[Node]) -> Commits {
         let ask = async |broker: &Node| {
             let mut groups = BTreeMap::new();
             let result = self
@@ -158,7 +156,7 @@ impl Cluster {
 
     /// The groups with the most lag come first. `is_reachable` gets the id of a leader, and says whether to
     /// ask it for the ends of its partitions.
-    pub(crate) async fn lags(
+    pub async fn lags(
         &self,
         commits: &Commits,
         metadata: &Metadata,

@@ -2,52 +2,48 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster_client::{
-    ByPartition, Cluster, ClusterError, ClusterResult, Route, by_topic, check, completed, text,
-};
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::alter_replica_log_dirs_request::{
-    AlterReplicaLogDir, AlterReplicaLogDirTopic,
-};
-use crate::protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use crate::protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
-use crate::protocol::messages::{
+use crate::{ByPartition, Cluster, ClusterError, ClusterResult, Route, by_topic, check, completed, text};
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+use kavka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use kavka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
+use kavka_protocol::messages::{
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, DescribeLogDirsRequest, DescribeLogDirsResponse,
 };
 
 #[derive(Debug, Clone)]
-pub(crate) struct LogDir {
-    pub(crate) path: String,
+pub struct LogDir {
+    pub path: String,
     /// Set if the directory is offline.
-    pub(crate) error: Option<ClusterError>,
+    pub error: Option<ClusterError>,
     /// The sizes of its file system, if the broker knows them.
-    pub(crate) total_bytes: Option<u64>,
-    pub(crate) usable_bytes: Option<u64>,
-    pub(crate) is_cordoned: bool,
-    pub(crate) replicas: Vec<StoredReplica>,
+    pub total_bytes: Option<u64>,
+    pub usable_bytes: Option<u64>,
+    pub is_cordoned: bool,
+    pub replicas: Vec<StoredReplica>,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct StoredReplica {
-    pub(crate) partition: TopicPartition,
-    pub(crate) size_bytes: i64,
-    pub(crate) offset_lag: i64,
+pub struct StoredReplica {
+    pub partition: TopicPartition,
+    pub size_bytes: i64,
+    pub offset_lag: i64,
     /// True while it is a copy that will replace the replica in another directory.
-    pub(crate) is_future: bool,
+    pub is_future: bool,
 }
 
 /// The paths of the log directories that hold one replica.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ReplicaLocation {
-    pub(crate) current: Option<String>,
+pub struct ReplicaLocation {
+    pub current: Option<String>,
     /// The directory to which it is being moved.
-    pub(crate) future: Option<String>,
+    pub future: Option<String>,
 }
 
 impl LogDir {
     /// How much of its file system is used, from 0 to 1.
-    pub(crate) fn used_share(&self) -> Option<f64> {
+    pub fn used_share(&self) -> Option<f64> {
         let total = self.total_bytes.filter(|total| *total > 0)?;
         let usable = self.usable_bytes?;
         Some(total.saturating_sub(usable) as f64 / total as f64)
@@ -78,12 +74,12 @@ impl LogDir {
 
 impl Cluster {
     /// Directories and replicas are in the order of the response.
-    pub(crate) async fn describe_log_dirs(&self, broker: i32) -> ClusterResult<Vec<LogDir>> {
+    pub async fn describe_log_dirs(&self, broker: i32) -> ClusterResult<Vec<LogDir>> {
         self.ask_for_log_dirs(broker, None).await
     }
 
     /// Like [`Self::describe_log_dirs`], but it lists only the replicas of these partitions.
-    pub(crate) async fn describe_log_dirs_with(
+    pub async fn describe_log_dirs_with(
         &self,
         broker: i32,
         partitions: &[&TopicPartition],
@@ -100,7 +96,7 @@ impl Cluster {
     }
 
     /// Says where a broker keeps these partitions. Only those in its online directories have an entry.
-    pub(crate) async fn locate_replicas(
+    pub async fn locate_replicas(
         &self,
         broker: i32,
         partitions: &[&TopicPartition],
@@ -136,7 +132,7 @@ impl Cluster {
     }
 
     /// Tells a broker in which of its directories each of these partitions belongs.
-    pub(crate) async fn move_to_log_dirs(
+    pub async fn move_to_log_dirs(
         &self,
         broker: i32,
         targets: &BTreeMap<TopicPartition, String>,

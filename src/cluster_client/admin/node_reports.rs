@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check};
-use crate::common::node_report::NodeReport;
-use crate::protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
+use crate::{Cluster, ClusterError, ClusterResult, Route, check};
+use kavka_concepts::node_report::NodeReport;
+use kavka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
 impl Cluster {
     /// `self` must come from `only_at`, which sends all requests to one broker whatever their route. There is
     /// no report from Apache Kafka, from an older kavka, or for a user who may not describe the cluster.
-    pub(crate) async fn node_report(&self) -> ClusterResult<Option<NodeReport>> {
+    pub async fn node_report(&self) -> ClusterResult<Option<NodeReport>> {
         let request = |_| {
             let mut request = DescribeClusterRequest::default();
             request.unknown_tagged_fields = NodeReport::question();

@@ -1,14 +1,14 @@
 //! Asks the leaders of partitions for offsets.
 
-use crate::cluster_client::{ByPartition, Cluster, ClusterResult, by_topic, check};
-use crate::common::TopicPartition;
-use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::protocol::messages::{BrokerId, ListOffsetsRequest, ListOffsetsResponse};
+use crate::{ByPartition, Cluster, ClusterResult, by_topic, check};
+use kavka_concepts::TopicPartition;
+use kavka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kavka_protocol::messages::{BrokerId, ListOffsetsRequest, ListOffsetsResponse};
 
 const CONSUMER_REPLICA_ID: i32 = -1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum IsolationLevel {
+pub enum IsolationLevel {
     ReadUncommitted = 0,
     ReadCommitted = 1,
 }
@@ -16,7 +16,7 @@ pub(crate) enum IsolationLevel {
 impl Cluster {
     /// The offset of the first record at or after `timestamp`, or -1 if there is none. `timestamp` may also
     /// be a special one, such as `EARLIEST` or `LATEST`.
-    pub(crate) async fn list_offsets(
+    pub async fn list_offsets(
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,
         timestamp: i64,

@@ -6,29 +6,29 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::node_reports::report_in;
-use crate::client::Address;
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, text, topic_name};
-use crate::common::node_report::NodeReport;
-use crate::protocol::internal_topics::CLUSTER_METADATA_TOPIC;
-use crate::protocol::messages::add_raft_voter_request::Listener;
-use crate::protocol::messages::describe_quorum_request::TopicData;
-use crate::protocol::messages::describe_quorum_response::{Node, PartitionData, ReplicaState};
-use crate::protocol::messages::{
+use crate::{Cluster, ClusterError, ClusterResult, Route, check, text, topic_name};
+use kavka_client::Address;
+use kavka_concepts::node_report::NodeReport;
+use kavka_protocol::internal_topics::CLUSTER_METADATA_TOPIC;
+use kavka_protocol::messages::add_raft_voter_request::Listener;
+use kavka_protocol::messages::describe_quorum_request::TopicData;
+use kavka_protocol::messages::describe_quorum_response::{Node, PartitionData, ReplicaState};
+use kavka_protocol::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, DescribeQuorumRequest, DescribeQuorumResponse,
     RemoveRaftVoterRequest, RemoveRaftVoterResponse,
 };
-use crate::protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 #[derive(Debug)]
-pub(crate) struct Quorum {
-    pub(crate) partition: PartitionData,
+pub struct Quorum {
+    pub partition: PartitionData,
     /// The listeners of the voters.
-    pub(crate) nodes: Vec<Node>,
+    pub nodes: Vec<Node>,
 }
 
 impl Quorum {
     /// A leader that is removing itself is listed among the observers.
-    pub(crate) fn leader(&self) -> ClusterResult<&ReplicaState> {
+    pub fn leader(&self) -> ClusterResult<&ReplicaState> {
         let mut replicas = self
             .partition
             .current_voters
@@ -38,7 +38,7 @@ impl Quorum {
         leader.ok_or_else(|| ClusterError::Invalid("The quorum does not list its leader.".to_owned()))
     }
 
-    pub(crate) fn has_voter(&self, id: i32) -> bool {
+    pub fn has_voter(&self, id: i32) -> bool {
         self.partition
             .current_voters
             .iter()
@@ -47,14 +47,14 @@ impl Quorum {
 }
 
 impl Cluster {
-    pub(crate) async fn describe_quorum(&self) -> ClusterResult<Quorum> {
+    pub async fn describe_quorum(&self) -> ClusterResult<Quorum> {
         let (quorum, _report) = self.ask_for_quorum(BTreeMap::new()).await?;
         Ok(quorum)
     }
 
     /// Like [`Self::describe_quorum`], and asks the active controller for a report of its troubles. That is
     /// an extension of kavka, which travels in a tagged field.
-    pub(crate) async fn describe_quorum_with_report(&self) -> ClusterResult<(Quorum, Option<NodeReport>)> {
+    pub async fn describe_quorum_with_report(&self) -> ClusterResult<(Quorum, Option<NodeReport>)> {
         self.ask_for_quorum(NodeReport::question()).await
     }
 
@@ -83,7 +83,7 @@ impl Cluster {
     }
 
     /// Like [`Self::describe_quorum`], but waits for a high watermark. A new leader has none at first.
-    pub(crate) async fn describe_committed_quorum(&self) -> ClusterResult<Quorum> {
+    pub async fn describe_committed_quorum(&self) -> ClusterResult<Quorum> {
         let attempt = || async {
             let quorum = self.describe_quorum().await?;
             if quorum.partition.high_watermark < 0 {
@@ -97,7 +97,7 @@ impl Cluster {
     }
 
     /// `listeners` holds the names and addresses of the controller's listeners, the main one first.
-    pub(crate) async fn add_voter(
+    pub async fn add_voter(
         &self,
         id: i32,
         directory_id: Uuid,
@@ -123,7 +123,7 @@ impl Cluster {
         self.call(Route::Any, request, read).await
     }
 
-    pub(crate) async fn remove_voter(&self, id: i32, directory_id: Uuid) -> ClusterResult<()> {
+    pub async fn remove_voter(&self, id: i32, directory_id: Uuid) -> ClusterResult<()> {
         let request = |_| {
             RemoveRaftVoterRequest::default()
                 .with_cluster_id(None)

@@ -1,30 +1,30 @@
 //! Describes and changes the quotas of users, clients and IP addresses.
 
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, text};
-use crate::common::client_quotas::ClientQuotaEntity;
-use crate::protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
-use crate::protocol::messages::describe_client_quotas_request::ComponentData;
-use crate::protocol::messages::{
+use crate::{Cluster, ClusterError, ClusterResult, Route, check, text};
+use kavka_concepts::client_quotas::ClientQuotaEntity;
+use kavka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kavka_protocol::messages::describe_client_quotas_request::ComponentData;
+use kavka_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
     DescribeClientQuotasResponse, describe_client_quotas_response,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum QuotaMatch<'a> {
+pub enum QuotaMatch<'a> {
     Name(&'a str),
     Default,
     Any,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct EntityQuotas {
-    pub(crate) entity: ClientQuotaEntity,
-    pub(crate) values: Vec<(String, f64)>,
+pub struct EntityQuotas {
+    pub entity: ClientQuotaEntity,
+    pub values: Vec<(String, f64)>,
 }
 
 impl Cluster {
     /// The entities that have exactly the types of `filter` and match it, in the order of the response.
-    pub(crate) async fn describe_quotas(
+    pub async fn describe_quotas(
         &self,
         filter: &[(&str, QuotaMatch<'_>)],
     ) -> ClusterResult<Vec<EntityQuotas>> {
@@ -53,7 +53,7 @@ impl Cluster {
     }
 
     /// A value of `None` removes the quota.
-    pub(crate) async fn alter_quotas(
+    pub async fn alter_quotas(
         &self,
         entity: &ClientQuotaEntity,
         changes: &[(&str, Option<f64>)],

@@ -3,37 +3,37 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::cluster_client::{
+use crate::{
     ByPartition, Cluster, ClusterError, ClusterResult, Route, broker_ids, by_topic, check, completed,
 };
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::alter_partition_reassignments_request::{
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use crate::protocol::messages::elect_leaders_request::TopicPartitions;
-use crate::protocol::messages::{
+use kavka_protocol::messages::elect_leaders_request::TopicPartitions;
+use kavka_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId, ElectLeadersRequest,
     ElectLeadersResponse, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
-use crate::stable_sort::CollectByInsert;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Reassignment {
+pub struct Reassignment {
     /// The target, followed by the replicas that are being removed.
-    pub(crate) replicas: Vec<i32>,
-    pub(crate) adding: Vec<i32>,
-    pub(crate) removing: Vec<i32>,
+    pub replicas: Vec<i32>,
+    pub adding: Vec<i32>,
+    pub removing: Vec<i32>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ElectionType {
+pub enum ElectionType {
     Preferred = 0,
     Unclean = 1,
 }
 
 impl Cluster {
-    pub(crate) async fn list_reassignments(&self) -> ClusterResult<BTreeMap<TopicPartition, Reassignment>> {
+    pub async fn list_reassignments(&self) -> ClusterResult<BTreeMap<TopicPartition, Reassignment>> {
         let request = |_| {
             ListPartitionReassignmentsRequest::default()
                 .with_timeout_ms(self.timeout_ms())
@@ -61,14 +61,14 @@ impl Cluster {
     }
 
     /// A target of `None` cancels the partition's reassignment.
-    pub(crate) async fn reassign(
+    pub async fn reassign(
         &self,
         targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
     ) -> ClusterResult<ByPartition<()>> {
         self.reassign_with(targets, true).await
     }
 
-    pub(crate) async fn reassign_with(
+    pub async fn reassign_with(
         &self,
         targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
         allows_replication_factor_change: bool,
@@ -122,7 +122,7 @@ impl Cluster {
     }
 
     /// Without `partitions`, it elects wherever that is needed, and the result lists only those partitions.
-    pub(crate) async fn elect_leaders(
+    pub async fn elect_leaders(
         &self,
         election_type: ElectionType,
         partitions: Option<&[TopicPartition]>,
@@ -132,7 +132,7 @@ impl Cluster {
     }
 
     /// Like [`Self::elect_leaders`], with the results in the order of the response.
-    pub(crate) async fn elect_leaders_in_order(
+    pub async fn elect_leaders_in_order(
         &self,
         election_type: ElectionType,
         partitions: Option<&[TopicPartition]>,

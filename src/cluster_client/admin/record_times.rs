@@ -9,12 +9,12 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
-use crate::cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Route, check};
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::FetchRequest;
-use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::record::{BatchHeader, RecordError, records_of_bounded};
+use crate::{ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Route, check};
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::FetchRequest;
+use kavka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kavka_record::{BatchHeader, RecordError, records_of_bounded};
 
 const ANY_VERSION: i16 = i16::MAX;
 const TIME_MAX: Duration = Duration::from_millis(600);
@@ -52,7 +52,7 @@ enum SearchEnd {
 impl Cluster {
     /// The timestamp of the first record in each range, or `None` if it holds only markers. A partition is
     /// left out if `TIME_MAX` or `FETCHED_BYTES_MAX` is used up before its search ends.
-    pub(crate) async fn first_record_times(
+    pub async fn first_record_times(
         &self,
         metadata: &Metadata,
         ranges: &BTreeMap<TopicPartition, Range<i64>>,
@@ -160,7 +160,7 @@ fn look_into(bytes: &Bytes, offset: i64) -> Result<Finding, RecordError> {
 #[cfg(test)]
 mod record_times_test {
     use super::*;
-    use crate::record::{BatchBuilder, BatchOptions};
+    use kavka_record::{BatchBuilder, BatchOptions};
 
     #[test]
     fn the_time_is_that_of_the_first_record_from_the_offset_on() {

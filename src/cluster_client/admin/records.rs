@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster_client::{ByPartition, Cluster, ClusterResult, by_topic, check};
-use crate::common::TopicPartition;
-use crate::protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use crate::protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use crate::{ByPartition, Cluster, ClusterResult, by_topic, check};
+use kavka_concepts::TopicPartition;
+use kavka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kavka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 
 impl Cluster {
     /// Deletes the records before each offset, where -1 stands for the high watermark. Returns the offsets at
     /// which the partitions now begin.
-    pub(crate) async fn delete_records(
+    pub async fn delete_records(
         &self,
         offsets: &BTreeMap<TopicPartition, i64>,
     ) -> ClusterResult<ByPartition<i64>> {

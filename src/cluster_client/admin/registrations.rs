@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::cluster_client::cluster::CONTROLLER_ENDPOINT_TYPE;
-use crate::cluster_client::{Cluster, ClusterResult, Node, Route, check};
-use crate::protocol::messages::{
+use crate::cluster::CONTROLLER_ENDPOINT_TYPE;
+use crate::{Cluster, ClusterResult, Node, Route, check};
+use kavka_protocol::messages::{
     BrokerId, DescribeClusterRequest, DescribeClusterResponse, UnregisterBrokerRequest,
     UnregisterBrokerResponse, UnregisterControllerRequest, UnregisterControllerResponse,
 };
@@ -12,28 +12,28 @@ use crate::protocol::messages::{
 const FIRST_VERSION_WITH_FENCED_BROKERS: i16 = 2;
 
 #[derive(Debug, Clone)]
-pub(crate) struct Registrations {
-    pub(crate) cluster_id: String,
+pub struct Registrations {
+    pub cluster_id: String,
     /// This is the active controller only if a controller was asked. A broker puts any broker's id here.
-    pub(crate) controller_id: Option<i32>,
+    pub controller_id: Option<i32>,
     /// The brokers, or the controllers if the client's bootstrap addresses are those of controllers.
-    pub(crate) nodes: Vec<Registration>,
+    pub nodes: Vec<Registration>,
     /// True if `nodes` has the fenced brokers too. They must be asked for, and Kafka 3.9 cannot list them.
-    pub(crate) includes_fenced: bool,
+    pub includes_fenced: bool,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Registration {
-    pub(crate) node: Node,
-    pub(crate) is_fenced: bool,
+pub struct Registration {
+    pub node: Node,
+    pub is_fenced: bool,
 }
 
 impl Cluster {
-    pub(crate) async fn registrations(&self) -> ClusterResult<Registrations> {
+    pub async fn registrations(&self) -> ClusterResult<Registrations> {
         self.ask_registrations(false).await
     }
 
-    pub(crate) async fn registrations_with_fenced(&self) -> ClusterResult<Registrations> {
+    pub async fn registrations_with_fenced(&self) -> ClusterResult<Registrations> {
         self.ask_registrations(true).await
     }
 
@@ -69,14 +69,14 @@ impl Cluster {
         self.call(Route::Any, request, read).await
     }
 
-    pub(crate) async fn unregister_broker(&self, id: i32) -> ClusterResult<()> {
+    pub async fn unregister_broker(&self, id: i32) -> ClusterResult<()> {
         let request = |_| UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
         let read =
             |response: UnregisterBrokerResponse| check(response.error_code, response.error_message.as_ref());
         self.call(Route::Any, request, read).await
     }
 
-    pub(crate) async fn unregister_controller(&self, id: i32) -> ClusterResult<()> {
+    pub async fn unregister_controller(&self, id: i32) -> ClusterResult<()> {
         let request = |_| UnregisterControllerRequest::default().with_controller_id(id);
         let read = |response: UnregisterControllerResponse| {
             check(response.error_code, response.error_message.as_ref())

@@ -7,35 +7,35 @@ use tokio::time::Instant;
 
 use super::log_dirs::LogDir;
 use super::reassignments::Reassignment;
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Metadata};
-use crate::common::{ConfigResource, TopicPartition};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::describe_quorum_response::{PartitionData, ReplicaState};
-use crate::stable_sort::CollectByInsert;
+use crate::{Cluster, ClusterError, ClusterResult, Metadata};
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::{ConfigResource, TopicPartition};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState};
 
-pub(crate) const MIN_ISR: &str = "min.insync.replicas";
+pub const MIN_ISR: &str = "min.insync.replicas";
 /// A voter that has not fetched for this long counts as gone. One that is alive fetches about twice a second.
-pub(crate) const VOTER_PATIENCE: Duration = Duration::from_secs(3);
+pub const VOTER_PATIENCE: Duration = Duration::from_secs(3);
 const VOTER_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The replicas of a partition, or the voters of the quorum.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ReplicaSet {
+pub struct ReplicaSet {
     /// `None` for the quorum.
-    pub(crate) partition: Option<TopicPartition>,
-    pub(crate) leader: Option<i32>,
+    pub partition: Option<TopicPartition>,
+    pub leader: Option<i32>,
     /// This leaves out the replicas that a reassignment is still filling.
-    pub(crate) members: Vec<i32>,
-    pub(crate) in_sync: Vec<i32>,
-    pub(crate) offline: Vec<i32>,
+    pub members: Vec<i32>,
+    pub in_sync: Vec<i32>,
+    pub offline: Vec<i32>,
     /// Writes need this many replicas in sync.
-    pub(crate) required: usize,
-    pub(crate) is_reassigning: bool,
+    pub required: usize,
+    pub is_reassigning: bool,
 }
 
 impl ReplicaSet {
     /// One set for each partition. `min_isr` gives the `min.insync.replicas` of a topic.
-    pub(crate) fn of_partitions(
+    pub fn of_partitions(
         metadata: &Metadata,
         reassignments: &BTreeMap<TopicPartition, Reassignment>,
         min_isr: impl Fn(&str) -> usize,
@@ -89,26 +89,26 @@ impl ReplicaSet {
         }
     }
 
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         self.partition
             .as_ref()
             .map_or("the controller quorum".to_owned(), ToString::to_string)
     }
 
     /// True if too few replicas would be in sync without this node.
-    pub(crate) fn needs(&self, node: i32) -> bool {
+    pub fn needs(&self, node: i32) -> bool {
         self.in_sync.contains(&node) && self.in_sync.len() <= self.required
     }
 
     /// False if the set needs each of its members even when all are in sync.
-    pub(crate) fn has_spare(&self) -> bool {
+    pub fn has_spare(&self) -> bool {
         self.members.len() > self.required
     }
 }
 
 impl Cluster {
     /// The `min.insync.replicas` of these topics. Those that no longer exist are left out.
-    pub(crate) async fn min_isrs(
+    pub async fn min_isrs(
         &self,
         topics: impl Iterator<Item = &str>,
     ) -> ClusterResult<BTreeMap<String, usize>> {
@@ -136,7 +136,7 @@ impl Cluster {
 
     /// The topics in `log_dirs` that this client may not describe. Metadata for all topics silently leaves
     /// them out, but a broker's log directories show all its replicas.
-    pub(crate) async fn hidden_topics(
+    pub async fn hidden_topics(
         &self,
         metadata: &Metadata,
         log_dirs: impl Iterator<Item = &LogDir>,
@@ -163,7 +163,7 @@ impl Cluster {
 
     /// The quorum as it concerns the controller `node`. A voter that has just stopped still looks up to date,
     /// so each must fetch again to count as in sync. This polls until all have, or for `VOTER_PATIENCE`.
-    pub(crate) async fn watch_voters(&self, node: i32) -> ClusterResult<ReplicaSet> {
+    pub async fn watch_voters(&self, node: i32) -> ClusterResult<ReplicaSet> {
         let (first, started) = (self.describe_quorum().await?.partition, Instant::now());
         // This is the latest fetch before the watch began, by the leader's clock.
         let began_ms = first

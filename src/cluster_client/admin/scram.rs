@@ -3,38 +3,38 @@
 use aws_lc_rs::rand::{SystemRandom, generate};
 use bytes::Bytes;
 
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, text};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::alter_user_scram_credentials_request::{
+use crate::{Cluster, ClusterError, ClusterResult, Route, check, text};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
-use crate::protocol::messages::describe_user_scram_credentials_request::UserName;
-use crate::protocol::messages::describe_user_scram_credentials_response::CredentialInfo;
-use crate::protocol::messages::{
+use kavka_protocol::messages::describe_user_scram_credentials_request::UserName;
+use kavka_protocol::messages::describe_user_scram_credentials_response::CredentialInfo;
+use kavka_protocol::messages::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse,
 };
-use crate::security::sasl::scram::{MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism};
+use kavka_security::sasl::scram::{MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism};
 
 const SALT_BYTES: usize = 32;
 
 /// It has no `Debug`, so that the password cannot reach a log.
-pub(crate) struct NewCredential<'a> {
-    pub(crate) mechanism: ScramMechanism,
-    pub(crate) iterations: i32,
-    pub(crate) password: &'a str,
+pub struct NewCredential<'a> {
+    pub mechanism: ScramMechanism,
+    pub iterations: i32,
+    pub password: &'a str,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct ScramUser {
-    pub(crate) name: String,
+pub struct ScramUser {
+    pub name: String,
     /// Each mechanism with its iterations. The mechanism is `None` if kavka does not know it.
-    pub(crate) credentials: ClusterResult<Vec<(Option<ScramMechanism>, i32)>>,
+    pub credentials: ClusterResult<Vec<(Option<ScramMechanism>, i32)>>,
 }
 
 impl Cluster {
     /// Describes this user, or all. A user without credentials is left out.
-    pub(crate) async fn describe_scram_users(&self, user: Option<&str>) -> ClusterResult<Vec<ScramUser>> {
+    pub async fn describe_scram_users(&self, user: Option<&str>) -> ClusterResult<Vec<ScramUser>> {
         let request = |_| {
             let users = user.map(|name| vec![UserName::default().with_name(text(name))]);
             DescribeUserScramCredentialsRequest::default().with_users(users)
@@ -54,7 +54,7 @@ impl Cluster {
         self.call(Route::Any, request, read).await
     }
 
-    pub(crate) async fn alter_scram_user(
+    pub async fn alter_scram_user(
         &self,
         user: &str,
         added: &[NewCredential<'_>],

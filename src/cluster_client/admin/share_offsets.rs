@@ -5,38 +5,38 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::groups::{GroupOffsets, with_left_out};
-use crate::cluster_client::{
+use crate::{
     ByGroup, ByPartition, Cluster, ClusterError, ClusterResult, Node, Route, by_topic, check, text,
     topic_name,
 };
-use crate::common::TopicPartition;
-use crate::common::in_flight::InFlight;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::alter_share_group_offsets_request::{
+use kavka_concepts::TopicPartition;
+use kavka_concepts::in_flight::InFlight;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
-use crate::protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
-use crate::protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
-use crate::protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseGroup;
-use crate::protocol::messages::{
+use kavka_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
+use kavka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use kavka_protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseGroup;
+use kavka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
     DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
     GroupId,
 };
-use crate::protocol::private_tags::IN_FLIGHT_TAG;
+use kavka_protocol::private_tags::IN_FLIGHT_TAG;
 
 const ANY_VERSION: i16 = i16::MAX;
 
 /// The values are missing until the group has read the partition or was given an offset.
 #[derive(Debug, Clone)]
-pub(crate) struct ShareOffset {
-    pub(crate) start_offset: Option<i64>,
-    pub(crate) leader_epoch: Option<i32>,
-    pub(crate) lag: Option<i64>,
+pub struct ShareOffset {
+    pub start_offset: Option<i64>,
+    pub leader_epoch: Option<i32>,
+    pub lag: Option<i64>,
 }
 
 impl Cluster {
-    pub(crate) async fn share_offsets(&self, groups: &[String]) -> ByGroup<GroupOffsets<ShareOffset>> {
+    pub async fn share_offsets(&self, groups: &[String]) -> ByGroup<GroupOffsets<ShareOffset>> {
         let wanted = |group| {
             DescribeShareGroupOffsetsRequestGroup::default()
                 .with_group_id(group)
@@ -57,7 +57,7 @@ impl Cluster {
     /// The records in flight at one broker. `self` must come from `only_at`, which sends all requests to that
     /// broker. The question and the JSON answer travel in a tagged field of kavka's own, so Apache Kafka and
     /// an older kavka give `None`.
-    pub(crate) async fn in_flight(&self, group: &str) -> ClusterResult<Option<InFlight>> {
+    pub async fn in_flight(&self, group: &str) -> ClusterResult<Option<InFlight>> {
         let request = |_| {
             // Without topics, the broker looks up no offsets, so it need not be the coordinator.
             let wanted = DescribeShareGroupOffsetsRequestGroup::default()
@@ -85,7 +85,7 @@ impl Cluster {
     }
 
     /// The coordinator refuses this while the group has members. It creates a group that does not exist.
-    pub(crate) async fn alter_share_offsets(
+    pub async fn alter_share_offsets(
         &self,
         group: &str,
         offsets: &[(TopicPartition, i64)],
@@ -130,7 +130,7 @@ impl Cluster {
     }
 
     /// Returns a result for each topic.
-    pub(crate) async fn delete_share_offsets(
+    pub async fn delete_share_offsets(
         &self,
         group: &str,
         topics: &[String],

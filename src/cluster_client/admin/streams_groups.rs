@@ -1,35 +1,35 @@
 //! Describes streams groups.
 
 use super::group_members::{GroupDescription, GroupMember};
-use crate::cluster_client::{ByGroup, Cluster, Node, check};
-use crate::common::TopicPartition;
-use crate::protocol::messages::streams_group_describe_response::{DescribedGroup, Subtopology, TaskIds};
-use crate::protocol::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
+use crate::{ByGroup, Cluster, Node, check};
+use kavka_concepts::TopicPartition;
+use kavka_protocol::messages::streams_group_describe_response::{DescribedGroup, Subtopology, TaskIds};
+use kavka_protocol::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 
 const ANY_VERSION: i16 = i16::MAX;
 const FIRST_VERSION_WITH_TOPOLOGY_DESCRIPTION: i16 = 1;
 
 #[derive(Debug, Clone)]
-pub(crate) struct StreamsGroup {
-    pub(crate) coordinator: Node,
-    pub(crate) described: DescribedGroup,
+pub struct StreamsGroup {
+    pub coordinator: Node,
+    pub described: DescribedGroup,
 }
 
 impl StreamsGroup {
-    pub(crate) fn subtopologies(&self) -> impl Iterator<Item = &Subtopology> {
+    pub fn subtopologies(&self) -> impl Iterator<Item = &Subtopology> {
         let topology = self.described.topology.iter();
         topology.flat_map(|topology| topology.subtopologies.iter().flatten())
     }
 
     /// The topics that the application reads and that others write.
-    pub(crate) fn input_topics(&self) -> impl Iterator<Item = &str> {
+    pub fn input_topics(&self) -> impl Iterator<Item = &str> {
         let topics = self
             .subtopologies()
             .flat_map(|subtopology| &subtopology.source_topics);
         topics.map(|name| name.as_str())
     }
 
-    pub(crate) fn repartition_topics(&self) -> impl Iterator<Item = &str> {
+    pub fn repartition_topics(&self) -> impl Iterator<Item = &str> {
         let topics = self
             .subtopologies()
             .flat_map(|subtopology| &subtopology.repartition_source_topics);
@@ -37,7 +37,7 @@ impl StreamsGroup {
     }
 
     /// Describes the group like a consumer group. A member's assignment is what its active tasks read.
-    pub(crate) fn description(&self) -> GroupDescription {
+    pub fn description(&self) -> GroupDescription {
         let members = self.described.members.iter().map(|member| GroupMember {
             member_id: member.member_id.to_string(),
             instance_id: member.instance_id.as_ref().map(ToString::to_string),
@@ -83,12 +83,12 @@ impl StreamsGroup {
 }
 
 impl Cluster {
-    pub(crate) async fn describe_streams_groups(&self, groups: &[String]) -> ByGroup<StreamsGroup> {
+    pub async fn describe_streams_groups(&self, groups: &[String]) -> ByGroup<StreamsGroup> {
         self.describe_streams_groups_with(groups, false).await
     }
 
     /// Brokers before Kafka 4.4 have no descriptions of topologies, and answer as if none was asked for.
-    pub(crate) async fn describe_streams_groups_with(
+    pub async fn describe_streams_groups_with(
         &self,
         groups: &[String],
         with_topology_description: bool,

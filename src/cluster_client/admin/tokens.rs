@@ -6,17 +6,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use crate::cluster_client::{Cluster, ClusterResult, Route, check};
-use crate::common::DelegationToken;
-use crate::protocol::messages::create_delegation_token_request::CreatableRenewers;
-use crate::protocol::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
-use crate::protocol::messages::describe_delegation_token_response::DescribedDelegationToken;
-use crate::protocol::messages::{
+use crate::{Cluster, ClusterResult, Route, check};
+use kavka_concepts::DelegationToken;
+use kavka_protocol::messages::create_delegation_token_request::CreatableRenewers;
+use kavka_protocol::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
+use kavka_protocol::messages::describe_delegation_token_response::DescribedDelegationToken;
+use kavka_protocol::messages::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse, DescribeDelegationTokenRequest,
     DescribeDelegationTokenResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
-use crate::security::Principal;
+use kavka_security::Principal;
 
 const ANY_VERSION: i16 = i16::MAX;
 /// How long `settle_token` waits. A broker of Apache Kafka that has just started takes seconds to derive the
@@ -26,10 +26,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// It has no `Debug`, because the HMAC is a password.
 #[derive(Clone)]
-pub(crate) struct IssuedToken {
-    pub(crate) id: String,
-    pub(crate) hmac: Bytes,
-    pub(crate) terms: DelegationToken,
+pub struct IssuedToken {
+    pub id: String,
+    pub hmac: Bytes,
+    pub terms: DelegationToken,
 }
 
 impl IssuedToken {
@@ -62,7 +62,7 @@ fn principal(principal_type: &str, name: &str) -> Arc<str> {
 
 impl Cluster {
     /// Without `owner`, the token belongs to the caller. A lifetime of -1 stands for the cluster's longest.
-    pub(crate) async fn create_token(
+    pub async fn create_token(
         &self,
         owner: Option<&Principal>,
         renewers: &[Principal],
@@ -109,7 +109,7 @@ impl Cluster {
     }
 
     /// Returns the new time of expiry. A period of -1 stands for the cluster's default.
-    pub(crate) async fn renew_token(&self, hmac: &Bytes, period_ms: i64) -> ClusterResult<i64> {
+    pub async fn renew_token(&self, hmac: &Bytes, period_ms: i64) -> ClusterResult<i64> {
         let request = |_| {
             RenewDelegationTokenRequest::default()
                 .with_hmac(hmac.clone())
@@ -122,7 +122,7 @@ impl Cluster {
     }
 
     /// Returns the new time of expiry. A negative period ends the token at once.
-    pub(crate) async fn expire_token(&self, hmac: &Bytes, period_ms: i64) -> ClusterResult<i64> {
+    pub async fn expire_token(&self, hmac: &Bytes, period_ms: i64) -> ClusterResult<i64> {
         let request = |_| {
             ExpireDelegationTokenRequest::default()
                 .with_hmac(hmac.clone())
@@ -136,10 +136,7 @@ impl Cluster {
 
     /// The tokens that the caller may see, in the order of the response. With `owners`, only those that one
     /// of them owns, has requested or may renew.
-    pub(crate) async fn describe_tokens(
-        &self,
-        owners: Option<&[Principal]>,
-    ) -> ClusterResult<Vec<IssuedToken>> {
+    pub async fn describe_tokens(&self, owners: Option<&[Principal]>) -> ClusterResult<Vec<IssuedToken>> {
         let encode = |owner: &Principal| {
             DescribeDelegationTokenOwner::default()
                 .with_principal_type(owner.principal_type.clone())
@@ -159,7 +156,7 @@ impl Cluster {
     /// Returns when each broker shows the token with this expiry (for `None`, not at all), or after a short
     /// time. [`Self::settle`], which waits until the brokers have the new metadata, is not enough: Apache
     /// Kafka derives a token's credentials only after it has announced that metadata.
-    pub(crate) async fn settle_token(&self, hmac: &Bytes, expiry_ms: Option<i64>) {
+    pub async fn settle_token(&self, hmac: &Bytes, expiry_ms: Option<i64>) {
         let wait_for = |id: i32| async move {
             let request = |_| DescribeDelegationTokenRequest::default().with_owners(None);
             while let Ok(response) = self.send_once(ANY_VERSION, Route::Node(id), request).await {

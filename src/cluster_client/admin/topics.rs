@@ -4,72 +4,72 @@ use std::collections::BTreeMap;
 
 use uuid::Uuid;
 
-use crate::cluster_client::{
+use crate::{
     Cluster, ClusterError, ClusterResult, Partition, Route, Topic, broker_ids, check, completed, text,
     topic_name,
 };
-use crate::protocol::messages::create_partitions_request::{
+use kavka_collections::stable_sort::StableSort;
+use kavka_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
 };
-use crate::protocol::messages::create_topics_request::{
+use kavka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
-use crate::protocol::messages::delete_topics_request::DeleteTopicState;
-use crate::protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
-use crate::protocol::messages::describe_topic_partitions_response::{
+use kavka_protocol::messages::delete_topics_request::DeleteTopicState;
+use kavka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
+use kavka_protocol::messages::describe_topic_partitions_response::{
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
-use crate::protocol::messages::{
+use kavka_protocol::messages::{
     BrokerId, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse, DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsResponse, MetadataRequest, MetadataResponse,
 };
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::stable_sort::StableSort;
+use kavka_protocol::{ErrorCode, StrBytes};
 
 /// By default a broker describes no more partitions in one response.
-pub(crate) const PARTITIONS_PER_RESPONSE: i32 = 2000;
+pub const PARTITIONS_PER_RESPONSE: i32 = 2000;
 /// From this version on, DeleteTopics lists entries that hold a name or an id.
 const FIRST_DELETE_VERSION_WITH_IDS: i16 = 6;
 /// In CreateTopics, these leave the choice to the cluster.
 const DEFAULT_PARTITION_COUNT: i32 = -1;
 const DEFAULT_REPLICATION_FACTOR: i16 = -1;
 
-pub(crate) type ByTopic<T> = BTreeMap<String, ClusterResult<T>>;
+pub type ByTopic<T> = BTreeMap<String, ClusterResult<T>>;
 
 /// The cluster's defaults apply to what is left out.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct NewTopic {
-    pub(crate) name: String,
-    pub(crate) partitions: Option<i32>,
-    pub(crate) replication_factor: Option<i16>,
+pub struct NewTopic {
+    pub name: String,
+    pub partitions: Option<i32>,
+    pub replication_factor: Option<i16>,
     /// The replicas of each partition, in place of the two numbers.
-    pub(crate) assignment: Vec<Vec<i32>>,
-    pub(crate) configs: BTreeMap<String, String>,
+    pub assignment: Vec<Vec<i32>>,
+    pub configs: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct NewPartitions {
+pub struct NewPartitions {
     /// The number of partitions afterwards.
-    pub(crate) count: i32,
+    pub count: i32,
     /// The replicas of the added partitions.
-    pub(crate) assignment: Option<Vec<Vec<i32>>>,
+    pub assignment: Option<Vec<Vec<i32>>>,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct TopicDescription {
-    pub(crate) id: Uuid,
-    pub(crate) is_internal: bool,
+pub struct TopicDescription {
+    pub id: Uuid,
+    pub is_internal: bool,
     /// In the order of their indexes.
-    pub(crate) partitions: Vec<PartitionDescription>,
+    pub partitions: Vec<PartitionDescription>,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct PartitionDescription {
-    pub(crate) state: Partition,
+pub struct PartitionDescription {
+    pub state: Partition,
     /// The eligible leader replicas. They are `None` if the description comes from a Metadata response.
-    pub(crate) elr: Option<Vec<i32>>,
-    pub(crate) last_known_elr: Option<Vec<i32>>,
+    pub elr: Option<Vec<i32>>,
+    pub last_known_elr: Option<Vec<i32>>,
 }
 
 impl From<Topic> for TopicDescription {
@@ -89,7 +89,7 @@ impl From<Topic> for TopicDescription {
 
 impl Cluster {
     /// The names of all topics, in the order of the response.
-    pub(crate) async fn list_topics(&self) -> ClusterResult<Vec<String>> {
+    pub async fn list_topics(&self) -> ClusterResult<Vec<String>> {
         let request = |_| MetadataRequest::default().with_topics(None);
         let read = |response: MetadataResponse| {
             check(response.error_code, None)?;
@@ -99,7 +99,7 @@ impl Cluster {
         self.call(Route::Any, request, read).await
     }
 
-    pub(crate) async fn create_topic(&self, topic: &NewTopic) -> ClusterResult<()> {
+    pub async fn create_topic(&self, topic: &NewTopic) -> ClusterResult<()> {
         if topic.name.is_empty() {
             let message = "The given topic name '' cannot be represented in a request.";
             return Err(ClusterError::api(ErrorCode::InvalidTopicException, message));
@@ -133,7 +133,7 @@ impl Cluster {
         self.call(Route::Any, request, read).await
     }
 
-    pub(crate) async fn create_partitions(
+    pub async fn create_partitions(
         &self,
         topics: &BTreeMap<&str, NewPartitions>,
     ) -> ClusterResult<ByTopic<()>> {
@@ -169,7 +169,7 @@ impl Cluster {
         self.call(Route::Any, request, read).await
     }
 
-    pub(crate) async fn delete_topics(&self, names: &[&str]) -> ClusterResult<ByTopic<()>> {
+    pub async fn delete_topics(&self, names: &[&str]) -> ClusterResult<ByTopic<()>> {
         let request = |version| {
             let names = names.iter().map(|name| topic_name(name));
             let request = DeleteTopicsRequest::default().with_timeout_ms(self.timeout_ms());
@@ -196,7 +196,7 @@ impl Cluster {
     }
 
     /// Unlike a name, an id cannot come to mean a newer topic.
-    pub(crate) async fn delete_topic_by_id(&self, id: Uuid) -> ClusterResult<()> {
+    pub async fn delete_topic_by_id(&self, id: Uuid) -> ClusterResult<()> {
         let request = |_| {
             DeleteTopicsRequest::default()
                 .with_topics(vec![
@@ -214,7 +214,7 @@ impl Cluster {
         self.call(Route::Any, request, read).await
     }
 
-    pub(crate) async fn describe_topics(
+    pub async fn describe_topics(
         &self,
         names: &[&str],
         partitions_per_response: i32,

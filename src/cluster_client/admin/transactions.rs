@@ -8,17 +8,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::try_join_all;
 
-use crate::cluster_client::{
+use crate::{
     ByPartition, Cluster, ClusterError, ClusterResult, CoordinatorKind, Route, by_topic, check, text,
     topic_name,
 };
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::describe_producers_request::TopicRequest;
-pub(crate) use crate::protocol::messages::describe_producers_response::ProducerState;
-use crate::protocol::messages::describe_transactions_response::TransactionState;
-use crate::protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
-use crate::protocol::messages::{
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::describe_producers_request::TopicRequest;
+pub use kavka_protocol::messages::describe_producers_response::ProducerState;
+use kavka_protocol::messages::describe_transactions_response::TransactionState;
+use kavka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use kavka_protocol::messages::{
     DescribeProducersRequest, DescribeProducersResponse, DescribeTransactionsRequest,
     DescribeTransactionsResponse, InitProducerIdRequest, InitProducerIdResponse, ListTransactionsRequest,
     ListTransactionsResponse, ProducerId, TransactionalId, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
@@ -28,35 +28,35 @@ const FIRST_VERSION_WITH_PATTERN: i16 = 2;
 const NO_DURATION_FILTER: i64 = -1;
 const UNFINISHED_STATES: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
 
-pub(crate) fn is_unfinished(state: &str) -> bool {
+pub fn is_unfinished(state: &str) -> bool {
     UNFINISHED_STATES.contains(&state)
 }
 
 /// The default lets every transaction pass.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct TransactionFilter {
-    pub(crate) producer_ids: Vec<i64>,
-    pub(crate) longer_than_ms: Option<i64>,
+pub struct TransactionFilter {
+    pub producer_ids: Vec<i64>,
+    pub longer_than_ms: Option<i64>,
     /// A regular expression for the transactional id.
-    pub(crate) pattern: Option<String>,
+    pub pattern: Option<String>,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct ListedTransaction {
-    pub(crate) transactional_id: String,
-    pub(crate) producer_id: i64,
-    pub(crate) state: String,
+pub struct ListedTransaction {
+    pub transactional_id: String,
+    pub producer_id: i64,
+    pub state: String,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct DescribedTransaction {
-    pub(crate) transactional_id: String,
-    pub(crate) producer_id: i64,
-    pub(crate) producer_epoch: i16,
-    pub(crate) state: String,
-    pub(crate) timeout_ms: i32,
-    pub(crate) start_time_ms: Option<i64>,
-    pub(crate) partitions: Vec<TopicPartition>,
+pub struct DescribedTransaction {
+    pub transactional_id: String,
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    pub state: String,
+    pub timeout_ms: i32,
+    pub start_time_ms: Option<i64>,
+    pub partitions: Vec<TopicPartition>,
 }
 
 impl DescribedTransaction {
@@ -92,15 +92,15 @@ fn listed_in(response: ListTransactionsResponse) -> ClusterResult<Vec<ListedTran
 
 /// What a partition's leader needs to end a transaction without its coordinator.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct AbortMarker {
-    pub(crate) producer_id: i64,
-    pub(crate) producer_epoch: i16,
-    pub(crate) coordinator_epoch: i32,
+pub struct AbortMarker {
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    pub coordinator_epoch: i32,
 }
 
 impl Cluster {
     /// The transactions by the id of their coordinator, each list in the order of that broker's response.
-    pub(crate) async fn list_transactions(
+    pub async fn list_transactions(
         &self,
         filter: &TransactionFilter,
     ) -> ClusterResult<BTreeMap<i32, Vec<ListedTransaction>>> {
@@ -131,7 +131,7 @@ impl Cluster {
         Ok(ids.zip(lists?).collect())
     }
 
-    pub(crate) async fn describe_transaction(&self, id: &str) -> ClusterResult<DescribedTransaction> {
+    pub async fn describe_transaction(&self, id: &str) -> ClusterResult<DescribedTransaction> {
         let request = |_| {
             DescribeTransactionsRequest::default().with_transactional_ids(vec![TransactionalId(text(id))])
         };
@@ -150,13 +150,13 @@ impl Cluster {
     }
 
     /// The transactional ids of one coordinator. `self` must be bound to it by `only_at`.
-    pub(crate) async fn own_transactions(&self) -> ClusterResult<Vec<ListedTransaction>> {
+    pub async fn own_transactions(&self) -> ClusterResult<Vec<ListedTransaction>> {
         self.call(Route::Any, |_| ListTransactionsRequest::default(), listed_in)
             .await
     }
 
     /// Describes ids at one broker, to which `self` must be bound by `only_at`.
-    pub(crate) async fn describe_own_transactions(
+    pub async fn describe_own_transactions(
         &self,
         ids: &[&str],
     ) -> ClusterResult<Vec<ClusterResult<DescribedTransaction>>> {
@@ -177,7 +177,7 @@ impl Cluster {
     }
 
     /// The transactions that one coordinator has yet to finish. `self` must be bound to it by `only_at`.
-    pub(crate) async fn unfinished_transactions(&self) -> ClusterResult<Vec<DescribedTransaction>> {
+    pub async fn unfinished_transactions(&self) -> ClusterResult<Vec<DescribedTransaction>> {
         let request =
             |_| ListTransactionsRequest::default().with_state_filters(UNFINISHED_STATES.map(text).into());
         let listed = self.call(Route::Any, request, listed_in).await?;
@@ -190,7 +190,7 @@ impl Cluster {
     }
 
     /// Asks the replicas on `broker`, or else the leaders. Each of `partitions` has an entry in the result.
-    pub(crate) async fn describe_producers(
+    pub async fn describe_producers(
         &self,
         partitions: &[TopicPartition],
         broker: Option<i32>,
@@ -233,7 +233,7 @@ impl Cluster {
         Ok(producers)
     }
 
-    pub(crate) async fn write_abort_marker(
+    pub async fn write_abort_marker(
         &self,
         partition: &TopicPartition,
         marker: AbortMarker,
@@ -274,7 +274,7 @@ impl Cluster {
     }
 
     /// Takes the transactional id over, which aborts its open transaction and fences its producer.
-    pub(crate) async fn fence_producer(&self, id: &str) -> ClusterResult<()> {
+    pub async fn fence_producer(&self, id: &str) -> ClusterResult<()> {
         let timeout_ms = i32::try_from(self.settings().request_timeout.as_millis()).unwrap_or(i32::MAX);
         let request = |_| {
             InitProducerIdRequest::default()

@@ -6,17 +6,17 @@ use std::time::Duration;
 use super::{
     Consumer, ConsumerSettings, OffsetReset, Plan, RecordSource, Start, Subscription, Verdict, about_topic,
 };
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::special_timestamps::{EARLIEST, LATEST};
-use crate::stable_sort::CollectByInsert;
+use crate::{Cluster, ClusterError, ClusterResult};
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 
 type Offsets = BTreeMap<TopicPartition, i64>;
 
 impl Cluster {
     /// With `read_committed`, a log ends at its first open transaction. A named topic must exist.
-    pub(crate) async fn log_ends(
+    pub async fn log_ends(
         &self,
         subscription: &Subscription,
         settings: &ConsumerSettings,
@@ -31,7 +31,7 @@ impl Cluster {
     }
 
     /// For each partition, the offset of its first record at or after a time, or else its end.
-    pub(crate) async fn time_starts(
+    pub async fn time_starts(
         &self,
         ends: &Offsets,
         time_ms: i64,
@@ -52,7 +52,7 @@ impl Cluster {
     /// Markers, aborted records and compaction take offsets too, so the records must be counted. Each round
     /// reads a window of offsets that ends where the previous one began, and is twice as long. `patience`
     /// limits each wait for a broker, not their sum.
-    pub(crate) async fn tail_starts(
+    pub async fn tail_starts(
         &self,
         ends: &Offsets,
         count: usize,

@@ -19,14 +19,14 @@ use super::progress::{Followed, Next, Progress};
 use super::records::{Fetched, Position};
 use super::settings::milliseconds;
 use super::{Consumer, ConsumerSettings, OffsetReset, about_topic, is_transient, unless_transient};
-use crate::client::Peer;
-use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, text};
-use crate::common::TopicPartition;
-use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::protocol::messages::fetch_response::PartitionData;
-use crate::protocol::messages::{FetchRequest, FetchResponse};
-use crate::protocol::{ErrorCode, Request};
+use crate::admin::offsets::IsolationLevel;
+use crate::{Cluster, ClusterError, ClusterResult, Route, check, text};
+use kavka_client::Peer;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kavka_protocol::messages::fetch_response::PartitionData;
+use kavka_protocol::messages::{FetchRequest, FetchResponse};
+use kavka_protocol::{ErrorCode, Request};
 
 const ANY_VERSION: i16 = i16::MAX;
 /// No fetch begins while this much waits to be read. Each leader can add one response to it.

@@ -1,12 +1,12 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::cluster_client::consumer::group::Membership;
-use crate::cluster_client::consumer::records::records_test::batch;
-use crate::cluster_client::consumer::{Plan, Subscription, Verdict};
-use crate::cluster_client::{Metadata, Partition, Properties, Topic};
-use crate::protocol::messages::BrokerId;
-use crate::protocol::messages::fetch_response::{EpochEndOffset, FetchableTopicResponse};
+use crate::consumer::group::Membership;
+use crate::consumer::records::records_test::batch;
+use crate::consumer::{Plan, Subscription, Verdict};
+use crate::{Metadata, Partition, Properties, Topic};
+use kavka_protocol::messages::BrokerId;
+use kavka_protocol::messages::fetch_response::{EpochEndOffset, FetchableTopicResponse};
 
 fn partition() -> TopicPartition {
     TopicPartition::new("t", 0)

@@ -33,19 +33,20 @@ mod share;
 mod slice;
 mod watched;
 
-pub(crate) use plan::{Plan, Start, Subscription};
-pub(crate) use reader::Consumer;
-pub(crate) use records::{ConsumerRecord, TransactionDoubt, Verdict};
-pub(crate) use settings::{ConsumerSettings, OffsetReset};
-pub(crate) use share::{Acknowledgement, ShareConsumer};
-pub(crate) use slice::{Slice, SliceReading, SliceRequest};
+pub use plan::{Plan, Start, Subscription};
+pub use reader::Consumer;
+pub use records::{ConsumerRecord, TransactionDoubt, Verdict};
+pub use settings::{ConsumerSettings, OffsetReset};
+pub use share::{Acknowledgement, ShareConsumer};
+pub use slice::{Slice, SliceReading, SliceRequest};
 
 use super::{ClusterError, ClusterResult};
-use crate::protocol::ErrorCode;
+use kavka_protocol::ErrorCode;
 
 /// A record is committed or acknowledged only after the caller has seen it in `read` and then called
 /// `confirm`.
-pub(crate) trait RecordSource {
+#[allow(async_fn_in_trait)] // No caller sends these futures to another thread.
+pub trait RecordSource {
     /// Talks to the cluster until [`Self::stop`], and then leaves it. The error is that of the last commit.
     async fn run(&self) -> ClusterResult<()>;
 

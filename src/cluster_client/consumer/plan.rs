@@ -6,12 +6,12 @@ use std::sync::Arc;
 use regex::bytes::Regex;
 
 use super::{ConsumerSettings, OffsetReset, about_topic, is_transient};
-use crate::cluster_client::{ClusterError, ClusterResult, Metadata, Topic};
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
+use crate::{ClusterError, ClusterResult, Metadata, Topic};
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
 
 #[derive(Debug, Clone)]
-pub(crate) enum Subscription {
+pub enum Subscription {
     Topic(String),
     /// The expression must match a whole name.
     Pattern(Regex),
@@ -20,23 +20,23 @@ pub(crate) enum Subscription {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Start {
+pub enum Start {
     Offset(i64),
     Reset(OffsetReset),
 }
 
 /// What a consumer reads.
 #[derive(Debug, Clone)]
-pub(crate) struct Plan {
-    pub(crate) subscription: Subscription,
+pub struct Plan {
+    pub subscription: Subscription,
     /// A partition without an entry here begins at the group's offset, or by `auto.offset.reset`.
-    pub(crate) starts: BTreeMap<TopicPartition, Start>,
+    pub starts: BTreeMap<TopicPartition, Start>,
     /// The offsets before which reading stops. If this is set, a partition without an entry is not read.
-    pub(crate) ends: Option<BTreeMap<TopicPartition, i64>>,
+    pub ends: Option<BTreeMap<TopicPartition, i64>>,
 }
 
 impl Plan {
-    pub(crate) fn new(subscription: Subscription) -> Self {
+    pub fn new(subscription: Subscription) -> Self {
         Self {
             subscription,
             starts: BTreeMap::new(),

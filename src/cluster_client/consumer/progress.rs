@@ -16,11 +16,11 @@ use uuid::Uuid;
 use super::group::Membership;
 use super::records::{ConsumerRecord, Fetched, Position, Verdict};
 use super::{ConsumerSettings, OffsetReset, Plan, Start, Subscription};
-use crate::cluster_client::{ClusterError, ClusterResult, Metadata, Partition, Topic};
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::record::NO_PARTITION_LEADER_EPOCH;
-use crate::stable_sort::CollectByInsert;
+use crate::{ClusterError, ClusterResult, Metadata, Partition, Topic};
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_record::NO_PARTITION_LEADER_EPOCH;
 
 /// A broker that lags behind may deny a topic that exists, so one answer does not prove a deletion.
 const DENIALS_OF_A_DELETED_TOPIC: u32 = 10;

@@ -20,9 +20,9 @@ use super::{
     ConsumerRecord, ConsumerSettings, OffsetReset, Plan, RecordSource, Subscription, Verdict, about_group,
     about_topic, unless_transient,
 };
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Metadata};
-use crate::common::TopicPartition;
-use crate::protocol::special_timestamps::{EARLIEST, LATEST};
+use crate::{Cluster, ClusterError, ClusterResult, Metadata};
+use kavka_concepts::TopicPartition;
+use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 
 /// A leader that does not answer holds up the positions of other leaders' partitions for this long.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ const REQUIRE_STABLE: bool = true;
 const NO_OFFSET: i64 = -1;
 
 #[derive(Debug)]
-pub(crate) struct Consumer {
+pub struct Consumer {
     pub(super) cluster: Cluster,
     pub(super) settings: ConsumerSettings,
     subscription: Subscription,
@@ -42,7 +42,7 @@ pub(crate) struct Consumer {
 }
 
 impl Consumer {
-    pub(crate) fn new(cluster: Cluster, settings: ConsumerSettings, plan: Plan) -> Self {
+    pub fn new(cluster: Cluster, settings: ConsumerSettings, plan: Plan) -> Self {
         Self {
             cluster,
             subscription: plan.subscription.clone(),
@@ -53,7 +53,7 @@ impl Consumer {
     }
 
     /// The time for which this member has had to wait for its partitions.
-    pub(crate) fn rebalance_time(&self) -> Duration {
+    pub fn rebalance_time(&self) -> Duration {
         self.progress.get(|progress| progress.membership.rebalance_time())
     }
 

@@ -13,14 +13,14 @@ use std::ops::Range;
 
 use bytes::{Buf, Bytes};
 
-use crate::cluster_client::ClusterError;
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::record::compression::decompress;
-use crate::record::control_record::{ControlRecordType, control_type_of};
-use crate::record::record::{parse_record, record_timestamp};
-use crate::record::record_batch::check_crc;
-use crate::record::{
+use crate::ClusterError;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_record::compression::decompress;
+use kavka_record::control_record::{ControlRecordType, control_type_of};
+use kavka_record::record::{parse_record, record_timestamp};
+use kavka_record::record_batch::check_crc;
+use kavka_record::{
     BatchBuilder, BatchHeader, BatchOptions, Batches, NO_PARTITION_LEADER_EPOCH, RECORD_BATCH_OVERHEAD,
     RawRecord, RecordError, TimestampType, records_of_bounded,
 };
@@ -32,29 +32,29 @@ const INFLATED_SIZE_MAX: usize = 256 << 20;
 const FIRST_MAGIC_WITH_BATCHES: i8 = 2;
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ConsumerRecord<'a> {
-    pub(crate) partition: &'a TopicPartition,
-    pub(crate) offset: i64,
-    pub(crate) timestamp: i64,
-    pub(crate) timestamp_type: TimestampType,
-    pub(crate) leader_epoch: i32,
+pub struct ConsumerRecord<'a> {
+    pub partition: &'a TopicPartition,
+    pub offset: i64,
+    pub timestamp: i64,
+    pub timestamp_type: TimestampType,
+    pub leader_epoch: i32,
     /// Only a share group counts deliveries.
-    pub(crate) delivery_count: Option<i16>,
+    pub delivery_count: Option<i16>,
     /// This is set only for a slice that shows uncommitted records.
-    pub(crate) doubt: Option<TransactionDoubt>,
-    pub(crate) fields: RawRecord<'a>,
+    pub doubt: Option<TransactionDoubt>,
+    pub fields: RawRecord<'a>,
 }
 
 /// Why a consumer with `read_committed` does not get a record of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TransactionDoubt {
+pub enum TransactionDoubt {
     Aborted,
     /// Its own transaction or an earlier one is open. Until that ends, a broker tells no outcome.
     Pending,
 }
 
 impl TransactionDoubt {
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Aborted => "aborted",
             Self::Pending => "pending",
@@ -64,7 +64,7 @@ impl TransactionDoubt {
 
 /// What the application says about a record that it is shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     /// The record counts as read, and the next one is shown.
     Take,
     /// The record cannot be used. A share group learns this, and any other consumer just moves on.

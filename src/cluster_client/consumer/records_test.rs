@@ -1,11 +1,8 @@
 use super::*;
-use crate::record::control_record::control_batch;
-use crate::record::{Compression, empty_batch};
+use kavka_record::control_record::control_batch;
+use kavka_record::{Compression, empty_batch};
 
-pub(in crate::cluster_client::consumer) fn batch(
-    offsets: &[i64],
-    change: impl FnOnce(&mut BatchOptions),
-) -> Bytes {
+pub(in crate::consumer) fn batch(offsets: &[i64], change: impl FnOnce(&mut BatchOptions)) -> Bytes {
     let mut options = BatchOptions {
         base_offset: offsets[0],
         partition_leader_epoch: 3,
@@ -25,7 +22,7 @@ pub(in crate::cluster_client::consumer) fn batch(
     builder.build().unwrap()
 }
 
-pub(in crate::cluster_client::consumer) fn fetched(batches: &[Bytes], wanted: Range<i64>) -> Fetched {
+pub(in crate::consumer) fn fetched(batches: &[Bytes], wanted: Range<i64>) -> Fetched {
     Fetched::new(TopicPartition::new("t", 0), wanted, batches.concat().into(), true).unwrap()
 }
 

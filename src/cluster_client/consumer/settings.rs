@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use crate::cluster_client::Properties;
-use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::config::ConfigError;
-use crate::config::value::duration_seconds;
+use crate::Properties;
+use crate::admin::offsets::IsolationLevel;
+use kavka_config::ConfigError;
+use kavka_config::value::duration_seconds;
 
 const RANGE_ASSIGNOR: &str = "org.apache.kafka.clients.consumer.RangeAssignor";
 
 /// Where a partition begins that has no valid position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum OffsetReset {
+pub enum OffsetReset {
     Earliest,
     Latest,
     ByDuration { milliseconds: i64 },
@@ -25,7 +25,7 @@ pub(super) enum GroupProtocol {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct ConsumerSettings {
+pub struct ConsumerSettings {
     pub(super) group: Option<GroupSettings>,
     pub(super) offset_reset: OffsetReset,
     pub(super) isolation_level: IsolationLevel,
@@ -38,7 +38,7 @@ pub(crate) struct ConsumerSettings {
     pub(super) fetch_max_bytes: i32,
     pub(super) fetch_max_wait_ms: i32,
     pub(super) partition_max_bytes: i32,
-    pub(crate) max_poll_records: i32,
+    pub max_poll_records: i32,
     /// True for `share.acquire.mode=record_limit`, and `None` if the property is not set.
     pub(super) limits_acquired_records: Option<bool>,
 }
@@ -58,7 +58,7 @@ pub(super) struct GroupSettings {
 }
 
 impl ConsumerSettings {
-    pub(crate) fn new(properties: &Properties) -> Result<Self, ConfigError> {
+    pub fn new(properties: &Properties) -> Result<Self, ConfigError> {
         if let Some(classes) = properties
             .text("interceptor.classes")
             .filter(|classes| !classes.is_empty())
@@ -92,7 +92,7 @@ impl ConsumerSettings {
     }
 
     /// Fails for the properties that Java's share consumer refuses, because the group decides these things.
-    pub(crate) fn for_share_group(properties: &Properties) -> Result<Self, ConfigError> {
+    pub fn for_share_group(properties: &Properties) -> Result<Self, ConfigError> {
         let foreign = [
             "auto.offset.reset",
             "enable.auto.commit",

@@ -8,46 +8,46 @@ use uuid::Uuid;
 
 use super::ConsumerRecord;
 use super::records::Fetched;
-use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::cluster_client::{Cluster, ClusterResult, Route, check};
-use crate::common::TopicPartition;
-use crate::protocol::messages::FetchRequest;
-use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::record::{BatchHeader, NO_PARTITION_LEADER_EPOCH, RecordError};
+use crate::admin::offsets::IsolationLevel;
+use crate::{Cluster, ClusterResult, Route, check};
+use kavka_concepts::TopicPartition;
+use kavka_protocol::messages::FetchRequest;
+use kavka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kavka_record::{BatchHeader, NO_PARTITION_LEADER_EPOCH, RecordError};
 
 #[derive(Debug, Clone)]
-pub(crate) struct SliceRequest {
-    pub(crate) partition: TopicPartition,
-    pub(crate) topic_id: Uuid,
-    pub(crate) leader: i32,
-    pub(crate) offset: i64,
+pub struct SliceRequest {
+    pub partition: TopicPartition,
+    pub topic_id: Uuid,
+    pub leader: i32,
+    pub offset: i64,
     /// A broker sends the first batch whole, even if it is larger.
-    pub(crate) bytes_max: usize,
-    pub(crate) isolation_level: IsolationLevel,
+    pub bytes_max: usize,
+    pub isolation_level: IsolationLevel,
 }
 
 /// Whole batches of one partition. None of them has been inflated, that is, decompressed.
 #[derive(Debug, Default)]
-pub(crate) struct Slice {
-    pub(crate) bytes: Bytes,
+pub struct Slice {
+    pub bytes: Bytes,
     /// The first offset and the producer id of each aborted transaction.
-    pub(crate) aborted: Vec<(i64, i64)>,
-    pub(crate) last_stable_offset: i64,
+    pub aborted: Vec<(i64, i64)>,
+    pub last_stable_offset: i64,
     /// True if `read` shows the records of aborted and of open transactions, each marked with its
     /// `TransactionDoubt`. Otherwise it hides them.
-    pub(crate) marks_doubts: bool,
+    pub marks_doubts: bool,
 }
 
 /// What the reading of a slice has come to.
 #[derive(Debug, Default)]
-pub(crate) struct SliceReading {
+pub struct SliceReading {
     /// All wanted offsets before this one have been dealt with.
-    pub(crate) reached: i64,
+    pub reached: i64,
     /// The offset after the last whole batch, wanted or not.
-    pub(crate) slice_end: i64,
-    pub(crate) inflated_bytes: usize,
+    pub slice_end: i64,
+    pub inflated_bytes: usize,
     /// The batches that are damaged or inflate too far.
-    pub(crate) unread: Vec<(Range<i64>, RecordError)>,
+    pub unread: Vec<(Range<i64>, RecordError)>,
 }
 
 impl Cluster {
@@ -56,7 +56,7 @@ impl Cluster {
     /// A broker names the aborted transactions only in a `read_committed` fetch, and sends their records too.
     /// So this fetches with `read_committed` even for a `read_uncommitted` reader, which can then mark them.
     /// Only from the last stable offset on, where such a fetch brings nothing, it uses the reader's level.
-    pub(crate) async fn fetch_slice(&self, wanted: &SliceRequest) -> ClusterResult<Slice> {
+    pub async fn fetch_slice(&self, wanted: &SliceRequest) -> ClusterResult<Slice> {
         let committed = SliceRequest {
             isolation_level: IsolationLevel::ReadCommitted,
             ..wanted.clone()
@@ -80,7 +80,7 @@ impl Cluster {
 
     /// One fetch as it is asked for. The broker waits for records, and must lead in `leader_epoch` unless
     /// that is `NO_PARTITION_LEADER_EPOCH`.
-    pub(crate) async fn await_slice(
+    pub async fn await_slice(
         &self,
         wanted: &SliceRequest,
         leader_epoch: i32,
@@ -126,7 +126,7 @@ impl Cluster {
 impl Slice {
     /// Where the first batch begins, which may be before the offset that was asked for. Only a batch with
     /// magic 2 or more says so in its header.
-    pub(crate) fn base_offset(&self) -> Option<i64> {
+    pub fn base_offset(&self) -> Option<i64> {
         BatchHeader::parse(&self.bytes)
             .ok()
             .filter(|it| it.magic >= 2)
@@ -135,7 +135,7 @@ impl Slice {
 
     /// Shows the wanted records to `visit`. No batch inflates beyond `inflated_max`, and no further one is
     /// opened once all together have reached that size.
-    pub(crate) fn read(
+    pub fn read(
         self,
         partition: TopicPartition,
         wanted: Range<i64>,

@@ -5,9 +5,9 @@ use std::mem::take;
 use bytes::Bytes;
 
 use super::ProducerSettings;
-use crate::record::batch_builder::finish;
-use crate::record::varint::{put_varlong, size_of_varlong};
-use crate::record::{
+use kavka_record::batch_builder::finish;
+use kavka_record::varint::{put_varlong, size_of_varlong};
+use kavka_record::{
     BatchBuilder, BatchHeader, BatchOptions, Compression, RECORD_BATCH_OVERHEAD, RawRecord, RecordError,
     records_of,
 };
@@ -17,18 +17,18 @@ const RECORD_OVERHEAD_MAX: usize = 21;
 
 /// The headers of a record, encoded. One value can serve record after record without new memory.
 #[derive(Debug, Default)]
-pub(crate) struct Headers {
+pub struct Headers {
     count: i32,
     encoded: Vec<u8>,
 }
 
 impl Headers {
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.count = 0;
         self.encoded.clear();
     }
 
-    pub(crate) fn push(&mut self, key: &[u8], value: Option<&[u8]>) {
+    pub fn push(&mut self, key: &[u8], value: Option<&[u8]>) {
         self.count = self.count.saturating_add(1);
         for field in [Some(key), value] {
             // The length -1 stands for null.
@@ -39,11 +39,11 @@ impl Headers {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct NewRecord<'a> {
-    pub(crate) timestamp_ms: i64,
-    pub(crate) key: Option<&'a [u8]>,
-    pub(crate) value: Option<&'a [u8]>,
-    pub(crate) headers: &'a Headers,
+pub struct NewRecord<'a> {
+    pub timestamp_ms: i64,
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    pub headers: &'a Headers,
 }
 
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl<'a> NewRecord<'a> {
         }
     }
 
-    pub(crate) fn raw(&self) -> RawRecord<'a> {
+    pub fn raw(&self) -> RawRecord<'a> {
         RawRecord {
             attributes: 0,
             timestamp_delta: 0,

@@ -12,12 +12,12 @@ use super::ProducerSettings;
 use super::link::{Link, Shipment};
 use super::queue::Queue;
 use super::sender::{Broker, Producer};
-use crate::client::Backoff;
-use crate::cluster_client::{ClusterError, ClusterResult, check, text, topic_name};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::produce_response::PartitionProduceResponse;
-use crate::protocol::messages::{ProduceRequest, ProduceResponse, TransactionalId};
-use crate::stable_sort::CollectByInsert;
+use crate::{ClusterError, ClusterResult, check, text, topic_name};
+use kavka_client::Backoff;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::produce_response::PartitionProduceResponse;
+use kavka_protocol::messages::{ProduceRequest, ProduceResponse, TransactionalId};
 
 /// From the next version on, a Produce request adds its partitions to the transaction (KIP-890).
 const LAST_VERSION_OF_TRANSACTIONS_V1: i16 = 11;
@@ -268,8 +268,8 @@ fn result_of(answer: &PartitionProduceResponse) -> ClusterResult<()> {
 mod dispatch_test {
     use super::super::{Headers, NewRecord};
     use super::*;
-    use crate::client::Address;
-    use crate::cluster_client::{ClientSettings, Cluster, Properties};
+    use crate::{ClientSettings, Cluster, Properties};
+    use kavka_client::Address;
 
     /// Its links are never polled, so nothing connects.
     fn producer_with_a_record_for_each_of_two_leaders() -> Producer {
@@ -298,7 +298,7 @@ mod dispatch_test {
     fn the_second_refusal_by_a_leader_fails_its_batches() {
         for (error, is_refusal) in [
             (
-                ClusterError::Login("refused".to_owned(), crate::client::LoginFailure::Refused),
+                ClusterError::Login("refused".to_owned(), kavka_client::LoginFailure::Refused),
                 true,
             ),
             (ClusterError::Tls("refused".to_owned()), true),

@@ -14,10 +14,10 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use uuid::Uuid;
 
 use super::sender::Event;
-use crate::client::{Address, ClientError, Connector, InFlight, PeerError, Pipeline};
-use crate::cluster_client::ClusterError;
-use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use crate::protocol::messages::{ApiVersionsRequest, ProduceRequest, TopicName};
+use crate::ClusterError;
+use kavka_client::{Address, ClientError, Connector, InFlight, PeerError, Pipeline};
+use kavka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kavka_protocol::messages::{ApiVersionsRequest, ProduceRequest, TopicName};
 
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 /// A throttle time extends a request's timeout by at most this. It needs a bound, because nothing else makes

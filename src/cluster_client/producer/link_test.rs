@@ -1,9 +1,9 @@
 //! A link to a broker that misbehaves.
 
 use super::*;
-use crate::cluster_client::test_support::fake_node;
-use crate::cluster_client::topic_name;
-use crate::protocol::messages::ProduceResponse;
+use crate::test_support::fake_node;
+use crate::topic_name;
+use kavka_protocol::messages::ProduceResponse;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 

@@ -22,6 +22,6 @@ mod settings;
 mod single;
 mod transactions;
 
-pub(crate) use batch::{Headers, NewRecord};
-pub(crate) use sender::Producer;
-pub(crate) use settings::ProducerSettings;
+pub use batch::{Headers, NewRecord};
+pub use sender::Producer;
+pub use settings::ProducerSettings;

@@ -5,8 +5,8 @@
 use super::ProducerSettings;
 use super::batch::SizedRecord;
 use super::queue::Queue;
-use crate::protocol::murmur2::partition_of_key;
-use crate::record::RECORD_BATCH_OVERHEAD;
+use kavka_protocol::murmur2::partition_of_key;
+use kavka_record::RECORD_BATCH_OVERHEAD;
 
 #[derive(Debug, Default)]
 pub(super) struct Partitioner {

@@ -19,9 +19,9 @@ use bytes::Bytes;
 
 use super::ProducerSettings;
 use super::batch::{Batch, Identity, SizedRecord};
-use crate::cluster_client::{ClusterError, ClusterResult};
-use crate::protocol::ErrorCode;
-use crate::record::{NO_PARTITION_LEADER_EPOCH, RecordError, increment_sequence};
+use crate::{ClusterError, ClusterResult};
+use kavka_protocol::ErrorCode;
+use kavka_record::{NO_PARTITION_LEADER_EPOCH, RecordError, increment_sequence};
 
 /// A broker that does not know a producer accepts any sequence, so a batch could overtake a refused one.
 /// Several batches are therefore in flight only for this long after an acknowledgement.
@@ -31,13 +31,13 @@ const BACKOFF_DOUBLINGS_MAX: i64 = 20;
 
 /// What became of the next `count` records of a partition.
 #[derive(Debug)]
-pub(crate) struct Outcome {
-    pub(crate) partition: usize,
-    pub(crate) count: usize,
+pub struct Outcome {
+    pub partition: usize,
+    pub count: usize,
     /// The size of their batch without compression.
-    pub(crate) size: usize,
+    pub size: usize,
     /// A record that has failed may be stored all the same, if a response was lost.
-    pub(crate) result: ClusterResult<()>,
+    pub result: ClusterResult<()>,
 }
 
 #[derive(Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use fastrand::Rng;
 
 use super::super::{Headers, NewRecord};
 use super::*;
-use crate::record::{BatchHeader, crc_is_valid, records_of};
+use kavka_record::{BatchHeader, crc_is_valid, records_of};
 
 /// A queue whose records are the numbers from 0 on.
 struct Client {
@@ -71,7 +71,7 @@ impl Client {
     }
 
     fn answer(&mut self, code: ErrorCode) {
-        let result = crate::cluster_client::check(code.code(), None);
+        let result = crate::check(code.code(), None);
         self.queue.answer(result, &self.settings, self.now_ms);
         self.pass(0);
     }

@@ -22,13 +22,13 @@ use super::partitioner::Partitioner;
 use super::queue::{Outcome, Queue};
 use super::transactions::Transaction;
 use super::{NewRecord, ProducerSettings};
-use crate::client::{Address, Backoff};
-use crate::cluster_client::delays::SLOW;
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Metadata};
-use crate::io::clock::{Clock, SystemClock};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::ProduceResponse;
-use crate::record::RECORD_BATCH_OVERHEAD;
+use crate::delays::SLOW;
+use crate::{Cluster, ClusterError, ClusterResult, Metadata};
+use kavka_client::{Address, Backoff};
+use kavka_io::clock::{Clock, SystemClock};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::ProduceResponse;
+use kavka_record::RECORD_BATCH_OVERHEAD;
 
 const EVENTS_MAX: usize = 64;
 /// The pauses grow from 2 to 250 ms. The first are short, because a kavka cluster creates a topic or elects a
@@ -93,7 +93,7 @@ struct Refresh {
     failure: Option<ClusterError>,
 }
 
-pub(crate) struct Producer {
+pub struct Producer {
     pub(super) cluster: Cluster,
     pub(super) settings: ProducerSettings,
     pub(super) topic: String,
@@ -120,7 +120,7 @@ pub(crate) struct Producer {
 
 impl Producer {
     /// Nothing connects before the first record.
-    pub(crate) fn new(cluster: Cluster, topic: &str, settings: ProducerSettings) -> Self {
+    pub fn new(cluster: Cluster, topic: &str, settings: ProducerSettings) -> Self {
         let (reports, events) = mpsc::channel(EVENTS_MAX);
         Self {
             cluster,
@@ -155,16 +155,12 @@ impl Producer {
 
     /// Queues the record and returns its partition. It waits up to `max.block.ms` for the topic and for
     /// memory. A record that is queued gets an [outcome](Self::outcomes).
-    pub(crate) async fn send(&mut self, record: &NewRecord<'_>) -> ClusterResult<usize> {
+    pub async fn send(&mut self, record: &NewRecord<'_>) -> ClusterResult<usize> {
         self.send_to(record, None).await
     }
 
     /// Like [`Self::send`]. The partitioner chooses only if no partition is `wanted`.
-    pub(crate) async fn send_to(
-        &mut self,
-        record: &NewRecord<'_>,
-        wanted: Option<usize>,
-    ) -> ClusterResult<usize> {
+    pub async fn send_to(&mut self, record: &NewRecord<'_>, wanted: Option<usize>) -> ClusterResult<usize> {
         let record = &record.sized();
         let size = RECORD_BATCH_OVERHEAD + record.size;
         let fits = self.has_room_for(size) && size <= self.settings.max_request_size;
@@ -187,12 +183,12 @@ impl Producer {
     }
 
     /// Sends what is due, and returns when something has happened.
-    pub(crate) async fn turn(&mut self) {
+    pub async fn turn(&mut self) {
         self.work(WITH_LINGER, NEVER).await;
     }
 
     /// Does what can be done without waiting. A caller that never runs out of records calls it now and then.
-    pub(crate) async fn poll(&mut self) {
+    pub async fn poll(&mut self) {
         tokio::select! {
             biased;
             () = self.turn() => {}
@@ -201,12 +197,12 @@ impl Producer {
     }
 
     /// Returns when each record has its outcome.
-    pub(crate) async fn flush(&mut self) {
+    pub async fn flush(&mut self) {
         while self.flush_a_step().await {}
     }
 
     /// Like [`Self::turn`], but no batch lingers. Returns false, at once, if each record has its outcome.
-    pub(crate) async fn flush_a_step(&mut self) -> bool {
+    pub async fn flush_a_step(&mut self) -> bool {
         let has_work = self.buffered_bytes > 0;
         if has_work {
             self.work(WITHOUT_LINGER, NEVER).await;
@@ -215,7 +211,7 @@ impl Producer {
     }
 
     /// Flushes, and with `acks=0` also waits until the brokers have read what was written.
-    pub(crate) async fn close(&mut self) {
+    pub async fn close(&mut self) {
         self.flush().await;
         // Without its sender, the job of each connection confirms what it has written, and ends.
         for broker in self.brokers.values_mut() {
@@ -230,22 +226,22 @@ impl Producer {
     }
 
     /// Why records may be lost although their outcome was good. That happens only with `acks=0`.
-    pub(crate) fn take_possible_loss(&mut self) -> Option<ClusterError> {
+    pub fn take_possible_loss(&mut self) -> Option<ClusterError> {
         self.possible_loss.take()
     }
 
     /// The caller must take these after each call that it has awaited.
-    pub(crate) fn outcomes(&mut self) -> impl Iterator<Item = Outcome> {
+    pub fn outcomes(&mut self) -> impl Iterator<Item = Outcome> {
         self.outcomes.drain(..)
     }
 
     /// True once the topic's partitions are known.
-    pub(crate) fn knows_topic(&self) -> bool {
+    pub fn knows_topic(&self) -> bool {
         self.partition_count > 0
     }
 
     /// Fails if the producer can send no more, because it got no producer id or its transaction has failed.
-    pub(crate) fn check(&self) -> ClusterResult<()> {
+    pub fn check(&self) -> ClusterResult<()> {
         self.failure.clone().map_or(Ok(()), Err)
     }
 

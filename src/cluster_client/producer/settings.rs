@@ -2,9 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use crate::cluster_client::Properties;
-use crate::config::ConfigError;
-use crate::record::Compression;
+use crate::Properties;
+use kavka_config::ConfigError;
+use kavka_record::Compression;
 
 /// A broker recognizes a repeated batch only among a producer's last five.
 const IDEMPOTENT_IN_FLIGHT_MAX: usize = 5;
@@ -16,7 +16,7 @@ const LONG_CAP: i64 = 1 << 40;
 const ACKS_ALL: i16 = -1;
 
 #[derive(Debug, Clone)]
-pub(crate) struct ProducerSettings {
+pub struct ProducerSettings {
     pub(super) acks: i16,
     pub(super) is_idempotent: bool,
     pub(crate) transactional_id: Option<String>,
@@ -28,7 +28,7 @@ pub(crate) struct ProducerSettings {
     /// large, the limit falls back to `batch_size`.
     pub(super) first_batch_size: usize,
     pub(super) buffer_memory: usize,
-    pub(crate) max_request_size: usize,
+    pub max_request_size: usize,
     pub(super) max_in_flight: usize,
     pub(super) retries: i64,
     pub(super) linger_ms: i64,
@@ -46,7 +46,7 @@ pub(crate) struct ProducerSettings {
 }
 
 impl ProducerSettings {
-    pub(crate) fn new(properties: &Properties) -> Result<Self, ConfigError> {
+    pub fn new(properties: &Properties) -> Result<Self, ConfigError> {
         let int = |key, default| within(properties, key, 0..=INT_MAX).map(|it| it.unwrap_or(default));
         let long = |key, default| {
             within(properties, key, 0..=i64::MAX).map(|value| value.unwrap_or(default).min(LONG_CAP))
@@ -100,7 +100,7 @@ impl ProducerSettings {
     /// Lets the batches of an idempotent producer outgrow `batch.size`. No record is lost by that, since a
     /// batch that is too large for its topic is split. Without the sequences of idempotence, later batches
     /// could overtake the pieces.
-    pub(crate) fn allow_large_batches(&mut self) {
+    pub fn allow_large_batches(&mut self) {
         if self.is_idempotent {
             self.first_batch_size = LARGE_BATCH_BYTES.min(self.max_request_size).max(self.batch_size);
         }

@@ -5,13 +5,13 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::NewRecord;
-use crate::cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult, check, topic_name};
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use crate::protocol::messages::produce_response::PartitionProduceResponse;
-use crate::protocol::messages::{ProduceRequest, ProduceResponse};
-use crate::record::{BatchBuilder, BatchOptions};
+use crate::{ByPartition, Cluster, ClusterError, ClusterResult, check, topic_name};
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kavka_protocol::messages::produce_response::PartitionProduceResponse;
+use kavka_protocol::messages::{ProduceRequest, ProduceResponse};
+use kavka_record::{BatchBuilder, BatchOptions};
 
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 const ACKS_ALL: i16 = -1;
@@ -19,7 +19,7 @@ const ACKS_ALL: i16 = -1;
 impl Cluster {
     /// Returns the record's offset once all in-sync replicas have it. The request has no sequence, so it is
     /// never sent twice. After a retriable error the record may be stored all the same.
-    pub(crate) async fn produce_one(
+    pub async fn produce_one(
         &self,
         partition: &TopicPartition,
         topic_id: Uuid,
@@ -35,7 +35,7 @@ impl Cluster {
     }
 
     /// Once the batch was sent, it is sent again only after the errors that `may_repeat` accepts.
-    pub(crate) async fn produce_batch(
+    pub async fn produce_batch(
         &self,
         partition: &TopicPartition,
         topic_id: Uuid,

@@ -10,15 +10,13 @@ use std::time::Duration;
 
 use super::batch::Identity;
 use super::sender::{Event, Producer};
-use crate::cluster_client::{
-    Cluster, ClusterError, ClusterResult, CoordinatorKind, Route, check, text, topic_name,
-};
-use crate::protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use crate::protocol::messages::{
+use crate::{Cluster, ClusterError, ClusterResult, CoordinatorKind, Route, check, text, topic_name};
+use kavka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use kavka_protocol::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse,
     InitProducerIdRequest, InitProducerIdResponse, ProducerId, TransactionalId,
 };
-use crate::protocol::{ErrorCode, Request};
+use kavka_protocol::{ErrorCode, Request};
 
 /// Later versions of AddPartitionsToTxn are for brokers.
 const LAST_ADD_PARTITIONS_VERSION: i16 = 3;
@@ -53,7 +51,7 @@ struct Coordinator {
 
 impl Producer {
     /// Fences earlier producers with the same transactional id. It must precede the first record.
-    pub(crate) async fn init_transactions(&mut self) -> ClusterResult<()> {
+    pub async fn init_transactions(&mut self) -> ClusterResult<()> {
         let coordinator = self.coordinator();
         let identity = coordinator
             .init_producer_id(self.settings.transaction_timeout_ms)
@@ -72,14 +70,14 @@ impl Producer {
     }
 
     /// Flushes and commits. At least one record must have been sent since the last commit.
-    pub(crate) async fn commit_transaction(&mut self) -> ClusterResult<()> {
+    pub async fn commit_transaction(&mut self) -> ClusterResult<()> {
         self.flush().await;
         self.check()?;
         self.end_transaction(true).await
     }
 
     /// Ends a producer whose transaction has failed, so that consumers need not wait for its timeout.
-    pub(crate) async fn abort_transaction(mut self) -> ClusterResult<()> {
+    pub async fn abort_transaction(mut self) -> ClusterResult<()> {
         self.end_transaction(false).await
     }
 

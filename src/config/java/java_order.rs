@@ -7,16 +7,16 @@ pub fn sort_as_java_hash_map<T>(entries: &mut [T], name: impl Fn(&T) -> &str) {
 }
 
 /// `new HashMap<>()` begins with this many buckets.
-pub(crate) const DEFAULT_CAPACITY: usize = 16;
+pub const DEFAULT_CAPACITY: usize = 16;
 
 /// Puts entries, given in the order of their insertion, into the order of `new HashMap<>(capacity)`.
-pub(crate) fn sort_by_hash<T>(entries: &mut [T], capacity: usize, hash: impl Fn(&T) -> u32) {
+pub fn sort_by_hash<T>(entries: &mut [T], capacity: usize, hash: impl Fn(&T) -> u32) {
     let count = entries.len();
     entries.sort_by_cached_key(|entry| bucket_of(hash(entry), count, capacity));
 }
 
 /// The place of a hash in a map of `count` entries that was made with `new HashMap<>(capacity)`.
-pub(crate) fn bucket_of(hash: u32, count: usize, capacity: usize) -> usize {
+pub fn bucket_of(hash: u32, count: usize, capacity: usize) -> usize {
     // A table is grown when it is more than three quarters full.
     let buckets = count
         .saturating_mul(4)

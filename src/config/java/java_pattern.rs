@@ -92,12 +92,12 @@ const UNICODE_FLAG: &str = "has the flag U, which selects Unicode's classes, as 
     versions of kavka made repetitions reluctant with it; write those as *?";
 
 /// Returns an expression that finds the pattern anywhere in a text, or `None` if kavka cannot run it.
-pub(crate) fn compile(pattern: &str) -> Option<Regex> {
+pub fn compile(pattern: &str) -> Option<Regex> {
     build(&translate(pattern)?.expression)
 }
 
 /// Like [`compile`], for an expression that matches only a whole text.
-pub(crate) fn compile_whole(pattern: &str) -> Option<Regex> {
+pub fn compile_whole(pattern: &str) -> Option<Regex> {
     let expression = translate(pattern)?.expression;
     build(&format!(r"\A(?:{expression})\z"))
 }
@@ -106,7 +106,7 @@ pub(crate) fn compile_whole(pattern: &str) -> Option<Regex> {
 ///
 /// - a `Regex` that ignores the look-around, and so may match too much;
 /// - the exact expression for the crate `fancy-regex`, or `None` if the pattern has no look-around.
-pub(crate) fn compile_with_look_around(pattern: &str) -> Option<(Regex, Option<String>)> {
+pub fn compile_with_look_around(pattern: &str) -> Option<(Regex, Option<String>)> {
     let allows_look_around = true;
     let exact = translate_with(pattern, allows_look_around)?.expression;
     let mut loose = exact.clone();
@@ -122,7 +122,7 @@ pub(crate) fn compile_with_look_around(pattern: &str) -> Option<(Regex, Option<S
 /// True if Java might match this text otherwise than the compiled pattern, whose `\b` and `\B` know only
 /// ASCII. That needs a pattern with such a boundary, a text with a letter or digit beyond ASCII, and a match
 /// once the boundaries are ignored: `admin\b.*` on `adminé` is an example.
-pub(crate) fn may_misjudge(regex: &Regex, text: &str) -> bool {
+pub fn may_misjudge(regex: &Regex, text: &str) -> bool {
     let expression = regex.as_str();
     let has_boundary = expression.contains(BOUNDARY) || expression.contains(NO_BOUNDARY);
     // An expression that could not be built counts as a match, which is the cautious answer.
@@ -135,7 +135,7 @@ pub(crate) fn may_misjudge(regex: &Regex, text: &str) -> bool {
 }
 
 /// Returns a warning for each kind of part that may not mean what the pattern's author meant.
-pub(crate) fn warnings(pattern: &str) -> Vec<String> {
+pub fn warnings(pattern: &str) -> Vec<String> {
     let Some(translation) = translate(pattern) else {
         return Vec::new();
     };
@@ -145,7 +145,7 @@ pub(crate) fn warnings(pattern: &str) -> Vec<String> {
         .collect()
 }
 
-pub(crate) fn has_possessive_repetition(pattern: &str) -> bool {
+pub fn has_possessive_repetition(pattern: &str) -> bool {
     translate(pattern).is_some_and(|translation| translation.warnings.contains(POSSESSIVE))
 }
 

@@ -6,12 +6,12 @@
 use std::path::Path;
 
 use super::jvm_options::{file_of_property, system_property, variable_of};
-use crate::config::{ConfigError, properties};
+use crate::{ConfigError, properties};
 
 const FILE_PROPERTY: &str = "java.security.properties";
 
 /// Returns `None` if the operator has not set the property, so that Java's default would apply.
-pub(crate) fn security_property(name: &str) -> Result<Option<String>, ConfigError> {
+pub fn security_property(name: &str) -> Result<Option<String>, ConfigError> {
     if system_property(FILE_PROPERTY).is_some_and(|location| location.is_empty()) {
         return Ok(None);
     }

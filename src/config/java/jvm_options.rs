@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use super::{account, jvm_words};
-use crate::config::ConfigError;
+use crate::ConfigError;
 
 /// The program that splits a variable into options.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -67,12 +67,12 @@ pub fn system_property(name: &str) -> Option<String> {
 }
 
 /// Returns the variable whose definition of the property is in force, for messages.
-pub(crate) fn variable_of(name: &str) -> Option<&'static str> {
+pub fn variable_of(name: &str) -> Option<&'static str> {
     OPTIONS.properties.get(name).map(|property| property.variable)
 }
 
 /// Returns a pair for each `-javaagent:` option: the name of its variable, and the text after the colon.
-pub(crate) fn java_agents() -> impl Iterator<Item = (&'static str, &'static str)> {
+pub fn java_agents() -> impl Iterator<Item = (&'static str, &'static str)> {
     OPTIONS
         .agents
         .iter()
@@ -80,16 +80,13 @@ pub(crate) fn java_agents() -> impl Iterator<Item = (&'static str, &'static str)
 }
 
 /// Fails if some options cannot be read. Java would not start then, and neither may a node.
-pub(crate) fn check() -> Result<(), ConfigError> {
+pub fn check() -> Result<(), ConfigError> {
     OPTIONS.failure.clone().map_or(Ok(()), Err)
 }
 
 /// Replaces each `${name}` by that property, or returns `None` if one is not set. As in Java, `${/}` is the
 /// file separator, and `${{name}}` and an unclosed `${` stay as they are.
-pub(crate) fn expand_properties(
-    mut text: &str,
-    properties: &dyn Fn(&str) -> Option<String>,
-) -> Option<String> {
+pub fn expand_properties(mut text: &str, properties: &dyn Fn(&str) -> Option<String>) -> Option<String> {
     let mut expanded = String::new();
     while let Some((before, rest)) = text.split_once("${")
         && let Some((name, after)) = rest.split_once('}')
@@ -106,7 +103,7 @@ pub(crate) fn expand_properties(
 }
 
 /// Returns the file that a property of Java's security library names, by its path or by a `file:` URL.
-pub(crate) fn file_of_property(name: &str) -> Result<Option<PathBuf>, ConfigError> {
+pub fn file_of_property(name: &str) -> Result<Option<PathBuf>, ConfigError> {
     let Some(location) = system_property(name) else {
         return Ok(None);
     };
@@ -352,7 +349,7 @@ fn insert_files(
     Ok(inserted)
 }
 
-pub(crate) fn read_file(path: &Path) -> std::io::Result<String> {
+pub fn read_file(path: &Path) -> std::io::Result<String> {
     // Only a regular file is taken. kavka restarts itself for Kerberos, and a pipe would be empty the second
     // time.
     let metadata = std::fs::metadata(path)?;

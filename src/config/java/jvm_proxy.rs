@@ -1,7 +1,7 @@
 //! The proxy that Java's system properties name for http and for https. Pure.
 
 /// Returns the URL of the proxy for URLs with this scheme. It may be invalid.
-pub(crate) fn url(scheme: &str, property: &dyn Fn(&str) -> Option<String>) -> Option<String> {
+pub fn url(scheme: &str, property: &dyn Fn(&str) -> Option<String>) -> Option<String> {
     let host = property(&format!("{scheme}.proxyHost")).filter(|host| !host.is_empty())?;
     let port = property(&format!("{scheme}.proxyPort"));
     let default_port = if scheme == "https" { "443" } else { "80" };
@@ -13,7 +13,7 @@ pub(crate) fn url(scheme: &str, property: &dyn Fn(&str) -> Option<String>) -> Op
 
 /// True if Java asks this host directly, whatever the scheme is. `http.nonProxyHosts` is a list such as
 /// `*.example.com|10.*`, and the loopback addresses are always exempt.
-pub(crate) fn is_exempt(host: &str, property: &dyn Fn(&str) -> Option<String>) -> bool {
+pub fn is_exempt(host: &str, property: &dyn Fn(&str) -> Option<String>) -> bool {
     let host = host.to_lowercase();
     let exempt = property("http.nonProxyHosts").unwrap_or_default().to_lowercase() + "|localhost|127.*|[::1]";
     exempt.split('|').any(|pattern| match pattern.split_once('*') {

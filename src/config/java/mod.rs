@@ -2,8 +2,8 @@
 
 pub(super) mod account;
 pub mod java_order;
-pub(crate) mod java_pattern;
-pub(crate) mod java_security;
+pub mod java_pattern;
+pub mod java_security;
 pub mod jvm_options;
-pub(crate) mod jvm_proxy;
+pub mod jvm_proxy;
 pub(super) mod jvm_words;

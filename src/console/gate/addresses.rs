@@ -8,13 +8,13 @@
 use std::net::IpAddr;
 
 use super::{Browser, Entrance, Session};
-use crate::cluster_client::Cluster;
-use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::server::Console;
-use crate::protocol::ErrorCode;
-use crate::security::Principal;
-use crate::security::acl::AclFilter;
-use crate::security::acl::relay::{could_be_evaded, filters_of_principal};
+use crate::reply::{ConsoleResult, Problem};
+use crate::server::Console;
+use kavka_cluster_client::Cluster;
+use kavka_protocol::ErrorCode;
+use kavka_security::Principal;
+use kavka_security::acl::AclFilter;
+use kavka_security::acl::relay::{could_be_evaded, filters_of_principal};
 
 const REMEDY: &str = "Use the tools from your machine, or run `kavka console` there.";
 

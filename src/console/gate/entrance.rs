@@ -7,15 +7,15 @@ use maud::{Markup, html};
 
 use super::sessions::LIFETIME_MS;
 use super::{Browser, Session};
-use crate::client::LoginFailure;
-use crate::cluster_client::{ClientSettings, ClusterError};
-use crate::console::fields::Fields;
-use crate::console::link::Link;
-use crate::console::reply::{ConsoleResult, Problem, ProblemKind};
-use crate::console::server::Console;
-use crate::console::view::{Tone, forms, widgets};
-use crate::security::sasl::{SaslClient, secrets_are_equal};
-use crate::telemetry::log_limiter::LogLimiter;
+use crate::fields::Fields;
+use crate::link::Link;
+use crate::reply::{ConsoleResult, Problem, ProblemKind};
+use crate::server::Console;
+use crate::view::{Tone, forms, widgets};
+use kavka_client::LoginFailure;
+use kavka_cluster_client::{ClientSettings, ClusterError};
+use kavka_security::sasl::{SaslClient, secrets_are_equal};
+use kavka_telemetry::{info, log_limiter::LogLimiter};
 
 /// At most this many cookies with the console's name are tried. A browser has more than one only if another
 /// program on the host has set them.
@@ -92,7 +92,7 @@ pub(crate) async fn log_in_with_password(
         Err(ClusterError::Login(_, LoginFailure::Refused)) => {
             // The broker logs the refusal too, but with the console's address. This line has the browser's.
             if REFUSALS.admits_now() {
-                tracing::info!(%browser, "the brokers refused a login to the console");
+                info!(%browser, "the brokers refused a login to the console");
             }
             let message = match offered.len() {
                 1 => "The brokers refused this name or password.",

@@ -6,10 +6,10 @@ use std::io;
 use std::rc::Rc;
 
 use super::{Browser, secret};
-use crate::cluster_client::{ClientSettings, Cluster};
-use crate::console::history::Samples;
-use crate::security::sasl::secrets_are_equal;
-use crate::stable_sort::StableSort;
+use crate::history::Samples;
+use kavka_cluster_client::{ClientSettings, Cluster};
+use kavka_collections::stable_sort::StableSort;
+use kavka_security::sasl::secrets_are_equal;
 
 pub(super) const LIFETIME_MS: i64 = 12 * 3_600_000;
 const IDLE_MS_MAX: i64 = 3_600_000;
@@ -167,7 +167,7 @@ mod sessions_test {
     use std::time::Duration;
 
     use super::*;
-    use crate::client::Connector;
+    use kavka_client::Connector;
 
     const HERE: Browser = Browser::OnThisMachine;
 

@@ -8,9 +8,9 @@ use core::net::{IpAddr, SocketAddr};
 
 use axum::http::{HeaderMap, HeaderName, Method, Uri, header};
 
-use crate::common::web_port::ListenAddress;
-use crate::console::reply::{ConsoleResult, Problem};
-use crate::io::http::ConnectionEnds;
+use crate::reply::{ConsoleResult, Problem};
+use kavka_concepts::web_port::ListenAddress;
+use kavka_io::http::ConnectionEnds;
 
 const PROXY_HEADERS: [&str; 5] = [
     "forwarded",

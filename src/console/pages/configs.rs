@@ -4,18 +4,18 @@ use maud::{Markup, html};
 
 use super::Route;
 use super::refusal::{ExplainDenial, Need};
-use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
-use crate::common::{ConfigResource, ConfigResourceType};
-use crate::config::describe::ConfigSource;
-use crate::config::dynamic_config::{changeable_for_listener, needs_listener_prefix};
-use crate::console::link::Link;
-use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::lists::Listing;
-use crate::console::view::table::{Key, TableColumn, sort_keys};
-use crate::console::view::{Page, Section, Tone, forms, text, widgets};
-use crate::console::visit::Visit;
-use crate::security::acl::AclOperation::{self, AlterConfigs, DescribeConfigs};
-use crate::stable_sort::StableSort;
+use crate::link::Link;
+use crate::reply::{ConsoleResult, Problem, Reply};
+use crate::view::lists::Listing;
+use crate::view::table::{Key, TableColumn, sort_keys};
+use crate::view::{Page, Section, Tone, forms, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::admin::configs::{ConfigChange, ConfigEntry};
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::{ConfigResource, ConfigResourceType};
+use kavka_config::describe::ConfigSource;
+use kavka_config::dynamic_config::{changeable_for_listener, needs_listener_prefix};
+use kavka_security::acl::AclOperation::{self, AlterConfigs, DescribeConfigs};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::prepares("config", Section::None, |visit| Box::pin(form(visit))),

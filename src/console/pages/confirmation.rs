@@ -11,12 +11,12 @@ use std::str::FromStr;
 use maud::{Markup, html};
 
 use super::refusal::{self, Need};
-use crate::cluster_client::ByPartition;
-use crate::common::TopicPartition;
-use crate::console::fields::Fields;
-use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::view::text;
-use crate::security::acl::AclOperation;
+use crate::fields::Fields;
+use crate::reply::{ConsoleResult, Problem};
+use crate::view::text;
+use kavka_cluster_client::ByPartition;
+use kavka_concepts::TopicPartition;
+use kavka_security::acl::AclOperation;
 
 /// The entries of so many partitions fit into a form, even with the longest topic names.
 pub(super) const PARTITIONS_MAX: usize = 10_000;
@@ -100,7 +100,7 @@ pub(super) fn require_all(
 #[cfg(test)]
 mod confirmation_test {
     use super::*;
-    use crate::protocol::ErrorCode;
+    use kavka_protocol::ErrorCode;
 
     proptest::proptest! {
         #[test]

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use maud::{Markup, html};
 
-use crate::cluster_client::admin::lag::Position;
-use crate::console::view::{Tone, text, widgets};
+use crate::view::{Tone, text, widgets};
+use kavka_cluster_client::admin::lag::Position;
 
 pub(super) fn length(offsets: &Range<i64>) -> i64 {
     offsets.end.saturating_sub(offsets.start).max(0)

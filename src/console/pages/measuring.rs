@@ -8,8 +8,8 @@ use std::time::Duration;
 use maud::{Markup, html};
 use tokio::time::{Instant, timeout_at};
 
-use crate::console::view::table::{Key, Table};
-use crate::console::view::{Tone, text, widgets};
+use crate::view::table::{Key, Table};
+use crate::view::{Tone, text, widgets};
 
 /// The time for measuring all rows.
 pub(super) const TIME_MAX: Duration = Duration::from_secs(5);

@@ -3,9 +3,9 @@
 use std::cell::Cell;
 
 use super::*;
-use crate::console::fields::Fields;
-use crate::console::link::Link;
-use crate::console::view::table::{TableColumn, sort_keys};
+use crate::fields::Fields;
+use crate::link::Link;
+use crate::view::table::{TableColumn, sort_keys};
 
 /// Shows the rows 0 to 999, of which a batch of 100 takes `delay_ms`. It also returns how many it measured.
 async fn shown(query: &str, delay_ms: u64) -> (String, usize) {

@@ -6,10 +6,10 @@
 
 use std::borrow::Borrow;
 
-use crate::cluster_client::ClusterError;
-use crate::console::reply::{ConsoleResult, Problem};
-use crate::protocol::ErrorCode;
-use crate::security::acl::AclOperation;
+use crate::reply::{ConsoleResult, Problem};
+use kavka_cluster_client::ClusterError;
+use kavka_protocol::ErrorCode;
+use kavka_security::acl::AclOperation;
 
 /// A permission that a request needs.
 #[derive(Debug, Clone, Copy)]

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use super::text;
-use crate::console::history::Point;
+use crate::history::Point;
 
 const WIDTH: f64 = 600.0;
 const HEIGHT: f64 = 100.0;

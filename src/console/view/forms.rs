@@ -2,9 +2,9 @@
 
 use maud::{Markup, html};
 
-use crate::console::dispatch::FORM_TOKEN;
-use crate::console::link::Link;
-use crate::console::visit::Visit;
+use crate::dispatch::FORM_TOKEN;
+use crate::link::Link;
+use crate::visit::Visit;
 
 /// A labelled input, with a hint below it. Fields in a `.row` stand side by side.
 pub(crate) fn field(label: &str, hint: Option<&str>, input: Markup) -> Markup {

@@ -4,9 +4,9 @@ use axum::http::StatusCode;
 use maud::{DOCTYPE, Markup, html};
 
 use super::{Tone, text, widgets};
-use crate::console::dispatch::FORM_TOKEN;
-use crate::console::link::Link;
-use crate::console::reply::{Problem, ProblemKind};
+use crate::dispatch::FORM_TOKEN;
+use crate::link::Link;
+use crate::reply::{Problem, ProblemKind};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Section {

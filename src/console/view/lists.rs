@@ -3,8 +3,8 @@
 use maud::{Markup, html};
 
 use super::text;
-use crate::console::fields::Fields;
-use crate::console::link::Link;
+use crate::fields::Fields;
+use crate::link::Link;
 
 const ROWS: usize = 50;
 const SEARCH: &str = "q";

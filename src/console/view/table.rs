@@ -9,10 +9,10 @@ use maud::{Markup, html};
 
 use super::lists::Listing;
 use super::widgets;
-use crate::common::TopicPartition;
-use crate::console::fields::Fields;
-use crate::console::link::Link;
-use crate::stable_sort::StableSort;
+use crate::fields::Fields;
+use crate::link::Link;
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::TopicPartition;
 
 const SORT: &str = "sort";
 
@@ -34,7 +34,7 @@ impl Key {
 
 /// The keys of a row, one for each column.
 macro_rules! sort_keys {
-    ($($value:expr),* $(,)?) => { [$($crate::console::view::table::Key::from($value)),*] };
+    ($($value:expr),* $(,)?) => { [$($crate::view::table::Key::from($value)),*] };
 }
 pub(crate) use sort_keys;
 

@@ -4,8 +4,8 @@ use std::fmt::Display;
 
 use maud::{Markup, html};
 
-use crate::tools::records::with_escapes;
-pub(crate) use crate::tools::shell::units::bytes;
+use kavka_tools::records::with_escapes;
+pub(crate) use kavka_tools::shell::units::bytes;
 
 /// Stands for a value that is not known.
 pub(crate) fn unknown() -> Markup {
@@ -112,7 +112,7 @@ mod text_test {
 
     #[test]
     fn times_are_read_as_people_write_them() {
-        let parse_time = crate::tools::shell::time::parse_ms;
+        let parse_time = kavka_tools::shell::time::parse_ms;
         let noon = 1_700_049_600_000;
         for text in [
             &*time(noon),

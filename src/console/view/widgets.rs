@@ -3,8 +3,8 @@
 use maud::{Markup, Render, html};
 
 use super::text;
-use crate::console::link::Link;
-use crate::console::reply::Problem;
+use crate::link::Link;
+use crate::reply::Problem;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tone {

@@ -10,22 +10,22 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use uuid::Uuid;
 
 use super::heartbeats::{BrokerControlState, BrokerIdAndEpoch, HeartbeatReport};
-use crate::common::ids::uuid_text;
-use crate::controller::partitions::elections::{BrokerChange, registration_change};
-use crate::controller::runtime::context::ControllerContext;
-use crate::controller::state::{ControllerEffect, ControllerResult, ControllerState, Inputs};
-use crate::metadata::metadata_version::{KRAFT_VERSION, MetadataVersion};
-use crate::metadata::partition::directory_id;
-use crate::metadata::{BrokerRegistration, VersionRange};
-use crate::protocol::messages::broker_registration_request::Feature;
-use crate::protocol::messages::{
+use crate::partitions::elections::{BrokerChange, registration_change};
+use crate::runtime::context::ControllerContext;
+use crate::state::{ControllerEffect, ControllerResult, ControllerState, Inputs};
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::ids::uuid_text;
+use kavka_metadata::metadata_version::{KRAFT_VERSION, MetadataVersion};
+use kavka_metadata::partition::directory_id;
+use kavka_metadata::{BrokerRegistration, VersionRange};
+use kavka_protocol::messages::broker_registration_request::Feature;
+use kavka_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
-use crate::protocol::records::metadata::register_broker_record::{BrokerEndpoint, BrokerFeature};
-use crate::protocol::records::metadata::{RegisterBrokerRecord, UnregisterBrokerRecord};
-use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::VersionedRecord;
-use crate::stable_sort::CollectByInsert;
+use kavka_protocol::records::metadata::register_broker_record::{BrokerEndpoint, BrokerFeature};
+use kavka_protocol::records::metadata::{RegisterBrokerRecord, UnregisterBrokerRecord};
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_raft::VersionedRecord;
 
 /// From this request version on a broker says whether it was shut down cleanly.
 const FIRST_VERSION_WITH_PREVIOUS_BROKER_EPOCH: i16 = 3;

@@ -1,12 +1,12 @@
 use uuid::Uuid;
 
-use crate::controller::test_support::*;
-use crate::metadata::partition::directory_id;
-use crate::protocol::messages::broker_registration_request::Feature;
-use crate::protocol::messages::{BrokerHeartbeatRequest, BrokerId, BrokerRegistrationRequest};
-use crate::protocol::records::metadata::{BrokerRegistrationChangeRecord, MetadataRecord};
-use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::VersionedRecord;
+use crate::test_support::*;
+use kavka_metadata::partition::directory_id;
+use kavka_protocol::messages::broker_registration_request::Feature;
+use kavka_protocol::messages::{BrokerHeartbeatRequest, BrokerId, BrokerRegistrationRequest};
+use kavka_protocol::records::metadata::{BrokerRegistrationChangeRecord, MetadataRecord};
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_raft::VersionedRecord;
 
 fn change(record: &VersionedRecord) -> &BrokerRegistrationChangeRecord {
     match &record.0 {
@@ -264,7 +264,7 @@ fn sole_replica_in_controlled_shutdown_stays_eligible_and_leads_again_after_a_cl
     assert_eq!((partition.leader_epoch, partition.partition_epoch), (2, 2));
     assert_eq!(
         partition.leader_recovery_state,
-        crate::metadata::LeaderRecoveryState::Recovered
+        kavka_metadata::LeaderRecoveryState::Recovered
     );
 }
 
@@ -298,7 +298,7 @@ fn sole_replica_that_crashed_leads_again_by_an_unclean_election() {
     assert_eq!((partition.leader, partition.isr), (1, vec![1]));
     assert_eq!(
         partition.leader_recovery_state,
-        crate::metadata::LeaderRecoveryState::Recovering
+        kavka_metadata::LeaderRecoveryState::Recovering
     );
 }
 
@@ -390,7 +390,7 @@ fn offline_directory_moves_its_leaderships() {
         .replicas
         .iter()
         .map(|id| if *id == 1 { second } else { directory_of(2) });
-    let assign = crate::protocol::records::metadata::PartitionChangeRecord {
+    let assign = kavka_protocol::records::metadata::PartitionChangeRecord {
         topic_id,
         partition_id: 0,
         directories: Some(directories.collect()),

@@ -2,18 +2,15 @@
 //!
 //! The number beside a record is its version.
 
-use crate::controller::state::{ControllerResult, ControllerState};
-use crate::metadata::MetadataImage;
-use crate::protocol::messages::{ControllerRegistrationRequest, ControllerRegistrationResponse};
-use crate::protocol::records::metadata::register_controller_record::{ControllerEndpoint, ControllerFeature};
-use crate::protocol::records::metadata::{RegisterControllerRecord, UnregisterControllerRecord};
-use crate::protocol::{ApiError, ErrorCode};
+use crate::state::{ControllerResult, ControllerState};
+use kavka_metadata::MetadataImage;
+use kavka_protocol::messages::{ControllerRegistrationRequest, ControllerRegistrationResponse};
+use kavka_protocol::records::metadata::register_controller_record::{ControllerEndpoint, ControllerFeature};
+use kavka_protocol::records::metadata::{RegisterControllerRecord, UnregisterControllerRecord};
+use kavka_protocol::{ApiError, ErrorCode};
 
 /// True if the metadata version has controller registrations and the image lacks this incarnation's.
-pub(in crate::controller) fn needs_registration(
-    image: &MetadataImage,
-    own: &ControllerRegistrationRequest,
-) -> bool {
+pub(crate) fn needs_registration(image: &MetadataImage, own: &ControllerRegistrationRequest) -> bool {
     let version = image.features.metadata_version_or_minimum();
     let known = image.cluster.controllers.get(&own.controller_id);
     version.is_controller_registration_supported()

@@ -3,11 +3,11 @@
 //! Pure. With this, a failed directory affects only its own partitions. A replica that is assigned to an
 //! offline or lost directory leaves the ISR at once, which is how a leader hands a partition over.
 
-use crate::controller::partitions::elections::BrokerChange;
-use crate::controller::state::{ControllerResult, ControllerState};
-use crate::protocol::messages::assign_replicas_to_dirs_response::{DirectoryData, PartitionData, TopicData};
-use crate::protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
-use crate::protocol::{ApiError, ErrorCode};
+use crate::partitions::elections::BrokerChange;
+use crate::state::{ControllerResult, ControllerState};
+use kavka_protocol::messages::assign_replicas_to_dirs_response::{DirectoryData, PartitionData, TopicData};
+use kavka_protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
+use kavka_protocol::{ApiError, ErrorCode};
 
 impl ControllerState {
     pub fn assign_replicas_to_dirs(

@@ -1,10 +1,10 @@
 use uuid::Uuid;
 
-use crate::controller::test_support::*;
-use crate::metadata::partition::directory_id;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
-use crate::protocol::messages::{AssignReplicasToDirsRequest, BrokerId};
+use crate::test_support::*;
+use kavka_metadata::partition::directory_id;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
+use kavka_protocol::messages::{AssignReplicasToDirsRequest, BrokerId};
 
 const SECOND: Uuid = Uuid::from_u128(2000);
 const GONE: Uuid = Uuid::from_u128(3000);
@@ -53,7 +53,7 @@ fn request(fixture: &Fixture, broker_id: i32, asked: &[(Uuid, Uuid, &[i32])]) ->
 }
 
 /// The error of each partition, in the order of the request.
-fn errors(response: &crate::protocol::messages::AssignReplicasToDirsResponse) -> Vec<i16> {
+fn errors(response: &kavka_protocol::messages::AssignReplicasToDirsResponse) -> Vec<i16> {
     let topics = response
         .directories
         .iter()

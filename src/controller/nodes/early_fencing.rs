@@ -12,10 +12,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::heartbeats::{BrokerIdAndEpoch, Death};
-use crate::controller::state::ControllerState;
-use crate::metadata::BrokerRegistration;
-use crate::metadata::lifecycle::incarnation;
-use crate::protocol::messages::BrokerRegistrationRequest;
+use crate::state::ControllerState;
+use kavka_metadata::BrokerRegistration;
+use kavka_metadata::lifecycle::incarnation;
+use kavka_protocol::messages::BrokerRegistrationRequest;
 
 impl ControllerState {
     /// True if the incarnation is that of the broker in this process.
@@ -41,7 +41,7 @@ impl ControllerState {
     /// Notes that a broker was found dead, with `has_refused` if its machine refused connections. Returns
     /// true if the death is news, and the fencing of the broker now waits for peers to show life. Nothing
     /// changes if the broker is connected.
-    pub(in crate::controller) fn note_death(&mut self, broker: BrokerIdAndEpoch, has_refused: bool) -> bool {
+    pub(crate) fn note_death(&mut self, broker: BrokerIdAndEpoch, has_refused: bool) -> bool {
         let (broker_id, _) = broker;
         let death = Death {
             has_refused,
@@ -61,14 +61,14 @@ impl ControllerState {
     }
 
     /// The brokers that were found dead and are not fenced yet, in the order of their last contacts.
-    pub(in crate::controller) fn unfenced_dead(&self) -> Vec<(BrokerIdAndEpoch, &Death)> {
+    pub(crate) fn unfenced_dead(&self) -> Vec<(BrokerIdAndEpoch, &Death)> {
         let dead = self.heartbeats.iter().flat_map(|heartbeats| heartbeats.dead());
         dead.filter(|(broker, _)| self.is_unfenced(*broker)).collect()
     }
 
     /// The dead broker that may be fenced now: each of its silent peers is fenced already, or is dead too and
     /// was heard from later. If brokers 1 and 2 share an ISR and 1 fell silent first, then 1 goes before 2.
-    pub(in crate::controller) fn next_dead_broker(&self) -> Option<BrokerIdAndEpoch> {
+    pub(crate) fn next_dead_broker(&self) -> Option<BrokerIdAndEpoch> {
         let dead = self.unfenced_dead();
         for (place, (broker, death)) in dead.iter().enumerate() {
             let is_fenced = |peer: i32| self.image().cluster.alive_broker(peer).is_none();

@@ -1,9 +1,9 @@
-use crate::controller::nodes::liveness::listeners_of;
-use crate::controller::test_support::*;
-use crate::metadata::lifecycle::incarnation;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::BrokerRegistrationRequest;
-use crate::protocol::messages::broker_registration_request::Listener;
+use crate::nodes::liveness::listeners_of;
+use crate::test_support::*;
+use kavka_metadata::lifecycle::incarnation;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::BrokerRegistrationRequest;
+use kavka_protocol::messages::broker_registration_request::Listener;
 
 const NOBODY: [i32; 0] = [];
 

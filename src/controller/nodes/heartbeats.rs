@@ -18,7 +18,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::stable_sort::StableSort;
+use kavka_collections::stable_sort::StableSort;
 
 pub type BrokerIdAndEpoch = (i32, i64);
 
@@ -45,7 +45,7 @@ struct BrokerSession {
 
 /// A broker was found dead (`liveness.rs`). Its session still runs, and keeps other processes from its id.
 #[derive(Debug, Clone)]
-pub(in crate::controller) struct Death {
+pub(crate) struct Death {
     /// Its machine is up and refuses connections, so the process is gone and not just out of reach.
     pub has_refused: bool,
     /// The brokers that have to show life before this one is fenced.
@@ -160,7 +160,7 @@ impl Heartbeats {
 
     /// Counts a fetch of the metadata log as a sign of life, but only while the broker's latest session is
     /// connected. A fetch has no broker epoch, so otherwise it might come from the broker's next process.
-    pub(in crate::controller) fn note_fetch(&mut self, broker_id: i32) {
+    pub(crate) fn note_fetch(&mut self, broker_id: i32) {
         let mut sessions = self.sessions.range((broker_id, i64::MIN)..=(broker_id, i64::MAX));
         let latest = sessions.next_back();
         if latest.is_some_and(|(_, session)| session.connection == SessionConnection::Open) {
@@ -181,7 +181,7 @@ impl Heartbeats {
 
     /// Stores the death in the broker's session, unless the broker is connected. Returns true if the death is
     /// new and has silent peers to wait for.
-    pub(in crate::controller) fn note_death(&mut self, broker: BrokerIdAndEpoch, death: Death) -> bool {
+    pub(crate) fn note_death(&mut self, broker: BrokerIdAndEpoch, death: Death) -> bool {
         let Some(session) = self.sessions.get_mut(&broker) else {
             return false;
         };
@@ -198,7 +198,7 @@ impl Heartbeats {
     }
 
     /// The brokers that were found dead, in the order of their last contacts.
-    pub(in crate::controller) fn dead(&self) -> impl Iterator<Item = (BrokerIdAndEpoch, &Death)> {
+    pub(crate) fn dead(&self) -> impl Iterator<Item = (BrokerIdAndEpoch, &Death)> {
         let mut dead = Vec::new();
         for (broker, session) in &self.sessions {
             if let Some(death) = &session.death {

@@ -28,17 +28,17 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
 use super::heartbeats::BrokerIdAndEpoch;
-use crate::client::{Address, Backoff, Connector, Probe};
-use crate::config::KafkaConfig;
-use crate::controller::runtime::context::ControllerContext;
-use crate::controller::runtime::service::{ControllerService, ControllerStatus};
-use crate::controller::runtime::worker::ControllerEvent;
-use crate::controller::state::ControllerResult;
-use crate::metadata::lifecycle::incarnation;
-use crate::metadata::{BrokerRegistration, MetadataImage};
-use crate::protocol::messages::BrokerRegistrationRequest;
-use crate::raft::VoterSet;
-use crate::stable_sort::StableSort;
+use crate::runtime::context::ControllerContext;
+use crate::runtime::service::{ControllerService, ControllerStatus};
+use crate::runtime::worker::ControllerEvent;
+use crate::state::ControllerResult;
+use kavka_client::{Address, Backoff, Connector, Probe};
+use kavka_collections::stable_sort::StableSort;
+use kavka_config::KafkaConfig;
+use kavka_metadata::lifecycle::incarnation;
+use kavka_metadata::{BrokerRegistration, MetadataImage};
+use kavka_protocol::messages::BrokerRegistrationRequest;
+use kavka_raft::VoterSet;
 
 /// After this many rounds of probes, the controller gives up on the listeners that have not accepted, as soon
 /// as another listener of the broker has.
@@ -55,8 +55,8 @@ const FENCING_PATIENCE: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub struct HeartbeatConnection {
     /// The sender and the time of the last heartbeat. A broker that registers again keeps its connection.
-    pub(in crate::controller) last_heartbeat: Mutex<(BrokerIdAndEpoch, i64)>,
-    pub(in crate::controller) events: mpsc::Sender<ControllerEvent>,
+    pub(crate) last_heartbeat: Mutex<(BrokerIdAndEpoch, i64)>,
+    pub(crate) events: mpsc::Sender<ControllerEvent>,
 }
 
 // This trait is part of the type's public API, and the mutex would take it away. The value in the mutex is
@@ -85,7 +85,7 @@ enum ListenerFinding {
     Unreachable,
 }
 
-pub(in crate::controller) struct Liveness {
+pub(crate) struct Liveness {
     config: Arc<KafkaConfig>,
     connector: Connector,
     voters: Box<dyn Fn() -> VoterSet + Send + Sync>,
@@ -122,7 +122,7 @@ impl Liveness {
             && (self.voters)().ids().all(compares_logs)
     }
 
-    pub(in crate::controller) fn addresses_of(&self, broker: BrokerIdAndEpoch) -> Vec<Address> {
+    pub(crate) fn addresses_of(&self, broker: BrokerIdAndEpoch) -> Vec<Address> {
         self.reached.lock().get(&broker).cloned().unwrap_or_default()
     }
 
@@ -163,7 +163,7 @@ impl Liveness {
 
     /// The addresses of the nodes that are probed to see whether this node's network works. Other brokers are
     /// preferred to voters, because only they show that the way to the brokers is open.
-    pub(in crate::controller) fn bystanders(&self, suspect: i32, status: &ControllerStatus) -> Vec<Address> {
+    pub(crate) fn bystanders(&self, suspect: i32, status: &ControllerStatus) -> Vec<Address> {
         let brokers = status.image.cluster.brokers.values();
         let others = brokers.filter(|broker| !broker.fenced && broker.id != suspect);
         let mut others: Vec<_> = others.map(|broker| (broker.id, broker.epoch)).collect();
@@ -224,11 +224,7 @@ impl Liveness {
     /// Checks the conditions 2 and 3 at the top of this file. Returns `None` if the broker may be alive, and
     /// `Some(has_refused)` if it is dead. `has_refused` is true if all its listeners have refused, and false
     /// if one has not answered at all.
-    pub(in crate::controller) async fn find_dead(
-        &self,
-        broker: BrokerIdAndEpoch,
-        bystanders: &[Address],
-    ) -> Option<bool> {
+    pub(crate) async fn find_dead(&self, broker: BrokerIdAndEpoch, bystanders: &[Address]) -> Option<bool> {
         let addresses = self.addresses_of(broker);
         if addresses.is_empty() || !self.does_network_work(bystanders).await {
             return None;
@@ -244,7 +240,7 @@ impl Liveness {
 impl ControllerService {
     /// Returns the task that keeps one watcher for each unfenced broker on another node. It ends with the
     /// controller. Without it, sessions end only by their timeout.
-    pub(crate) fn watch_brokers(
+    pub fn watch_brokers(
         mut self,
         config: Arc<KafkaConfig>,
         connector: Connector,
@@ -288,7 +284,7 @@ impl ControllerService {
     }
 
     /// Must be called before this node closes its connections, which would look like deaths.
-    pub(crate) fn stop_watching_brokers(&self) {
+    pub fn stop_watching_brokers(&self) {
         if let Some(liveness) = self.liveness.get() {
             liveness.is_stopping.store(true, Ordering::Release);
         }
@@ -326,7 +322,7 @@ impl ControllerService {
     }
 
     /// Tries to end the session that keeps a restarted broker from registering. Returns true if it may have.
-    pub(in crate::controller) async fn end_session_for(&self, request: &BrokerRegistrationRequest) -> bool {
+    pub(crate) async fn end_session_for(&self, request: &BrokerRegistrationRequest) -> bool {
         let Some(liveness) = self.liveness.get() else {
             return false;
         };

@@ -5,9 +5,10 @@
 use std::time::Duration;
 
 use super::controllers::needs_registration;
-use crate::client::{Backoff, ControllerChannel, warn_if_denied};
-use crate::controller::runtime::service::ControllerService;
-use crate::protocol::ApiKey;
+use crate::runtime::service::ControllerService;
+use kavka_client::{Backoff, ControllerChannel, warn_if_denied};
+use kavka_protocol::ApiKey;
+use kavka_telemetry::debug;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF_MIN_MS: i64 = 100;
@@ -35,7 +36,7 @@ impl ControllerService {
                 if let Ok(code) = &error_code {
                     warn_if_denied(ApiKey::ControllerRegistration, *code);
                 }
-                tracing::debug!(?error_code, "controller: sent this node's registration");
+                debug!(?error_code, "controller: sent this node's registration");
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }

@@ -4,14 +4,14 @@
 //! error code, so the order of the checks is Kafka's.
 
 use super::elections::{BrokerChange, PendingChanges};
-use crate::controller::state::{ControllerResult, ControllerState};
-use crate::metadata::partition::directory_id;
-use crate::metadata::{LeaderRecoveryState, PartitionRegistration, TopicImage};
-use crate::protocol::messages::alter_partition_request::PartitionData as Proposal;
-use crate::protocol::messages::alter_partition_response::{PartitionData, TopicData};
-use crate::protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, BrokerId};
-use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::VersionedRecord;
+use crate::state::{ControllerResult, ControllerState};
+use kavka_metadata::partition::directory_id;
+use kavka_metadata::{LeaderRecoveryState, PartitionRegistration, TopicImage};
+use kavka_protocol::messages::alter_partition_request::PartitionData as Proposal;
+use kavka_protocol::messages::alter_partition_response::{PartitionData, TopicData};
+use kavka_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, BrokerId};
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_raft::VersionedRecord;
 
 /// The leader does not know the member's broker epoch, so it is not checked.
 const UNKNOWN_BROKER_EPOCH: i64 = -1;

@@ -1,8 +1,8 @@
 use super::Proposal;
-use crate::controller::test_support::*;
-use crate::metadata::LeaderRecoveryState;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::ElectLeadersRequest;
+use crate::test_support::*;
+use kavka_metadata::LeaderRecoveryState;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::ElectLeadersRequest;
 
 #[test]
 fn leader_shrinks_and_expands_the_isr_within_its_epoch() {

@@ -3,12 +3,12 @@
 //! Pure. An unclean election that is requested this way does not need `unclean.leader.election.enable`.
 
 use super::partition_change::Election;
-use crate::controller::state::{ControllerResult, ControllerState, check_batch_size};
-use crate::controller::topic_admin::topics::{text, with_default_message};
-use crate::protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
-use crate::protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
-use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::VersionedRecord;
+use crate::state::{ControllerResult, ControllerState, check_batch_size};
+use crate::topic_admin::topics::{text, with_default_message};
+use kavka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
+use kavka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_raft::VersionedRecord;
 
 impl ControllerState {
     pub fn elect_leaders(

@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use super::partition_change::{Election, PartitionChangeBuilder, PartitionChangeContext};
-use crate::controller::state::ControllerState;
-use crate::metadata::{BrokerRegistration, PartitionRegistration, TopicImage};
-use crate::protocol::records::metadata::{
+use crate::state::ControllerState;
+use kavka_metadata::{BrokerRegistration, PartitionRegistration, TopicImage};
+use kavka_protocol::records::metadata::{
     BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord,
 };
-use crate::raft::VersionedRecord;
+use kavka_raft::VersionedRecord;
 
 /// Values of the fields of a BrokerRegistrationChangeRecord, in which 0 changes nothing.
 const FENCE: i8 = 1;
@@ -28,7 +28,7 @@ pub(super) type PartitionRef<'a> = (&'a TopicImage, i32, &'a PartitionRegistrati
 
 /// What happens to a broker in the same decision, which the image does not show yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::controller) enum BrokerChange {
+pub(crate) enum BrokerChange {
     None,
     /// No broker changes, but the election is forced: an unclean one does not wait for further reports of
     /// logs, and goes by those that have arrived. This is for ElectLeaders and the periodic elections.
@@ -68,9 +68,7 @@ impl PendingChanges {
 }
 
 /// A record for this registration that changes nothing yet. The caller sets the fields that it changes.
-pub(in crate::controller) fn registration_change(
-    broker: &BrokerRegistration,
-) -> BrokerRegistrationChangeRecord {
+pub(crate) fn registration_change(broker: &BrokerRegistration) -> BrokerRegistrationChangeRecord {
     BrokerRegistrationChangeRecord {
         broker_id: broker.id,
         broker_epoch: broker.epoch,
@@ -107,7 +105,7 @@ impl ControllerState {
 
     /// Builds the record for the change that `edit` describes, and the record's version. It is `None` if
     /// nothing changes.
-    pub(in crate::controller) fn change_partition(
+    pub(crate) fn change_partition(
         &self,
         (topic, index, partition): PartitionRef<'_>,
         change: BrokerChange,
@@ -138,7 +136,7 @@ impl ControllerState {
         edit(builder).build()
     }
 
-    pub(in crate::controller) fn partitions_where(
+    pub(crate) fn partitions_where(
         &self,
         is_wanted: impl Fn(&PartitionRegistration) -> bool,
     ) -> impl Iterator<Item = PartitionRef<'_>> {
@@ -161,7 +159,7 @@ impl ControllerState {
     }
 
     /// Appends what `change` does to `partitions`, on top of the changes that are already in `records`.
-    pub(in crate::controller) fn leader_and_isr_updates<'a>(
+    pub(crate) fn leader_and_isr_updates<'a>(
         &self,
         change: BrokerChange,
         partitions: impl IntoIterator<Item = PartitionRef<'a>>,
@@ -187,22 +185,14 @@ impl ControllerState {
         }
     }
 
-    pub(in crate::controller) fn fence_broker(
-        &self,
-        broker: &BrokerRegistration,
-        records: &mut Vec<VersionedRecord>,
-    ) {
+    pub(crate) fn fence_broker(&self, broker: &BrokerRegistration, records: &mut Vec<VersionedRecord>) {
         self.remove_from_isrs(broker.id, records);
         let mut record = registration_change(broker);
         record.fenced = FENCE;
         records.push((record.into(), 0));
     }
 
-    pub(in crate::controller) fn unfence_broker(
-        &self,
-        broker: &BrokerRegistration,
-        records: &mut Vec<VersionedRecord>,
-    ) {
+    pub(crate) fn unfence_broker(&self, broker: &BrokerRegistration, records: &mut Vec<VersionedRecord>) {
         let mut record = registration_change(broker);
         record.fenced = UNFENCE;
         records.push((record.into(), 0));
@@ -210,7 +200,7 @@ impl ControllerState {
         self.leader_and_isr_updates(BrokerChange::Returns(broker.id), leaderless, records);
     }
 
-    pub(in crate::controller) fn begin_controlled_shutdown(
+    pub(crate) fn begin_controlled_shutdown(
         &self,
         broker: &BrokerRegistration,
         records: &mut Vec<VersionedRecord>,
@@ -224,26 +214,18 @@ impl ControllerState {
         self.remove_from_isrs(broker.id, records);
     }
 
-    pub(in crate::controller) fn remove_from_isrs(&self, id: i32, records: &mut Vec<VersionedRecord>) {
+    pub(crate) fn remove_from_isrs(&self, id: i32, records: &mut Vec<VersionedRecord>) {
         let partitions = self.partitions_where(|partition| partition.isr.contains(&id));
         self.leader_and_isr_updates(BrokerChange::Leaves(id), partitions, records);
     }
 
-    pub(in crate::controller) fn remove_from_isrs_and_elrs(
-        &self,
-        id: i32,
-        records: &mut Vec<VersionedRecord>,
-    ) {
+    pub(crate) fn remove_from_isrs_and_elrs(&self, id: i32, records: &mut Vec<VersionedRecord>) {
         let partitions =
             self.partitions_where(|partition| partition.isr.contains(&id) || partition.elr.contains(&id));
         self.leader_and_isr_updates(BrokerChange::LeavesUncleanly(id), partitions, records);
     }
 
-    pub(in crate::controller) fn elect(
-        &self,
-        partition: PartitionRef<'_>,
-        election: Election,
-    ) -> Option<VersionedRecord> {
+    pub(crate) fn elect(&self, partition: PartitionRef<'_>, election: Election) -> Option<VersionedRecord> {
         let built = self.change_partition(partition, BrokerChange::NoneAndForced, |builder| {
             builder.election(election)
         });
@@ -251,14 +233,14 @@ impl ControllerState {
     }
 
     /// Elects the best live replica for the leaderless partitions whose topics allow that.
-    pub(in crate::controller) fn unclean_elections(&self) -> impl Iterator<Item = VersionedRecord> {
+    pub(crate) fn unclean_elections(&self) -> impl Iterator<Item = VersionedRecord> {
         self.partitions_where(|partition| !partition.has_leader())
             .filter(|(topic, ..)| self.allowed_election(topic) == Election::Unclean)
             .filter_map(|partition| self.elect(partition, Election::Unclean))
     }
 
     /// Gives partitions back to their preferred replicas, where those are in sync.
-    pub(in crate::controller) fn preferred_elections(&self) -> impl Iterator<Item = VersionedRecord> {
+    pub(crate) fn preferred_elections(&self) -> impl Iterator<Item = VersionedRecord> {
         self.partitions_where(|partition| !partition.has_preferred_leader())
             .filter_map(|partition| self.elect(partition, Election::Preferred))
     }

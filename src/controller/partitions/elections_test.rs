@@ -1,5 +1,5 @@
-use crate::controller::test_support::*;
-use crate::protocol::records::metadata::ConfigRecord;
+use crate::test_support::*;
+use kavka_protocol::records::metadata::ConfigRecord;
 
 fn cluster_minimum(fixture: &mut Fixture, value: &str) {
     let record = ConfigRecord {

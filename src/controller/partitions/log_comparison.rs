@@ -7,8 +7,8 @@
 //! The highest epoch alone would not do. A former leader may hold uncommitted records of epoch 4, while a
 //! later leader has committed records of epoch 3 at the same offsets.
 
-use crate::io::switches::{Rule, is_off};
-use crate::metadata::lifecycle::log_report::LogReport;
+use kavka_io::switches::{Rule, is_off};
+use kavka_metadata::lifecycle::log_report::LogReport;
 
 /// Returns the brokers whose logs are equally best, in the order of `logs`. An unknown log of the last leader
 /// counts as empty.

@@ -1,6 +1,6 @@
 use super::*;
-use crate::io::switches::switch_off;
-use crate::metadata::lifecycle::log_report::START_OF_A_DAMAGED_LOG;
+use kavka_io::switches::switch_off;
+use kavka_metadata::lifecycle::log_report::START_OF_A_DAMAGED_LOG;
 
 fn log(broker_id: i32, offsets: std::ops::Range<i64>, epochs: &[(i32, i64)]) -> LogReport {
     LogReport {

@@ -15,14 +15,14 @@ use uuid::Uuid;
 
 use super::elections::{BrokerChange, PartitionRef};
 use super::log_comparison::best_logs;
-use crate::controller::nodes::heartbeats::BrokerIdAndEpoch;
-use crate::controller::state::{ControllerState, MAX_RECORDS_PER_BATCH};
-use crate::io::switches::{Rule, is_off};
-use crate::metadata::lifecycle::log_report::LogReport;
-use crate::metadata::{MetadataImage, PartitionRegistration};
-use crate::protocol::records::metadata::{MetadataRecord, PartitionChangeRecord};
-use crate::raft::VersionedRecord;
-use crate::stable_sort::CollectByInsert;
+use crate::nodes::heartbeats::BrokerIdAndEpoch;
+use crate::state::{ControllerState, MAX_RECORDS_PER_BATCH};
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_io::switches::{Rule, is_off};
+use kavka_metadata::lifecycle::log_report::LogReport;
+use kavka_metadata::{MetadataImage, PartitionRegistration};
+use kavka_protocol::records::metadata::{MetadataRecord, PartitionChangeRecord};
+use kavka_raft::VersionedRecord;
 
 #[derive(Debug)]
 struct ReceivedReport {
@@ -36,7 +36,7 @@ struct ReceivedReport {
 
 /// For each broker, its reports by topic id and partition.
 #[derive(Debug, Default)]
-pub(in crate::controller) struct LogReports(BTreeMap<i32, BTreeMap<(Uuid, i32), ReceivedReport>>);
+pub(crate) struct LogReports(BTreeMap<i32, BTreeMap<(Uuid, i32), ReceivedReport>>);
 
 impl LogReports {
     fn get(&self, broker_id: i32, topic_id: Uuid, index: i32) -> Option<&ReceivedReport> {
@@ -111,7 +111,7 @@ fn reports_itself(image: &MetadataImage, broker_id: i32) -> bool {
 ///
 /// There must be at least two replicas, and one of them must be on a kavka broker. That is enough, because a
 /// kavka broker also asks the Apache Kafka brokers about their logs, and reports for them.
-pub(in crate::controller) fn is_comparable(image: &MetadataImage, partition: &PartitionRegistration) -> bool {
+pub(crate) fn is_comparable(image: &MetadataImage, partition: &PartitionRegistration) -> bool {
     partition.replicas.len() > 1
         && partition.replicas.iter().any(|id| reports_itself(image, *id))
         // Only a simulation ever switches a rule off.
@@ -134,7 +134,7 @@ fn is_current(image: &MetadataImage, report: &LogReport) -> bool {
 
 impl ControllerState {
     /// Stores the reports of one heartbeat, and returns the elections that are now possible.
-    pub(in crate::controller) fn take_log_reports(
+    pub(crate) fn take_log_reports(
         &mut self,
         now_ms: i64,
         (sender_id, sender_epoch): BrokerIdAndEpoch,
@@ -164,7 +164,7 @@ impl ControllerState {
         records
     }
 
-    pub(in crate::controller) fn forget_outdated_log_reports(&mut self) {
+    pub(crate) fn forget_outdated_log_reports(&mut self) {
         let image = self.image().clone();
         self.log_reports.0.retain(|_, of_broker| {
             of_broker.retain(|_, received| is_current(&image, &received.report));
@@ -175,10 +175,7 @@ impl ControllerState {
     /// A ClearElr record also clears `last_known_elr`, where a leaderless partition keeps its last leader.
     /// But a comparison needs that, or a log that had diverged earlier could win. So this returns the
     /// records that set it again after `records`, as far as they fit into the same batch.
-    pub(in crate::controller) fn restore_last_leaders(
-        &self,
-        records: &[VersionedRecord],
-    ) -> Vec<VersionedRecord> {
+    pub(crate) fn restore_last_leaders(&self, records: &[VersionedRecord]) -> Vec<VersionedRecord> {
         let cleared: BTreeSet<&str> = records
             .iter()
             .filter_map(|(record, _)| match record {
@@ -243,10 +240,7 @@ impl ControllerState {
     }
 
     /// The brokers whose logs the comparison of this partition still waits for.
-    pub(in crate::controller) fn awaited_replicas(
-        &self,
-        found @ (_, _, partition): PartitionRef<'_>,
-    ) -> Vec<i32> {
+    pub(crate) fn awaited_replicas(&self, found @ (_, _, partition): PartitionRef<'_>) -> Vec<i32> {
         let present = self.present_logs(found);
         // A simulation can switch the rule off, and then every last leader that reports counts as intact.
         let of_intact_last_leader = present

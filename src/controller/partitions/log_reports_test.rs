@@ -1,12 +1,12 @@
 //! The partition `t-0` is on the brokers 1, 2 and 3, and 1 leads it at first.
 
-use crate::controller::nodes::heartbeats::BrokerIdAndEpoch;
-use crate::controller::partitions::partition_change::Election;
-use crate::controller::partitions::waiting_partitions::WaitWarnings;
-use crate::controller::settings::configs::{ResourceAlteration, ResourceChanges};
-use crate::controller::test_support::*;
-use crate::metadata::lifecycle::log_report::LogReport;
-use crate::metadata::{ConfigResource, LeaderRecoveryState};
+use crate::nodes::heartbeats::BrokerIdAndEpoch;
+use crate::partitions::partition_change::Election;
+use crate::partitions::waiting_partitions::WaitWarnings;
+use crate::settings::configs::{ResourceAlteration, ResourceChanges};
+use crate::test_support::*;
+use kavka_metadata::lifecycle::log_report::LogReport;
+use kavka_metadata::{ConfigResource, LeaderRecoveryState};
 
 fn cluster(has_elr: bool, configs: &[(&str, &str)]) -> Fixture {
     let mut features = vec![feature_level("metadata.version", 33)];

@@ -18,10 +18,10 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::log_reports::LogVerdict;
-use crate::metadata::partition::{NO_LEADER, NO_LEADER_CHANGE, NO_RECOVERY_STATE_CHANGE};
-use crate::metadata::{LeaderRecoveryState, MetadataVersion, PartitionRegistration};
-use crate::protocol::records::metadata::PartitionChangeRecord;
-use crate::stable_sort::CollectByInsert;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_metadata::partition::{NO_LEADER, NO_LEADER_CHANGE, NO_RECOVERY_STATE_CHANGE};
+use kavka_metadata::{LeaderRecoveryState, MetadataVersion, PartitionRegistration};
+use kavka_protocol::records::metadata::PartitionChangeRecord;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Election {

@@ -1,8 +1,8 @@
 use uuid::Uuid;
 
 use super::{Election, LogVerdict, PartitionChangeBuilder, PartitionChangeContext};
-use crate::metadata::{LeaderRecoveryState, MetadataVersion, PartitionRegistration};
-use crate::protocol::records::metadata::PartitionChangeRecord;
+use kavka_metadata::{LeaderRecoveryState, MetadataVersion, PartitionRegistration};
+use kavka_protocol::records::metadata::PartitionChangeRecord;
 
 const TOPIC: Uuid = Uuid::from_u128(0xa);
 

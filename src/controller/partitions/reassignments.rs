@@ -6,23 +6,23 @@
 use super::elect_leaders::name_in_message;
 use super::elections::{BrokerChange, PartitionRef, PendingChanges};
 use super::partition_change::Election;
-use crate::controller::state::{ControllerResult, ControllerState, MAX_RECORDS_PER_BATCH, batch_too_large};
-use crate::controller::topic_admin::topics::text;
-use crate::metadata::TopicImage;
-use crate::protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
-use crate::protocol::messages::alter_partition_reassignments_response::{
+use crate::state::{ControllerResult, ControllerState, MAX_RECORDS_PER_BATCH, batch_too_large};
+use crate::topic_admin::topics::text;
+use kavka_metadata::TopicImage;
+use kavka_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
+use kavka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
-use crate::protocol::messages::list_partition_reassignments_response::{
+use kavka_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
-use crate::protocol::messages::{
+use kavka_protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
 };
-use crate::protocol::records::metadata::PartitionChangeRecord;
-use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::VersionedRecord;
+use kavka_protocol::records::metadata::PartitionChangeRecord;
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_raft::VersionedRecord;
 
 /// The record and its version, or `None` if the partition is already as requested.
 type Reassigned = Result<Option<(PartitionChangeRecord, i16)>, ApiError>;

@@ -1,5 +1,5 @@
-use crate::controller::test_support::*;
-use crate::protocol::ErrorCode;
+use crate::test_support::*;
+use kavka_protocol::ErrorCode;
 
 fn reassign(fixture: &mut Fixture, target: Option<&[i32]>) -> i16 {
     let request = reassignment("t", 0, target);

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use super::elections::PartitionRef;
 use super::log_reports::is_comparable;
-use crate::common::node_report::{Partition, TroubleKind};
-use crate::controller::state::ControllerState;
-use crate::metadata::{MetadataImage, PartitionRegistration};
+use crate::state::ControllerState;
+use kavka_concepts::node_report::{Partition, TroubleKind};
+use kavka_metadata::{MetadataImage, PartitionRegistration};
 
 /// A warning is repeated after this long, and whenever the missing brokers change.
 const REPEAT_MS: i64 = 60_000;
@@ -15,7 +15,7 @@ const REPEAT_MS: i64 = 60_000;
 /// committed records, so the brokers must report their logs for a comparison. Or a replica runs, but only an
 /// absent one is eligible. A partition whose logs cannot be compared, for example because all its replicas
 /// run Apache Kafka, follows Kafka's rules and is left out.
-pub(in crate::controller) fn is_waiting(image: &MetadataImage, partition: &PartitionRegistration) -> bool {
+pub(crate) fn is_waiting(image: &MetadataImage, partition: &PartitionRegistration) -> bool {
     let has_live_replica = || partition.replicas.iter().any(|id| image.cluster.is_active(*id));
     !partition.has_leader()
         && (partition.needs_comparison() || has_live_replica())
@@ -34,7 +34,7 @@ impl ControllerState {
     }
 
     /// Each wait, with the monotonic time of the first report of a log, if there is one.
-    pub(in crate::controller) fn waits(&self) -> Vec<(Option<i64>, TroubleKind)> {
+    pub(crate) fn waits(&self) -> Vec<(Option<i64>, TroubleKind)> {
         let mut waits = Vec::new();
         for waiting in self.partitions_where(|partition| is_waiting(self.image(), partition)) {
             let (topic, index, _) = waiting;
@@ -50,7 +50,7 @@ impl ControllerState {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::controller) struct WaitWarnings {
+pub(crate) struct WaitWarnings {
     /// The brokers that were missing at the last check.
     missing: BTreeSet<i32>,
     repeat_at_ms: i64,

@@ -3,16 +3,16 @@
 //! Pure. An empty log gets the bootstrap records in one metadata transaction. A transaction that the previous
 //! controller left open is aborted. The number beside a record is its version.
 
-use crate::controller::state::{ControllerResult, ControllerState};
-use crate::metadata::metadata_version::{
+use crate::state::{ControllerResult, ControllerState};
+use kavka_metadata::metadata_version::{
     ELIGIBLE_LEADER_REPLICAS_VERSION, MetadataVersion, MetadataVersionTooOld,
 };
-use crate::metadata::{ConfigResourceType, image_records};
-use crate::protocol::StrBytes;
-use crate::protocol::records::metadata::{
+use kavka_metadata::{ConfigResourceType, image_records};
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::metadata::{
     AbortTransactionRecord, BeginTransactionRecord, ConfigRecord, EndTransactionRecord, MetadataRecord,
 };
-use crate::raft::VersionedRecord;
+use kavka_raft::VersionedRecord;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ActivationError {

@@ -1,8 +1,8 @@
 use super::{ActivationError, ControllerResult};
-use crate::controller::test_support::*;
-use crate::protocol::records::metadata::{BeginTransactionRecord, MetadataRecord, TopicRecord};
+use crate::test_support::*;
+use kavka_protocol::records::metadata::{BeginTransactionRecord, MetadataRecord, TopicRecord};
 
-fn activation(fixture: &Fixture, bootstrap: &[crate::raft::VersionedRecord]) -> ControllerResult<()> {
+fn activation(fixture: &Fixture, bootstrap: &[kavka_raft::VersionedRecord]) -> ControllerResult<()> {
     fixture.state.activation_records(bootstrap).unwrap()
 }
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::protocol::ApiError;
-use crate::quota::MutationQuota;
+use kavka_protocol::ApiError;
+use kavka_quota::MutationQuota;
 
 #[derive(Debug, Clone)]
 pub struct ControllerContext {
@@ -27,7 +27,7 @@ impl ControllerContext {
     }
 
     /// Counts created or deleted partitions against the client's quota. Fails if the client must wait first.
-    pub(in crate::controller) fn charge_partitions(&self, count: usize) -> Result<(), ApiError> {
+    pub(crate) fn charge_partitions(&self, count: usize) -> Result<(), ApiError> {
         self.mutation_quota
             .as_ref()
             .map_or(Ok(()), |quota| quota.record(count))

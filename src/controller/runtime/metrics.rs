@@ -3,13 +3,14 @@
 //! The gauges are counted from the committed image when a page is requested, so standbys report them too.
 
 use super::service::ControllerService;
-use crate::controller::partitions::log_reports::is_comparable;
-use crate::controller::partitions::waiting_partitions::is_waiting;
-use crate::controller::state::ControllerState;
-use crate::metadata::{BrokerRegistration, PartitionRegistration, TopicImage};
-use crate::metrics::{Histogram, Page};
-use crate::protocol::records::metadata::{MetadataRecord, PartitionChangeRecord};
-use crate::raft::VersionedRecord;
+use crate::partitions::log_reports::is_comparable;
+use crate::partitions::waiting_partitions::is_waiting;
+use crate::state::ControllerState;
+use kavka_metadata::{BrokerRegistration, PartitionRegistration, TopicImage};
+use kavka_metrics::{Histogram, Page};
+use kavka_protocol::records::metadata::{MetadataRecord, PartitionChangeRecord};
+use kavka_raft::VersionedRecord;
+use kavka_telemetry::warn;
 
 /// The labels of a metric that has none besides its name.
 const NO_LABELS: &[(&str, &str)] = &[];
@@ -38,7 +39,7 @@ impl EventTimes {
 
 /// The values that cannot be read from the image.
 #[derive(Debug, Clone, Copy, Default)]
-pub(in crate::controller) struct ControllerCounters {
+pub(crate) struct ControllerCounters {
     pub new_active_controllers: i64,
     pub operations_started: i64,
     pub operations_timed_out: i64,
@@ -109,7 +110,7 @@ impl ControllerCounters {
                 .awaited_replicas((topic, change.partition_id, before))
                 .is_empty();
         if has_other_replicas && !was_compared {
-            tracing::warn!(
+            warn!(
                 topic = &*topic.name,
                 partition = change.partition_id,
                 leader = change.leader,

@@ -16,27 +16,28 @@ use uuid::Uuid;
 use super::context::ControllerContext;
 use super::metrics::{ControllerCounters, EventTimes};
 use super::worker::{ControllerEvent, ControllerOperation, ControllerWorker};
-use crate::common::trouble_list::TroubleList;
-use crate::config::KafkaConfig;
-use crate::controller::nodes::heartbeats::BrokerIdAndEpoch;
-use crate::controller::nodes::liveness::{HeartbeatConnection, Liveness};
-use crate::controller::settings::configs::{RequestRoute, ResourceAlteration};
-use crate::controller::state::{ControllerResult, ControllerState, Inputs};
-use crate::io::clock::Clock;
-use crate::metadata::MetadataImage;
-use crate::metadata::lifecycle::log_report::LogReport;
-use crate::protocol::messages::{
+use crate::nodes::heartbeats::BrokerIdAndEpoch;
+use crate::nodes::liveness::{HeartbeatConnection, Liveness};
+use crate::settings::configs::{RequestRoute, ResourceAlteration};
+use crate::state::{ControllerResult, ControllerState, Inputs};
+use kavka_concepts::trouble_list::TroubleList;
+use kavka_config::KafkaConfig;
+use kavka_io::clock::Clock;
+use kavka_metadata::MetadataImage;
+use kavka_metadata::lifecycle::log_report::LogReport;
+use kavka_protocol::messages::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, AssignReplicasToDirsRequest,
     AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
     BrokerRegistrationResponse, ControllerRegistrationRequest, ControllerRegistrationResponse,
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
-use crate::protocol::private_tags::LOG_REPORTS_TAG;
-use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::{
+use kavka_protocol::private_tags::LOG_REPORTS_TAG;
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_raft::{
     CommittedBatch, LeaderAndEpoch, RaftClient, RaftError, RaftListener, SnapshotContents, VersionedRecord,
 };
+use kavka_telemetry::{info, warn};
 
 /// Callers wait while the queue is full.
 const REQUESTS_MAX: usize = 1024;
@@ -94,12 +95,12 @@ pub struct ControllerServiceConfig {
 /// NOT_CONTROLLER if this node is not the active controller.
 #[derive(Clone)]
 pub struct ControllerService {
-    pub(in crate::controller) requests: mpsc::Sender<ControllerEvent>,
-    pub(in crate::controller) clock: Arc<dyn Clock>,
-    pub(in crate::controller) status: watch::Receiver<ControllerStatus>,
-    pub(in crate::controller) own_registration: Option<Arc<ControllerRegistrationRequest>>,
+    pub(crate) requests: mpsc::Sender<ControllerEvent>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) status: watch::Receiver<ControllerStatus>,
+    pub(crate) own_registration: Option<Arc<ControllerRegistrationRequest>>,
     /// Probes the listeners of brokers, to find dead ones before their sessions expire.
-    pub(in crate::controller) liveness: Arc<OnceLock<Arc<Liveness>>>,
+    pub(crate) liveness: Arc<OnceLock<Arc<Liveness>>>,
     contacts: Arc<Mutex<Contacts>>,
     pub(super) event_times: Arc<EventTimes>,
     active_epoch: watch::Receiver<Option<i32>>,
@@ -115,7 +116,7 @@ struct Contacts {
 
 /// The state after the last turn. Receivers wake only if nodes, features or `disconnected_brokers` change.
 #[derive(Clone, Default)]
-pub(in crate::controller) struct ControllerStatus {
+pub(crate) struct ControllerStatus {
     /// The committed image.
     pub image: Arc<MetadataImage>,
     /// The brokers that have a session, but no connection to this controller.
@@ -302,17 +303,14 @@ impl ControllerService {
     }
 
     /// Lets the task act on something that is not in the metadata log. This does not wait for it.
-    pub(in crate::controller) async fn tell(
-        &self,
-        news: impl FnOnce(&mut ControllerWorker) + Send + 'static,
-    ) {
+    pub(crate) async fn tell(&self, news: impl FnOnce(&mut ControllerWorker) + Send + 'static) {
         let operation = ControllerOperation::news(news);
         let _ = self.requests.send(ControllerEvent::Request(operation)).await;
     }
 
     /// Adds the leaderless partitions whose election waits for missing replicas. Unlike a request, this waits
     /// for no commit.
-    pub(crate) async fn add_troubles(&self, list: &mut TroubleList) {
+    pub async fn add_troubles(&self, list: &mut TroubleList) {
         let (sender, receiver) = oneshot::channel();
         self.tell(move |worker| {
             let _ = sender.send(worker.state().waits());
@@ -324,7 +322,7 @@ impl ControllerService {
     }
 
     /// Must be called when a fetch of the metadata log arrives, because it shows that its sender lives.
-    pub(crate) fn note_metadata_fetch(&self, replica_id: i32) {
+    pub fn note_metadata_fetch(&self, replica_id: i32) {
         {
             let fetchers = &mut self.contacts.lock().metadata_fetchers;
             if fetchers.len() < CONTACTS_MAX {
@@ -398,7 +396,7 @@ impl ControllerService {
         let caller = context.clone();
         self.submit(context, move |state, inputs| {
             let outcome = state.register_broker(inputs, &caller, &request)?;
-            tracing::info!(
+            info!(
                 broker_id = request.broker_id.0,
                 broker_epoch = outcome.response.broker_epoch,
                 records = outcome.records.len(),
@@ -443,7 +441,7 @@ impl ControllerService {
                 self.tell(move |worker| worker.take_log_reports(broker, reports))
                     .await
             }
-            Some(Err(error)) => tracing::warn!("controller: broker {broker_id} is not understood: {error}"),
+            Some(Err(error)) => warn!("controller: broker {broker_id} is not understood: {error}"),
             None => {}
         }
         Ok(response)
@@ -500,7 +498,7 @@ impl ControllerService {
     }
 
     /// Like `alter_configs`. `route` says whether a broker has checked and forwarded the request.
-    pub(crate) async fn alter_configs_by(
+    pub async fn alter_configs_by(
         &self,
         route: RequestRoute,
         context: &ControllerContext,

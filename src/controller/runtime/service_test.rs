@@ -7,27 +7,27 @@ use tokio::net::TcpListener;
 use uuid::Uuid;
 
 use super::{ControllerLog, ControllerService, ControllerServiceConfig};
-use crate::client::Connector;
-use crate::config::KafkaConfig;
-use crate::controller::HeartbeatConnection;
-use crate::controller::runtime::context::ControllerContext;
-use crate::controller::state::{ControllerResult, ControllerState, Inputs};
-use crate::controller::test_support::*;
-use crate::io::clock::SystemClock;
-use crate::metadata::lifecycle::broker_lifecycle_manager::BrokerLifecycleManager;
-use crate::metadata::lifecycle::broker_lifecycle_manager::ChannelFuture;
-use crate::metadata::{
+use crate::HeartbeatConnection;
+use crate::runtime::context::ControllerContext;
+use crate::state::{ControllerResult, ControllerState, Inputs};
+use crate::test_support::*;
+use kavka_client::Connector;
+use kavka_config::KafkaConfig;
+use kavka_io::clock::SystemClock;
+use kavka_metadata::lifecycle::broker_lifecycle_manager::BrokerLifecycleManager;
+use kavka_metadata::lifecycle::broker_lifecycle_manager::ChannelFuture;
+use kavka_metadata::{
     BrokerLifecycleConfig, BrokerState, MetadataCache, MetadataLoader, MetadataLoaderConfig,
 };
-use crate::protocol::messages::update_features_request::FeatureUpdateKey;
-use crate::protocol::messages::{
+use kavka_protocol::messages::update_features_request::FeatureUpdateKey;
+use kavka_protocol::messages::{
     AllocateProducerIdsRequest, BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerId,
     BrokerRegistrationRequest, BrokerRegistrationResponse, ControllerRegistrationRequest,
     CreateTopicsRequest, UpdateFeaturesRequest,
 };
-use crate::protocol::records::metadata::MetadataRecord;
-use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::{
+use kavka_protocol::records::metadata::MetadataRecord;
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_raft::{
     CommittedBatch, LeaderAndEpoch, OffsetAndEpoch, RaftError, RaftListener, ReplicaKey, VersionedRecord,
     VoterNode, VoterSet,
 };
@@ -174,7 +174,7 @@ impl ControllerLog for MemoryRaft {
         1
     }
 
-    fn upgrade_kraft_version(&self, _: i32, _: i16, _: bool) -> Result<(), crate::protocol::ApiError> {
+    fn upgrade_kraft_version(&self, _: i32, _: i16, _: bool) -> Result<(), kavka_protocol::ApiError> {
         unreachable!("the level is already the highest")
     }
 
@@ -183,7 +183,7 @@ impl ControllerLog for MemoryRaft {
     }
 }
 
-impl crate::metadata::loader::LoaderLog for MemoryRaft {
+impl kavka_metadata::loader::LoaderLog for MemoryRaft {
     fn high_watermark(&self) -> Option<i64> {
         Some(self.state.lock().unwrap().high_watermark)
     }
@@ -277,7 +277,7 @@ async fn broker(service: &ControllerService) -> i64 {
         .register_broker(&context(), registration(1, 1))
         .await
         .unwrap();
-    let heartbeat = crate::protocol::messages::BrokerHeartbeatRequest {
+    let heartbeat = kavka_protocol::messages::BrokerHeartbeatRequest {
         broker_id: BrokerId(1),
         broker_epoch: response.broker_epoch,
         current_metadata_offset: i64::MAX,
@@ -493,7 +493,7 @@ fn heartbeat_that_waits_past_its_deadline_behind_long_work_keeps_the_session() {
                 deadline_ms: Some(-1),
                 ..context()
             };
-            let request = crate::protocol::messages::BrokerHeartbeatRequest {
+            let request = kavka_protocol::messages::BrokerHeartbeatRequest {
                 broker_id: BrokerId(1),
                 broker_epoch,
                 ..Default::default()
@@ -731,7 +731,7 @@ fn node_over_real_raft_starts_and_starts_again_after_a_crash() {
 }
 
 struct RealNode {
-    raft: crate::raft::RaftClient,
+    raft: kavka_raft::RaftClient,
     service: ControllerService,
     loader: MetadataLoader,
     lifecycle: BrokerLifecycleManager,
@@ -744,11 +744,11 @@ impl RealNode {
         incarnation: u128,
         format: bool,
     ) -> Self {
-        use crate::io::disk::{Disk, SystemDisk};
-        use crate::log::{LogConfig, LogManager, LogManagerConfig};
-        use crate::raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
+        use kavka_io::disk::{Disk, SystemDisk};
+        use kavka_log::{LogConfig, LogManager, LogManagerConfig};
+        use kavka_raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
-        let clock: Arc<dyn crate::io::clock::Clock> = Arc::new(SystemClock::new());
+        let clock: Arc<dyn kavka_io::clock::Clock> = Arc::new(SystemClock::new());
         let directory_id = directory_of(NODE);
         let bootstrap_records = vec![
             feature_level("metadata.version", 33),
@@ -775,12 +775,12 @@ impl RealNode {
         let log = manager
             .open_metadata_log(directory, LogConfig::default())
             .unwrap();
-        let raft = crate::raft::RaftClient::start(
-            crate::raft::RaftConfig::new(NODE, directory_id, CLUSTER_ID),
+        let raft = kavka_raft::RaftClient::start(
+            kavka_raft::RaftConfig::new(NODE, directory_id, CLUSTER_ID),
             log,
             disk,
             clock.clone(),
-            &crate::client::Connector::new("test", Duration::from_secs(1)),
+            &kavka_client::Connector::new("test", Duration::from_secs(1)),
             runtime.handle(),
         )
         .unwrap();
@@ -880,7 +880,7 @@ fn node_starts_and_stops() {
     let runtime = runtime();
     let raft = MemoryRaft::eager();
     let service = start(&raft, &runtime, &[]);
-    let clock: Arc<dyn crate::io::clock::Clock> = Arc::new(SystemClock::new());
+    let clock: Arc<dyn kavka_io::clock::Clock> = Arc::new(SystemClock::new());
     let loader = MetadataLoader::start(
         MetadataLoaderConfig {
             max_bytes_between_snapshots: usize::MAX,
@@ -1016,7 +1016,7 @@ async fn remote_broker<const LISTENERS: usize>(
         request.listeners[index].host = text("127.0.0.1");
         request.listeners[index].port = sockets[index].local_addr().unwrap().port();
     }
-    let heartbeat = crate::protocol::messages::BrokerHeartbeatRequest {
+    let heartbeat = kavka_protocol::messages::BrokerHeartbeatRequest {
         broker_id: BrokerId(id),
         broker_epoch: service
             .register_broker(&context(), request)
@@ -1070,7 +1070,7 @@ fn disconnected_broker_is_fenced_only_when_all_its_listeners_are_gone() {
             assert_eq!(registration_changes(&raft), before);
             drop(socket);
             until(|| !service.status.borrow().image.cluster.is_active(2)).await;
-            let mut page = crate::metrics::Page::default();
+            let mut page = kavka_metrics::Page::default();
             service.collect_metrics(&mut page);
             assert!(
                 page.into_text()
@@ -1153,7 +1153,7 @@ fn restarted_broker_need_not_wait_for_its_old_session_once_the_old_listener_refu
 }
 
 /// Lets a broker talk to the service directly, without a router.
-impl crate::metadata::LifecycleChannel for ControllerService {
+impl kavka_metadata::LifecycleChannel for ControllerService {
     fn register(
         &self,
         request: BrokerRegistrationRequest,

@@ -16,18 +16,18 @@ use std::sync::Arc;
 
 use super::metrics::ControllerCounters;
 use super::service::{ControllerLog, ControllerServiceConfig};
-use crate::controller::nodes::heartbeats::BrokerIdAndEpoch;
-use crate::controller::partitions::waiting_partitions::WaitWarnings;
-use crate::controller::state::{
+use crate::nodes::heartbeats::BrokerIdAndEpoch;
+use crate::partitions::waiting_partitions::WaitWarnings;
+use crate::state::{
     ControllerEffect, ControllerResult, ControllerState, ControllerStateConfig, Inputs, MAX_RECORDS_PER_BATCH,
 };
-use crate::controller::topic_admin::placement::ControllerRandom;
-use crate::io::clock::Clock;
-use crate::metadata::lifecycle::log_report::LogReport;
-use crate::metadata::{MetadataDelta, MetadataProvenance};
-use crate::protocol::records::metadata::NoOpRecord;
-use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::{CommittedBatch, LeaderAndEpoch, RaftError, SnapshotContents, VersionedRecord};
+use kavka_io::clock::Clock;
+use kavka_metadata::lifecycle::log_report::LogReport;
+use kavka_metadata::{MetadataDelta, MetadataProvenance};
+use kavka_protocol::records::metadata::NoOpRecord;
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_raft::{CommittedBatch, LeaderAndEpoch, RaftError, SnapshotContents, VersionedRecord};
+use kavka_telemetry::{error, info, warn};
 
 /// Periodic elections come in rounds of this size, so that brokers are not flooded with leader changes.
 const ELECTIONS_PER_ROUND_MAX: usize = 1000;
@@ -191,7 +191,7 @@ impl ControllerWorker {
     }
 
     /// Counts a fetch of the metadata log as a sign of life.
-    pub(in crate::controller) fn note_fetch(&mut self, broker_id: i32) {
+    pub(crate) fn note_fetch(&mut self, broker_id: i32) {
         if let Some(heartbeats) = &mut self.state.heartbeats {
             heartbeats.note_fetch(broker_id);
         }
@@ -199,7 +199,7 @@ impl ControllerWorker {
 
     /// Notes that a broker was found dead. `has_refused` means that its machine refuses connections, so the
     /// process is gone and not just out of reach.
-    pub(in crate::controller) fn note_death(&mut self, broker: BrokerIdAndEpoch, has_refused: bool) {
+    pub(crate) fn note_death(&mut self, broker: BrokerIdAndEpoch, has_refused: bool) {
         let awaits_peers = self.state.note_death(broker, has_refused);
         if awaits_peers {
             // The dead broker is fenced only when the brokers that share an ISR or an ELR with it have shown
@@ -213,21 +213,17 @@ impl ControllerWorker {
         self.note_death(broker, false);
     }
 
-    pub(in crate::controller) fn note_refusal(&mut self, broker: BrokerIdAndEpoch) {
+    pub(crate) fn note_refusal(&mut self, broker: BrokerIdAndEpoch) {
         self.note_death(broker, true);
     }
 
     /// Takes what a heartbeat reports about the logs of partitions without a leader, and elects where it can.
-    pub(in crate::controller) fn take_log_reports(
-        &mut self,
-        sender: BrokerIdAndEpoch,
-        reports: Vec<LogReport>,
-    ) {
+    pub(crate) fn take_log_reports(&mut self, sender: BrokerIdAndEpoch, reports: Vec<LogReport>) {
         let now_ms = self.clock.monotonic_ms();
         let records = self.state.take_log_reports(now_ms, sender, reports);
         if !records.is_empty() {
             let partitions = records.len();
-            tracing::info!(partitions, "controller: electing the replicas with the best logs");
+            info!(partitions, "controller: electing the replicas with the best logs");
         }
         // If the append is refused, the next heartbeat repeats the reports.
         let _ = self.write(ControllerResult::of(records, ()));
@@ -278,7 +274,7 @@ impl ControllerWorker {
     pub(super) fn stop_node(&mut self, reason: &str) {
         if !self.has_failed {
             self.has_failed = true;
-            tracing::error!("controller: {reason}");
+            error!("controller: {reason}");
             (self.config.on_fatal)(reason);
         }
     }
@@ -371,7 +367,7 @@ impl ControllerWorker {
             FenceExpiredBrokers, PreferredElections, RemoveExpiredTokens, UncleanElections, WarnOfWaits,
             WriteNoOp,
         };
-        tracing::info!(epoch, "controller: this node is the active controller");
+        info!(epoch, "controller: this node is the active controller");
         let now_ms = self.clock.monotonic_ms();
         assert!(
             !self.state.has_uncommitted_records() && self.deferred.is_empty(),
@@ -403,7 +399,7 @@ impl ControllerWorker {
     /// The active controller writes its own registration. A standby sends a request (`registration.rs`).
     fn register_self(&mut self) {
         if let Some(registration) = &self.config.own_registration
-            && crate::controller::nodes::controllers::needs_registration(self.state.image(), registration)
+            && crate::nodes::controllers::needs_registration(self.state.image(), registration)
             && let Ok(outcome) = self.state.register_controller(registration)
         {
             // If the append is refused, it is tried again after the next request.
@@ -416,7 +412,7 @@ impl ControllerWorker {
         if self.epoch.take().is_none() {
             return;
         }
-        tracing::info!("controller: this node is not the active controller any more");
+        info!("controller: this node is not the active controller any more");
         self.state.deactivate();
         self.timers.clear();
         for (_, respond) in std::mem::take(&mut self.deferred) {
@@ -497,7 +493,7 @@ impl ControllerWorker {
         // would stop every controller. It is adopted once raft has accepted the batch.
         let prepare = |state: &ControllerState, base_offset| {
             state.prepare(base_offset, records).map_err(|error| {
-                tracing::error!("controller: dropping records that cannot be applied: {error}");
+                error!("controller: dropping records that cannot be applied: {error}");
                 ApiError::from(ErrorCode::UnknownServerError)
             })
         };
@@ -527,7 +523,7 @@ impl ControllerWorker {
             self.deactivate();
             return self.not_controller();
         }
-        tracing::error!("controller: cannot append to the metadata log: {error}");
+        error!("controller: cannot append to the metadata log: {error}");
         match error {
             // No other controller could write the batch either. Kafka gives the same answer, but resigns.
             RaftError::RecordBatchTooLarge { .. } => ErrorCode::UnknownServerError.into(),
@@ -602,7 +598,7 @@ impl ControllerWorker {
             PeriodicTask::WarnOfWaits => {
                 self.state.forget_outdated_log_reports();
                 if let Some(warning) = self.wait_warnings.next(now_ms, &self.state) {
-                    tracing::warn!("controller: {warning}");
+                    warn!("controller: {warning}");
                 }
                 return interval_ms;
             }
@@ -630,22 +626,11 @@ impl ControllerWorker {
             }
         };
         if !outcome.records.is_empty() {
-            tracing::info!(
+            info!(
                 broker_id,
-                broker_epoch,
-                "controller: fencing a broker because {reason}"
+                broker_epoch, "controller: fencing a broker because {reason}"
             );
         }
         self.write(outcome).is_ok()
-    }
-}
-
-impl ControllerRandom for fastrand::Rng {
-    fn next_below(&mut self, bound: usize) -> usize {
-        self.usize(0..bound)
-    }
-
-    fn next_u128(&mut self) -> u128 {
-        self.u128(..)
     }
 }

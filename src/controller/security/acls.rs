@@ -4,22 +4,20 @@
 
 use std::collections::BTreeSet;
 
-use crate::controller::state::{
-    ControllerResult, ControllerState, Inputs, MAX_RECORDS_PER_BATCH, check_batch_size,
-};
-use crate::controller::topic_admin::topics::{new_topic_id, text};
-use crate::metadata::acls::entry_of;
-use crate::protocol::messages::create_acls_request::AclCreation;
-use crate::protocol::messages::create_acls_response::AclCreationResult;
-use crate::protocol::messages::delete_acls_request::DeleteAclsFilter;
-use crate::protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
-use crate::protocol::messages::{
+use crate::state::{ControllerResult, ControllerState, Inputs, MAX_RECORDS_PER_BATCH, check_batch_size};
+use crate::topic_admin::topics::{new_topic_id, text};
+use kavka_metadata::acls::entry_of;
+use kavka_protocol::messages::create_acls_request::AclCreation;
+use kavka_protocol::messages::create_acls_response::AclCreationResult;
+use kavka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kavka_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
+use kavka_protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
 };
-use crate::protocol::records::metadata::{AccessControlEntryRecord, RemoveAccessControlEntryRecord};
-use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::VersionedRecord;
-use crate::security::acl::{AccessControlEntry, AclFilter, AddressRange, CLUSTER_NAME, ResourceType, codes};
+use kavka_protocol::records::metadata::{AccessControlEntryRecord, RemoveAccessControlEntryRecord};
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_raft::VersionedRecord;
+use kavka_security::acl::{AccessControlEntry, AclFilter, AddressRange, CLUSTER_NAME, ResourceType, codes};
 
 /// A response lists an ACL once for each filter that matches it, so a small request could cause a huge one.
 const MATCHES_MAX: usize = 10 * MAX_RECORDS_PER_BATCH;

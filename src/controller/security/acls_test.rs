@@ -1,5 +1,5 @@
 use super::*;
-use crate::controller::test_support::{Fixture, feature_level};
+use crate::test_support::{Fixture, feature_level};
 
 /// Returns the number of records and the error codes.
 fn create(fixture: &mut Fixture, hosts: &[&str]) -> (usize, Vec<i16>) {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::controller::state::{ControllerResult, ControllerState};
-use crate::metadata::delegation_tokens::DelegationToken;
-use crate::protocol::records::metadata::RemoveDelegationTokenRecord;
-use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::VersionedRecord;
-use crate::security::sasl::TokenSecret;
+use crate::state::{ControllerResult, ControllerState};
+use kavka_metadata::delegation_tokens::DelegationToken;
+use kavka_protocol::records::metadata::RemoveDelegationTokenRecord;
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_raft::VersionedRecord;
+use kavka_security::sasl::TokenSecret;
 
 pub struct TokenCreation {
     pub token_id: String,
@@ -93,10 +93,7 @@ impl ControllerState {
         Ok(set_expiry(token_id, token, now_ms.saturating_add(period_ms)))
     }
 
-    pub(in crate::controller) fn expired_token_removals(
-        &self,
-        now_ms: i64,
-    ) -> impl Iterator<Item = VersionedRecord> {
+    pub(crate) fn expired_token_removals(&self, now_ms: i64) -> impl Iterator<Item = VersionedRecord> {
         let tokens = self.image().delegation_tokens.by_token_id.iter();
         tokens
             .filter(move |(_, token)| check_not_expired(token, now_ms).is_err())

@@ -4,17 +4,17 @@
 
 use indexmap::IndexMap;
 
-use crate::config::java::java_order::sort_as_java_hash_map;
-use crate::controller::state::{ControllerResult, ControllerState, check_batch_size};
-use crate::protocol::messages::alter_user_scram_credentials_request::{
+use crate::state::{ControllerResult, ControllerState, check_batch_size};
+use kavka_collections::stable_sort::StableSort;
+use kavka_config::java::java_order::sort_as_java_hash_map;
+use kavka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
-use crate::protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
-use crate::protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
-use crate::protocol::records::metadata::{MetadataRecord, RemoveUserScramCredentialRecord};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
-use crate::security::sasl::scram::{MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism};
-use crate::stable_sort::StableSort;
+use kavka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
+use kavka_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
+use kavka_protocol::records::metadata::{MetadataRecord, RemoveUserScramCredentialRecord};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_security::sasl::scram::{MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism};
 
 impl ControllerState {
     pub fn alter_user_scram_credentials(

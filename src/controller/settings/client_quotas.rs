@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use indexmap::IndexMap;
 
-use crate::controller::state::{ControllerResult, ControllerState, check_batch_size};
-use crate::controller::topic_admin::topics::text;
-use crate::metadata::client_quotas::{
+use crate::state::{ControllerResult, ControllerState, check_batch_size};
+use crate::topic_admin::topics::text;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_metadata::client_quotas::{
     CLIENT_ID, CONNECTION_CREATION_RATE, CONSUMER_BYTE_RATE, CONTROLLER_MUTATION_RATE, ClientQuotaEntity, IP,
     PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, USER, quota_record,
 };
-use crate::protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
-use crate::protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
-use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::VersionedRecord;
-use crate::stable_sort::CollectByInsert;
+use kavka_protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
+use kavka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_raft::VersionedRecord;
 
 const QUOTA_RECORD_VERSION: i16 = 0;
 /// A value whose fraction is no larger than this counts as a whole number.

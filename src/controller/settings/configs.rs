@@ -6,18 +6,18 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use crate::config::client_metrics_config::{ClientMetricsError, validate_client_metrics_config};
-use crate::config::definition::ConfigKey;
-use crate::config::group_config::validate_group_config;
-use crate::config::topic_config::validate_topic_config;
-use crate::config::value::split_at_commas;
-use crate::config::{ConfigDefinition, ConfigError, ConfigType};
-use crate::controller::state::{ControllerResult, ControllerState, check_batch_size};
-use crate::controller::topic_admin::topic_name;
-use crate::metadata::{ConfigResource, ConfigResourceType};
-use crate::protocol::records::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
-use crate::raft::VersionedRecord;
+use crate::state::{ControllerResult, ControllerState, check_batch_size};
+use crate::topic_admin::topic_name;
+use kavka_config::client_metrics_config::{ClientMetricsError, validate_client_metrics_config};
+use kavka_config::definition::ConfigKey;
+use kavka_config::group_config::validate_group_config;
+use kavka_config::topic_config::validate_topic_config;
+use kavka_config::value::split_at_commas;
+use kavka_config::{ConfigDefinition, ConfigError, ConfigType};
+use kavka_metadata::{ConfigResource, ConfigResourceType};
+use kavka_protocol::records::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_raft::VersionedRecord;
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
@@ -76,7 +76,7 @@ pub enum ResourceChanges {
 
 /// How a request has reached the controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RequestRoute {
+pub enum RequestRoute {
     /// A broker has checked the changes of its own configs.
     Forwarded,
     /// No broker has checked the request.
@@ -99,7 +99,7 @@ impl ControllerState {
         self.alter_configs_by(RequestRoute::Direct, alterations, validate_only)
     }
 
-    pub(in crate::controller) fn alter_configs_by(
+    pub(crate) fn alter_configs_by(
         &self,
         route: RequestRoute,
         alterations: &[ResourceAlteration],

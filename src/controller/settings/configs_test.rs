@@ -1,7 +1,7 @@
 //! Answers are those that Apache Kafka 4.4 gave.
 
 use super::*;
-use crate::controller::test_support::*;
+use crate::test_support::*;
 
 fn resource(kind: ConfigResourceType, name: &str) -> ConfigResource {
     ConfigResource::new(kind, name)

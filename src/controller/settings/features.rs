@@ -5,18 +5,18 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::config::java::java_order::sort_as_java_hash_map;
-use crate::controller::state::{ControllerResult, ControllerState, Inputs};
-use crate::metadata::feature_table::Feature;
-use crate::metadata::features::SUPPORTED_FEATURES;
-use crate::metadata::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, KRAFT_VERSION, MetadataVersion};
-use crate::metadata::{ConfigResource, ConfigResourceType, VersionRange, image_records};
-use crate::protocol::messages::update_features_response::UpdatableFeatureResult;
-use crate::protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
-use crate::protocol::records::metadata::{ConfigRecord, NoOpRecord};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::raft::VersionedRecord;
-use crate::stable_sort::CollectByInsert;
+use crate::state::{ControllerResult, ControllerState, Inputs};
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_config::java::java_order::sort_as_java_hash_map;
+use kavka_metadata::feature_table::Feature;
+use kavka_metadata::features::SUPPORTED_FEATURES;
+use kavka_metadata::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, KRAFT_VERSION, MetadataVersion};
+use kavka_metadata::{ConfigResource, ConfigResourceType, VersionRange, image_records};
+use kavka_protocol::messages::update_features_response::UpdatableFeatureResult;
+use kavka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use kavka_protocol::records::metadata::{ConfigRecord, NoOpRecord};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_raft::VersionedRecord;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum UpgradeType {

@@ -1,9 +1,9 @@
 //! Answers are those that Apache Kafka 4.4 gave on the same levels.
 
 use super::*;
-use crate::controller::test_support::*;
-use crate::protocol::messages::update_features_request::FeatureUpdateKey;
-use crate::protocol::records::metadata::MetadataRecord;
+use crate::test_support::*;
+use kavka_protocol::messages::update_features_request::FeatureUpdateKey;
+use kavka_protocol::records::metadata::MetadataRecord;
 
 const FAILED: &str = "The update failed for all features since the following feature had an error: ";
 const UPGRADE: i8 = 1;

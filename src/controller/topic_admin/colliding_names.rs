@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::metadata::shared_map::SharedMap;
-use crate::metadata::{MetadataDelta, MetadataImage};
+use kavka_metadata::shared_map::SharedMap;
+use kavka_metadata::{MetadataDelta, MetadataImage};
 
 /// The names that contain `.` or `_`, keyed by the name with every `.` replaced by `_`.
 #[derive(Debug, Clone, PartialEq, Default)]

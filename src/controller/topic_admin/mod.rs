@@ -3,11 +3,11 @@
 pub mod colliding_names;
 pub mod placement {
     //! Places the replicas of new partitions.
-    pub use crate::common::placement::*;
+    pub use kavka_concepts::placement::*;
 }
 mod tier_metadata;
 pub mod topic_name {
     //! The rules for topic names.
-    pub use crate::common::topic_name::*;
+    pub use kavka_concepts::topic_name::*;
 }
 pub mod topics;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::tiering::is_tiered;
-use crate::config::topic_config::LogConfig;
-use crate::controller::state::ControllerState;
-use crate::metadata::ConfigResourceType;
-use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
-use crate::protocol::{ApiError, ErrorCode};
+use crate::state::ControllerState;
+use kavka_config::tiering::is_tiered;
+use kavka_config::topic_config::LogConfig;
+use kavka_metadata::ConfigResourceType;
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use kavka_protocol::{ApiError, ErrorCode};
 
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
@@ -54,7 +54,7 @@ impl ControllerState {
 
     /// Refuses a change from the overrides `existing` to `altered` by which the topic would lose records. If
     /// either set is invalid, nothing is checked.
-    pub(in crate::controller) fn check_configs_keep_metadata(
+    pub(crate) fn check_configs_keep_metadata(
         &self,
         topic: &str,
         existing: &BTreeMap<String, String>,

@@ -9,27 +9,27 @@ use uuid::Uuid;
 
 use super::placement::{self, ControllerRandom, UsableBroker};
 use super::topic_name;
-use crate::config::describe::{self, DescribedConfig};
-use crate::config::{KafkaConfig, topic_config};
-use crate::controller::runtime::context::ControllerContext;
-use crate::controller::state::{ControllerResult, ControllerState, Inputs, check_batch_size};
-use crate::metadata::partition::directory_id;
-use crate::metadata::{ConfigResourceType, LeaderRecoveryState, PartitionRegistration, TopicImage};
-use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
-use crate::protocol::messages::TopicName;
-use crate::protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use crate::protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
-use crate::protocol::messages::create_topics_request::CreatableTopic;
-use crate::protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
-use crate::protocol::messages::delete_topics_response::DeletableTopicResult;
-use crate::protocol::messages::{
+use crate::runtime::context::ControllerContext;
+use crate::state::{ControllerResult, ControllerState, Inputs, check_batch_size};
+use kavka_collections::stable_sort::{CollectByInsert, StableSort};
+use kavka_config::describe::{self, DescribedConfig};
+use kavka_config::{KafkaConfig, topic_config};
+use kavka_metadata::partition::directory_id;
+use kavka_metadata::{ConfigResourceType, LeaderRecoveryState, PartitionRegistration, TopicImage};
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use kavka_protocol::messages::TopicName;
+use kavka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use kavka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
+use kavka_protocol::messages::create_topics_request::CreatableTopic;
+use kavka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
+use kavka_protocol::messages::delete_topics_response::DeletableTopicResult;
+use kavka_protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
-use crate::protocol::records::metadata::{ClearElrRecord, ConfigRecord, RemoveTopicRecord, TopicRecord};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
-use crate::raft::{CLUSTER_METADATA_TOPIC_NAME, VersionedRecord};
-use crate::stable_sort::{CollectByInsert, StableSort};
+use kavka_protocol::records::metadata::{ClearElrRecord, ConfigRecord, RemoveTopicRecord, TopicRecord};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_raft::{CLUSTER_METADATA_TOPIC_NAME, VersionedRecord};
 
 const MAX_PARTITIONS_PER_REQUEST: i64 = 10_000;
 
@@ -41,11 +41,11 @@ const FIRST_VERSION_WITH_DELETION_DISABLED: i16 = 3;
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-pub(in crate::controller) fn text(text: impl Into<String>) -> StrBytes {
+pub(crate) fn text(text: impl Into<String>) -> StrBytes {
     StrBytes::from_string(text.into())
 }
 
-pub(in crate::controller) fn with_default_message(code: ErrorCode) -> ApiError {
+pub(crate) fn with_default_message(code: ErrorCode) -> ApiError {
     ApiError::new(code, code.message())
 }
 
@@ -350,7 +350,7 @@ impl ControllerState {
     }
 
     /// The directory of a new replica. It is known in advance only if the broker has just one.
-    pub(in crate::controller) fn default_directory(&self, broker_id: i32) -> Uuid {
+    pub(crate) fn default_directory(&self, broker_id: i32) -> Uuid {
         let Some(broker) = self.image().cluster.broker(broker_id) else {
             return directory_id::UNASSIGNED;
         };
@@ -380,7 +380,7 @@ impl ControllerState {
     }
 
     /// Checks the replicas of one partition. If `replication_factor` is given, they must be that many.
-    pub(in crate::controller) fn check_manual_assignment(
+    pub(crate) fn check_manual_assignment(
         &self,
         replicas: &[i32],
         replication_factor: Option<usize>,

@@ -1,21 +1,21 @@
 use uuid::Uuid;
 
 use super::new_topic_id;
-use crate::controller::test_support::*;
-use crate::controller::topic_admin::placement::ControllerRandom;
-use crate::metadata::ConfigResource;
-use crate::protocol::messages::create_partitions_request::{
+use crate::test_support::*;
+use crate::topic_admin::placement::ControllerRandom;
+use kavka_metadata::ConfigResource;
+use kavka_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
 };
-use crate::protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
-use crate::protocol::messages::delete_topics_request::DeleteTopicState;
-use crate::protocol::messages::{
+use kavka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
+use kavka_protocol::messages::delete_topics_request::DeleteTopicState;
+use kavka_protocol::messages::{
     BrokerId, CreatePartitionsRequest, CreatePartitionsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
     TopicName,
 };
-use crate::protocol::records::metadata::MetadataRecord;
-use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::VersionedRecord;
+use kavka_protocol::records::metadata::MetadataRecord;
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_raft::VersionedRecord;
 
 /// Code and message of each topic's result; the records must be none.
 fn refused(fixture: &mut Fixture, topics: Vec<CreatableTopic>) -> Vec<(ErrorCode, String)> {
@@ -142,7 +142,7 @@ fn broker_with_several_directories_leaves_the_choice_to_itself() {
     fixture.create_topic("foo", 1, 1);
     assert_eq!(
         fixture.partition("foo", 0).directories,
-        [crate::metadata::partition::directory_id::UNASSIGNED]
+        [kavka_metadata::partition::directory_id::UNASSIGNED]
     );
 }
 

@@ -15,9 +15,10 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use self::request_queue::RequestQueue;
-use crate::client::{Address, ClientError, Connector, Peer};
-use crate::config::KafkaConfig;
-use crate::metadata::MetadataCache;
+use kavka_client::{Address, ClientError, Connector, Peer};
+use kavka_config::KafkaConfig;
+use kavka_metadata::MetadataCache;
+use kavka_telemetry::debug;
 
 /// How often a request in flight checks whether its broker has been fenced.
 const FENCING_POLL: Duration = Duration::from_millis(100);
@@ -171,7 +172,7 @@ async fn send_until_empty<E: RequestEntry>(
                     }
                 }
             }
-            Err(error) => tracing::debug!(broker_id, %error, "a request to another broker failed"),
+            Err(error) => debug!(broker_id, %error, "a request to another broker failed"),
         }
     }
 }

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use super::assignor::Assignor;
 use super::share::ShareGroupConfig;
 use super::streams::config::StreamsConfig;
-use crate::config::KafkaConfig;
-use crate::config::group_config::built_in_assignor;
-use crate::metadata::MetadataImage;
-use crate::metadata::configs::{ConfigResource, ConfigResourceType};
-use crate::record::Compression;
+use kavka_config::KafkaConfig;
+use kavka_config::group_config::built_in_assignor;
+use kavka_metadata::MetadataImage;
+use kavka_metadata::configs::{ConfigResource, ConfigResourceType};
+use kavka_record::Compression;
 
 /// `group.consumer.migration.policy`: the directions in which a group with members may change its protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,16 +8,16 @@ use super::consumer::group::ConsumerGroup;
 use super::consumer::heartbeat::HeartbeatClient;
 use super::fixture_test::*;
 use super::shard::groups::Group;
-use crate::coordinator::runtime::{CoordinatorShard, TopicChanges};
-use crate::metadata::{MetadataDelta, MetadataImage, MetadataProvenance};
-use crate::protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
-use crate::protocol::messages::{
+use crate::runtime::{CoordinatorShard, TopicChanges};
+use kavka_metadata::{MetadataDelta, MetadataImage, MetadataProvenance};
+use kavka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use kavka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, GroupId, TopicName,
 };
-use crate::protocol::records::metadata::{
+use kavka_protocol::records::metadata::{
     ConfigRecord, MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord,
 };
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 pub fn topic_id(number: u128) -> Uuid {
     Uuid::from_u128(0x1000 + number)

@@ -14,23 +14,21 @@ use super::records::GroupRecord;
 use super::shard::groups::{Group, MemberClaim};
 use super::shard::timers::GroupTimer;
 use super::shard::{GroupOutcome, GroupPending, GroupReply, GroupShard};
-use crate::config::KafkaConfig;
-use crate::coordinator::runtime::timer::TimerQueue;
-use crate::coordinator::runtime::{
-    CoordinatorShard, Effect, OperationContext, TimerEvent, Token, coordinator_error,
-};
-use crate::protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use crate::protocol::messages::leave_group_request::MemberIdentity;
-use crate::protocol::messages::offset_commit_request::{
+use crate::runtime::timer::TimerQueue;
+use crate::runtime::{CoordinatorShard, Effect, OperationContext, TimerEvent, Token, coordinator_error};
+use kavka_config::KafkaConfig;
+use kavka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kavka_protocol::messages::leave_group_request::MemberIdentity;
+use kavka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use crate::protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-use crate::protocol::messages::sync_group_request::SyncGroupRequestAssignment;
-use crate::protocol::messages::{
+use kavka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use kavka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kavka_protocol::messages::{
     GroupId, JoinGroupRequest, JoinGroupResponse, LeaveGroupResponse, OffsetCommitRequest,
     OffsetCommitResponse, SyncGroupRequest, SyncGroupResponse, TopicName,
 };
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 pub fn text(value: &str) -> StrBytes {
     StrBytes::from_string(value.to_string())

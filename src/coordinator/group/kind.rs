@@ -11,10 +11,10 @@ use super::config::GroupConfig;
 use super::records::GroupRecord;
 use super::shard::groups::MemberClaim;
 use super::shard::{GroupEffect, GroupOutcome, GroupShard};
-use crate::coordinator::runtime::OperationContext;
-use crate::metadata::MetadataImage;
-use crate::protocol::records::group::{GroupRecordKey, GroupRecordValue};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::runtime::OperationContext;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::records::group::{GroupRecordKey, GroupRecordValue};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 /// The sender of an OffsetCommit or a TxnOffsetCommit.
 #[derive(Clone, Copy)]

@@ -11,8 +11,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::offsets::OffsetKey;
 use super::service::GroupCoordinatorService;
 use super::shard::GroupShard;
-use crate::common::trouble_list::TroubleList;
-use crate::metrics::Page;
+use kavka_concepts::trouble_list::TroubleList;
+use kavka_metrics::Page;
 
 /// A shard that hangs on its disk must not hold up the page. Its groups are left out after this long.
 const SHARDS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -100,7 +100,7 @@ fn write_gauge(page: &mut Page, name: &str, label: &str, counts: &[(&str, f64)])
 
 impl GroupCoordinatorService {
     /// Blocks until the shards have answered, so it must not be called from a task.
-    pub(crate) fn collect_metrics(&self, page: &mut Page) {
+    pub fn collect_metrics(&self, page: &mut Page) {
         let (counts, offsets) = self.executor.block_on(self.count_groups_and_offsets());
         write_manager_metrics(page, &counts, offsets);
         write_group_counts(page, &counts);
@@ -132,7 +132,7 @@ impl GroupCoordinatorService {
     }
 
     /// Adds the groups that keep rebalancing. A shard that has not answered within `patience` is left out.
-    pub(crate) async fn add_troubles(&self, list: &mut TroubleList, patience: Duration) {
+    pub async fn add_troubles(&self, list: &mut TroubleList, patience: Duration) {
         let now_ms = list.now_ms;
         let asked = self.runtime.partition_ids().into_iter().map(|partition| {
             let read = self
@@ -184,7 +184,7 @@ impl GroupCoordinatorService {
 
     /// Returns at most `limit` committed offsets, and the number of further ones that are known to exist. It
     /// blocks like [`Self::collect_metrics`].
-    pub(crate) fn committed_offsets(&self, limit: usize) -> (Vec<(OffsetKey, i64)>, usize) {
+    pub fn committed_offsets(&self, limit: usize) -> (Vec<(OffsetKey, i64)>, usize) {
         self.executor.block_on(async {
             let (mut all, mut unread) = (Vec::new(), 0);
             let responsive = self.responsive_shards().await;

@@ -28,7 +28,7 @@ mod consumer;
 mod kind;
 mod membership;
 mod metrics;
-pub(crate) mod migration;
+pub mod migration;
 mod offloading;
 mod offsets;
 mod records;
@@ -38,21 +38,21 @@ mod share;
 mod streams;
 pub mod subscription_regex {
     //! Regular expressions over topic names.
-    pub use crate::common::subscription_regex::*;
+    pub use kavka_concepts::subscription_regex::*;
 }
 
 pub use classic::join::JoiningClient;
 pub use config::GroupConfig;
-pub(crate) use offsets::OffsetKey;
+pub use offsets::OffsetKey;
 pub use service::{GroupCoordinatorService, random_uuid};
-pub(crate) use streams::service::{HeartbeatResult, StreamsClient};
+pub use streams::service::{HeartbeatResult, StreamsClient};
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::config::java_order::{DEFAULT_CAPACITY, bucket_of, java_hash};
-use crate::protocol::StrBytes;
+use kavka_config::java_order::{DEFAULT_CAPACITY, bucket_of, java_hash};
+use kavka_protocol::StrBytes;
 
 /// Copies a string, so that storing it does not keep a whole request or log buffer alive.
 fn owned(text: &StrBytes) -> StrBytes {

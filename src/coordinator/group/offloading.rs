@@ -20,8 +20,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use super::membership::assignor_slot::{AssignorJob, AssignorSlot};
 use super::owned;
 use super::shard::GroupShard;
-use crate::io::threads;
-use crate::protocol::StrBytes;
+use kavka_io::threads;
+use kavka_protocol::StrBytes;
 
 /// Timers and changes of topics do not wait in line, so they can make a result stale. After this many
 /// attempts, the shard runs the assignor itself (`AssignorSlot::Inline`), so that the request ends.

@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::mpsc;
 
 use super::*;
-use crate::coordinator::group::consumer::heartbeat::HeartbeatClient;
-use crate::coordinator::group::consumer_fixture_test::*;
-use crate::coordinator::group::fixture_test::*;
-use crate::coordinator::group::membership::assignor_slot::{AssignorInput, INLINE_SIZE_MAX};
-use crate::protocol::ApiError;
-use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use crate::group::consumer::heartbeat::HeartbeatClient;
+use crate::group::consumer_fixture_test::*;
+use crate::group::fixture_test::*;
+use crate::group::membership::assignor_slot::{AssignorInput, INLINE_SIZE_MAX};
+use kavka_protocol::ApiError;
+use kavka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
 const LARGE: i32 = INLINE_SIZE_MAX as i32 + 1;
 

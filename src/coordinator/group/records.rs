@@ -8,9 +8,9 @@ use uuid::Uuid;
 use super::classic::group::ClassicGroup;
 use super::offsets::{OffsetAndMetadata, OffsetKey};
 use super::owned;
-use crate::protocol::StrBytes;
-use crate::protocol::records::group::group_metadata_value::MemberMetadata;
-use crate::protocol::records::group::{
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::group::group_metadata_value::MemberMetadata;
+use kavka_protocol::records::group::{
     GroupMetadataKey, GroupMetadataValue, GroupRecordKey, GroupRecordValue, OffsetCommitKey,
     OffsetCommitValue,
 };

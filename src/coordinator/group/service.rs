@@ -21,27 +21,28 @@ use super::shard::groups::MemberClaim;
 use super::shard::{GroupOutcome, GroupReply, GroupShard};
 use super::share::ShareGroupWork;
 use super::streams::service::StreamsCounters;
-use crate::coordinator::runtime::driver::AppendConfig;
-use crate::coordinator::runtime::{
+use crate::runtime::driver::AppendConfig;
+use crate::runtime::{
     CoordinatorRuntime, OperationContext, Outcome, PartitionLog, RuntimeConfig, TopicChanges, TransactionEnd,
     coordinator_error,
 };
-use crate::coordinator::topic_partitions::CoordinatorPartitions;
-use crate::io::clock::Clock;
-use crate::log::VerificationGuard;
-use crate::metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
-use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
-use crate::protocol::messages::delete_groups_response::DeletableGroupResult;
-use crate::protocol::messages::describe_groups_response::DescribedGroup;
-use crate::protocol::messages::list_groups_response::ListedGroup;
-use crate::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use crate::protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
-use crate::protocol::messages::{
+use crate::topic_partitions::CoordinatorPartitions;
+use kavka_io::clock::Clock;
+use kavka_log::VerificationGuard;
+use kavka_metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
+use kavka_protocol::messages::delete_groups_response::DeletableGroupResult;
+use kavka_protocol::messages::describe_groups_response::DescribedGroup;
+use kavka_protocol::messages::list_groups_response::ListedGroup;
+use kavka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use kavka_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use kavka_protocol::messages::{
     GroupId, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupRequest,
     SyncGroupResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_telemetry::warn;
 
 /// At most this many partitions of `__consumer_offsets` are loaded at the same time.
 const LOADS_AT_ONCE: usize = 4;
@@ -412,7 +413,7 @@ impl GroupCoordinatorService {
                     })
                     .await;
                 if let Err(error) = result {
-                    tracing::warn!(partition, %error, "offsets of deleted topics could not be removed");
+                    warn!(partition, %error, "offsets of deleted topics could not be removed");
                 }
             });
         }

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::fixture_test::*;
-use crate::coordinator::runtime::Token;
-use crate::protocol::messages::{JoinGroupResponse, SyncGroupResponse};
-use crate::protocol::{ErrorCode, StrBytes};
+use crate::runtime::Token;
+use kavka_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 const PARTITIONS: i32 = 6;
 
@@ -299,7 +299,7 @@ impl Simulation {
 
 #[test]
 fn classic_group_survives_what_goes_wrong() {
-    crate::sim::seeds::run_seeds(40, |seed| {
+    kavka_test_support::seeds::run_seeds(40, |seed| {
         let mut simulation = Simulation::new(seed);
         for _ in 0..250 {
             simulation.step();

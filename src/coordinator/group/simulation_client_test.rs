@@ -10,15 +10,15 @@ use super::consumer_fixture_test::*;
 use super::fixture_test::*;
 use super::migration::embedded_protocol as embedded;
 use super::simulation_test::{Mix, Simulation};
-use crate::coordinator::runtime::Token;
-use crate::protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use crate::protocol::messages::sync_group_request::SyncGroupRequestAssignment;
-use crate::protocol::messages::{
+use crate::runtime::Token;
+use kavka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kavka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kavka_protocol::messages::{
     ConsumerGroupHeartbeatResponse, GroupId, JoinGroupResponse, SyncGroupRequest, SyncGroupResponse,
 };
-use crate::protocol::records::consumer_protocol::ConsumerProtocolSubscription;
-use crate::protocol::records::consumer_protocol::consumer_protocol_subscription::TopicPartition;
-use crate::protocol::{Encodable, ErrorCode, StrBytes};
+use kavka_protocol::records::consumer_protocol::ConsumerProtocolSubscription;
+use kavka_protocol::records::consumer_protocol::consumer_protocol_subscription::TopicPartition;
+use kavka_protocol::{Encodable, ErrorCode, StrBytes};
 
 /// Partitions by the number of their topic.
 pub type Owned = BTreeMap<u128, BTreeSet<i32>>;

@@ -17,7 +17,7 @@ use super::fixture_test::*;
 use super::offsets::DeletedTopic;
 use super::shard::groups::Group;
 use super::simulation_client_test::{Client, Protocol};
-use crate::protocol::ErrorCode;
+use kavka_protocol::ErrorCode;
 
 const TOPICS: [&str; 3] = ["one", "two", "three"];
 /// With the topics that they match.
@@ -407,7 +407,7 @@ impl Simulation {
 }
 
 fn run(mix: Mix) {
-    crate::sim::seeds::run_seeds(40, |seed| {
+    kavka_test_support::seeds::run_seeds(40, |seed| {
         let mut simulation = Simulation::new(seed, mix);
         for step in 0..250 {
             simulation.step();

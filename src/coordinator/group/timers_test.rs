@@ -9,10 +9,10 @@ use super::consumer_fixture_test::*;
 use super::fixture_test::*;
 use super::shard::groups::MemberClaim;
 use super::shard::timers::GroupTimer;
-use crate::coordinator::runtime::timer::TimerQueue;
-use crate::coordinator::runtime::{Effect, OperationContext, TimerEvent, Token};
-use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, GroupId, JoinGroupResponse};
-use crate::protocol::{ErrorCode, StrBytes};
+use crate::runtime::timer::TimerQueue;
+use crate::runtime::{Effect, OperationContext, TimerEvent, Token};
+use kavka_protocol::messages::{ConsumerGroupHeartbeatRequest, GroupId, JoinGroupResponse};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 const MEMBERS_A_GROUP: usize = 5;
 const CLASSIC_GROUPS: usize = 8_000;

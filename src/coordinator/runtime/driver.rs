@@ -25,13 +25,14 @@ use super::shard::{
     TransactionalAppend,
 };
 use super::timer::{TimerEvent, TimerQueue};
-use crate::io::clock::Clock;
-use crate::log::{TopicPartition, TransactionCheck};
-use crate::metadata::MetadataImage;
-use crate::protocol::ErrorCode;
-use crate::record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
-use crate::record::reader::DECODED_SIZE_MAX;
-use crate::record::{BatchBuilder, BatchOptions, Compression, NO_PRODUCER_ID, RECORD_BATCH_OVERHEAD};
+use kavka_io::clock::Clock;
+use kavka_log::{TopicPartition, TransactionCheck};
+use kavka_metadata::MetadataImage;
+use kavka_protocol::ErrorCode;
+use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
+use kavka_record::reader::DECODED_SIZE_MAX;
+use kavka_record::{BatchBuilder, BatchOptions, Compression, NO_PRODUCER_ID, RECORD_BATCH_OVERHEAD};
+use kavka_telemetry::{error, warn};
 
 /// Receives the result of a write: committed, or the reason why not.
 pub type Completion = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
@@ -404,7 +405,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
         // A load refuses to decompress a record above this size, so such a record must never be written.
         let is_unloadable = |record| size_of_record(record) > DECODED_SIZE_MAX;
         if options.compression != Compression::None && records.iter().any(is_unloadable) {
-            tracing::error!(%partition, "a record is larger than the {DECODED_SIZE_MAX} bytes that can be loaded");
+            error!(%partition, "a record is larger than the {DECODED_SIZE_MAX} bytes that can be loaded");
             return Err(ErrorCode::RecordListTooLarge);
         }
         let mut builder = BatchBuilder::new(options);
@@ -412,11 +413,11 @@ impl<S: CoordinatorShard> ShardDriver<S> {
             builder.append(now_ms, Some(key), value.as_deref(), &[]);
         }
         let batch = builder.build().map_err(|error| {
-            tracing::error!(%partition, %error, "a batch of coordinator records cannot be built");
+            error!(%partition, %error, "a batch of coordinator records cannot be built");
             ErrorCode::UnknownServerError
         })?;
         if batch.len() > self.log.max_message_bytes(partition) {
-            tracing::error!(%partition, bytes = batch.len(), "a batch is larger than max.message.bytes");
+            error!(%partition, bytes = batch.len(), "a batch is larger than max.message.bytes");
             return Err(ErrorCode::RecordListTooLarge);
         }
         Ok(batch)
@@ -433,7 +434,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
     ) -> Result<(), ErrorCode> {
         let encoded: Result<Vec<_>, _> = records.iter().map(S::encode).collect();
         let encoded = encoded.map_err(|error| {
-            tracing::error!(partition = %self.topic_partition, %error, "a record cannot be encoded");
+            error!(partition = %self.topic_partition, %error, "a record cannot be encoded");
             ErrorCode::UnknownServerError
         })?;
         let max_message_bytes = self.log.max_message_bytes(&self.topic_partition);
@@ -543,12 +544,12 @@ impl<S: CoordinatorShard> ShardDriver<S> {
         let was_failing = std::mem::replace(&mut self.is_failing, appended.is_err());
         let end = appended.map_err(|error| {
             if !was_failing {
-                tracing::warn!(%partition, %error, "the coordinator's records could not be written");
+                warn!(%partition, %error, "the coordinator's records could not be written");
             }
             error_code(&error)
         })?;
         if end != expected {
-            tracing::error!(%partition, end, expected, "the log ends elsewhere; reloading the coordinator");
+            error!(%partition, end, expected, "the log ends elsewhere; reloading the coordinator");
             self.out_of_sync = true;
             return Err(ErrorCode::NotCoordinator);
         }
@@ -600,7 +601,7 @@ pub(crate) fn marker_batch(end: TransactionEnd, now_ms: i64) -> Result<Bytes, Er
         ..Default::default()
     };
     control_batch(options, control_type, &marker.value(), now_ms).map_err(|error| {
-        tracing::error!(%error, "a marker cannot be built");
+        error!(%error, "a marker cannot be built");
         ErrorCode::UnknownServerError
     })
 }

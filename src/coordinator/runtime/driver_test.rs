@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex};
 
 use super::super::loader::{LoadError, load};
 use super::*;
-use crate::coordinator::runtime::ProducerIdAndEpoch;
-use crate::protocol::WireError;
-use crate::record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
-use crate::replica::{LeaderOffsets, PartitionListener, ReplicaError};
+use crate::runtime::ProducerIdAndEpoch;
 use bytes::BytesMut;
+use kavka_protocol::WireError;
+use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
+use kavka_replica::{LeaderOffsets, PartitionListener, ReplicaError};
 
 /// A map of numbers: `key=value`, `key` deletes.
 #[derive(Default)]
@@ -144,7 +144,7 @@ impl MemoryLog {
     }
 
     pub(crate) fn push(&self, batch: Bytes) {
-        let count = crate::record::BatchHeader::parse(&batch).unwrap().records_count;
+        let count = kavka_record::BatchHeader::parse(&batch).unwrap().records_count;
         let base = self.end.fetch_add(i64::from(count), Ordering::SeqCst);
         let mut batch = BytesMut::from(&batch[..]);
         batch[..8].copy_from_slice(&base.to_be_bytes());
@@ -162,7 +162,7 @@ impl MemoryLog {
         let batches = self.batches.lock().unwrap();
         batches
             .iter()
-            .map(|batch| crate::record::BatchHeader::parse(batch).unwrap().records_count)
+            .map(|batch| kavka_record::BatchHeader::parse(batch).unwrap().records_count)
             .collect()
     }
 }
@@ -184,7 +184,7 @@ impl PartitionLog for MemoryLog {
             Some(_) => return Err(ReplicaError::RequestTimedOut),
             None => {}
         }
-        let header = crate::record::BatchHeader::parse(&batch).unwrap();
+        let header = kavka_record::BatchHeader::parse(&batch).unwrap();
         if header.is_transactional() && self.refuses_transactions.load(Ordering::SeqCst) {
             return Err(ReplicaError::RequestTimedOut);
         }
@@ -201,7 +201,7 @@ impl PartitionLog for MemoryLog {
         }
         let mut out = BytesMut::new();
         for batch in self.batches.lock().unwrap().iter() {
-            let header = crate::record::BatchHeader::parse(batch).unwrap();
+            let header = kavka_record::BatchHeader::parse(batch).unwrap();
             if header.last_offset() >= start && (out.is_empty() || out.len() + batch.len() <= max_bytes) {
                 out.extend_from_slice(batch);
             }
@@ -700,7 +700,7 @@ fn records_of_a_transaction_have_a_batch_of_their_own_and_a_marker_ends_them() {
     let batches = harness.log.batches.lock().unwrap().clone();
     let headers: Vec<_> = batches
         .iter()
-        .map(|batch| crate::record::BatchHeader::parse(batch).unwrap())
+        .map(|batch| kavka_record::BatchHeader::parse(batch).unwrap())
         .map(|header| (header.producer_id, header.is_transactional(), header.is_control()))
         .collect();
     let (plain, own, marker) = ((-1, false, false), (9, true, false), (9, true, true));

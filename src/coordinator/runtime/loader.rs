@@ -4,12 +4,13 @@ use bytes::Bytes;
 
 use super::log::{PartitionLog, error_code};
 use super::shard::CoordinatorShard;
-use crate::log::TopicPartition;
-use crate::protocol::{ErrorCode, WireError};
-use crate::record::control_record::{ControlRecordType, end_transaction_marker_of};
-use crate::record::reader::{DECODED_SIZE_MAX, RecordReader};
-use crate::record::record::parse_record;
-use crate::record::{BatchHeader, Batches, InvalidRecord, RECORD_BATCH_OVERHEAD, RecordError};
+use kavka_log::TopicPartition;
+use kavka_protocol::{ErrorCode, WireError};
+use kavka_record::control_record::{ControlRecordType, end_transaction_marker_of};
+use kavka_record::reader::{DECODED_SIZE_MAX, RecordReader};
+use kavka_record::record::parse_record;
+use kavka_record::{BatchHeader, Batches, InvalidRecord, RECORD_BATCH_OVERHEAD, RecordError};
+use kavka_telemetry::warn;
 
 /// The producer id that a shard is given for a record outside transactions.
 const NO_TRANSACTION: i64 = -1;
@@ -162,7 +163,7 @@ fn decode_and_replay<S: CoordinatorShard>(
     match S::decode(key, value) {
         Ok(Some(record)) => shard.replay(offset, producer_id, record),
         // A newer version wrote the record. Kafka skips it too.
-        Ok(None) => tracing::warn!(offset, "ignoring a record of an unknown type"),
+        Ok(None) => warn!(offset, "ignoring a record of an unknown type"),
         Err(error) => return Err(LoadError::Record { offset, error }),
     }
     Ok(())

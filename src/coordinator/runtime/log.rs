@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::log::{LogError, TopicPartition, TransactionCheck};
-use crate::protocol::ErrorCode;
-use crate::replica::{DiskGate, LeaderOffsets, PartitionListener, ReplicaError, ReplicaManager};
+use kavka_log::{LogError, TopicPartition, TransactionCheck};
+use kavka_protocol::ErrorCode;
+use kavka_replica::{DiskGate, LeaderOffsets, PartitionListener, ReplicaError, ReplicaManager};
 
 /// Implemented by the replica manager, and in tests by a vector.
 pub trait PartitionLog: Send + Sync + 'static {

@@ -13,11 +13,11 @@ use super::driver::{AppendConfig, Completion, ShardEvent};
 use super::log::{PartitionLog, coordinator_error};
 use super::shard::{CoordinatorShard, OperationContext, Outcome, Token, TopicChanges, TransactionEnd};
 use super::task::{LoadSummary, PartitionTask, TaskControl, TaskEnvironment};
-use crate::io::clock::Clock;
-use crate::log::TopicPartition;
-use crate::metadata::{LocalReplicaChanges, MetadataCache, MetadataImage};
-use crate::protocol::{ApiError, ErrorCode};
-use crate::stable_sort::CollectByInsert;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_io::clock::Clock;
+use kavka_log::TopicPartition;
+use kavka_metadata::{LocalReplicaChanges, MetadataCache, MetadataImage};
+use kavka_protocol::{ApiError, ErrorCode};
 
 #[derive(Debug, Clone)]
 pub struct RuntimeConfig {

@@ -14,10 +14,10 @@ use super::super::loader::LoadError;
 use super::super::shard::Effect;
 use super::super::task::{LOAD_RETRY, retry_after};
 use super::{AppendConfig, CoordinatorRuntime, Outcome, RuntimeConfig};
-use crate::io::clock::SystemClock;
-use crate::metadata::{LocalReplicaChanges, MetadataCache, PartitionInfo, PartitionRegistration};
-use crate::protocol::{ApiError, ErrorCode};
-use crate::record::{BatchBuilder, BatchOptions, Compression};
+use kavka_io::clock::SystemClock;
+use kavka_metadata::{LocalReplicaChanges, MetadataCache, PartitionInfo, PartitionRegistration};
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_record::{BatchBuilder, BatchOptions, Compression};
 
 const LONG: Duration = Duration::from_secs(600);
 

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::timer::TimerEvent;
-use crate::log::VerificationGuard;
-use crate::metadata::{MetadataDelta, MetadataImage};
-use crate::protocol::{ErrorCode, WireError};
+use kavka_log::VerificationGuard;
+use kavka_metadata::{MetadataDelta, MetadataImage};
+use kavka_protocol::{ErrorCode, WireError};
 
 /// A shard looks for expired entries in slices of at most this many. Requests are served between two slices,
 /// and the shard has few uncommitted tombstones that it must be able to `revert`.

@@ -26,13 +26,14 @@ use super::driver::{ShardDriver, ShardEvent};
 use super::loader::{LoadError, LoadResult, load};
 use super::log::{PartitionLog, error_code};
 use super::shard::{CoordinatorShard, TopicChanges};
-use crate::coordinator::futures::without_panic;
-use crate::io::clock::Clock;
-use crate::io::threads;
-use crate::log::TopicPartition;
-use crate::metadata::{MetadataCache, MetadataImage};
-use crate::protocol::ErrorCode;
-use crate::replica::{PartitionListener, Pass};
+use crate::futures::without_panic;
+use kavka_io::clock::Clock;
+use kavka_io::threads;
+use kavka_log::TopicPartition;
+use kavka_metadata::{MetadataCache, MetadataImage};
+use kavka_protocol::ErrorCode;
+use kavka_replica::{PartitionListener, Pass};
+use kavka_telemetry::{error, info, warn};
 
 /// The task runs at most this many operations before it appends their records.
 const OPERATIONS_PER_TURN: usize = 256;
@@ -184,7 +185,7 @@ impl Drop for LoadSummary {
         let (partitions, records) = (*self.partitions.get_mut(), *self.records.get_mut());
         let ms = self.clock.monotonic_ms() - self.started_ms;
         if partitions > 0 {
-            tracing::info!(topic = %self.topic, partitions, records, ms, "loaded a coordinator");
+            info!(topic = %self.topic, partitions, records, ms, "loaded a coordinator");
         }
     }
 }
@@ -228,7 +229,7 @@ impl FailureSeries {
     fn log_unless_repeated(&mut self, partition: &TopicPartition, error: &LoadError) {
         if self.last_logged != error.to_string() {
             self.last_logged = error.to_string();
-            tracing::error!(%partition, %error, "the coordinator cannot be loaded");
+            error!(%partition, %error, "the coordinator cannot be loaded");
         }
     }
 
@@ -236,7 +237,7 @@ impl FailureSeries {
     fn on_panic(&mut self, partition: &TopicPartition) -> Duration {
         let pause = self.next_panic_pause;
         self.next_panic_pause = (2 * pause).min(LOAD_RETRY_MAX);
-        tracing::error!(
+        error!(
             %partition,
             "the coordinator panicked, which is a bug in kavka; it is loaded again in {pause:?}"
         );
@@ -344,7 +345,7 @@ impl<S: CoordinatorShard> PartitionTask<S> {
         while term.high_watermark.load(SeqCst) < end_offset && !term.is_over() {
             let woken = tokio::time::timeout(REPLICATION_WARNING, self.control.wake.notified());
             if woken.await.is_err() {
-                tracing::warn!(
+                warn!(
                     partition = %self.partition,
                     "the coordinator cannot serve until min.insync.replicas replicas have all of its log"
                 );

@@ -6,16 +6,16 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::{SharePartitionKey, StateAnswer, StateOperation};
-use crate::client::{ClientError, Peer, warn_if_denied};
-use crate::coordinator::broker_channel::RequestEntry;
-use crate::protocol::messages::{
+use crate::broker_channel::RequestEntry;
+use kavka_client::{ClientError, Peer, warn_if_denied};
+use kavka_protocol::messages::{
     DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, ReadShareGroupStateRequest,
     ReadShareGroupStateSummaryRequest, WriteShareGroupStateRequest,
     delete_share_group_state_request as delete, initialize_share_group_state_request as initialize,
     read_share_group_state_request as read, read_share_group_state_summary_request as summary,
     write_share_group_state_request as write,
 };
-use crate::protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
 
 /// One share partition's part of a request. The channel to a broker batches entries that `goes_with` allows.
 pub(super) struct StateEntry {

@@ -1,10 +1,10 @@
 //! The settings of the share coordinator.
 
-use crate::config::KafkaConfig;
-use crate::record::Compression;
+use kavka_config::KafkaConfig;
+use kavka_record::Compression;
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ShareCoordinatorConfig {
+pub struct ShareCoordinatorConfig {
     pub(super) partitions: i32,
     pub(super) compression: Compression,
     pub(super) load_buffer_bytes: usize,
@@ -17,7 +17,7 @@ pub(crate) struct ShareCoordinatorConfig {
 }
 
 impl ShareCoordinatorConfig {
-    pub(crate) fn new(config: &KafkaConfig) -> Self {
+    pub fn new(config: &KafkaConfig) -> Self {
         Self {
             partitions: config.share_coordinator_state_topic_num_partitions,
             compression: match config.share_coordinator_state_topic_compression_codec {

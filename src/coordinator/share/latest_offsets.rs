@@ -4,27 +4,27 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::client::{ClientError, Peer, warn_if_denied};
-use crate::coordinator::broker_channel::{BrokerChannel, BrokerDirectory, RequestEntry};
-use crate::coordinator::runtime::log::error_code;
-use crate::coordinator::transaction::by_topic;
-use crate::log::TopicPartition;
-use crate::metadata::NO_LEADER;
-use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::protocol::messages::{BrokerId, ListOffsetsRequest, TopicName};
-use crate::protocol::special_timestamps::LATEST;
-use crate::protocol::{ApiKey, ErrorCode};
-use crate::replica::{OffsetSpec, ReplicaManager};
+use crate::broker_channel::{BrokerChannel, BrokerDirectory, RequestEntry};
+use crate::runtime::log::error_code;
+use crate::transaction::by_topic;
+use kavka_client::{ClientError, Peer, warn_if_denied};
+use kavka_log::TopicPartition;
+use kavka_metadata::NO_LEADER;
+use kavka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kavka_protocol::messages::{BrokerId, ListOffsetsRequest, TopicName};
+use kavka_protocol::special_timestamps::LATEST;
+use kavka_protocol::{ApiKey, ErrorCode};
+use kavka_replica::{OffsetSpec, ReplicaManager};
 
 const CONSUMER_REPLICA_ID: i32 = -1;
 
-pub(crate) struct LatestOffsets {
+pub struct LatestOffsets {
     replica_manager: Arc<ReplicaManager>,
     remote: BrokerChannel<LatestOffsetEntry>,
 }
 
 impl LatestOffsets {
-    pub(crate) fn new(replica_manager: Arc<ReplicaManager>, brokers: BrokerDirectory) -> Self {
+    pub fn new(replica_manager: Arc<ReplicaManager>, brokers: BrokerDirectory) -> Self {
         let remote = BrokerChannel::new(brokers);
         Self {
             replica_manager,
@@ -33,7 +33,7 @@ impl LatestOffsets {
     }
 
     /// As in Kafka, the leader is asked once and its error goes to the client.
-    pub(crate) async fn of(&self, partition: TopicPartition) -> Result<i64, ErrorCode> {
+    pub async fn of(&self, partition: TopicPartition) -> Result<i64, ErrorCode> {
         let leader = self.leader_of(&partition).ok_or(ErrorCode::LeaderNotAvailable)?;
         if leader != self.remote.brokers.node_id {
             let answer = self.remote.send(leader, LatestOffsetEntry(partition)).await;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::metrics::Page;
-use crate::protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
+use kavka_metrics::Page;
+use kavka_protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
 
 /// As in Kafka, an average and a maximum cover the current window and the one before it.
 const WINDOW_MS: i64 = 30_000;

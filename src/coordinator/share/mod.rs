@@ -23,16 +23,16 @@ mod shard;
 mod state;
 mod state_batches;
 
-pub(crate) use config::ShareCoordinatorConfig;
-pub(crate) use latest_offsets::LatestOffsets;
-pub(crate) use persister::SharePersister;
-pub(crate) use service::ShareCoordinatorService;
-pub(crate) use state::{NO_OFFSET, SharePartitionKey, StateAnswer, StateOperation, StateUpdate, StoredState};
-pub(crate) use state_batches::{StateBatch, merge_batches};
+pub use config::ShareCoordinatorConfig;
+pub use latest_offsets::LatestOffsets;
+pub use persister::SharePersister;
+pub use service::ShareCoordinatorService;
+pub use state::{NO_OFFSET, SharePartitionKey, StateAnswer, StateOperation, StateUpdate, StoredState};
+pub use state_batches::{StateBatch, merge_batches};
 
-use crate::metadata::MetadataImage;
+use kavka_metadata::MetadataImage;
 
 /// True if `share.version` switches share groups on.
-pub(crate) fn serves_share_groups(image: &MetadataImage) -> bool {
+pub fn serves_share_groups(image: &MetadataImage) -> bool {
     image.features.level("share.version") >= 1
 }

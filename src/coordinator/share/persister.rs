@@ -12,12 +12,13 @@ use super::broker_requests::StateEntry;
 use super::{
     ShareCoordinatorService, SharePartitionKey, StateAnswer, StateOperation, StateUpdate, StoredState,
 };
-use crate::client::Backoff;
-use crate::coordinator::broker_channel::{BrokerChannel, BrokerDirectory};
-use crate::coordinator::partition_for::partition_for;
-use crate::metadata::NO_LEADER;
-use crate::protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
-use crate::protocol::{ApiError, ErrorCode};
+use crate::broker_channel::{BrokerChannel, BrokerDirectory};
+use crate::partition_for::partition_for;
+use kavka_client::Backoff;
+use kavka_metadata::NO_LEADER;
+use kavka_protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_telemetry::debug;
 
 /// The time for a partition leader's read or write. It outlasts the fail-over of a broker, and ends before a
 /// client gives up its request.
@@ -30,7 +31,7 @@ const RETRY_BACKOFF: Backoff = Backoff::new(5, 200);
 const CONNECTIONS: i32 = 16;
 
 #[derive(Clone)]
-pub(crate) struct SharePersister(Arc<PersisterRoutes>);
+pub struct SharePersister(Arc<PersisterRoutes>);
 
 struct PersisterRoutes {
     local: Arc<ShareCoordinatorService>,
@@ -40,7 +41,7 @@ struct PersisterRoutes {
 }
 
 impl SharePersister {
-    pub(crate) fn new(local: Arc<ShareCoordinatorService>, brokers: BrokerDirectory) -> Self {
+    pub fn new(local: Arc<ShareCoordinatorService>, brokers: BrokerDirectory) -> Self {
         Self(Arc::new(PersisterRoutes {
             local,
             remote: (0..CONNECTIONS)
@@ -52,12 +53,12 @@ impl SharePersister {
     }
 
     /// `start_creation` is called again and again while `__share_group_state` is needed and missing.
-    pub(crate) fn create_topic_with(&self, start_creation: impl Fn() + Send + Sync + 'static) {
+    pub fn create_topic_with(&self, start_creation: impl Fn() + Send + Sync + 'static) {
         self.0.create_topic.get_or_init(|| Box::new(start_creation));
     }
 
     /// Reads the state and fences the leaders of lower epochs.
-    pub(crate) async fn read_state(
+    pub async fn read_state(
         &self,
         key: &SharePartitionKey,
         leader_epoch: i32,
@@ -74,11 +75,7 @@ impl SharePersister {
     }
 
     /// Returns when the update is committed.
-    pub(crate) async fn write_state(
-        &self,
-        key: &SharePartitionKey,
-        update: StateUpdate,
-    ) -> Result<(), ApiError> {
+    pub async fn write_state(&self, key: &SharePartitionKey, update: StateUpdate) -> Result<(), ApiError> {
         let deadline = Instant::now() + LEADER_TIMEOUT;
         self.execute(key, StateOperation::Write(update), deadline)
             .await
@@ -86,7 +83,7 @@ impl SharePersister {
     }
 
     /// Fails with COORDINATOR_NOT_AVAILABLE if no coordinator answers before the deadline.
-    pub(crate) async fn execute(
+    pub async fn execute(
         &self,
         key: &SharePartitionKey,
         operation: StateOperation,
@@ -98,7 +95,7 @@ impl SharePersister {
             let attempt = tokio::time::timeout_at(deadline, self.attempt(key, operation.clone()));
             match attempt.await {
                 Ok(Err(error)) if self.is_transient(key, error.code) => {
-                    tracing::debug!(%key, %error, "the share coordinator is asked again");
+                    debug!(%key, %error, "the share coordinator is asked again");
                     tokio::time::sleep(backoff.next_delay()).await;
                 }
                 Ok(result) => return result,

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 
 use super::SharePartitionKey;
-use crate::protocol::records::share::{
+use kavka_protocol::records::share::{
     ShareRecordKey, ShareRecordValue, ShareSnapshotKey, ShareSnapshotValue, ShareUpdateKey, ShareUpdateValue,
 };
-use crate::protocol::{StrBytes, WireError};
+use kavka_protocol::{StrBytes, WireError};
 
 const VALUE_VERSION: i16 = 0;
 

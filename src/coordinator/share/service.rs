@@ -12,22 +12,23 @@ use uuid::Uuid;
 use super::metrics::ShareCoordinatorMetrics;
 use super::shard::ShareShard;
 use super::{ShareCoordinatorConfig, SharePartitionKey, StateAnswer, StateOperation};
-use crate::coordinator::futures::join_all;
-use crate::coordinator::runtime::driver::AppendConfig;
-use crate::coordinator::runtime::{
+use crate::futures::join_all;
+use crate::runtime::driver::AppendConfig;
+use crate::runtime::{
     CoordinatorRuntime, Outcome, PartitionLog, RuntimeConfig, TopicChanges, coordinator_error,
 };
-use crate::coordinator::topic_partitions::CoordinatorPartitions;
-use crate::io::clock::Clock;
-use crate::io::threads;
-use crate::log::TopicPartition;
-use crate::metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
-use crate::metrics::Page;
-use crate::protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
-use crate::protocol::{ApiError, ErrorCode};
-use crate::stable_sort::CollectByInsert;
+use crate::topic_partitions::CoordinatorPartitions;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_io::clock::Clock;
+use kavka_io::threads;
+use kavka_log::TopicPartition;
+use kavka_metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_metrics::Page;
+use kavka_protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_telemetry::{debug, warn};
 
-pub(crate) struct ShareCoordinatorService {
+pub struct ShareCoordinatorService {
     node_id: i32,
     partitions: CoordinatorPartitions,
     runtime: Arc<CoordinatorRuntime<ShareShard>>,
@@ -46,7 +47,7 @@ struct DecidedOperation {
 
 impl ShareCoordinatorService {
     /// Register the service as a metadata publisher after the replica manager.
-    pub(crate) fn new(
+    pub fn new(
         node_id: i32,
         config: ShareCoordinatorConfig,
         log: Arc<dyn PartitionLog>,
@@ -99,12 +100,12 @@ impl ShareCoordinatorService {
     }
 
     /// The partition of `__share_group_state` whose leader coordinates a key of FindCoordinator.
-    pub(crate) fn partition_for(&self, key: &str) -> i32 {
+    pub fn partition_for(&self, key: &str) -> i32 {
         self.partitions.partition_for(key)
     }
 
     /// Returns when all that the operation has written or seen is committed.
-    pub(crate) async fn execute(
+    pub async fn execute(
         &self,
         key: SharePartitionKey,
         operation: StateOperation,
@@ -173,7 +174,7 @@ impl ShareCoordinatorService {
         match threads::spawn_blocking(move || log.delete_records_before(&name, offset)).await {
             Ok(Ok(())) => self.metrics.record_pruning(partition, offset),
             Ok(Err(error)) => {
-                tracing::warn!(partition, %error, "{SHARE_GROUP_STATE_TOPIC} could not be pruned")
+                warn!(partition, %error, "{SHARE_GROUP_STATE_TOPIC} could not be pruned")
             }
             // The node is shutting down.
             Err(_) => {}
@@ -189,18 +190,18 @@ impl ShareCoordinatorService {
             self.executor.spawn(async move {
                 let deleted = runtime.write(partition, move |shard, _| Ok(shard.delete_topics(&topic_ids)));
                 if let Err(error) = deleted.await {
-                    tracing::debug!(partition, %error, "the share state of deleted topics is removed later");
+                    debug!(partition, %error, "the share state of deleted topics is removed later");
                 }
             });
         }
     }
 
-    pub(crate) fn collect_metrics(&self, page: &mut Page) {
+    pub fn collect_metrics(&self, page: &mut Page) {
         self.metrics
             .collect(page, self.clock.monotonic_ms(), &self.runtime.partition_states());
     }
 
-    pub(crate) fn shutdown(&self) {
+    pub fn shutdown(&self) {
         self.runtime.shutdown();
     }
 }

@@ -1,16 +1,16 @@
 //! The service and the persister on a real log, on a simulated disk.
 
 use super::*;
-use crate::client::Connector;
-use crate::config::KafkaConfig;
-use crate::coordinator::broker_channel::BrokerDirectory;
-use crate::coordinator::runtime::ReplicaLog;
-use crate::coordinator::share::SharePersister;
-use crate::coordinator::share::shard::shard_test::{TOPIC, initialize, key, topic, update};
-use crate::coordinator::share::state_batches::state_batches_test::batches;
-use crate::metadata::MetadataProvenance;
-use crate::protocol::records::metadata::MetadataRecord;
-use crate::replica::test_support::{Fixture, broker, removed};
+use crate::broker_channel::BrokerDirectory;
+use crate::runtime::ReplicaLog;
+use crate::share::SharePersister;
+use crate::share::shard::shard_test::{TOPIC, initialize, key, topic, update};
+use crate::share::state_batches::state_batches_test::batches;
+use kavka_client::Connector;
+use kavka_config::KafkaConfig;
+use kavka_metadata::MetadataProvenance;
+use kavka_protocol::records::metadata::MetadataRecord;
+use kavka_replica::test_support::{Fixture, broker, removed};
 
 struct ServiceFixture {
     node: Fixture,

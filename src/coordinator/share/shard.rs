@@ -22,14 +22,12 @@ use super::{
     NO_OFFSET, ShareCoordinatorConfig, SharePartitionKey, StateAnswer, StateBatch, StateOperation,
     StateUpdate, merge_batches,
 };
-use crate::coordinator::runtime::shard::EXPIRY_SLICE;
-use crate::coordinator::runtime::{
-    CoordinatorShard, Effect, OperationContext, Outcome, TimerEvent, TopicChanges,
-};
-use crate::metadata::MetadataImage;
-use crate::protocol::records::share::{ShareRecordValue, ShareSnapshotValue, ShareUpdateValue};
-use crate::protocol::{ApiError, ErrorCode, StrBytes, WireError};
-use crate::timeline::TimelineMap;
+use crate::runtime::shard::EXPIRY_SLICE;
+use crate::runtime::{CoordinatorShard, Effect, OperationContext, Outcome, TimerEvent, TopicChanges};
+use kavka_collections::timeline::TimelineMap;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::records::share::{ShareRecordValue, ShareSnapshotValue, ShareUpdateValue};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes, WireError};
 
 /// The pause between two slices of a round of upkeep, in which requests are served.
 const SLICE_PAUSE_MS: i64 = 10;

@@ -1,16 +1,14 @@
-use std::path::Path;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
 use super::*;
-use crate::config::KafkaConfig;
-use crate::coordinator::partition_for::partition_for;
-use crate::coordinator::share::state_batches::state_batches_test::{batches, random_batches};
-use crate::metadata::{MetadataDelta, MetadataProvenance};
-use crate::protocol::records::metadata::{MetadataRecord, PartitionRecord, TopicRecord};
-use crate::replica::test_support::text;
+use crate::partition_for::partition_for;
+use crate::share::state_batches::state_batches_test::{batches, random_batches};
+use kavka_config::KafkaConfig;
+use kavka_metadata::{MetadataDelta, MetadataProvenance};
+use kavka_protocol::records::metadata::{MetadataRecord, PartitionRecord, TopicRecord};
+use kavka_replica::test_support::text;
 
 pub const TOPIC: Uuid = Uuid::from_u128(7);
 const INTERVAL_MS: i64 = 300_000;
@@ -291,7 +289,7 @@ fn upkeep_works_in_slices_and_deletes_the_state_of_deleted_topics() {
 
 #[test]
 fn replay_equals_the_live_state_after_failed_appends_and_from_every_pruned_start() {
-    crate::sim::seeds::run_seeds(100, |seed| {
+    kavka_test_support::seeds::run_seeds(100, |seed| {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut fixture = Fixture::new(random.u32(0..6));
         for _ in 0..80 {
@@ -336,7 +334,7 @@ fn replay_equals_the_live_state_after_failed_appends_and_from_every_pruned_start
 fn requests_behind_the_log_of_apache_kafka_give_the_same_records() {
     for partition in 0..2 {
         let path = format!("tests/golden/single/expected/__share_group_state-{partition}.json");
-        let golden = std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap();
+        let golden = std::fs::read(kavka_test_support::repository().join(path)).unwrap();
         let golden: Value = serde_json::from_slice(&golden).unwrap();
         let bytes = |value: &Value| Some(Bytes::from(STANDARD.decode(value.as_str()?).unwrap()));
         let mut fixture = Fixture::new(500);

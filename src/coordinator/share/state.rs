@@ -6,17 +6,17 @@ use std::fmt;
 use uuid::Uuid;
 
 use super::StateBatch;
-use crate::common::ids::uuid_text;
-use crate::protocol::{ApiKey, StrBytes};
+use kavka_concepts::ids::uuid_text;
+use kavka_protocol::{ApiKey, StrBytes};
 
 /// The start offset that the partition's leader has yet to choose by `share.auto.offset.reset`.
-pub(crate) const NO_OFFSET: i64 = -1;
+pub const NO_OFFSET: i64 = -1;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) struct SharePartitionKey {
-    pub(crate) group_id: StrBytes,
-    pub(crate) topic_id: Uuid,
-    pub(crate) partition: i32,
+pub struct SharePartitionKey {
+    pub group_id: StrBytes,
+    pub topic_id: Uuid,
+    pub partition: i32,
 }
 
 /// The key of FindCoordinator, whose hash selects the partition of `__share_group_state`.
@@ -30,26 +30,26 @@ impl fmt::Display for SharePartitionKey {
 /// What a partition's leader reads to build its window of records in flight. Each batch is a range of offsets
 /// with its delivery state and its delivery count.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct StoredState {
-    pub(crate) state_epoch: i32,
-    pub(crate) start_offset: i64,
-    pub(crate) batches: Vec<StateBatch>,
+pub struct StoredState {
+    pub state_epoch: i32,
+    pub start_offset: i64,
+    pub batches: Vec<StateBatch>,
 }
 
 /// What a partition's leader writes. It is merged into the stored state.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct StateUpdate {
-    pub(crate) state_epoch: i32,
-    pub(crate) leader_epoch: i32,
-    pub(crate) start_offset: i64,
+pub struct StateUpdate {
+    pub state_epoch: i32,
+    pub leader_epoch: i32,
+    pub start_offset: i64,
     /// The number of finished records above the start offset, or -1 if it is not known.
-    pub(crate) delivery_complete_count: i32,
-    pub(crate) batches: Vec<StateBatch>,
+    pub delivery_complete_count: i32,
+    pub batches: Vec<StateBatch>,
 }
 
 /// One share partition's part of a request to the share coordinator, such as WriteShareGroupState.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum StateOperation {
+pub enum StateOperation {
     /// Creates the state or replaces it. This alone can move the start offset back.
     Initialize {
         state_epoch: i32,
@@ -78,12 +78,12 @@ impl StateOperation {
 
 /// The answer to any operation. A field that the operation's Kafka response lacks has its default.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct StateAnswer {
-    pub(crate) state_epoch: i32,
-    pub(crate) leader_epoch: i32,
-    pub(crate) start_offset: i64,
-    pub(crate) delivery_complete_count: i32,
-    pub(crate) batches: Vec<StateBatch>,
+pub struct StateAnswer {
+    pub state_epoch: i32,
+    pub leader_epoch: i32,
+    pub start_offset: i64,
+    pub delivery_complete_count: i32,
+    pub batches: Vec<StateBatch>,
 }
 
 /// This is also the summary of a share partition without state.

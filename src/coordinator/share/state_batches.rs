@@ -7,16 +7,16 @@
 use std::collections::BinaryHeap;
 
 use super::NO_OFFSET;
-use crate::protocol::messages::{read_share_group_state_response, write_share_group_state_request};
-use crate::protocol::records::share::{share_snapshot_value, share_update_value};
+use kavka_protocol::messages::{read_share_group_state_response, write_share_group_state_request};
+use kavka_protocol::records::share::{share_snapshot_value, share_update_value};
 
 /// The offsets from the first to the last, both included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct StateBatch {
-    pub(crate) first_offset: i64,
-    pub(crate) last_offset: i64,
-    pub(crate) delivery_state: i8,
-    pub(crate) delivery_count: i16,
+pub struct StateBatch {
+    pub first_offset: i64,
+    pub last_offset: i64,
+    pub delivery_state: i8,
+    pub delivery_count: i16,
 }
 
 /// A batch that the merge has reached. The derived order compares the fields from top to bottom, so the
@@ -30,7 +30,7 @@ struct BegunBatch {
 
 /// Returns ranges that ascend, do not overlap and are as long as possible. Offsets below `start_offset` are
 /// left out, unless it is `NO_OFFSET`.
-pub(crate) fn merge_batches(stored: &[StateBatch], new: &[StateBatch], start_offset: i64) -> Vec<StateBatch> {
+pub fn merge_batches(stored: &[StateBatch], new: &[StateBatch], start_offset: i64) -> Vec<StateBatch> {
     let lowest = if start_offset == NO_OFFSET {
         i64::MIN
     } else {

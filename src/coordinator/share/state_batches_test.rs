@@ -66,7 +66,7 @@ fn extreme_and_inverted_ranges_do_not_overflow() {
 
 #[test]
 fn merge_equals_a_plain_array_of_offsets() {
-    crate::sim::seeds::run_seeds(2000, |seed| {
+    kavka_test_support::seeds::run_seeds(2000, |seed| {
         let mut random = fastrand::Rng::with_seed(seed);
         let (stored, new, start) = (
             random_batches(&mut random),

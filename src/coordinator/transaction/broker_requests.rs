@@ -4,18 +4,18 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use super::{PartitionErrors, Transaction, by_topic, same_error};
-use crate::client::{ClientError, Peer, warn_if_denied};
-use crate::coordinator::broker_channel::{BrokerChannel, RequestEntry};
-use crate::coordinator::runtime::TransactionEnd;
-use crate::log::TopicPartition;
-use crate::protocol::messages::add_partitions_to_txn_request::{
+use crate::broker_channel::{BrokerChannel, RequestEntry};
+use crate::runtime::TransactionEnd;
+use kavka_client::{ClientError, Peer, warn_if_denied};
+use kavka_log::TopicPartition;
+use kavka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
-use crate::protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
-use crate::protocol::messages::{
+use kavka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use kavka_protocol::messages::{
     AddPartitionsToTxnRequest, ProducerId, TopicName, TransactionalId, WriteTxnMarkersRequest,
 };
-use crate::protocol::{ApiKey, ErrorCode, StrBytes};
+use kavka_protocol::{ApiKey, ErrorCode, StrBytes};
 
 /// One transaction's part of a request, which is answered for each partition.
 pub(super) trait PartitionsEntry: RequestEntry<Answer = PartitionErrors> {

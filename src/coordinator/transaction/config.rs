@@ -1,6 +1,6 @@
 //! The settings that the transaction coordinator acts on.
 
-use crate::config::KafkaConfig;
+use kavka_config::KafkaConfig;
 
 #[derive(Debug, Clone)]
 pub struct TransactionConfig {

@@ -20,11 +20,12 @@ use tokio::sync::watch;
 use super::PartitionErrors;
 use super::shard::{MarkerSink, TransactionMarkers, TransactionShard};
 use super::transaction_state::TransactionVersion;
-use crate::coordinator::futures::{join_all, without_panic};
-use crate::coordinator::runtime::{CoordinatorRuntime, ProducerIdAndEpoch, TransactionEnd};
-use crate::log::TopicPartition;
-use crate::metadata::MetadataCache;
-use crate::protocol::{ErrorCode, StrBytes};
+use crate::futures::{join_all, without_panic};
+use crate::runtime::{CoordinatorRuntime, ProducerIdAndEpoch, TransactionEnd};
+use kavka_log::TopicPartition;
+use kavka_metadata::MetadataCache;
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_telemetry::{debug, info};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
@@ -102,7 +103,7 @@ impl MarkerSender {
         let transactional_id = &markers.transactional_id;
         let partitions = markers.partitions.iter().cloned().collect();
         if let Err(error) = self.write_markers(end, partitions).await {
-            tracing::info!(%transactional_id, %error, "a newer coordinator or producer has fenced a marker");
+            info!(%transactional_id, %error, "a newer coordinator or producer has fenced a marker");
             return;
         }
         self.complete(partition, producer, markers).await;
@@ -120,7 +121,7 @@ impl MarkerSender {
             match written.await.map_err(|error| error.code) {
                 // INVALID_PRODUCER_ID_MAPPING means that the transactional id is gone.
                 Ok(()) | Err(ErrorCode::InvalidProducerIdMapping) => return,
-                Err(error) => tracing::debug!(%transactional_id, %error, "cannot complete a transaction yet"),
+                Err(error) => debug!(%transactional_id, %error, "cannot complete a transaction yet"),
             }
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
@@ -183,7 +184,7 @@ fn partitions_to_retry(results: PartitionErrors) -> Result<Vec<TopicPartition>, 
             ErrorCode::None | ErrorCode::UnsupportedForMessageFormat => {}
             ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced => return Err(error),
             _ => {
-                tracing::debug!(%partition, %error, "a marker was not written and will be sent again");
+                debug!(%partition, %error, "a marker was not written and will be sent again");
                 retry.push(partition);
             }
         }

@@ -8,17 +8,17 @@ use std::sync::Arc;
 use super::PartitionErrors;
 use super::broker_requests::{MarkerEntry, PartitionsEntry};
 use super::marker_sender::{BoxedFuture, MarkerWriter};
-use crate::coordinator::broker_channel::{BrokerChannel, BrokerDirectory};
-use crate::coordinator::futures::join_all;
-use crate::coordinator::group::GroupCoordinatorService;
-use crate::coordinator::runtime::TransactionEnd;
-use crate::coordinator::runtime::driver::marker_batch;
-use crate::coordinator::runtime::log::error_code;
-use crate::io::clock::Clock;
-use crate::log::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
-use crate::replica::{ReplicaManager, TopicIdPartition};
+use crate::broker_channel::{BrokerChannel, BrokerDirectory};
+use crate::futures::join_all;
+use crate::group::GroupCoordinatorService;
+use crate::runtime::TransactionEnd;
+use crate::runtime::driver::marker_batch;
+use crate::runtime::log::error_code;
+use kavka_io::clock::Clock;
+use kavka_log::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
+use kavka_replica::{ReplicaManager, TopicIdPartition};
 
 pub struct LocalMarkerWriter {
     replica_manager: Arc<ReplicaManager>,

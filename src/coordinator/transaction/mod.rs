@@ -35,9 +35,9 @@ pub use verifier::{SupportedOperation, TransactionVerifier, VerifiedPartitions};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::log::TopicPartition;
-use crate::protocol::internal_topics::TRANSACTION_STATE_TOPIC;
-use crate::protocol::{ErrorCode, StrBytes};
+use kavka_log::TopicPartition;
+use kavka_protocol::internal_topics::TRANSACTION_STATE_TOPIC;
+use kavka_protocol::{ErrorCode, StrBytes};
 
 /// The result for each partition; `ErrorCode::None` means success.
 pub type PartitionErrors = Vec<(TopicPartition, ErrorCode)>;

@@ -8,12 +8,12 @@ use super::by_topic;
 use super::transaction_state::{
     NO_PRODUCER_EPOCH, TransactionMetadata, TransactionState, TransactionVersion,
 };
-use crate::log::TopicPartition;
-use crate::protocol::records::transaction::transaction_log_value::PartitionsSchema;
-use crate::protocol::records::transaction::{
+use kavka_log::TopicPartition;
+use kavka_protocol::records::transaction::transaction_log_value::PartitionsSchema;
+use kavka_protocol::records::transaction::{
     TransactionLogKey, TransactionLogValue, TransactionRecordKey, TransactionRecordValue,
 };
-use crate::protocol::{StrBytes, WireError};
+use kavka_protocol::{StrBytes, WireError};
 
 /// The new state of a transactional id. Without `metadata` it is a tombstone.
 #[derive(Debug, Clone, PartialEq)]

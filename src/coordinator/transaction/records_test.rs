@@ -1,5 +1,5 @@
 use super::*;
-use crate::coordinator::transaction::transaction_state::TransactionState::*;
+use crate::transaction::transaction_state::TransactionState::*;
 
 fn metadata(state: TransactionState) -> TransactionMetadata {
     let mut metadata = TransactionMetadata::new(StrBytes::from_static_str("tx"), 7, 60_000, 1_000);

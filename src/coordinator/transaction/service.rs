@@ -16,18 +16,17 @@ use super::shard::{Attempt, TransactionOutcome, TransactionShard, TransactionSha
 use super::succession::Succession;
 use super::transaction_state::{ProducerIdAndEpoch, TransactionMetadata, TransactionVersion};
 use super::{TRANSACTION_STATE_TOPIC, TransactionConfig};
-use crate::coordinator::broker_channel::{BrokerChannel, BrokerDirectory};
-use crate::coordinator::runtime::driver::AppendConfig;
-use crate::coordinator::runtime::{
-    CoordinatorRuntime, OperationContext, PartitionLog, RuntimeConfig, coordinator_error,
-};
-use crate::coordinator::topic_partitions::CoordinatorPartitions;
-use crate::io::clock::Clock;
-use crate::log::TopicPartition;
-use crate::metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
-use crate::record::{Compression, NO_SEQUENCE};
-use crate::replica::ProducerIdManager;
+use crate::broker_channel::{BrokerChannel, BrokerDirectory};
+use crate::runtime::driver::AppendConfig;
+use crate::runtime::{CoordinatorRuntime, OperationContext, PartitionLog, RuntimeConfig, coordinator_error};
+use crate::topic_partitions::CoordinatorPartitions;
+use kavka_io::clock::Clock;
+use kavka_log::TopicPartition;
+use kavka_metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_record::{Compression, NO_SEQUENCE};
+use kavka_replica::ProducerIdManager;
+use kavka_telemetry::{info, warn};
 
 /// Kafka's default. It is used only until the topic exists, when no broker coordinates anything.
 const DEFAULT_PARTITIONS: i32 = 50;
@@ -122,7 +121,7 @@ impl TransactionCoordinatorService {
         });
     }
 
-    pub(crate) fn reach_predecessors_through(&self, brokers: BrokerDirectory) {
+    pub fn reach_predecessors_through(&self, brokers: BrokerDirectory) {
         self.predecessors.get_or_init(|| BrokerChannel::new(brokers));
     }
 
@@ -325,7 +324,7 @@ impl TransactionCoordinatorService {
         self.runtime.read_all(list).await
     }
 
-    pub(crate) fn active_partitions(&self) -> Vec<i32> {
+    pub fn active_partitions(&self) -> Vec<i32> {
         self.runtime.active_partition_ids()
     }
 
@@ -338,7 +337,7 @@ impl TransactionCoordinatorService {
             rounds.spawn(async move {
                 let round = service.abort_timed_out_in(partition);
                 if tokio::time::timeout(timeout, round).await.is_err() {
-                    tracing::warn!(
+                    warn!(
                         partition,
                         "timed-out transactions could not be aborted in time; they are tried again"
                     );
@@ -362,7 +361,7 @@ impl TransactionCoordinatorService {
                 shard.abort_timed_out(context, &id, producer, new_id, version)
             });
             if let Err(error) = aborted.await {
-                tracing::info!(%transactional_id, %error, "a timed-out transaction could not be aborted");
+                info!(%transactional_id, %error, "a timed-out transaction could not be aborted");
             }
         }
     }

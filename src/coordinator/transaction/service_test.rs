@@ -12,16 +12,16 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::*;
-use crate::config::KafkaConfig;
-use crate::coordinator::runtime::TransactionEnd;
-use crate::coordinator::runtime::driver::driver_test::MemoryLog;
-use crate::coordinator::transaction::{PartitionErrors, TransactionState};
-use crate::log::TransactionCheck;
-use crate::metadata::MetadataProvenance;
-use crate::protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, PartitionRecord, TopicRecord};
-use crate::replica::log_dirs::disk_gate::POOLED_A_DIR_MAX;
-use crate::replica::test_support::{broker, change};
-use crate::replica::{
+use crate::runtime::TransactionEnd;
+use crate::runtime::driver::driver_test::MemoryLog;
+use crate::transaction::{PartitionErrors, TransactionState};
+use kavka_config::KafkaConfig;
+use kavka_log::TransactionCheck;
+use kavka_metadata::MetadataProvenance;
+use kavka_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, PartitionRecord, TopicRecord};
+use kavka_replica::log_dirs::disk_gate::POOLED_A_DIR_MAX;
+use kavka_replica::test_support::{broker, change};
+use kavka_replica::{
     DiskGate, LeaderOffsets, PartitionListener, Pass, ProducerIdAllocator, ProducerIdBlock, ReplicaError,
 };
 

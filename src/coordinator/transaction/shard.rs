@@ -19,12 +19,12 @@ use super::transaction_state::{
     NO_PRODUCER_ID, ProducerIdAndEpoch, TransactionDecision, TransactionMetadata, TransactionState,
     TransactionVersion,
 };
-use crate::coordinator::runtime::shard::{CoordinatorShard, EXPIRY_SLICE, Effect, OperationContext, Outcome};
-use crate::coordinator::runtime::timer::TimerEvent;
-use crate::log::TopicPartition;
-use crate::metadata::MetadataImage;
-use crate::protocol::{ApiError, ErrorCode, StrBytes, WireError};
-use crate::timeline::TimelineMap;
+use crate::runtime::shard::{CoordinatorShard, EXPIRY_SLICE, Effect, OperationContext, Outcome};
+use crate::runtime::timer::TimerEvent;
+use kavka_collections::timeline::TimelineMap;
+use kavka_log::TopicPartition;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::{ApiError, ErrorCode, StrBytes, WireError};
 
 pub type TransactionOutcome<T> = Outcome<TransactionShard, T>;
 

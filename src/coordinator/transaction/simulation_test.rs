@@ -16,16 +16,16 @@ use super::shard::{
     Attempt, MarkerSink, TransactionMarkers, TransactionOutcome, TransactionShard, TransactionShardConfig,
 };
 use super::transaction_state::{ProducerIdAndEpoch, TransactionVersion};
-use crate::coordinator::runtime::shard::{CoordinatorShard, OperationContext};
-use crate::log::producer_state::{MarkerRecord, ProducerState};
-use crate::log::{
+use crate::runtime::shard::{CoordinatorShard, OperationContext};
+use kavka_log::producer_state::{MarkerRecord, ProducerState};
+use kavka_log::{
     AppendOrigin, LogError, LogOffsetMetadata, TopicPartition, TransactionCheck, VerificationGuard,
     VerificationRequest,
 };
-use crate::metadata::MetadataImage;
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::record::BatchHeader;
-use crate::record::control_record::{ControlRecordType, EndTransactionMarker};
+use kavka_metadata::MetadataImage;
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_record::BatchHeader;
+use kavka_record::control_record::{ControlRecordType, EndTransactionMarker};
 
 const PARTITIONS: i32 = 3;
 const IDS: usize = 2;
@@ -737,7 +737,7 @@ fn run(seed: u64, version: TransactionVersion) -> (Vec<String>, usize) {
 #[test]
 fn version_2_keeps_its_promise_whatever_the_network_does() {
     let counts = parking_lot::Mutex::new(Vec::new());
-    crate::sim::seeds::run_seeds(300, |seed| {
+    kavka_test_support::seeds::run_seeds(300, |seed| {
         let (violations, committed) = run(seed, TransactionVersion::V2);
         assert!(violations.is_empty(), "seed {seed}: {violations:#?}");
         counts.lock().push(committed);

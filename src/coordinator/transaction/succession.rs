@@ -12,7 +12,7 @@
 use std::collections::HashMap;
 
 use super::TRANSACTION_STATE_TOPIC;
-use crate::metadata::{MetadataImage, PartitionInfo};
+use kavka_metadata::{MetadataImage, PartitionInfo};
 
 /// The longest wait for a former coordinator that does not answer, or that never hears of its successor.
 /// Apache Kafka takes tens of milliseconds to resign from a hundred partitions.

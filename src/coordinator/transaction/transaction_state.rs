@@ -23,10 +23,10 @@ use std::collections::BTreeSet;
 
 use self::TransactionDecision::{Done, NeedsProducerId, Refused, Transition};
 use self::TransactionState::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit};
-pub use crate::coordinator::runtime::ProducerIdAndEpoch;
-use crate::log::TopicPartition;
-use crate::metadata::MetadataImage;
-use crate::protocol::{ErrorCode, StrBytes};
+pub use crate::runtime::ProducerIdAndEpoch;
+use kavka_log::TopicPartition;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::{ErrorCode, StrBytes};
 
 pub const NO_PRODUCER_ID: i64 = -1;
 pub const NO_PRODUCER_EPOCH: i16 = -1;

@@ -18,12 +18,12 @@ use super::broker_requests::{PartitionsEntry, VerificationEntry};
 use super::service::{Transaction, TransactionCoordinatorService};
 use super::transaction_state::TransactionVersion;
 use super::{PartitionErrors, TRANSACTION_STATE_TOPIC, same_error};
-use crate::config::KafkaConfig;
-use crate::coordinator::broker_channel::{BrokerChannel, BrokerDirectory};
-use crate::log::{LogError, TopicPartition, VerificationRequest};
-use crate::metadata::NO_LEADER;
-use crate::protocol::ErrorCode;
-use crate::replica::{ReplicaError, ReplicaManager, VerificationGuards};
+use crate::broker_channel::{BrokerChannel, BrokerDirectory};
+use kavka_config::KafkaConfig;
+use kavka_log::{LogError, TopicPartition, VerificationRequest};
+use kavka_metadata::NO_LEADER;
+use kavka_protocol::ErrorCode;
+use kavka_replica::{ReplicaError, ReplicaManager, VerificationGuards};
 
 /// What the client's request version supports (Kafka's `TransactionSupportedOperation`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,7 +9,7 @@
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
-use crate::io::threads;
+use crate::threads;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// A check holds the allocator's locks. So the pause after it is this many times as long as the check took.
@@ -101,7 +101,7 @@ pub(super) fn start_trimming() -> Sender<()> {
         }
     };
     if let Err(error) = threads::spawn("heap-trim", work) {
-        tracing::warn!(%error, "could not start the thread that returns freed memory to the system");
+        tracing::warn!(target: "kavka::io::platform::heap", %error, "could not start the thread that returns freed memory to the system");
     }
     running
 }

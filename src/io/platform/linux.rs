@@ -140,7 +140,7 @@ pub(super) fn lower_thread_priority(niceness: i32) {
 }
 
 pub(super) fn monotonic_ms() -> i64 {
-    crate::io::clock::read_ms(rustix::time::ClockId::Monotonic)
+    crate::clock::read_ms(rustix::time::ClockId::Monotonic)
 }
 
 pub(super) fn boot_id() -> Option<String> {

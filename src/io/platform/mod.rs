@@ -27,7 +27,7 @@ use tokio::net::TcpStream;
 pub(crate) use common::{is_hangup_ignored, memory_bytes};
 
 /// Another process of this user. What the system does not tell is `None` or empty.
-pub(crate) struct OtherProcess {
+pub struct OtherProcess {
     pub pid: Pid,
     /// The name by which it was called, and then its arguments.
     pub command_line: Vec<OsString>,
@@ -40,7 +40,7 @@ pub(crate) struct OtherProcess {
 }
 
 /// True if the forms of `linux.rs` are used.
-pub(crate) fn is_linux() -> bool {
+pub fn is_linux() -> bool {
     static IS_PORTABLE_ASKED: LazyLock<bool> =
         LazyLock::new(|| std::env::var_os("KAVKA_TEST_PORTABLE").is_some());
     let tests_portable_forms = cfg!(debug_assertions) && *IS_PORTABLE_ASKED;
@@ -51,7 +51,7 @@ pub(crate) fn is_linux() -> bool {
 macro_rules! either_form {
     ($($(#[$doc:meta])* fn $name:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?;)*) => {$(
         $(#[$doc])*
-        pub(crate) fn $name($($argument: $type),*) $(-> $result)? {
+        pub fn $name($($argument: $type),*) $(-> $result)? {
             #[cfg(target_os = "linux")]
             if is_linux() {
                 return linux::$name($($argument),*);
@@ -105,7 +105,7 @@ either_form! {
 }
 
 /// Waits until the peer has closed its side, even if some of its bytes are unread. Cancel-safe.
-pub(crate) async fn peer_closed(tcp: &TcpStream) {
+pub async fn peer_closed(tcp: &TcpStream) {
     #[cfg(target_os = "linux")]
     if is_linux() {
         return linux::peer_closed(tcp).await;
@@ -116,7 +116,7 @@ pub(crate) async fn peer_closed(tcp: &TcpStream) {
 
 /// Starts a thread that gives freed memory back to the system, if the C library is glibc, which keeps it.
 /// The thread ends when the result is dropped.
-pub(crate) fn start_trimming() -> Option<Sender<()>> {
+pub fn start_trimming() -> Option<Sender<()>> {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     return Some(heap::start_trimming());
     #[cfg(not(all(target_os = "linux", target_env = "gnu")))]

@@ -9,14 +9,14 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use super::*;
-use crate::io::clock::Clock;
-use crate::io::disk::Disk;
-use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::log::cleaner::throttle::THROTTLE_PIECE;
-use crate::log::dirs::gap_mark::gap_mark_name;
-use crate::log::log_manager_test::{TestClock, config_with, open_manager};
-use crate::log::{AppendOrigin, FetchIsolation, LogConfig, UnifiedLog};
-use crate::record::{BatchBuilder, BatchOptions, Batches, Compression, records_of};
+use crate::cleaner::throttle::THROTTLE_PIECE;
+use crate::dirs::gap_mark::gap_mark_name;
+use crate::log_manager_test::{TestClock, config_with, open_manager};
+use crate::{AppendOrigin, FetchIsolation, LogConfig, UnifiedLog};
+use kavka_io::clock::Clock;
+use kavka_io::disk::Disk;
+use kavka_io::sim_disk::{SimDisk, SimOperation};
+use kavka_record::{BatchBuilder, BatchOptions, Batches, Compression, records_of};
 
 pub(crate) const NOW: i64 = 1_700_000_000_000;
 
@@ -132,7 +132,7 @@ pub(crate) fn records(log: &UnifiedLog) -> Vec<(i64, String, Option<String>)> {
 // ---- what Apache Kafka left
 
 fn golden(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
+    kavka_test_support::repository()
         .join("tests/golden/single")
         .join(path)
 }
@@ -190,7 +190,7 @@ fn append_what_kafka_got(fixture: &Fixture, codec: Compression, producer_ids: [i
 fn horizons(batches: &[Bytes]) -> Vec<Option<i64>> {
     let headers = batches
         .iter()
-        .map(|batch| crate::record::BatchHeader::parse(batch).unwrap());
+        .map(|batch| kavka_record::BatchHeader::parse(batch).unwrap());
     headers.map(|header| header.delete_horizon_ms()).collect()
 }
 
@@ -205,7 +205,7 @@ fn golden_records_cleaned_leave_what_kafkas_cleaner_left() {
             .collect();
         let horizon = horizons(&wanted).into_iter().flatten().next().unwrap();
         let fixture = fixture_at(horizon - 86_400_000, &[("segment.ms", "60000")]);
-        let producer_id = |batch: &Bytes| crate::record::BatchHeader::parse(batch).unwrap().producer_id;
+        let producer_id = |batch: &Bytes| kavka_record::BatchHeader::parse(batch).unwrap().producer_id;
         append_what_kafka_got(
             &fixture,
             codec,
@@ -228,7 +228,7 @@ fn golden_records_cleaned_leave_what_kafkas_cleaner_left() {
             }
             // Another zstd makes other bytes of the same records.
             let headers = [found, wanted].map(|batch| {
-                let mut header = crate::record::BatchHeader::parse(batch).unwrap();
+                let mut header = kavka_record::BatchHeader::parse(batch).unwrap();
                 (header.crc, header.batch_length) = (0, 0);
                 header
             });
@@ -346,7 +346,7 @@ fn open_transaction_holds_the_cleaner_back() {
 
 #[test]
 fn commit_marker_is_durable_before_its_transaction_replaces_a_value() {
-    use crate::record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
+    use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
     let fixture = fixture_at(NOW, &[]);
     let transactional = |base_sequence| BatchOptions {
         producer_id: 7,

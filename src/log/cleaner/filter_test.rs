@@ -1,6 +1,6 @@
 use super::*;
-use crate::record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
-use crate::record::{BatchBuilder, Compression, records_of};
+use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
+use kavka_record::{BatchBuilder, Compression, records_of};
 
 const NOW: i64 = 1_700_000_000_000;
 
@@ -36,11 +36,11 @@ fn run(filter: &BatchFilter<'_>, transactions: &mut CleanedTransactions, batch: 
         .unwrap()
 }
 
-fn rewritten(retained: Retained) -> (BatchHeader, Vec<crate::record::Record>) {
+fn rewritten(retained: Retained) -> (BatchHeader, Vec<kavka_record::Record>) {
     let Retained::Rewritten(bytes) = retained else {
         panic!("{retained:?}");
     };
-    assert!(crate::record::crc_is_valid(&bytes));
+    assert!(kavka_record::crc_is_valid(&bytes));
     let records = records_of(&bytes).unwrap().map(Result::unwrap).collect();
     (BatchHeader::parse(&bytes).unwrap(), records)
 }
@@ -210,7 +210,7 @@ fn marker_goes_a_retention_after_its_transaction_is_empty_and_not_before() {
 fn aborted_records_go_and_their_marker_stays_with_its_index_entry_while_a_batch_was_seen() {
     let (map, none) = (map(&[("a", 10)]), HashMap::new());
     let filter = filter_with(&map, &none, NOW);
-    let txn = crate::log::segment::transaction_index::AbortedTxn {
+    let txn = crate::segment::transaction_index::AbortedTxn {
         producer_id: 7,
         first_offset: 10,
         last_offset: 20,

@@ -17,9 +17,10 @@ use std::sync::{Arc, Weak};
 use parking_lot::{Condvar, Mutex};
 
 use super::pass::LogToClean;
-use crate::log::segment::floor_segment;
-use crate::log::{LogError, TopicPartition, UnifiedLog};
-use crate::stable_sort::StableSort;
+use crate::segment::floor_segment;
+use crate::{LogError, TopicPartition, UnifiedLog};
+use kavka_collections::stable_sort::StableSort;
+use kavka_telemetry::warn;
 
 /// An older queue is dropped, so that a log that fills quickly does not wait for a long round to end.
 const QUEUE_AGE_MS_MAX: u64 = 15_000;
@@ -203,7 +204,7 @@ impl LogCleanerManager {
         let (partition, mut state) = (log.topic_partition(), self.state.lock());
         if log.log_dir().is_online() && !log.is_closed() {
             state.uncleanable.insert(partition.clone(), log.truncations());
-            tracing::warn!("{partition} is no longer compacted, because its cleaning failed: {reason}");
+            warn!("{partition} is no longer compacted, because its cleaning failed: {reason}");
         }
     }
 

@@ -1,11 +1,11 @@
 use std::path::{Path, PathBuf};
 
 use super::*;
-use crate::io::disk::Disk;
-use crate::io::sim_disk::SimDisk;
-use crate::io::stalling_disk::{StallingCall, StallingDisk};
-use crate::log::LogConfig;
-use crate::log::log_manager_test::{TestClock, open_manager};
+use crate::LogConfig;
+use crate::log_manager_test::{TestClock, open_manager};
+use kavka_io::disk::Disk;
+use kavka_io::sim_disk::SimDisk;
+use kavka_io::stalling_disk::{StallingCall, StallingDisk};
 
 #[test]
 fn cleaning_that_ends_while_its_log_is_deleted_leaves_no_offset_to_the_next_of_that_name() {

@@ -28,7 +28,8 @@ use self::offset_map::OffsetMap;
 use self::pass::{CleanError, CleanerPass, LogToClean, PassSettings, PassStats};
 use self::throttle::IoThrottle;
 use super::{LogError, LogManager, ScrubStats, TopicPartition};
-use crate::io::threads::{self, Thread, Worker};
+use kavka_io::threads::{self, Thread, Worker};
+use kavka_telemetry::{debug, info, warn};
 
 /// How long all cleaning pauses after it has met a full disk.
 const NO_SPACE_BACKOFF_MS: i64 = 60_000;
@@ -277,7 +278,7 @@ impl LogManager {
         };
         let cleaned_to = self.clean(&target, config, throttle);
         if let Err(error) = cleaner.manager.done(&target.log, cleaned_to) {
-            tracing::warn!("{}: {error}", target.log.topic_partition());
+            warn!("{}: {error}", target.log.topic_partition());
         }
         cleaned_to.is_some() || cleaner.manager.is_uncleanable(target.log.topic_partition())
     }
@@ -304,10 +305,10 @@ impl LogManager {
                 return Some(end_offset);
             }
             Ok(Err(CleanError::Aborted)) => {
-                tracing::debug!("{topic_partition}: the cleaning was aborted")
+                debug!("{topic_partition}: the cleaning was aborted")
             }
             Ok(Err(CleanError::NoSpace(error))) => {
-                tracing::warn!("{topic_partition}: compaction pauses for a minute: {error}");
+                warn!("{topic_partition}: compaction pauses for a minute: {error}");
                 *self.cleaner.no_space_until_ms.lock() = clock.now_ms().saturating_add(NO_SPACE_BACKOFF_MS);
             }
             Ok(Err(CleanError::Failed(error))) => {
@@ -329,7 +330,7 @@ impl LogManager {
 
 fn log_result(target: &LogToClean, end_offset: i64, stats: &PassStats, took_ms: i64) {
     let filter = &stats.filter;
-    tracing::info!(
+    info!(
         "{}: cleaned offsets {} to {end_offset}: {} of {} bytes and {} of {} records left, in {took_ms} ms",
         target.log.topic_partition(),
         target.first_dirty_offset,
@@ -339,7 +340,7 @@ fn log_result(target: &LogToClean, end_offset: i64, stats: &PassStats, took_ms: 
         filter.messages_read,
     );
     if filter.oversized_batches > 0 {
-        tracing::warn!(
+        warn!(
             "{}: {} batches stay as they are, because compressing them again would make them far larger. The \
              tombstones after them stay too",
             target.log.topic_partition(),
@@ -347,7 +348,7 @@ fn log_result(target: &LogToClean, end_offset: i64, stats: &PassStats, took_ms: 
         );
     }
     if filter.invalid_messages > 0 {
-        tracing::warn!(
+        warn!(
             "{}: {} records without a key were found and removed",
             target.log.topic_partition(),
             filter.invalid_messages

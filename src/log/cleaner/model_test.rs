@@ -14,17 +14,17 @@ use bytes::Bytes;
 
 use super::cleaner_test::{NOW, all_bytes, compacted, tp};
 use super::*;
-use crate::io::disk::Disk;
-use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::log::cleaner::manager::first_dirty_offset_of;
-use crate::log::dirs::gap_mark::gap_mark_name;
-use crate::log::log_manager_test::{TestClock, open_manager};
-use crate::log::{AppendOrigin, FetchIsolation, UnifiedLog};
-use crate::record::control_record::{
+use crate::cleaner::manager::first_dirty_offset_of;
+use crate::dirs::gap_mark::gap_mark_name;
+use crate::log_manager_test::{TestClock, open_manager};
+use crate::{AppendOrigin, FetchIsolation, UnifiedLog};
+use kavka_io::disk::Disk;
+use kavka_io::sim_disk::{SimDisk, SimOperation};
+use kavka_record::control_record::{
     ControlRecordType, EndTransactionMarker, control_batch, end_transaction_marker_of,
 };
-use crate::record::{BatchBuilder, BatchHeader, BatchOptions, Batches, Compression, records_of};
-use crate::sim::seeds::run_seeds;
+use kavka_record::{BatchBuilder, BatchHeader, BatchOptions, Batches, Compression, records_of};
+use kavka_test_support::seeds::run_seeds;
 
 const RETENTION_MS: i64 = 10_000;
 const KEYS: u8 = 10;
@@ -238,7 +238,7 @@ impl Model {
         let (start, stable) = (self.log.log_start_offset(), self.log.last_stable_offset());
         for batch in all_bytes(&self.log) {
             let header = BatchHeader::parse(&batch).unwrap();
-            assert!(crate::record::crc_is_valid(&batch));
+            assert!(kavka_record::crc_is_valid(&batch));
             for record in records_of(&batch).unwrap().map(Result::unwrap) {
                 if header.is_control() {
                     continue;
@@ -397,7 +397,7 @@ fn text(bytes: Option<&Bytes>) -> Option<String> {
     bytes.map(|bytes| String::from_utf8(bytes.to_vec()).unwrap())
 }
 
-fn read(info: &crate::log::FetchDataInfo) -> Bytes {
+fn read(info: &crate::FetchDataInfo) -> Bytes {
     let mut bytes = Vec::new();
     for slice in &info.slices {
         let mut part = vec![0; slice.length];

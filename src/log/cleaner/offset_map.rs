@@ -9,8 +9,8 @@
 use std::hash::{BuildHasher, Hasher, RandomState};
 
 use super::table_memory::TableMemory;
-use crate::record::RecordError;
-use crate::record::reader::{Field, Part, StreamedRecord};
+use kavka_record::RecordError;
+use kavka_record::reader::{Field, Part, StreamedRecord};
 
 /// An entry is as large as in Kafka, so the same buffer holds the same number of keys.
 pub(crate) const BYTES_PER_ENTRY: usize = 24;

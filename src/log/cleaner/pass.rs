@@ -22,16 +22,17 @@ use super::filter::{BatchFilter, FilterStats, LastRecord, Retained};
 use super::offset_map::OffsetMap;
 use super::throttle::Pace;
 use super::transactions::CleanedTransactions;
-use crate::io::disk::is_no_space;
-use crate::log::dirs::partition_files::CLEANED_SUFFIX;
-use crate::log::segment::batch_scanner::ScanError;
-use crate::log::segment::transaction_index::collect_aborted;
-use crate::log::segment::{LogSegment, Segments, floor_segment};
-use crate::log::unified_log::SEGMENTS_A_STEP;
-use crate::log::{LogError, UnifiedLog};
-use crate::record::reader::RecordReader;
-use crate::record::record_batch::check_crc;
-use crate::record::{BatchHeader, RecordError};
+use crate::dirs::partition_files::CLEANED_SUFFIX;
+use crate::segment::batch_scanner::ScanError;
+use crate::segment::transaction_index::collect_aborted;
+use crate::segment::{LogSegment, Segments, floor_segment};
+use crate::unified_log::SEGMENTS_A_STEP;
+use crate::{LogError, UnifiedLog};
+use kavka_io::disk::is_no_space;
+use kavka_record::reader::RecordReader;
+use kavka_record::record_batch::check_crc;
+use kavka_record::{BatchHeader, RecordError};
+use kavka_telemetry::debug;
 
 /// Retained batches are collected up to these limits and then written in one call.
 const WRITE_BYTES: usize = 1024 * 1024;
@@ -409,7 +410,7 @@ impl<'a> CleanerPass<'a> {
         // If the directory went offline during the swap, the new files may be the only copy of the records.
         let must_remove_files = result.is_err() && target.log.log_dir().is_online();
         if must_remove_files && let Err(error) = cleaned.remove_files() {
-            tracing::debug!("{}: {error}; a start removes it", cleaned.path().display());
+            debug!("{}: {error}; a start removes it", cleaned.path().display());
         }
         result
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::io::clock::Clock;
+use kavka_io::clock::Clock;
 
 /// A callback that gets the number of bytes just read or written. It may sleep, and it returns false to stop
 /// the work.

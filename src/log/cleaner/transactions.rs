@@ -8,10 +8,10 @@ use std::collections::{BTreeSet, BinaryHeap, HashMap, HashSet};
 
 use bytes::Bytes;
 
-use crate::log::segment::transaction_index::AbortedTxn;
-use crate::record::control_record::{ControlRecordType, control_type_of};
-use crate::record::{BatchHeader, RecordError};
-use crate::stable_sort::CollectByInsert;
+use crate::segment::transaction_index::AbortedTxn;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_record::control_record::{ControlRecordType, control_type_of};
+use kavka_record::{BatchHeader, RecordError};
 
 #[derive(Debug, Clone, Copy)]
 struct OngoingAborted {

@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::io::disk::Disk;
-use crate::log::dirs::partition_files::remove_if_exists;
+use crate::dirs::partition_files::remove_if_exists;
+use kavka_io::disk::Disk;
+use kavka_telemetry::debug;
 
 const BOOT_MARKER: &str = ".kavka_boot";
 
 #[derive(Debug)]
-pub(crate) struct BootMarker {
+pub struct BootMarker {
     path: PathBuf,
     disk: Arc<dyn Disk>,
     /// True while the file exists.
@@ -67,7 +68,7 @@ impl BootMarker {
         };
         match self.disk.replace(&self.path, boot_id.as_bytes()) {
             Ok(()) => self.is_set.store(true, Ordering::Release),
-            Err(error) => tracing::debug!(%error, "{} is not written", self.path.display()),
+            Err(error) => debug!(%error, "{} is not written", self.path.display()),
         }
     }
 

@@ -9,8 +9,8 @@
 //! it has not seen.
 
 use super::{LogDir, is_worth_rewriting};
-use crate::log::checkpoint::{CLEANER_CHECKPOINT, PartitionOffsets};
-use crate::log::{LogError, TopicPartition};
+use crate::checkpoint::{CLEANER_CHECKPOINT, PartitionOffsets};
+use crate::{LogError, TopicPartition};
 
 pub(super) struct CleanerCheckpoint {
     current: PartitionOffsets,

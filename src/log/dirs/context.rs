@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 
 use super::LogDir;
 use super::open_file_cache::OpenFileCache;
-use crate::config::tiering::TierPolicy;
-use crate::io::clock::Clock;
-use crate::io::disk::Disk;
-use crate::log::{LogConfig, LogError, LogManagerConfig, RecoveryProgress, Reserve, TopicPartition};
-use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use crate::{LogConfig, LogError, LogManagerConfig, RecoveryProgress, Reserve, TopicPartition};
+use kavka_config::tiering::TierPolicy;
+use kavka_io::clock::Clock;
+use kavka_io::disk::Disk;
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 
 /// How many different configurations are remembered for sharing.
 const RECENT_CONFIGS_MAX: usize = 32;
@@ -23,9 +23,9 @@ const RECENT_CONFIGS_MAX: usize = 32;
 pub(crate) type Checkpointer = Box<dyn Fn(&LogDir, &TopicPartition) -> Result<(), LogError> + Send + Sync>;
 
 /// Says how the topic of this name is tiered now, if it is.
-pub(crate) type TierPolicies = Box<dyn Fn(&str) -> Option<TierPolicy> + Send + Sync>;
+pub type TierPolicies = Box<dyn Fn(&str) -> Option<TierPolicy> + Send + Sync>;
 
-pub(crate) struct LogContext {
+pub struct LogContext {
     pub disk: Arc<dyn Disk>,
     pub clock: Arc<dyn Clock>,
     pub cache: Arc<OpenFileCache>,

@@ -11,12 +11,13 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 
 use super::LogDir;
-use crate::log::UnifiedLog;
-use crate::log::segment::LogSegment;
+use crate::UnifiedLog;
+use crate::segment::LogSegment;
+use kavka_telemetry::debug;
 
 /// Files that wait for `file.delete.delay.ms`, so that their readers can finish.
 #[derive(Debug)]
-pub(crate) enum Deletion {
+pub enum Deletion {
     Segment(Arc<LogSegment>),
     /// A partition's folder whose name ends in `-delete`.
     Folder(PathBuf),
@@ -35,7 +36,7 @@ struct DeferredState {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct DeferredWork {
+pub struct DeferredWork {
     state: Mutex<DeferredState>,
     changed: Condvar,
 }
@@ -116,7 +117,7 @@ impl LogDir {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     self.fail(&path, "deleting", error);
                 }
-                _ => tracing::debug!("deleted {}", path.display()),
+                _ => debug!("deleted {}", path.display()),
             }
         }
         self.deferred.state.lock().deletions.keys().next().copied()

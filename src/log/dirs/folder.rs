@@ -5,13 +5,13 @@
 
 use uuid::Uuid;
 
-use crate::log::TopicPartition;
+use crate::TopicPartition;
 
 /// The longest file name that Linux allows.
 pub(crate) const NAME_LENGTH_MAX: usize = 255;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FolderKind {
+pub enum FolderKind {
     Current,
     Deleted,
     Stray,
@@ -19,7 +19,7 @@ pub(crate) enum FolderKind {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Folder {
+pub struct Folder {
     pub name: String,
     pub topic_partition: TopicPartition,
     pub kind: FolderKind,

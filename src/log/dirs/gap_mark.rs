@@ -15,7 +15,7 @@
 //! those files, the name has the highest possible offset, whatever offset the file holds.
 
 use super::partition_files::{CLEANED_SUFFIX, FileKind, PartitionFiles, file_name};
-use crate::log::LogError;
+use crate::LogError;
 
 /// The offset and the kind in the file's name, `09223372036854775807.snapshot.cleaned`. It is no snapshot.
 pub(crate) const GAP_MARK: (i64, FileKind) = (i64::MAX, FileKind::ProducerSnapshot);

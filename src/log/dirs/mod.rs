@@ -32,7 +32,8 @@ use self::unsynced::Unsynced;
 use super::checkpoint::{PartitionOffsets, format_offsets, parse_offsets};
 use super::segment::batch_scanner::ScanError;
 use super::{LogDirFailureListener, LogError};
-use crate::io::disk::{Disk, OpenMode};
+use kavka_io::disk::{Disk, OpenMode};
+use kavka_telemetry::{error, warn};
 
 /// A checkpoint with at most this many entries costs little more than its syncs, so it is rewritten for each
 /// change.
@@ -47,7 +48,7 @@ pub(super) fn is_worth_rewriting(entries: usize, changes: usize) -> bool {
     changes > 0 && (entries <= SMALL_CHECKPOINT_ENTRIES || entries <= LINES_PER_CHANGE_MAX * changes)
 }
 
-pub(crate) struct LogDir {
+pub struct LogDir {
     path: Arc<Path>,
     disk: Arc<dyn Disk>,
     is_online: AtomicBool,
@@ -127,7 +128,7 @@ impl LogDir {
         self.failure.get_or_init(|| error.clone());
         let was_online = self.is_online.swap(false, Ordering::AcqRel);
         if was_online {
-            tracing::error!("{error}; the log directory is now offline");
+            error!("{error}; the log directory is now offline");
             // Pages whose write has failed are lost even without a reboot, so the next start must not trust
             // the page cache.
             let _ = self.boot_marker.remove();
@@ -194,7 +195,7 @@ impl LogDir {
         match parse_offsets(&text) {
             Ok(offsets) => Ok(offsets),
             Err(error) => {
-                tracing::warn!("ignoring {}: {error}", path.display());
+                warn!("ignoring {}: {error}", path.display());
                 Ok(PartitionOffsets::new())
             }
         }

@@ -17,14 +17,14 @@ use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 
 use super::partition_files::{FileKind, PartitionDir, file_name, remove_if_exists};
-use crate::io::disk::{Disk, DiskFile, OpenMode, is_inaccessible};
+use kavka_io::disk::{Disk, DiskFile, OpenMode, is_inaccessible};
 
 /// How many unsynced files the cache passes over in search of one that it can close without a sync.
 const UNSYNCED_SKIPS_MAX: usize = 256;
 
 /// One file of a segment, whether it is open or not.
 #[derive(Debug)]
-pub(crate) struct FileHandle {
+pub struct FileHandle {
     cache: Arc<OpenFileCache>,
     dir: Arc<PartitionDir>,
     base_offset: i64,
@@ -256,7 +256,7 @@ impl FileHandle {
 }
 
 #[derive(Debug)]
-pub(crate) struct OpenFileCache {
+pub struct OpenFileCache {
     disk: Arc<dyn Disk>,
     max_open_files: usize,
     /// The open files, in the order in which they are considered for closing.

@@ -1,8 +1,8 @@
 use std::path::Path;
 
 use super::*;
-use crate::io::sim_disk::SimDisk;
-use crate::log::dirs::partition_files::DELETED_SUFFIX;
+use crate::dirs::partition_files::DELETED_SUFFIX;
+use kavka_io::sim_disk::SimDisk;
 
 fn folder() -> (SimDisk, Arc<PartitionDir>) {
     let disk = SimDisk::new();

@@ -13,12 +13,12 @@ use super::context::LogContext;
 use super::deferred::Deletion;
 use super::open_file_cache::FileHandle;
 use super::unsynced::Unsynced;
-use crate::io::disk::{Disk, OpenMode, is_no_space};
-use crate::log::segment::LogSegment;
-use crate::log::{LogConfig, LogError};
+use crate::segment::LogSegment;
+use crate::{LogConfig, LogError};
+use kavka_io::disk::{Disk, OpenMode, is_no_space};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum FileKind {
+pub enum FileKind {
     Log,
     OffsetIndex,
     TimeIndex,
@@ -57,7 +57,7 @@ pub(crate) fn remove_if_exists(disk: &dyn Disk, path: &Path) -> io::Result<()> {
 
 /// A partition's folder. It is renamed when the log is deleted, found to be a stray, or moved.
 #[derive(Debug)]
-pub(crate) struct PartitionDir {
+pub struct PartitionDir {
     path: ArcSwap<PathBuf>,
     unsynced: Unsynced,
     /// Held from the rename of the folder until `path` is updated.
@@ -113,7 +113,7 @@ impl PartitionDir {
 
 /// A partition's folder, with the log directory that gets its errors and with what all logs share.
 #[derive(Debug)]
-pub(crate) struct PartitionFiles {
+pub struct PartitionFiles {
     pub context: Arc<LogContext>,
     pub log_dir: Arc<LogDir>,
     pub dir: Arc<PartitionDir>,

@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::partition_files::remove_if_exists;
-use crate::io::disk::{Disk, OpenMode};
+use kavka_io::disk::{Disk, OpenMode};
+use kavka_telemetry::{error, warn};
 
-pub(in crate::log) const FILE_NAME: &str = ".kavka_reserve";
+pub(crate) const FILE_NAME: &str = ".kavka_reserve";
 const CHUNK_BYTES: usize = 64 * 1024;
 
 #[derive(Debug, Clone)]
@@ -58,8 +59,8 @@ impl Reserve {
         }
         let result = remove_if_exists(&*self.disk, &self.path);
         match &result {
-            Ok(()) => tracing::warn!("the disk is full, so {} was deleted", self.path.display()),
-            Err(error) => tracing::error!("cannot delete {} to free space: {error}", self.path.display()),
+            Ok(()) => warn!("the disk is full, so {} was deleted", self.path.display()),
+            Err(error) => error!("cannot delete {} to free space: {error}", self.path.display()),
         }
         result.is_ok()
     }
@@ -73,7 +74,7 @@ impl Reserve {
         let needed = self.bytes.saturating_mul(2);
         let has_room = self.usable_bytes().is_ok_and(|usable| usable >= needed);
         if has_room && let Err(error) = self.write() {
-            tracing::warn!("cannot create {}: {error}", self.path.display());
+            warn!("cannot create {}: {error}", self.path.display());
             // The next call would take a partial file for a complete one.
             let _ = remove_if_exists(&*self.disk, &self.path);
         }

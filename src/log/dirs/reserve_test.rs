@@ -1,5 +1,5 @@
 use super::*;
-use crate::io::sim_disk::SimDisk;
+use kavka_io::sim_disk::SimDisk;
 
 fn disk() -> Arc<SimDisk> {
     let disk = Arc::new(SimDisk::new());
@@ -32,7 +32,7 @@ fn reserve_that_finds_no_room_in_the_end_leaves_nothing() {
     let disk = disk();
     disk.set_capacity(Some(1_000_000));
     disk.fail_nth(
-        crate::io::sim_disk::SimOperation::Write,
+        kavka_io::sim_disk::SimOperation::Write,
         1,
         io::ErrorKind::StorageFull,
     );

@@ -8,9 +8,10 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use super::LogDir;
-use crate::io::clock::Clock;
-use crate::io::disk::is_no_space;
-use crate::log::{LogError, Reserve};
+use crate::{LogError, Reserve};
+use kavka_io::clock::Clock;
+use kavka_io::disk::is_no_space;
+use kavka_telemetry::{error, info};
 
 /// A full directory needs this much free space to reopen. It is more than the removal of a partly written
 /// append frees, so that removal alone does not reopen the directory.
@@ -52,7 +53,7 @@ impl LogDir {
 
     fn mark_full(&self, reason: &str) {
         if !self.space.is_full.swap(true, Ordering::AcqRel) {
-            tracing::error!(
+            error!(
                 "{} is full, so appends are refused: {reason}",
                 self.path.display()
             );
@@ -105,7 +106,7 @@ impl LogDir {
         // If the file system does not report its space, the next write finds out.
         if self.is_full() && self.free_bytes().is_none_or(|free| free >= needed) {
             self.space.is_full.store(false, Ordering::Release);
-            tracing::info!("{} has space: appends are taken again", self.path.display());
+            info!("{} has space: appends are taken again", self.path.display());
         } else if min_free > 0 && self.free_bytes().is_some_and(|free| free < min_free) {
             self.mark_full(&format!("less than kavka.log.min.free.bytes={min_free} is free"));
         }

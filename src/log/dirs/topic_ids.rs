@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use super::LogDir;
-use crate::io::disk::OpenMode;
-use crate::log::LogError;
+use crate::LogError;
+use kavka_io::disk::OpenMode;
 
 const TOPIC_IDS: &str = ".kavka_topic_ids";
 /// The file is rewritten without its outdated lines when it has doubled, and grown by this many bytes.
@@ -121,8 +121,8 @@ mod topic_ids_test {
     use std::sync::Arc;
 
     use super::*;
-    use crate::io::disk::Disk;
-    use crate::io::sim_disk::SimDisk;
+    use kavka_io::disk::Disk;
+    use kavka_io::sim_disk::SimDisk;
 
     #[test]
     fn newest_id_of_each_topic_survives_a_power_loss_and_the_file_stays_small() {

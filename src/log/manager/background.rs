@@ -10,12 +10,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use super::ManagedDir;
-use crate::io::threads::{self, Worker};
-use crate::log::checkpoint::{
-    HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
-};
-use crate::log::dirs::LogDir;
-use crate::log::{LogError, LogManager, UnifiedLog};
+use crate::checkpoint::{HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT, RECOVERY_POINT_CHECKPOINT};
+use crate::dirs::LogDir;
+use crate::{LogError, LogManager, UnifiedLog};
+use kavka_io::threads::{self, Worker};
+use kavka_telemetry::warn;
 
 /// How often the tasks run, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -161,7 +160,7 @@ impl LogManager {
     }
 
     /// `producer_check_ms` is `producer.id.expiration.check.interval.ms`.
-    pub(crate) fn start_background_with(
+    pub fn start_background_with(
         self: &Arc<Self>,
         intervals: BackgroundIntervals,
         producer_check_ms: i64,
@@ -266,7 +265,7 @@ fn warn_on_error(log: &UnifiedLog, task: &str, result: Result<(), LogError>) {
         && log.log_dir().is_online()
         && !log.is_closed()
     {
-        tracing::warn!("{}: {task} failed: {error}", log.topic_partition());
+        warn!("{}: {task} failed: {error}", log.topic_partition());
     }
 }
 

@@ -3,13 +3,13 @@ use std::sync::atomic::Ordering;
 use std::thread;
 
 use super::*;
-use crate::io::clock::SystemClock;
-use crate::io::disk::Disk;
-use crate::io::sim_disk::SimDisk;
-use crate::io::stalling_disk::{StallingCall, StallingDisk};
-use crate::log::cleaner::manager::first_dirty_offset_of;
-use crate::log::log_manager_test::{batch, config_with, open_manager};
-use crate::log::{AppendOrigin, LogConfig, TopicPartition};
+use crate::cleaner::manager::first_dirty_offset_of;
+use crate::log_manager_test::{batch, config_with, open_manager};
+use crate::{AppendOrigin, LogConfig, TopicPartition};
+use kavka_io::clock::SystemClock;
+use kavka_io::disk::Disk;
+use kavka_io::sim_disk::SimDisk;
+use kavka_io::stalling_disk::{StallingCall, StallingDisk};
 
 #[test]
 fn passes_come_due_after_the_delay_and_their_interval_and_again() {
@@ -149,7 +149,7 @@ fn passes_of_a_directory_go_on_while_another_one_stalls() {
 fn scrub_of_a_directory_goes_on_while_another_one_stalls() {
     let dirs = two_dirs();
     dirs.disk.stall(Path::new("/slow"), StallingCall::Read);
-    let config = crate::log::LogScrubConfig {
+    let config = crate::LogScrubConfig {
         bytes_per_second: 1e9,
         interval_ms: 600_000,
         initial_delay_ms: 0,
@@ -180,7 +180,7 @@ fn cleaner_goes_on_in_a_directory_while_another_ones_checkpoint_stalls() {
     dirs.fast.update_config(compacted);
     dirs.disk
         .stall(Path::new("/slow/cleaner-offset-checkpoint"), StallingCall::Write);
-    let config = crate::log::LogCleanerConfig {
+    let config = crate::LogCleanerConfig {
         threads: 2,
         backoff_ms: 1,
         ..Default::default()

@@ -14,13 +14,13 @@ use std::sync::{Arc, Weak};
 use arc_swap::ArcSwap;
 
 use super::{Logs, ManagedDir};
-use crate::log::checkpoint::{
+use crate::checkpoint::{
     HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT, PartitionOffsets, RECOVERY_POINT_CHECKPOINT,
 };
-use crate::log::dirs::context::Checkpointer;
-use crate::log::dirs::{LogDir, SMALL_CHECKPOINT_ENTRIES, is_worth_rewriting};
-use crate::log::error::unless_disk_full;
-use crate::log::{LogError, LogManager, TopicPartition, UnifiedLog};
+use crate::dirs::context::Checkpointer;
+use crate::dirs::{LogDir, SMALL_CHECKPOINT_ENTRIES, is_worth_rewriting};
+use crate::error::unless_disk_full;
+use crate::{LogError, LogManager, TopicPartition, UnifiedLog};
 
 const LOG_CHECKPOINTS: [&str; 3] = [
     RECOVERY_POINT_CHECKPOINT,
@@ -42,7 +42,7 @@ pub(super) struct Departures {
 }
 
 /// Dropping this takes back what [`LogManager::expect_truncations`] has announced.
-pub(crate) struct ExpectedTruncations(Vec<(Arc<ManagedDir>, TopicPartition)>);
+pub struct ExpectedTruncations(Vec<(Arc<ManagedDir>, TopicPartition)>);
 
 impl Drop for ExpectedTruncations {
     fn drop(&mut self) {
@@ -228,7 +228,7 @@ impl LogManager {
     /// Announces a series of truncations, each with its log and offset. The first truncation then writes the
     /// recovery points that all of them need, so that the others need not write. Each still checks the file
     /// for itself, so a wrong announcement does no harm. This call touches no disk.
-    pub(crate) fn expect_truncations(
+    pub fn expect_truncations(
         &self,
         truncations: impl Iterator<Item = (Arc<UnifiedLog>, i64)>,
     ) -> ExpectedTruncations {
@@ -253,7 +253,7 @@ impl LogManager {
 
     /// Makes a series of deletions durable. A few deleted logs among many stay in the checkpoints until the
     /// next periodic write.
-    pub(crate) fn finish_deletions(&self) -> Result<(), LogError> {
+    pub fn finish_deletions(&self) -> Result<(), LogError> {
         self.end_deletions(is_worth_rewriting)
     }
 

@@ -5,8 +5,9 @@
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
-use crate::log::{LogManager, TopicPartition, UnifiedLog};
-use crate::stable_sort::StableSort;
+use crate::{LogManager, TopicPartition, UnifiedLog};
+use kavka_collections::stable_sort::StableSort;
+use kavka_telemetry::warn;
 
 /// One of `log.dirs`, by its absolute path.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,7 +56,7 @@ impl LogManager {
         let space = match self.disk().space(dir) {
             Ok(space) => space,
             Err(error) => {
-                tracing::warn!(dir = %dir.display(), %error, "cannot measure the free space");
+                warn!(dir = %dir.display(), %error, "cannot measure the free space");
                 return None;
             }
         };

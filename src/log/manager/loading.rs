@@ -13,18 +13,19 @@ use uuid::Uuid;
 
 use super::strays::LogStanding;
 use super::{Logs, ManagedDir, in_parallel};
-use crate::log::checkpoint::{
+use crate::checkpoint::{
     CLEAN_SHUTDOWN, CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT,
     PARTITION_METADATA, PartitionOffsets, RECOVERY_POINT_CHECKPOINT, parse_offsets,
 };
-use crate::log::dirs::context::TierPolicies;
-use crate::log::dirs::deferred::Deletion;
-use crate::log::dirs::folder::{Folder, FolderKind};
-use crate::log::dirs::partition_files::{PartitionDir, PartitionFiles, remove_if_exists};
-use crate::log::error::unless_disk_full;
-use crate::log::recovery::{CheckpointedOffsets, LogLoader};
-use crate::log::{LogConfig, LogError, LogManager, RecoveryProgress, TopicPartition, UnifiedLog};
-use crate::protocol::internal_topics::CLUSTER_METADATA_TOPIC;
+use crate::dirs::context::TierPolicies;
+use crate::dirs::deferred::Deletion;
+use crate::dirs::folder::{Folder, FolderKind};
+use crate::dirs::partition_files::{PartitionDir, PartitionFiles, remove_if_exists};
+use crate::error::unless_disk_full;
+use crate::recovery::{CheckpointedOffsets, LogLoader};
+use crate::{LogConfig, LogError, LogManager, RecoveryProgress, TopicPartition, UnifiedLog};
+use kavka_protocol::internal_topics::CLUSTER_METADATA_TOPIC;
+use kavka_telemetry::warn;
 
 #[derive(Debug, Default)]
 struct FoundLogs {
@@ -97,7 +98,7 @@ impl LogManager {
 
     /// Like [`Self::load_logs`], but `standing_of` has a third answer, `Removed`: the metadata shows that the
     /// topic was deleted or the partition moved away. Such a log is deleted.
-    pub(crate) fn load_logs_by_standing(
+    pub fn load_logs_by_standing(
         &self,
         config_of: &(dyn Fn(&str) -> LogConfig + Sync),
         standing_of: &(dyn Fn(&UnifiedLog) -> LogStanding + Sync),
@@ -167,11 +168,11 @@ impl LogManager {
     }
 
     /// Must come before the logs are loaded. Otherwise a tiered log would start at its first local segment.
-    pub(crate) fn set_tier_policies(&self, policies: TierPolicies) {
+    pub fn set_tier_policies(&self, policies: TierPolicies) {
         self.context.tier_policies.get_or_init(|| policies);
     }
 
-    pub(crate) fn recovery_progress(&self) -> Arc<RecoveryProgress> {
+    pub fn recovery_progress(&self) -> Arc<RecoveryProgress> {
         Arc::clone(&self.context.recovery)
     }
 
@@ -271,7 +272,7 @@ impl LogManager {
                 return Ok(());
             }
             FolderKind::Stray => {
-                tracing::warn!("{} is a stray log and is not served", path.display());
+                warn!("{} is a stray log and is not served", path.display());
                 self.note_stray(&path);
                 return Ok(());
             }
@@ -323,7 +324,7 @@ impl LogManager {
         match self.resolve_duplicate(Arc::clone(&log), Arc::clone(&other)) {
             Some((kept, extra)) => {
                 logs.insert(folder.topic_partition.clone(), kept);
-                tracing::warn!(
+                warn!(
                     "the move of {} to another log directory was interrupted; {} becomes a stray log",
                     folder.topic_partition,
                     extra.dir().display()

@@ -3,14 +3,14 @@
 use std::cell::Cell;
 
 use super::*;
-use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::log::checkpoint::{
+use crate::checkpoint::{
     CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT, PartitionOffsets,
     RECOVERY_POINT_CHECKPOINT,
 };
-use crate::log::log_manager_test::{TestClock, config_with, open_manager};
-use crate::log::{AppendOrigin, LogCleanerConfig};
-use crate::record::{BatchBuilder, BatchOptions};
+use crate::log_manager_test::{TestClock, config_with, open_manager};
+use crate::{AppendOrigin, LogCleanerConfig};
+use kavka_io::sim_disk::{SimDisk, SimOperation};
+use kavka_record::{BatchBuilder, BatchOptions};
 
 const NOW: i64 = 1_700_000_000_000;
 const LOGS: i32 = 200;

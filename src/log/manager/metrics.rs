@@ -4,9 +4,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::log::cleaner::manager::examine_for_cleaning;
-use crate::log::{LogManager, UnifiedLog};
-use crate::metrics::Page;
+use crate::cleaner::manager::examine_for_cleaning;
+use crate::{LogManager, UnifiedLog};
+use kavka_metrics::Page;
 
 const CLEANER_MANAGER: &str = "LogCleanerManager";
 const MANAGER: &str = "LogManager";
@@ -100,7 +100,7 @@ impl LogManager {
 }
 
 /// Kafka labels a directory with its absolute path.
-pub(crate) fn label_of(dir: &Path) -> String {
+pub fn label_of(dir: &Path) -> String {
     let absolute = std::path::absolute(dir);
     absolute.as_deref().unwrap_or(dir).display().to_string()
 }

@@ -42,10 +42,11 @@ use super::cleaner::Cleaner;
 use super::dirs::LogDir;
 use super::dirs::context::LogContext;
 use super::{LogConfig, LogError, Reserve, TopicPartition, UnifiedLog, checkpoint};
-use crate::io::clock::Clock;
-use crate::io::disk::{Disk, DiskLock, is_no_space};
-use crate::io::threads::{Thread, parallelism};
-use crate::shared_map::SharedMap;
+use kavka_collections::shared_map::SharedMap;
+use kavka_io::clock::Clock;
+use kavka_io::disk::{Disk, DiskLock, is_no_space};
+use kavka_io::threads::{Thread, parallelism};
+use kavka_telemetry::info;
 
 /// Is called once when a log directory goes offline, on the thread that met the error. It must not block.
 pub type LogDirFailureListener = Arc<dyn Fn(&Path, &LogError) + Send + Sync>;
@@ -351,12 +352,12 @@ impl LogManager {
         chosen.cloned().ok_or(LogError::NoLogDirectory)
     }
 
-    pub(crate) fn set_cordoned_log_dirs(&self, log_dirs: Vec<PathBuf>) {
+    pub fn set_cordoned_log_dirs(&self, log_dirs: Vec<PathBuf>) {
         *self.cordoned_dirs.lock() = log_dirs;
     }
 
     /// `log_dir` is one of [`Self::log_dirs`].
-    pub(crate) fn is_cordoned(&self, log_dir: &Path) -> bool {
+    pub fn is_cordoned(&self, log_dir: &Path) -> bool {
         self.cordoned_dirs.lock().iter().any(|dir| dir == log_dir)
     }
 
@@ -380,7 +381,7 @@ impl LogManager {
 
     /// Like [`Self::async_delete`], but the rename is not synced, so a power loss may bring the log back. The
     /// caller ends a series of deletions with [`Self::finish_deletions`], which syncs all renames at once.
-    pub(crate) fn delete_in_series(&self, topic_partition: &TopicPartition) -> Result<(), LogError> {
+    pub fn delete_in_series(&self, topic_partition: &TopicPartition) -> Result<(), LogError> {
         let _changes = self.changes.lock();
         let current = self.set_current(topic_partition, None);
         let future = self.take_future(topic_partition);
@@ -425,7 +426,7 @@ impl LogManager {
             Err(error) => return Err(log.log_dir().fail(&from, "renaming", error)),
         }
         log.log_dir().mark_dirty();
-        tracing::info!(
+        info!(
             "{}: renamed its folder to {}",
             log.topic_partition(),
             to.display()
@@ -458,7 +459,7 @@ impl LogManager {
     }
 
     /// The current and the future logs of one topic.
-    pub(crate) fn logs_of(&self, topic: &str) -> Vec<Arc<UnifiedLog>> {
+    pub fn logs_of(&self, topic: &str) -> Vec<Arc<UnifiedLog>> {
         let topic = Arc::<str>::from(topic);
         let names = TopicPartition::new(topic.clone(), i32::MIN)..=TopicPartition::new(topic, i32::MAX);
         let (logs, futures) = (self.logs.load(), self.future_logs.load());
@@ -529,7 +530,7 @@ impl LogManager {
     }
 
     /// The error that took a directory offline, which may also be that of the metadata log.
-    pub(crate) fn failure_of(&self, log_dir: &Path) -> Option<LogError> {
+    pub fn failure_of(&self, log_dir: &Path) -> Option<LogError> {
         let dirs = self.all_dirs();
         let managed = dirs.iter().find(|dir| dir.path() == log_dir)?;
         managed.dir.failure().cloned()
@@ -581,6 +582,17 @@ fn set_log(
     };
     logs.store(Arc::new(changed));
     previous
+}
+
+#[cfg(any(test, feature = "testing"))]
+impl LogManager {
+    /// Takes the directory offline, as an I/O error in it does.
+    #[allow(clippy::unwrap_used)]
+    pub fn fail_log_dir(&self, log_dir: &Path) {
+        let failed = self.dirs.iter().find(|dir| dir.path() == log_dir).unwrap();
+        let error = std::io::Error::other("gone");
+        failed.dir.fail(log_dir, "reading", error);
+    }
 }
 
 #[cfg(test)]

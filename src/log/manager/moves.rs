@@ -20,10 +20,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::{ManagedDir, set_log};
-use crate::log::cleaner::manager::checkpoint_cleaned;
-use crate::log::dirs::deferred::Deletion;
-use crate::log::dirs::folder::Folder;
-use crate::log::{LogError, LogManager, TopicPartition, UnifiedLog};
+use crate::cleaner::manager::checkpoint_cleaned;
+use crate::dirs::deferred::Deletion;
+use crate::dirs::folder::Folder;
+use crate::{LogError, LogManager, TopicPartition, UnifiedLog};
+use kavka_telemetry::{info, warn};
 
 /// For how many partitions that do not exist here yet a preferred directory is remembered.
 const PREFERRED_MAX: usize = 10_000;
@@ -176,14 +177,14 @@ impl LogManager {
     }
 
     /// Cancels the move of a log that was lost. Its copy may hold the last of its records.
-    pub(crate) fn keep_future_as_stray(&self, topic_partition: &TopicPartition) -> Result<(), LogError> {
+    pub fn keep_future_as_stray(&self, topic_partition: &TopicPartition) -> Result<(), LogError> {
         let _changes = self.changes.lock();
         let Some(future) = self.take_future(topic_partition) else {
             return Ok(());
         };
         self.resume_cleaning_unless_moving(topic_partition);
         let renamed = self.rename_to_stray(&future)?;
-        tracing::warn!(
+        warn!(
             "{topic_partition} was lost during a move. What had been copied is kept in {}. Remove it unless you \
              need its records",
             renamed.display()
@@ -209,7 +210,7 @@ impl LogManager {
         log.mark_closed();
         let Some(path) = self.try_move_folder(log, &name)? else {
             let path = log.dir();
-            tracing::info!("{}: deleting it at once on a full disk", log.topic_partition());
+            info!("{}: deleting it at once on a full disk", log.topic_partition());
             return self
                 .disk()
                 .remove_dir_all(&path)
@@ -258,7 +259,7 @@ impl LogManager {
         self.take_future(topic_partition);
         // The move is done. A later failure concerns the old directory, or only makes the next start slower.
         if let Err(error) = self.clean_up_after_move(current.as_deref(), &future, cleaned_to) {
-            tracing::warn!("{topic_partition}: moved, but the clean-up failed: {error}");
+            warn!("{topic_partition}: moved, but the clean-up failed: {error}");
         }
         // Cleaning resumes only after the clean-up has closed the old log, which may still be in the
         // cleaner's queue.
@@ -354,7 +355,7 @@ impl LogManager {
         let kept = found.iter().max_by_key(rank)?;
         for extra in found.iter().filter(|extra| !Arc::ptr_eq(extra, kept)) {
             match self.rename_to_stray(extra) {
-                Ok(renamed) => tracing::warn!(
+                Ok(renamed) => warn!(
                     "{}: the move goes on with {}; the other copy in {} was renamed to {}",
                     kept.topic_partition(),
                     kept.dir().display(),
@@ -363,7 +364,7 @@ impl LogManager {
                 ),
                 // Its directory is offline now.
                 Err(error) => {
-                    tracing::warn!(
+                    warn!(
                         "{}: cannot rename a surplus copy: {error}",
                         kept.topic_partition()
                     );
@@ -381,7 +382,7 @@ fn take_over_start_and_high_watermark(kept: &UnifiedLog, dropped: &UnifiedLog) {
     // The log start offset cannot pass the high watermark, so that is raised first.
     kept.update_high_watermark(known.max(start));
     if let Err(error) = kept.maybe_increment_log_start_offset(start.min(kept.high_watermark())) {
-        tracing::warn!(
+        warn!(
             "{}: cannot restore the log start offset after an interrupted move: {error}",
             kept.topic_partition()
         );

@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use uuid::Uuid;
 
-use crate::io::disk::Disk;
-use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::io::stalling_disk::{StallingCall, StallingDisk};
-use crate::log::cleaner::manager::first_dirty_offset_of;
-use crate::log::log_manager_test::{TestClock, batch, open_manager};
-use crate::log::{AppendOrigin, FetchIsolation, LogConfig, LogError, LogManager, TopicPartition, UnifiedLog};
+use crate::cleaner::manager::first_dirty_offset_of;
+use crate::log_manager_test::{TestClock, batch, open_manager};
+use crate::{AppendOrigin, FetchIsolation, LogConfig, LogError, LogManager, TopicPartition, UnifiedLog};
+use kavka_io::disk::Disk;
+use kavka_io::sim_disk::{SimDisk, SimOperation};
+use kavka_io::stalling_disk::{StallingCall, StallingDisk};
 
 const NOW: i64 = 1_700_000_000_000;
 const TOPIC_ID: Uuid = Uuid::from_u128(77);

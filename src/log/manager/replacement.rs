@@ -17,10 +17,11 @@
 use std::sync::Arc;
 
 use super::ManagedDir;
-use crate::log::dirs::deferred::Deletion;
-use crate::log::dirs::folder::{Folder, NAME_LENGTH_MAX};
-use crate::log::error::unless_disk_full;
-use crate::log::{LogError, LogManager, UnifiedLog};
+use crate::dirs::deferred::Deletion;
+use crate::dirs::folder::{Folder, NAME_LENGTH_MAX};
+use crate::error::unless_disk_full;
+use crate::{LogError, LogManager, UnifiedLog};
+use kavka_telemetry::warn;
 
 /// Marks a complete replacement. The `-future` folder of a move between log directories has 32 random digits
 /// in place of the zero, so the two cannot be confused.
@@ -28,7 +29,7 @@ const COMPLETE_SUFFIX: &str = ".0-future";
 
 impl LogManager {
     /// Creates an empty log beside `current`. Fails unless the disk has space for a second copy.
-    pub(crate) fn create_replacement(&self, current: &UnifiedLog) -> Result<Arc<UnifiedLog>, LogError> {
+    pub fn create_replacement(&self, current: &UnifiedLog) -> Result<Arc<UnifiedLog>, LogError> {
         let partition = current.topic_partition();
         let dir = self.managed_dir(&current.parent_dir())?;
         dir.dir
@@ -44,7 +45,7 @@ impl LogManager {
         Ok(log)
     }
 
-    pub(crate) fn discard_replacement(&self, replacement: &UnifiedLog) {
+    pub fn discard_replacement(&self, replacement: &UnifiedLog) {
         replacement.mark_closed();
         let (folder, now_ms) = (replacement.dir(), self.context.clock.now_ms());
         // A swap that fails half-way takes the directory offline. The folder is then left to the next start.
@@ -58,7 +59,7 @@ impl LogManager {
 
     /// Takes steps 2 to 4. Nobody may append meanwhile. With `keeps_old`, the old log is not deleted, but
     /// kept in a `-stray` folder for the operator.
-    pub(crate) fn swap_in_replacement(
+    pub fn swap_in_replacement(
         &self,
         current: &UnifiedLog,
         replacement: &Arc<UnifiedLog>,
@@ -92,7 +93,7 @@ impl LogManager {
         unless_disk_full(forget_cleanings())?;
         if keeps_old {
             let stray = self.rename_to_stray(current)?;
-            tracing::warn!(
+            warn!(
                 "{partition}: the leader lacks offsets, so the old log stays in {}",
                 stray.display()
             );
@@ -110,7 +111,7 @@ impl LogManager {
             && !suffix_fits
             && let Err(error) = self.set_aside_for_deletion(current)
         {
-            tracing::warn!(%error, "{partition}: the old log may stay in a -stray folder");
+            warn!(%error, "{partition}: the old log may stay in a -stray folder");
         }
         Ok(())
     }
@@ -119,7 +120,7 @@ impl LogManager {
     fn cancel_move_of_replaced(&self, current: &UnifiedLog) -> Result<(), LogError> {
         let partition = current.topic_partition();
         if let Some(future) = self.take_future(partition) {
-            tracing::warn!("{partition}: its move is cancelled, because the log was fetched anew");
+            warn!("{partition}: its move is cancelled, because the log was fetched anew");
             self.cleaner.manager.resume(partition);
             if future.log_dir().is_online() {
                 self.set_aside_for_deletion(&future)?;

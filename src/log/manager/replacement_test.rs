@@ -2,10 +2,10 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::io::disk::Disk;
-use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::log::log_manager_test::{TestClock, batch, open_manager};
-use crate::log::{AppendOrigin, LogConfig, TopicPartition};
+use crate::log_manager_test::{TestClock, batch, open_manager};
+use crate::{AppendOrigin, LogConfig, TopicPartition};
+use kavka_io::disk::Disk;
+use kavka_io::sim_disk::{SimDisk, SimOperation};
 
 #[test]
 fn crash_during_a_swap_leaves_a_copy_of_a_log_with_the_longest_name() {

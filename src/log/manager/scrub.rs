@@ -8,8 +8,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::log::cleaner::throttle::{IoThrottle, Pace};
-use crate::log::{LogManager, ScrubStats, UnifiedLog};
+use crate::cleaner::throttle::{IoThrottle, Pace};
+use crate::{LogManager, ScrubStats, UnifiedLog};
+use kavka_telemetry::info;
 
 /// An idle thread looks for due segments at least this often.
 const PAUSE_MS_MAX: u64 = 600_000;
@@ -38,11 +39,9 @@ impl LogManager {
                 let pace = |bytes| cleaner.wait(throttle.charge(bytes, clock.monotonic_ms()));
                 let stats = scrub_logs(manager.logs_in(&dir), config.interval_ms, &pace);
                 if stats.segments > 0 {
-                    tracing::info!(
+                    info!(
                         stats.segments,
-                        stats.bytes,
-                        stats.damaged,
-                        "the scrub finished a round"
+                        stats.bytes, stats.damaged, "the scrub finished a round"
                     );
                 }
                 Some(pause)

@@ -2,10 +2,10 @@ use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
 use super::*;
-use crate::io::disk::{Disk, OpenMode};
-use crate::io::sim_disk::SimDisk;
-use crate::log::log_manager_test::{TestClock, batch, config_with, open_manager};
-use crate::log::{AppendOrigin, FetchIsolation, LogConfig, LogError, TopicPartition};
+use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
+use crate::{AppendOrigin, FetchIsolation, LogConfig, LogError, TopicPartition};
+use kavka_io::disk::{Disk, OpenMode};
+use kavka_io::sim_disk::SimDisk;
 
 const NOW: i64 = 1_700_000_000_000;
 const LOG: &str = "/data/t-0/00000000000000000000.log";
@@ -167,7 +167,7 @@ fn assert_bad(log: &UnifiedLog, bad: std::ops::Range<i64>, what: &str) {
         match read {
             Ok(bytes) => {
                 assert!(!bad.contains(&offset), "{what}: {offset}");
-                let header = crate::record::BatchHeader::parse(&bytes).unwrap();
+                let header = kavka_record::BatchHeader::parse(&bytes).unwrap();
                 let offsets = header.base_offset..=header.last_offset();
                 assert!(offsets.contains(&offset), "{what}: {offset} in {offsets:?}");
             }
@@ -366,7 +366,7 @@ fn assert_wrapper_is_bad(log: &UnifiedLog, bad: std::ops::Range<i64>, what: &str
     for offset in 0..50 {
         match log.read_bytes(offset, 1, FetchIsolation::HighWatermark, true) {
             Ok(bytes) => {
-                let last = crate::record::BatchHeader::parse(&bytes).unwrap().base_offset;
+                let last = kavka_record::BatchHeader::parse(&bytes).unwrap().base_offset;
                 assert_eq!(last, offset / 10 * 10 + 9, "{what}: {offset}");
                 assert!(!bad.contains(&offset), "{what}: {offset}");
             }

@@ -6,8 +6,8 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::{ManagedDir, NO_BROKER_EPOCH, in_parallel};
-use crate::log::checkpoint::{CLEAN_SHUTDOWN, format_clean_shutdown};
-use crate::log::{LogError, LogManager};
+use crate::checkpoint::{CLEAN_SHUTDOWN, format_clean_shutdown};
+use crate::{LogError, LogManager};
 
 /// If at least this many logs need a sync, the whole file system is synced instead of each file.
 const SYNCED_TOGETHER_MIN: usize = 16;

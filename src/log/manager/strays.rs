@@ -8,12 +8,13 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::log::dirs::folder::Folder;
-use crate::log::{LogError, LogManager, UnifiedLog};
+use crate::dirs::folder::Folder;
+use crate::{LogError, LogManager, UnifiedLog};
+use kavka_telemetry::{info, warn};
 
 /// What the metadata says about a log on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LogStanding {
+pub enum LogStanding {
     Assigned,
     /// Its topic was deleted, or its partition was moved to other brokers.
     Removed,
@@ -23,7 +24,7 @@ pub(crate) enum LogStanding {
 
 impl LogManager {
     /// True if no other log directory had a folder of this log's partition at the start, and none is offline.
-    pub(crate) fn is_only_folder(&self, log: &UnifiedLog) -> bool {
+    pub fn is_only_folder(&self, log: &UnifiedLog) -> bool {
         let name = log.topic_partition().to_string();
         let mut others = self.log_dirs().iter().filter(|dir| **dir != *log.parent_dir());
         // The directories are loaded side by side, so another one may just be renaming its folder of this
@@ -34,7 +35,7 @@ impl LogManager {
     }
 
     pub(super) fn delete_removed(&self, log: &UnifiedLog) -> Result<(), LogError> {
-        tracing::info!(
+        info!(
             "{} was deleted or moved to other brokers while this node was away, so its log is deleted",
             log.topic_partition()
         );
@@ -43,7 +44,7 @@ impl LogManager {
 
     /// Makes the log's coming deletion keep it as a stray. This is used if a snapshot of the metadata does
     /// not assign the log to this broker, which proves no removal.
-    pub(crate) fn spare(&self, log: &UnifiedLog) {
+    pub fn spare(&self, log: &UnifiedLog) {
         self.spared.lock().insert(log.dir());
     }
 
@@ -59,7 +60,7 @@ impl LogManager {
     pub(super) fn keep_as_stray(&self, log: &UnifiedLog) -> Result<(), LogError> {
         let folder = log.dir();
         let renamed = self.rename_to_stray(log)?;
-        tracing::warn!(
+        warn!(
             "{} belongs to no partition of this node, so it was renamed to {} and is not served. \
              Remove it unless you need its records",
             folder.display(),
@@ -77,7 +78,7 @@ impl LogManager {
     }
 
     /// Counts a folder in the metric. A file that cannot be measured counts as empty.
-    pub(crate) fn note_stray(&self, folder: &Path) {
+    pub fn note_stray(&self, folder: &Path) {
         let files = self.disk().list(folder).unwrap_or_default().into_iter();
         let sizes = files.filter_map(|(name, _)| self.disk().file_len(&folder.join(name)).ok());
         let bytes = sizes.sum();

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use super::ManagedDir;
 use super::metrics::label_of;
-use crate::common::node_report::TroubleKind;
-use crate::common::trouble_list::TroubleList;
-use crate::io::disk::DiskSpace;
-use crate::log::LogManager;
-use crate::metrics::Page;
+use crate::LogManager;
+use kavka_concepts::node_report::TroubleKind;
+use kavka_concepts::trouble_list::TroubleList;
+use kavka_io::disk::DiskSpace;
+use kavka_metrics::Page;
 
 /// What the periodic work last saw of a directory. The times are from the monotonic clock.
 #[derive(Debug, Default)]
@@ -50,7 +50,7 @@ impl LogManager {
     }
 
     /// Covers the directory of the metadata log too. A directory whose space is not known is left out.
-    pub(crate) fn collect_space_metrics(&self, page: &mut Page) {
+    pub fn collect_space_metrics(&self, page: &mut Page) {
         let (mut paths, mut spaces) = (Vec::new(), Vec::new());
         for dir in self.all_dirs() {
             let measured = dir.condition.lock().space;
@@ -68,7 +68,7 @@ impl LogManager {
     }
 
     /// Adds the directories that refuse appends because they are full, if `is_in_use` is true for them.
-    pub(crate) fn add_full_dirs(&self, list: &mut TroubleList, is_in_use: &dyn Fn(&Path) -> bool) {
+    pub fn add_full_dirs(&self, list: &mut TroubleList, is_in_use: &dyn Fn(&Path) -> bool) {
         for dir in self.all_dirs() {
             if dir.dir.is_online() && dir.dir.is_full() && is_in_use(dir.path()) {
                 let (since_ms, path) = (dir.condition.lock().full_since_ms, label_of(dir.path()));
@@ -77,7 +77,7 @@ impl LogManager {
         }
     }
 
-    pub(crate) fn add_failed_dirs(&self, list: &mut TroubleList) {
+    pub fn add_failed_dirs(&self, list: &mut TroubleList) {
         for path in self
             .log_dirs()
             .iter()
@@ -94,7 +94,7 @@ impl LogManager {
         }
     }
 
-    pub(crate) fn add_damaged_ranges(&self, list: &mut TroubleList) {
+    pub fn add_damaged_ranges(&self, list: &mut TroubleList) {
         for log in self.logs.load().values().filter(|log| log.log_dir().is_online()) {
             for range in log.damaged_ranges() {
                 let first_offset = range.offsets.start.max(log.log_start_offset());

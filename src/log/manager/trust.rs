@@ -8,17 +8,18 @@
 use std::sync::atomic::Ordering;
 
 use super::NO_BROKER_EPOCH;
-use crate::io::switches::{Rule, is_off};
-use crate::log::{LogManager, TopicPartition, UnifiedLog};
+use crate::{LogManager, TopicPartition, UnifiedLog};
+use kavka_io::switches::{Rule, is_off};
+use kavka_telemetry::warn;
 
 impl UnifiedLog {
     /// A directory is intact while it has its boot marker: it has lost nothing, not even unflushed records.
-    pub(crate) fn is_directory_intact(&self) -> bool {
+    pub fn is_directory_intact(&self) -> bool {
         self.log_dir().boot_marker.is_set()
     }
 
     /// False if the last start may have found this log shorter than it was.
-    pub(crate) fn has_survived_whole(&self) -> bool {
+    pub fn has_survived_whole(&self) -> bool {
         self.log_dir().boot_marker.was_found() && self.is_directory_intact()
     }
 }
@@ -41,14 +42,14 @@ impl LogManager {
     }
 
     /// Takes back both claims, for all directories. `finding` says how the partition's log falls short.
-    pub(crate) fn note_missing_records(&self, partition: &TopicPartition, finding: &str) {
+    pub fn note_missing_records(&self, partition: &TopicPartition, finding: &str) {
         // Only a test can switch this rule off.
         if is_off(Rule::UncleanWithoutRecords) {
             return;
         }
         let was_known = self.has_unreported_loss.swap(true, Ordering::AcqRel);
         if !was_known {
-            tracing::warn!(
+            warn!(
                 "{partition}: {finding}. Where there are other replicas, this broker copies the records from \
                  them, and leads only once it has caught up or the logs have been compared"
             );
@@ -61,12 +62,12 @@ impl LogManager {
     }
 
     /// True if records are missing, and the controller may still believe in a clean shutdown.
-    pub(crate) fn has_unreported_loss(&self) -> bool {
+    pub fn has_unreported_loss(&self) -> bool {
         self.has_unreported_loss.load(Ordering::Acquire)
     }
 
     /// The controller now knows that the last shutdown does not count as clean.
-    pub(crate) fn note_unclean_registration(&self) {
+    pub fn note_unclean_registration(&self) {
         self.has_unreported_loss.store(false, Ordering::Release);
     }
 
@@ -74,7 +75,7 @@ impl LogManager {
     /// start is still without a leader. Say that a power loss has cut that log short, and the broker starts,
     /// writes the marker and restarts. It would then report the log as intact, and the election would trust
     /// it.
-    pub(crate) fn mark_intact(&self) {
+    pub fn mark_intact(&self) {
         let _loading = self.loading.lock();
         // A directory without its lock has been shut down.
         for dir in self.online_dirs().filter(|dir| dir.lock.lock().is_some()) {

@@ -1,12 +1,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::io::disk::{Disk, OpenMode};
-use crate::io::sim_disk::SimDisk;
-use crate::log::log_manager_test::{TestClock, batch, open_manager};
-use crate::log::{AppendOrigin, FetchIsolation, LogConfig, LogManager, TopicPartition};
-use crate::record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
-use crate::record::{BatchBuilder, BatchOptions};
+use crate::log_manager_test::{TestClock, batch, open_manager};
+use crate::{AppendOrigin, FetchIsolation, LogConfig, LogManager, TopicPartition};
+use kavka_io::disk::{Disk, OpenMode};
+use kavka_io::sim_disk::SimDisk;
+use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
+use kavka_record::{BatchBuilder, BatchOptions};
 
 fn partition() -> TopicPartition {
     TopicPartition::new("t", 0)

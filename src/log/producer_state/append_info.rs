@@ -5,9 +5,9 @@ use bytes::Bytes;
 
 use super::verification::Verification;
 use super::{BatchMetadata, CompletedTxn, ProducerStateEntry, TxnMetadata};
-use crate::log::{AppendOrigin, LogError, LogOffsetMetadata, TopicPartition};
-use crate::record::control_record::{ControlRecordType, EndTransactionMarker, end_transaction_marker_of};
-use crate::record::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE};
+use crate::{AppendOrigin, LogError, LogOffsetMetadata, TopicPartition};
+use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, end_transaction_marker_of};
+use kavka_record::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE};
 
 /// The first offset of a producer's transaction while it has none.
 const NO_OPEN_TRANSACTION: i64 = -1;

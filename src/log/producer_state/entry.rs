@@ -1,7 +1,7 @@
 //! What a log remembers about one producer: its epoch, its open transaction and its last five batches. Pure.
 
-use crate::record::record_batch::decrement_sequence;
-use crate::record::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE, NO_TIMESTAMP};
+use kavka_record::record_batch::decrement_sequence;
+use kavka_record::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE, NO_TIMESTAMP};
 
 const NO_OFFSET: i64 = -1;
 const NO_COORDINATOR_EPOCH: i32 = -1;
@@ -30,7 +30,7 @@ impl BatchMetadata {
 
 /// The place of a batch among those of its producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct BatchStart {
+pub struct BatchStart {
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub sequence: i32,

@@ -12,13 +12,14 @@ use bytes::Bytes;
 
 use super::snapshot::{decode_snapshot, encode_snapshot};
 use super::{CompletedTxn, MarkerRecord, ProducerState};
-use crate::io::disk::is_inaccessible;
-use crate::log::dirs::partition_files::{FileKind, PartitionFiles};
-use crate::log::error::unless_disk_full;
-use crate::log::segment::batch_scanner::PlacedBatch;
-use crate::log::segment::transaction_index::AbortedTxn;
-use crate::log::segment::{LogSegment, floor_segment};
-use crate::log::{AppendOrigin, LogError};
+use crate::dirs::partition_files::{FileKind, PartitionFiles};
+use crate::error::unless_disk_full;
+use crate::segment::batch_scanner::PlacedBatch;
+use crate::segment::transaction_index::AbortedTxn;
+use crate::segment::{LogSegment, floor_segment};
+use crate::{AppendOrigin, LogError};
+use kavka_io::disk::is_inaccessible;
+use kavka_telemetry::warn;
 
 impl PartitionFiles {
     /// Writes the state if it is newer than the last snapshot.
@@ -52,7 +53,7 @@ impl PartitionFiles {
                 Err(error) if is_inaccessible(&error) => error.to_string(),
                 Err(error) => return Err(self.log_dir.fail(&path, "reading", error)),
             };
-            tracing::warn!("removing the producer snapshot {}: {reason}", path.display());
+            warn!("removing the producer snapshot {}: {reason}", path.display());
             self.remove_snapshot(state, offset)?;
         }
         state.start_empty(log_start_offset);
@@ -168,7 +169,7 @@ impl PartitionFiles {
         let failed = self.failed("reading", segment);
         let position = match segment.scan_towards(offsets.start) {
             Err(error) if is_inaccessible(&error) => {
-                tracing::warn!(
+                warn!(
                     "the producers in {} stay unknown: {error}",
                     segment.path().display()
                 );
@@ -215,7 +216,7 @@ pub(crate) fn replay_batch(
         }
         // The batch may depend on an earlier one that is damaged.
         Err(error) => {
-            tracing::warn!(
+            warn!(
                 "the producer state ignores a batch in {}: {error}",
                 segment.path().display()
             );

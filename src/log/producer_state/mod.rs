@@ -13,7 +13,7 @@
 mod append_info;
 mod entry;
 pub(super) mod files;
-pub(crate) mod snapshot;
+pub mod snapshot;
 pub(super) mod verification;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,11 +25,10 @@ use super::{
     AppendOrigin, LogError, LogOffsetMetadata, ProducerStateSummary, TopicPartition, TransactionCheck,
     VerificationGuard, VerificationRequest,
 };
-use crate::record::BatchHeader;
+use kavka_record::BatchHeader;
 
 pub use append_info::{MarkerRecord, ProducerAppendInfo};
-pub(crate) use entry::BatchStart;
-pub use entry::{BatchMetadata, ProducerStateEntry};
+pub use entry::{BatchMetadata, BatchStart, ProducerStateEntry};
 
 /// The number of producers that one call of `expire_some` examines.
 const EXPIRED_AT_ONCE_MAX: usize = 10_000;
@@ -177,6 +176,11 @@ impl ProducerState {
     /// The producer of the oldest open transaction.
     pub(crate) fn oldest_open_transaction(&self) -> Option<&ProducerStateEntry> {
         self.entry(self.ongoing_txns.values().next()?.producer_id)
+    }
+
+    #[cfg(any(test, feature = "testing"))]
+    pub fn ongoing_first_offsets(&self) -> Vec<i64> {
+        self.ongoing_txns.keys().copied().collect()
     }
 
     /// True if the oldest open transaction should have been aborted long ago.

@@ -1,7 +1,7 @@
 use super::*;
-use crate::log::producer_state::entry::NUM_BATCHES_TO_RETAIN;
-use crate::log::producer_state::snapshot::{decode_snapshot, encode_snapshot};
-use crate::record::control_record::{ControlRecordType, EndTransactionMarker};
+use crate::producer_state::entry::NUM_BATCHES_TO_RETAIN;
+use crate::producer_state::snapshot::{decode_snapshot, encode_snapshot};
+use kavka_record::control_record::{ControlRecordType, EndTransactionMarker};
 
 const PID: i64 = 7;
 const NOW: i64 = 1_700_000_000_000;
@@ -302,7 +302,7 @@ fn snapshot_with_any_bit_flipped_or_cut_is_refused() {
 
 #[test]
 fn snapshots_of_kafka_encode_to_the_same_bytes() {
-    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
+    let root = kavka_test_support::repository().join("tests/golden");
     for path in [
         "single/data/txn-0/00000000000000000024.snapshot",
         "single/data/txn-0/00000000000000000032.snapshot",
@@ -449,9 +449,5 @@ impl ProducerState {
                 break;
             }
         }
-    }
-
-    pub fn ongoing_first_offsets(&self) -> Vec<i64> {
-        self.ongoing_txns.keys().copied().collect()
     }
 }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::record::BatchHeader;
+use kavka_record::BatchHeader;
 
 /// Shows that the coordinator was asked after the last marker of the producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub struct TransactionCheck {
 
 /// The verification that is under way for one producer.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::log) struct Verification {
+pub(crate) struct Verification {
     guard: VerificationGuard,
     began_ms: i64,
     pub lowest_sequence: i32,
@@ -44,7 +44,7 @@ pub(in crate::log) struct Verification {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::log) struct Verifications {
+pub(crate) struct Verifications {
     by_producer: BTreeMap<i64, Verification>,
     /// The number of guards given out so far, which makes each one unique.
     guards: u64,

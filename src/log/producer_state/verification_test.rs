@@ -1,9 +1,9 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::log::producer_state::{MarkerRecord, ProducerState};
-use crate::log::{AppendOrigin, LogError, LogOffsetMetadata, TopicPartition};
-use crate::record::control_record::{ControlRecordType, EndTransactionMarker};
+use crate::producer_state::{MarkerRecord, ProducerState};
+use crate::{AppendOrigin, LogError, LogOffsetMetadata, TopicPartition};
+use kavka_record::control_record::{ControlRecordType, EndTransactionMarker};
 
 const PID: i64 = 7;
 const NOW: i64 = 1_700_000_000_000;

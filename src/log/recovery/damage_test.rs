@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::*;
-use crate::io::disk::{Disk, OpenMode};
-use crate::io::sim_disk::SimDisk;
-use crate::log::dirs::partition_files::file_name;
-use crate::log::log_manager_test::{TestClock, batch, config_with, open_manager};
-use crate::log::{AbortedTransaction, AppendOrigin, FetchIsolation, LogManager};
-use crate::record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
-use crate::record::{BatchBuilder, BatchHeader, BatchOptions};
+use crate::dirs::partition_files::file_name;
+use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
+use crate::{AbortedTransaction, AppendOrigin, FetchIsolation, LogManager};
+use kavka_io::disk::{Disk, OpenMode};
+use kavka_io::sim_disk::SimDisk;
+use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
+use kavka_record::{BatchBuilder, BatchHeader, BatchOptions};
 
 const NOW: i64 = 1_700_000_000_000;
 

@@ -9,13 +9,13 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::io::disk::{Disk, OpenMode};
-use crate::log::LogError;
-use crate::log::dirs::gap_mark::GAP_MARK;
-use crate::log::dirs::partition_files::{
+use crate::LogError;
+use crate::dirs::gap_mark::GAP_MARK;
+use crate::dirs::partition_files::{
     CLEANED_SUFFIX, DELETED_SUFFIX, FileKind, PartitionFiles, REBUILT_SUFFIX, SWAP_SUFFIX, file_name,
 };
-use crate::log::segment::batch_scanner::{BatchScanner, HEADER_READ_BYTES, unless_damaged};
+use crate::segment::batch_scanner::{BatchScanner, HEADER_READ_BYTES, unless_damaged};
+use kavka_io::disk::{Disk, OpenMode};
 
 /// Files of segments, by base offset and kind.
 pub(super) type SegmentFiles = BTreeSet<(i64, FileKind)>;

@@ -34,6 +34,7 @@ use super::segment::{LogSegment, Segments};
 use super::unified_log::RecoveredLog;
 use super::unified_log::epochs::EpochFile;
 use super::{LogConfig, LogError, TopicPartition, UnifiedLog};
+use kavka_telemetry::warn;
 
 /// Stands for the end of a walk or a check that no offset limits.
 const NO_END_OFFSET: i64 = i64::MAX;
@@ -146,7 +147,7 @@ impl LogLoader {
             if kind == FileKind::ProducerSnapshot {
                 self.snapshots.insert(base_offset);
             } else if !has(FileKind::Log) {
-                tracing::warn!("removing {}, which has no log file", path.display());
+                warn!("removing {}, which has no log file", path.display());
                 files.remove(&path)?;
             } else if kind == FileKind::Log {
                 let failed = |error| files.log_dir.fail(&path, "opening", error);
@@ -176,7 +177,7 @@ impl LogLoader {
         if self.segments.is_empty() || found_end.is_some_and(|end| end == closed_at || closed_at == 0) {
             return true;
         }
-        tracing::warn!(
+        warn!(
             "{}: the log no longer ends at offset {closed_at}, where the clean shutdown left it; recovering it",
             self.topic_partition
         );
@@ -192,7 +193,7 @@ impl LogLoader {
                 return Ok(end);
             }
             let partition = &self.topic_partition;
-            tracing::warn!("{partition}: the log ends at {end}, below its start {start}; emptying it");
+            warn!("{partition}: the log ends at {end}, below its start {start}; emptying it");
             self.delete_segments_from(0)?;
             let had_epochs = self.epochs.truncate_from_end(0);
             self.epoch_file.is_stale |= had_epochs;
@@ -216,7 +217,7 @@ impl LogLoader {
         parse_partition_metadata(&text).or_else(|error| {
             // The file is written without a sync, so a power loss before the first flush can cut it short.
             if text.trim_end_matches('\0').len() < PARTITION_METADATA_LENGTH {
-                tracing::warn!("ignoring {}, which was never flushed: {error}", path.display());
+                warn!("ignoring {}, which was never flushed: {error}", path.display());
                 return Ok(None);
             }
             let source = io::Error::new(io::ErrorKind::InvalidData, error);
@@ -236,7 +237,7 @@ impl LogLoader {
                 Ok(true)
             }
             Err(error) => {
-                tracing::warn!("rebuilding {} from the batches: {error}", path.display());
+                warn!("rebuilding {} from the batches: {error}", path.display());
                 self.epoch_file.is_stale = true;
                 Ok(false)
             }

@@ -3,21 +3,21 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 #[derive(Debug, Default)]
-pub(crate) struct RecoveryProgress {
+pub struct RecoveryProgress {
     pub logs: RemainingWork,
     /// As in Kafka, only the segments of the logs that are being recovered right now count.
     pub segments: RemainingWork,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct RemainingWork(AtomicUsize);
+pub struct RemainingWork(AtomicUsize);
 
 impl RemainingWork {
     pub fn count(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }
 
-    pub(in crate::log) fn add(&self, count: usize) -> WorkShare<'_> {
+    pub(crate) fn add(&self, count: usize) -> WorkShare<'_> {
         self.0.fetch_add(count, Ordering::Relaxed);
         WorkShare {
             all: &self.0,
@@ -27,7 +27,7 @@ impl RemainingWork {
 }
 
 /// A part of the work. What is left of it stops counting when it is dropped, as after an error.
-pub(in crate::log) struct WorkShare<'a> {
+pub(crate) struct WorkShare<'a> {
     all: &'a AtomicUsize,
     own: AtomicUsize,
 }

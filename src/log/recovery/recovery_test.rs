@@ -3,12 +3,12 @@ use std::path::{Path, PathBuf};
 use bytes::{Bytes, BytesMut};
 
 use super::*;
-use crate::io::disk::{Disk, OpenMode};
-use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::log::dirs::partition_files::file_name;
-use crate::log::log_manager_test::{TestClock, batch, config_with, open_manager};
-use crate::log::{AppendOrigin, FetchIsolation, LogManager};
-use crate::record::{BatchBuilder, BatchOptions, Batches, records_of};
+use crate::dirs::partition_files::file_name;
+use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
+use crate::{AppendOrigin, FetchIsolation, LogManager};
+use kavka_io::disk::{Disk, OpenMode};
+use kavka_io::sim_disk::{SimDisk, SimOperation};
+use kavka_record::{BatchBuilder, BatchOptions, Batches, records_of};
 
 const NOW: i64 = 1_700_000_000_000;
 const FOLDER: &str = "/data/t-0";

@@ -9,15 +9,16 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::{CheckpointedOffsets, LogLoader, NO_END_OFFSET};
-use crate::io::disk::is_inaccessible;
-use crate::io::switches::{Rule, is_off};
-use crate::log::LogError;
-use crate::log::error::unless_disk_full;
-use crate::log::producer_state::ProducerState;
-use crate::log::producer_state::files::{complete_transaction, replay_batch};
-use crate::log::segment::damage::DamagedRange;
-use crate::log::segment::{LogSegment, floor_segment};
-use crate::record::BatchHeader;
+use crate::LogError;
+use crate::error::unless_disk_full;
+use crate::producer_state::ProducerState;
+use crate::producer_state::files::{complete_transaction, replay_batch};
+use crate::segment::damage::DamagedRange;
+use crate::segment::{LogSegment, floor_segment};
+use kavka_io::disk::is_inaccessible;
+use kavka_io::switches::{Rule, is_off};
+use kavka_record::BatchHeader;
+use kavka_telemetry::{info, warn};
 
 /// True if the indexes of a durable segment must be rebuilt. A segment whose file cannot be opened is
 /// skipped, so that it does not fail the start. Its first read reports the error.
@@ -111,7 +112,7 @@ impl LogLoader {
             segment.report_damage(DamagedRange { bytes, offsets });
             return Ok(());
         }
-        tracing::warn!(
+        warn!(
             "{}: the unflushed offsets {offsets:?} are lost; the log ends before them",
             self.topic_partition
         );
@@ -132,9 +133,9 @@ impl LogLoader {
             later_snapshots = self.snapshots.split_off(&base_offset.saturating_add(1));
         }
         if is_durable {
-            tracing::warn!("rebuilding the missing or damaged indexes of {}", path.display());
+            warn!("rebuilding the missing or damaged indexes of {}", path.display());
         } else if segment.size() > 0 {
-            tracing::info!("recovering the unflushed segment {}", path.display());
+            info!("recovering the unflushed segment {}", path.display());
         }
         let mut state = self.producers_before(index)?;
         let replayed = match next_base {
@@ -147,7 +148,7 @@ impl LogLoader {
         // A next segment that overlaps this one was deleted once, and a power loss has brought it back.
         let is_overlapped = next_base.is_some_and(|next| next < end_offset);
         if size < segment.size() || is_overlapped {
-            tracing::warn!(
+            warn!(
                 "{} is torn or damaged at byte {size}; the log ends at offset {end_offset}",
                 path.display()
             );

@@ -20,10 +20,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::LogLoader;
-use crate::log::LogError;
-use crate::log::dirs::partition_files::{CLEANED_SUFFIX, SWAP_SUFFIX};
-use crate::log::segment::batch_scanner::{BULK_READ_BYTES, PlacedBatch, unless_damaged};
-use crate::log::segment::{LogSegment, Segments, fits_in_segment};
+use crate::LogError;
+use crate::dirs::partition_files::{CLEANED_SUFFIX, SWAP_SUFFIX};
+use crate::segment::batch_scanner::{BULK_READ_BYTES, PlacedBatch, unless_damaged};
+use crate::segment::{LogSegment, Segments, fits_in_segment};
+use kavka_telemetry::warn;
 
 const NO_SUFFIX: &str = "";
 
@@ -54,7 +55,7 @@ impl LogLoader {
 
     /// Goes through the four steps of the table above. `rename_segment` syncs the folder itself.
     fn split(&self, old: &Arc<LogSegment>, starts: &[PartStart]) -> Result<Segments, LogError> {
-        tracing::warn!("splitting {}: its offsets overflow", old.path().display());
+        warn!("splitting {}: its offsets overflow", old.path().display());
         let files = &self.files;
         let mut parts = Segments::new();
         if let Err(error) = self.write_parts(old, starts, &mut parts) {

@@ -12,9 +12,9 @@
 use std::io;
 
 use super::{LogLoader, NO_END_OFFSET};
-use crate::log::segment::LogSegment;
-use crate::log::segment::damage::{CheckingScanner, DamagedRange};
-use crate::record::{LOG_OVERHEAD, crc_is_valid};
+use crate::segment::LogSegment;
+use crate::segment::damage::{CheckingScanner, DamagedRange};
+use kavka_record::{LOG_OVERHEAD, crc_is_valid};
 
 /// A larger damaged range is not taken for an unfinished write, because no request is larger unless
 /// `socket.request.max.bytes` was raised.

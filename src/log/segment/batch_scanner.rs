@@ -9,17 +9,17 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 
 use super::damage::DamagedRange;
-use crate::io::disk::DiskFile;
-use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError};
+use kavka_io::disk::DiskFile;
+use kavka_record::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError};
 
 /// The read size for a short walk over headers. It is about the distance between two index entries.
-pub(crate) const HEADER_READ_BYTES: usize = 4096;
+pub const HEADER_READ_BYTES: usize = 4096;
 
 /// The read size for a walk over a whole file.
 pub(crate) const BULK_READ_BYTES: usize = 1024 * 1024;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ScanError {
+pub enum ScanError {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// The bytes are not a batch, or the file ends inside the batch.
@@ -40,7 +40,7 @@ pub(crate) fn unless_damaged<T>(result: Result<T, ScanError>) -> io::Result<Opti
 
 /// A batch's header and its position in the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct PlacedBatch {
+pub struct PlacedBatch {
     pub header: BatchHeader,
     pub position: u64,
 }
@@ -52,7 +52,7 @@ impl PlacedBatch {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct BatchScanner {
+pub struct BatchScanner {
     file: Arc<dyn DiskFile>,
     position: u64,
     end: u64,

@@ -14,24 +14,25 @@ use bytes::Bytes;
 
 use super::LogSegment;
 use super::batch_scanner::{BULK_READ_BYTES, BatchScanner, PlacedBatch, ScanError, unless_damaged};
-use crate::record::{RecordError, crc_is_valid, legacy};
+use kavka_record::{RecordError, crc_is_valid, legacy};
+use kavka_telemetry::{error, warn};
 
 #[derive(Debug, Clone)]
-pub(crate) struct DamagedRange {
+pub struct DamagedRange {
     /// Empty if the records were lost without a trace. Reads then skip the offsets, as in Kafka.
     pub bytes: Range<u64>,
     /// The offsets between the sound batches before and after the range.
     pub offsets: Range<i64>,
 }
 
-pub(crate) enum Scanned {
+pub enum Scanned {
     Sound(PlacedBatch, Bytes),
     Damaged(DamagedRange),
 }
 
 /// Walks over a segment and checks every batch. `unless_damaged(..)?.flatten()` passes an I/O error on, and
 /// gives `None` both for bytes that are no batch and at the end of the file.
-pub(crate) struct CheckingScanner {
+pub struct CheckingScanner {
     scanner: BatchScanner,
     /// The offsets that the remaining batches may have.
     offsets: Range<i64>,
@@ -192,9 +193,9 @@ impl LogSegment {
         let DamagedRange { bytes, offsets } = range;
         let (first, last, path) = (offsets.start, offsets.end - 1, self.path());
         if bytes.is_empty() {
-            tracing::warn!("offsets {first} to {last} are missing after {}", path.display());
+            warn!("offsets {first} to {last} are missing after {}", path.display());
         } else {
-            tracing::error!(
+            error!(
                 "offsets {first} to {last} in {} (bytes {bytes:?}) are damaged on disk, and fetches of them \
                  get CORRUPT_MESSAGE. Check the disk. If no other replica has these records, consumers must \
                  seek to offset {}",

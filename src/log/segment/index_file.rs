@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::log::dirs::open_file_cache::FileHandle;
+use crate::dirs::open_file_cache::FileHandle;
 
 /// A search reads this many entries at once.
 const SEARCH_BLOCK_ENTRIES: usize = 256;
@@ -30,7 +30,7 @@ const UNKNOWN: usize = usize::MAX;
 
 /// An index file with entries of `N` bytes.
 #[derive(Debug)]
-pub(crate) struct IndexFile<const N: usize> {
+pub struct IndexFile<const N: usize> {
     handle: Arc<FileHandle>,
     entries: AtomicUsize,
     /// The number of entries changes only under this lock.
@@ -81,7 +81,7 @@ impl<const N: usize> CachedEntries<N> {
 
 /// The entries on both sides of a search's target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Neighbours<const N: usize> {
+pub struct Neighbours<const N: usize> {
     /// The last entry at or before the target, and its slot.
     pub before: Option<(usize, [u8; N])>,
     pub after: Option<[u8; N]>,

@@ -20,8 +20,8 @@ use std::io;
 use super::batch_scanner::PlacedBatch;
 use super::time_index::TimestampOffset;
 use super::{FileTail, LogSegment, PREALLOCATE_FROM};
-use crate::io::disk::{is_inaccessible, is_no_space};
-use crate::log::dirs::partition_files::REBUILT_SUFFIX;
+use crate::dirs::partition_files::REBUILT_SUFFIX;
+use kavka_io::disk::{is_inaccessible, is_no_space};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum IndexState {

@@ -37,8 +37,8 @@ use self::transaction_index::TransactionIndex;
 use super::dirs::open_file_cache::FileHandle;
 use super::dirs::partition_files::{DELETED_SUFFIX, FileKind, PartitionFiles};
 use super::{LogAppendInfo, LogConfig, LogOffsetMetadata};
-use crate::io::disk::DiskFile;
-use crate::record::BatchHeader;
+use kavka_io::disk::DiskFile;
+use kavka_record::BatchHeader;
 
 /// Once a file has 1 MiB, space is preallocated behind its end, in steps of a quarter of its size and at most
 /// 16 MiB.
@@ -87,7 +87,7 @@ struct SegmentState {
 }
 
 #[derive(Debug)]
-pub(crate) struct LogSegment {
+pub struct LogSegment {
     base_offset: i64,
     log: Arc<FileHandle>,
     pub offset_index: OffsetIndex,

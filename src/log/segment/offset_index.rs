@@ -30,7 +30,7 @@ impl RelativeEntry<ENTRY_SIZE> for OffsetPosition {
     }
 }
 
-pub(crate) type OffsetIndex = RelativeIndex<OffsetPosition, ENTRY_SIZE>;
+pub type OffsetIndex = RelativeIndex<OffsetPosition, ENTRY_SIZE>;
 
 /// Guesses the number of the entry for a value that lies at `part` of `whole`, as if the entries were spread
 /// evenly. A search begins there, and then usually needs only one read.

@@ -2,11 +2,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::*;
-use crate::io::disk::{Disk, OpenMode};
-use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::log::dirs::open_file_cache::{FileHandle, OpenFileCache};
-use crate::log::dirs::partition_files::{FileKind, PartitionDir};
-use crate::log::segment::fits_in_segment;
+use crate::dirs::open_file_cache::{FileHandle, OpenFileCache};
+use crate::dirs::partition_files::{FileKind, PartitionDir};
+use crate::segment::fits_in_segment;
+use kavka_io::disk::{Disk, OpenMode};
+use kavka_io::sim_disk::{SimDisk, SimOperation};
 
 const PATH: &str = "/d/00000000000000000100.index";
 

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::LogSegment;
 use super::batch_scanner::{BatchScanner, HEADER_READ_BYTES, PlacedBatch, ScanError, unless_damaged};
 use super::offset_index::OffsetPosition;
-use crate::io::disk::{FileSlice, TruncationGuard};
-use crate::log::FetchDataInfo;
-use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD};
+use crate::FetchDataInfo;
+use kavka_io::disk::{FileSlice, TruncationGuard};
+use kavka_record::{BatchHeader, RECORD_BATCH_OVERHEAD};
 
 /// Where the first batch of the last append lies, packed into one atomic. The upper 32 bits hold its offset
 /// relative to the segment's base offset, and the lower 32 bits its position.

@@ -5,16 +5,16 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use super::index_file::IndexFile;
-use crate::log::dirs::open_file_cache::FileHandle;
+use crate::dirs::open_file_cache::FileHandle;
 
 /// An entry that takes `N` bytes in its file.
-pub(crate) trait RelativeEntry<const N: usize> {
+pub trait RelativeEntry<const N: usize> {
     fn parse(bytes: &[u8; N], base_offset: i64) -> Self;
     fn offset(&self) -> i64;
 }
 
 #[derive(Debug)]
-pub(crate) struct RelativeIndex<Entry, const N: usize> {
+pub struct RelativeIndex<Entry, const N: usize> {
     pub(super) file: IndexFile<N>,
     pub(super) base_offset: i64,
     pub(super) max_entries: usize,

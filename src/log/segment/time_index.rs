@@ -7,7 +7,7 @@
 use std::io;
 
 use super::relative_index::{RelativeEntry, RelativeIndex};
-use crate::record::{BatchHeader, NO_TIMESTAMP};
+use kavka_record::{BatchHeader, NO_TIMESTAMP};
 
 const ENTRY_SIZE: usize = 12;
 
@@ -40,7 +40,7 @@ impl RelativeEntry<ENTRY_SIZE> for TimestampOffset {
     }
 }
 
-pub(crate) type TimeIndex = RelativeIndex<TimestampOffset, ENTRY_SIZE>;
+pub type TimeIndex = RelativeIndex<TimestampOffset, ENTRY_SIZE>;
 
 impl TimeIndex {
     /// Stands for "no entry": no timestamp, at the base offset.

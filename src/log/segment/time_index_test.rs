@@ -2,10 +2,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::*;
-use crate::io::disk::Disk;
-use crate::io::sim_disk::SimDisk;
-use crate::log::dirs::open_file_cache::{FileHandle, OpenFileCache};
-use crate::log::dirs::partition_files::{FileKind, PartitionDir};
+use crate::dirs::open_file_cache::{FileHandle, OpenFileCache};
+use crate::dirs::partition_files::{FileKind, PartitionDir};
+use kavka_io::disk::Disk;
+use kavka_io::sim_disk::SimDisk;
 
 fn new_index(max_size: usize) -> TimeIndex {
     let disk = SimDisk::new();

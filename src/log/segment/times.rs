@@ -11,9 +11,9 @@ use super::LogSegment;
 use super::batch_scanner::{BatchScanner, PlacedBatch, ScanError, unless_damaged};
 use super::damage::DamagedRange;
 use super::time_index::TimestampOffset;
-use crate::log::TimestampAndOffset;
-use crate::record::effort::Allowance;
-use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError};
+use crate::TimestampAndOffset;
+use kavka_record::effort::Allowance;
+use kavka_record::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError};
 
 impl LogSegment {
     /// The largest timestamp of the first batch, from which `segment.ms` counts.

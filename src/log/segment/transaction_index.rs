@@ -21,9 +21,10 @@ use bytes::{Buf, BufMut};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::LogSegment;
-use crate::io::disk::{DiskFile, is_inaccessible, is_no_space};
-use crate::log::AbortedTransaction;
-use crate::log::dirs::open_file_cache::FileHandle;
+use crate::AbortedTransaction;
+use crate::dirs::open_file_cache::FileHandle;
+use kavka_io::disk::{DiskFile, is_inaccessible, is_no_space};
+use kavka_telemetry::error;
 
 const ENTRY_SIZE: usize = 34;
 const BLOCK_ENTRIES: usize = 128;
@@ -61,7 +62,7 @@ impl AbortedTxn {
         entry
     }
 
-    pub(crate) fn decode(mut entry: &[u8]) -> Option<Self> {
+    pub fn decode(mut entry: &[u8]) -> Option<Self> {
         if entry.len() != ENTRY_SIZE {
             return None;
         }
@@ -136,7 +137,7 @@ impl OverlapSearch {
 }
 
 #[derive(Debug)]
-pub(crate) struct TransactionIndex {
+pub struct TransactionIndex {
     handle: Arc<FileHandle>,
     base_offset: i64,
     /// True if the file exists.
@@ -193,7 +194,7 @@ impl TransactionIndex {
     /// Notes and logs the damage once, and returns the error for the caller.
     fn report_damage(&self) -> io::Error {
         if !self.was_found_damaged.swap(true, Ordering::AcqRel) {
-            tracing::error!(
+            error!(
                 "{} is damaged or unreadable, and read_committed fetches that need it get \
                  CORRUPT_MESSAGE. Restart the node to rebuild it",
                 self.handle.path().display()

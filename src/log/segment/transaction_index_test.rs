@@ -1,10 +1,10 @@
 use std::path::{Path, PathBuf};
 
 use super::*;
-use crate::io::disk::Disk;
-use crate::io::sim_disk::SimDisk;
-use crate::log::dirs::open_file_cache::OpenFileCache;
-use crate::log::dirs::partition_files::{FileKind, PartitionDir};
+use crate::dirs::open_file_cache::OpenFileCache;
+use crate::dirs::partition_files::{FileKind, PartitionDir};
+use kavka_io::disk::Disk;
+use kavka_io::sim_disk::SimDisk;
 
 fn index_with(entries: &[(i64, i64, i64, i64)]) -> (SimDisk, TransactionIndex) {
     let disk = SimDisk::new();

@@ -19,16 +19,16 @@ use smallvec::SmallVec;
 
 use super::WriterState;
 use super::roll::RollSnapshot;
-use crate::log::producer_state::files::complete_transaction;
-use crate::log::producer_state::{BatchMetadata, CompletedTxn, MarkerRecord, ProducerAppendInfo};
-use crate::log::segment::{LogSegment, fits_in_segment};
-use crate::log::validator::{ValidatedRecords, ValidationError, ValidatorConfig};
-use crate::log::{
+use crate::producer_state::files::complete_transaction;
+use crate::producer_state::{BatchMetadata, CompletedTxn, MarkerRecord, ProducerAppendInfo};
+use crate::segment::{LogSegment, fits_in_segment};
+use crate::validator::{ValidatedRecords, ValidationError, ValidatorConfig};
+use crate::{
     AppendOrigin, LogAppendInfo, LogError, TransactionCheck, UnifiedLog, VerificationGuard,
     VerificationRequest, validator,
 };
-use crate::record::effort::Allowance;
-use crate::record::{
+use kavka_record::effort::Allowance;
+use kavka_record::{
     BatchHeader, Batches, NO_PARTITION_LEADER_EPOCH, NO_TIMESTAMP, RecordError, crc_is_valid,
 };
 
@@ -44,7 +44,7 @@ type AppendedBatch = (BatchHeader, Bytes);
 
 /// A leader's batch after its validation. It has no offsets and no leader epoch yet.
 #[derive(Debug)]
-pub(crate) struct ValidatedAppend {
+pub struct ValidatedAppend {
     /// The bytes as they came.
     pub records: Bytes,
     pub origin: AppendOrigin,
@@ -53,7 +53,7 @@ pub(crate) struct ValidatedAppend {
 
 impl ValidatedAppend {
     /// The number of records that were compressed anew, with the topic's codec.
-    pub(crate) fn converted_records(&self) -> usize {
+    pub fn converted_records(&self) -> usize {
         match &self.outcome {
             Ok(batch) if batch.rewritten => batch.header.records_count.unsigned_abs() as usize,
             _ => 0,
@@ -116,7 +116,7 @@ impl UnifiedLog {
 
     /// The part of an append that can be long work, which `allowance` limits. It takes no lock and changes
     /// nothing. The offsets count from 0 until `append_validated` assigns them.
-    pub(crate) fn validate(
+    pub fn validate(
         &self,
         records: Bytes,
         origin: AppendOrigin,
@@ -133,7 +133,7 @@ impl UnifiedLog {
 
     /// Gives the batch its offsets and the leader epoch and appends it, or returns why it was refused. The
     /// caller must go on with `flush_if_due`.
-    pub(crate) fn append_validated(
+    pub fn append_validated(
         &self,
         ValidatedAppend {
             records,
@@ -477,11 +477,11 @@ impl UnifiedLog {
     }
 
     /// True if `flush.messages` records are unflushed.
-    pub(crate) fn has_enough_to_flush(&self) -> bool {
+    pub fn has_enough_to_flush(&self) -> bool {
         self.log_end_offset() - self.recovery_point() >= self.setting(|config| config.flush_messages)
     }
 
-    pub(crate) fn flush_if_due(&self) -> Result<(), LogError> {
+    pub fn flush_if_due(&self) -> Result<(), LogError> {
         match self.has_enough_to_flush() {
             true => self.flush(),
             false => Ok(()),

@@ -6,9 +6,9 @@
 use std::sync::atomic::Ordering;
 
 use super::epochs::EpochFile;
-use crate::io::disk::OpenMode;
-use crate::log::checkpoint::{LEADER_EPOCH_CHECKPOINT, format_epochs};
-use crate::log::{LogError, UnifiedLog};
+use crate::checkpoint::{LEADER_EPOCH_CHECKPOINT, format_epochs};
+use crate::{LogError, UnifiedLog};
+use kavka_io::disk::OpenMode;
 
 /// The new epoch file keeps this name until it is synced.
 const NEW_EPOCH_FILE: &str = "leader-epoch-checkpoint.tmp";
@@ -107,7 +107,7 @@ impl UnifiedLog {
     }
 
     /// Refuses further changes, because the log is about to be deleted or replaced. Reads go on.
-    pub(crate) fn mark_closed(&self) {
+    pub fn mark_closed(&self) {
         let _locks = (self.removal.lock(), self.writer.lock());
         self.is_closed.store(true, Ordering::Release);
     }

@@ -9,40 +9,40 @@ use std::sync::atomic::Ordering;
 
 use bytes::{BufMut, Bytes};
 
-use crate::io::disk::DiskFile;
-use crate::log::checkpoint::format_epochs;
-use crate::log::dirs::partition_files::FileKind;
-use crate::log::leader_epoch_cache::{EpochEntry, LeaderEpochCache};
-use crate::log::producer_state::ProducerState;
-use crate::log::producer_state::snapshot::{decode_snapshot, encode_snapshot};
-use crate::log::segment::{LogSegment, floor_segment};
-use crate::log::{LogError, UnifiedLog};
-use crate::record::{BatchHeader, Batches, LOG_OVERHEAD, NO_TIMESTAMP, crc_is_valid};
+use crate::checkpoint::format_epochs;
+use crate::dirs::partition_files::FileKind;
+use crate::leader_epoch_cache::{EpochEntry, LeaderEpochCache};
+use crate::producer_state::ProducerState;
+use crate::producer_state::snapshot::{decode_snapshot, encode_snapshot};
+use crate::segment::{LogSegment, floor_segment};
+use crate::{LogError, UnifiedLog};
+use kavka_io::disk::DiskFile;
+use kavka_record::{BatchHeader, Batches, LOG_OVERHEAD, NO_TIMESTAMP, crc_is_valid};
 
 /// The segment is read and handed out in pieces of whole batches, of about this size.
 const PIECE_BYTES: usize = 1 << 20;
 
 /// The files that go with a segment, in Kafka's formats. Offsets in them count from the segment's first.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct SegmentIndexes {
-    pub(crate) offsets: Vec<u8>,
-    pub(crate) times: Vec<u8>,
+pub struct SegmentIndexes {
+    pub offsets: Vec<u8>,
+    pub times: Vec<u8>,
     /// The producers at the segment's end.
-    pub(crate) producer_snapshot: Vec<u8>,
+    pub producer_snapshot: Vec<u8>,
     /// A `leader-epoch-checkpoint` with all epochs up to the segment's end.
-    pub(crate) leader_epochs: Vec<u8>,
+    pub leader_epochs: Vec<u8>,
     /// It is empty if no transaction was aborted in the segment.
-    pub(crate) transactions: Vec<u8>,
+    pub transactions: Vec<u8>,
 }
 
 /// The reader of a closed segment that is being uploaded. It may begin at any batch of the segment.
-pub(crate) struct SegmentCopy {
-    pub(crate) offsets: Range<i64>,
+pub struct SegmentCopy {
+    pub offsets: Range<i64>,
     /// The epochs within `offsets`.
-    pub(crate) epochs: Vec<EpochEntry>,
-    pub(crate) largest_timestamp_ms: i64,
+    pub epochs: Vec<EpochEntry>,
+    pub largest_timestamp_ms: i64,
     /// Its offset index and time index are complete only when the last piece has been read.
-    pub(crate) indexes: SegmentIndexes,
+    pub indexes: SegmentIndexes,
     log: Arc<UnifiedLog>,
     segment: Arc<LogSegment>,
     file: Arc<dyn DiskFile>,
@@ -65,7 +65,7 @@ pub(crate) struct SegmentCopy {
 impl UnifiedLog {
     /// Begins with the batch that holds `offset`. Returns `None` unless that lies in a closed segment which
     /// ends at or below the last stable offset.
-    pub(crate) fn open_copy(self: &Arc<Self>, offset: i64) -> Result<Option<SegmentCopy>, LogError> {
+    pub fn open_copy(self: &Arc<Self>, offset: i64) -> Result<Option<SegmentCopy>, LogError> {
         self.log_dir().check_online()?;
         // This lock keeps segments from leaving the log.
         let _removal = self.removal.lock();
@@ -195,12 +195,12 @@ impl UnifiedLog {
 }
 
 impl SegmentCopy {
-    pub(crate) fn size_bytes(&self) -> u64 {
+    pub fn size_bytes(&self) -> u64 {
         self.bytes.end - self.bytes.start
     }
 
     /// Returns the next whole batches, or `None` at the end.
-    pub(crate) fn next_piece(&mut self) -> Result<Option<Bytes>, LogError> {
+    pub fn next_piece(&mut self) -> Result<Option<Bytes>, LogError> {
         if self.position == self.bytes.end {
             self.index_max_timestamp();
             return Ok(None);

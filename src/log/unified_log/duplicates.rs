@@ -6,10 +6,10 @@
 //! followers. After a crash the producer retries them all, and OUT_OF_ORDER_SEQUENCE_NUMBER for the first one
 //! would be fatal for it.
 
-use crate::log::UnifiedLog;
-use crate::log::producer_state::{BatchMetadata, ProducerStateEntry};
-use crate::log::segment::floor_segment;
-use crate::record::BatchHeader;
+use crate::UnifiedLog;
+use crate::producer_state::{BatchMetadata, ProducerStateEntry};
+use crate::segment::floor_segment;
+use kavka_record::BatchHeader;
 
 /// This bounds the time for which one request holds the writer lock.
 const HEADERS_MAX: usize = 20_000;

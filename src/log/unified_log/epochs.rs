@@ -4,10 +4,10 @@
 //! start after a crash reads the later epochs from the batches. `flush` and `close` bring it up to date.
 
 use super::WriterState;
-use crate::log::checkpoint::{LEADER_EPOCH_CHECKPOINT, format_epochs};
-use crate::log::error::unless_disk_full;
-use crate::log::leader_epoch_cache::{EpochEntry, LeaderEpochCache};
-use crate::log::{LogError, UnifiedLog};
+use crate::checkpoint::{LEADER_EPOCH_CHECKPOINT, format_epochs};
+use crate::error::unless_disk_full;
+use crate::leader_epoch_cache::{EpochEntry, LeaderEpochCache};
+use crate::{LogError, UnifiedLog};
 
 /// How the file differs from the epochs in memory.
 #[derive(Debug, Clone, Copy, Default)]
@@ -42,7 +42,7 @@ impl UnifiedLog {
     /// Like [`Self::leader_epochs`], for comparing this log with those of other replicas. A log whose records
     /// were all deleted loses its last epoch when it is loaded. The result still has that epoch, because it
     /// shows how far the log had come.
-    pub(crate) fn reached_epochs(&self) -> Vec<(i32, i64)> {
+    pub fn reached_epochs(&self) -> Vec<(i32, i64)> {
         let mut epochs = self.leader_epochs();
         if epochs.is_empty() {
             let dropped = self

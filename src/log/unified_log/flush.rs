@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::WriterState;
-use crate::log::checkpoint::{LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};
-use crate::log::dirs::partition_files::FileKind;
-use crate::log::error::unless_disk_full;
-use crate::log::segment::{LogSegment, floor_segment};
-use crate::log::{LogError, UnifiedLog};
+use crate::checkpoint::{LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};
+use crate::dirs::partition_files::FileKind;
+use crate::error::unless_disk_full;
+use crate::segment::{LogSegment, floor_segment};
+use crate::{LogError, UnifiedLog};
 
 impl UnifiedLog {
     /// Makes everything that was appended durable. Concurrent callers share one sync.

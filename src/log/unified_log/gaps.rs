@@ -5,10 +5,10 @@
 //! The mark changes before the segments do. Most logs write it once, at their first roll. A truncation leaves
 //! it alone, because it can only become wrong with the next roll.
 
-use crate::log::error::unless_disk_full;
-use crate::log::segment::{LogSegment, floor_segment};
-use crate::log::{LogError, UnifiedLog};
-use crate::protocol::internal_topics::CLUSTER_METADATA_TOPIC;
+use crate::error::unless_disk_full;
+use crate::segment::{LogSegment, floor_segment};
+use crate::{LogError, UnifiedLog};
+use kavka_protocol::internal_topics::CLUSTER_METADATA_TOPIC;
 
 fn ends_at(segment: &LogSegment, offset: i64) -> bool {
     segment.read_next_offset().is_ok_and(|end| end == offset)

@@ -5,11 +5,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::io::disk::{Disk, OpenMode};
-use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::log::log_manager_test::{TestClock, batch, config_with, open_manager};
-use crate::log::lost_data_test::{NOW, TestNode, file};
-use crate::log::{LogCleanerConfig, LogConfig};
+use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
+use crate::lost_data_test::{NOW, TestNode, file};
+use crate::{LogCleanerConfig, LogConfig};
+use kavka_io::disk::{Disk, OpenMode};
+use kavka_io::sim_disk::{SimDisk, SimOperation};
 
 /// A segment holds ten records, so a cleaning merges none.
 fn compacted() -> LogConfig {

@@ -82,14 +82,14 @@ use super::producer_state::{BatchStart, ProducerState, ProducerStateEntry};
 use super::segment::{LogSegment, Segments, floor_segment};
 use super::validator::ValidatorConfig;
 use super::{LogConfig, LogError, LogOffsetMetadata, ProducerStateSummary, Reserve, TopicPartition};
-use crate::record::{Compression, NO_PARTITION_LEADER_EPOCH, TimestampType};
+use kavka_record::{Compression, NO_PARTITION_LEADER_EPOCH, TimestampType};
 
 /// Retention, the cleaner and a truncation remove this many segments before they let other work in.
 pub(super) const SEGMENTS_A_STEP: usize = 64;
 
 /// Learns of every change of a log's four offsets, also by retention. It is called under the `writer` lock,
 /// so it must not block or call back into the log.
-pub(crate) trait OffsetListener: std::fmt::Debug + Send + Sync {
+pub trait OffsetListener: std::fmt::Debug + Send + Sync {
     fn on_offsets_changed(&self);
 }
 
@@ -309,7 +309,7 @@ impl UnifiedLog {
         &self.files
     }
 
-    pub(crate) fn log_dir(&self) -> &Arc<LogDir> {
+    pub fn log_dir(&self) -> &Arc<LogDir> {
         &self.files.log_dir
     }
 
@@ -319,7 +319,7 @@ impl UnifiedLog {
     }
 
     /// Like `parent_dir`, but cheaper: it does not clone an `Arc` that all logs of the directory share.
-    pub(crate) fn parent_path(&self) -> &Path {
+    pub fn parent_path(&self) -> &Path {
         self.files.log_dir.path()
     }
 
@@ -342,12 +342,12 @@ impl UnifiedLog {
         read(&self.settings.load().config)
     }
 
-    pub(crate) fn min_insync_replicas(&self) -> i32 {
+    pub fn min_insync_replicas(&self) -> i32 {
         self.setting(|config| config.min_insync_replicas)
     }
 
     /// True if `flush.messages` is set, so that an append may have to wait for a sync.
-    pub(crate) fn syncs_appends(&self) -> bool {
+    pub fn syncs_appends(&self) -> bool {
         self.setting(|config| config.flush_messages < i64::MAX)
     }
 
@@ -359,11 +359,11 @@ impl UnifiedLog {
 
     /// A follower's log does not let a jump of this node's clock delete anything, because it would pass the
     /// loss on to all replicas once it leads.
-    pub(crate) fn set_follower(&self, is_follower: bool) {
+    pub fn set_follower(&self, is_follower: bool) {
         self.is_follower.store(is_follower, Ordering::Release);
     }
 
-    pub(crate) fn set_offset_listener(&self, listener: Arc<dyn OffsetListener>) {
+    pub fn set_offset_listener(&self, listener: Arc<dyn OffsetListener>) {
         self.writer.lock().offset_listener = Some(listener);
     }
 
@@ -383,7 +383,7 @@ impl UnifiedLog {
     /// Returns `None` unless a write is running that appends have to wait for. The three offsets serve only
     /// as a sign of progress: a caller that keeps seeing the same ones has found a stalled disk. This never
     /// waits itself.
-    pub(crate) fn write_in_progress(&self) -> Option<[i64; 3]> {
+    pub fn write_in_progress(&self) -> Option<[i64; 3]> {
         let is_syncing_append = self.flushing.is_locked() && self.syncs_appends();
         (self.writer.is_locked() || is_syncing_append).then(|| {
             [
@@ -545,7 +545,7 @@ impl UnifiedLog {
         self.segments.load_full()
     }
 
-    pub(crate) fn active_segment(&self) -> Arc<LogSegment> {
+    pub fn active_segment(&self) -> Arc<LogSegment> {
         let segments = self.segments.load();
         Arc::clone(&segments[segments.len() - 1])
     }
@@ -589,7 +589,7 @@ impl UnifiedLog {
     }
 
     /// The first batch of each producer that is not below the high watermark.
-    pub(crate) fn first_uncommitted_batches(&self) -> Vec<BatchStart> {
+    pub fn first_uncommitted_batches(&self) -> Vec<BatchStart> {
         let high_watermark = self.high_watermark();
         // Most logs have none, and they should not wait for the writer lock.
         if high_watermark >= self.log_end_offset() {
@@ -627,7 +627,7 @@ impl UnifiedLog {
 
     /// The producer of the oldest open transaction, or `Some(None)` if none is open. The outer `None` means
     /// "unknown": a write has kept the log busy for longer than `patience`.
-    pub(crate) fn oldest_open_transaction(&self, patience: Duration) -> Option<Option<ProducerStateEntry>> {
+    pub fn oldest_open_transaction(&self, patience: Duration) -> Option<Option<ProducerStateEntry>> {
         // Most logs have none, and they should not wait for the writer lock.
         if self.first_unstable.load().is_none() {
             return Some(None);

@@ -10,14 +10,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::io::disk::{TruncationGuard, is_inaccessible};
-use crate::log::segment::batch_scanner::ScanError;
-use crate::log::segment::damage::DamagedRange;
-use crate::log::segment::transaction_index::{AbortedTxn, collect_aborted};
-use crate::log::segment::{LogSegment, floor_segment};
-use crate::log::{
-    AbortedTransaction, FetchDataInfo, FetchIsolation, LogError, LogOffsetMetadata, UnifiedLog,
-};
+use crate::segment::batch_scanner::ScanError;
+use crate::segment::damage::DamagedRange;
+use crate::segment::transaction_index::{AbortedTxn, collect_aborted};
+use crate::segment::{LogSegment, floor_segment};
+use crate::{AbortedTransaction, FetchDataInfo, FetchIsolation, LogError, LogOffsetMetadata, UnifiedLog};
+use kavka_io::disk::{TruncationGuard, is_inaccessible};
+use kavka_telemetry::error;
 
 impl UnifiedLog {
     /// Returns a range of one segment's file, from the batch that holds `start_offset` on. With
@@ -202,7 +201,7 @@ impl UnifiedLog {
                 let (bytes, offsets) = (0..segment.size(), segment.base_offset()..end_offset);
                 let is_new = self.report_damage(segment, DamagedRange { bytes, offsets });
                 if is_new {
-                    tracing::error!("cannot open {}: {error}", segment.path().display());
+                    error!("cannot open {}: {error}", segment.path().display());
                 }
                 segment.base_offset()..end_offset
             }

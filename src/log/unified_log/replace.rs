@@ -14,11 +14,11 @@
 
 use std::sync::Arc;
 
-use crate::log::cleaner::filter::LastRecord;
-use crate::log::dirs::partition_files::SWAP_SUFFIX;
-use crate::log::producer_state::ProducerStateEntry;
-use crate::log::segment::LogSegment;
-use crate::log::{LogError, UnifiedLog};
+use crate::cleaner::filter::LastRecord;
+use crate::dirs::partition_files::SWAP_SUFFIX;
+use crate::producer_state::ProducerStateEntry;
+use crate::segment::LogSegment;
+use crate::{LogError, UnifiedLog};
 
 const NO_SUFFIX: &str = "";
 

@@ -15,11 +15,12 @@ use parking_lot::MutexGuard;
 
 use super::roll::RollSnapshot;
 use super::{SEGMENTS_A_STEP, WriterState};
-use crate::config::tiering::TierPolicy;
-use crate::log::dirs::partition_files::FileKind;
-use crate::log::error::unless_disk_full;
-use crate::log::segment::LogSegment;
-use crate::log::{LogConfig, LogError, UnifiedLog};
+use crate::dirs::partition_files::FileKind;
+use crate::error::unless_disk_full;
+use crate::segment::LogSegment;
+use crate::{LogConfig, LogError, UnifiedLog};
+use kavka_config::tiering::TierPolicy;
+use kavka_telemetry::info;
 
 impl UnifiedLog {
     /// Returns true if the log start offset moved. An offset above the high watermark is out of range.
@@ -35,7 +36,7 @@ impl UnifiedLog {
             return Ok(false);
         }
         self.log_start_offset.store(offset, Ordering::Release);
-        tracing::info!("{}: the log start offset is now {offset}", self.topic_partition);
+        info!("{}: the log start offset is now {offset}", self.topic_partition);
         self.change_epochs(writer, |epochs| epochs.truncate_from_start(offset))?;
         writer.producer_state.on_log_start_offset_incremented(offset);
         self.publish_first_unstable(writer);
@@ -210,7 +211,7 @@ impl UnifiedLog {
     }
 
     /// When the newest records were written, by their timestamps or by their file, whichever is earlier.
-    pub(crate) fn last_write_ms(&self) -> Option<i64> {
+    pub fn last_write_ms(&self) -> Option<i64> {
         let segments = self.segments();
         let last = segments.iter().rfind(|segment| segment.size() > 0)?;
         Some(last.largest_timestamp().ok()?.min(last.modified_ms().ok()?))
@@ -218,7 +219,7 @@ impl UnifiedLog {
 
     /// Deletes a segment that has left the list.
     pub(super) fn delete_segment(&self, segment: &Arc<LogSegment>) -> Result<(), LogError> {
-        tracing::info!("deleting {} ({} bytes)", segment.path().display(), segment.size());
+        info!("deleting {} ({} bytes)", segment.path().display(), segment.size());
         self.files.delete_segment(segment, &self.config())
     }
 

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use super::WriterState;
-use crate::log::segment::LogSegment;
-use crate::log::{LogError, UnifiedLog};
+use crate::segment::LogSegment;
+use crate::{LogError, UnifiedLog};
+use kavka_telemetry::debug;
 
 /// Says whether a roll fails if a full disk refuses its producer snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +56,7 @@ impl UnifiedLog {
         segments.push(Arc::clone(&segment));
         self.segments.store(Arc::new(segments));
         self.publish_log_end(log_end_offset, &segment);
-        tracing::debug!("{}: rolled at offset {base_offset}", self.topic_partition);
+        debug!("{}: rolled at offset {base_offset}", self.topic_partition);
         // The high watermark keeps its offset, but its position moves to the new segment.
         if self.high_watermark() >= log_end_offset {
             self.set_high_watermark(writer, self.log_end_offset_metadata());

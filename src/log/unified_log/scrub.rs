@@ -10,11 +10,12 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::io::disk::is_inaccessible;
-use crate::log::cleaner::throttle::Pace;
-use crate::log::segment::damage::{DamagedRange, Scanned};
-use crate::log::segment::{LogSegment, Segments, floor_segment};
-use crate::log::{LogError, UnifiedLog};
+use crate::cleaner::throttle::Pace;
+use crate::segment::damage::{DamagedRange, Scanned};
+use crate::segment::{LogSegment, Segments, floor_segment};
+use crate::{LogError, UnifiedLog};
+use kavka_io::disk::is_inaccessible;
+use kavka_telemetry::warn;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ScrubStats {
@@ -81,7 +82,7 @@ impl UnifiedLog {
                     // `read_error` reports the whole segment as damaged. Nobody needs the error it returns.
                     let _ = self.read_error(segment, error.into());
                 }
-                Err(error) => tracing::warn!("the scrub cannot read {}: {error}", segment.path().display()),
+                Err(error) => warn!("the scrub cannot read {}: {error}", segment.path().display()),
             }
             segment.scrubbed_ms.store(now_ms, Ordering::Relaxed);
             for range in damage {
@@ -93,7 +94,7 @@ impl UnifiedLog {
     }
 
     /// Checks the batches that a read of `max_bytes` from `offset` on covers, in the active segment too.
-    pub(crate) fn look_for_damage(&self, offset: i64, max_bytes: usize) -> Result<(), LogError> {
+    pub fn look_for_damage(&self, offset: i64, max_bytes: usize) -> Result<(), LogError> {
         let mut is_active_damaged = false;
         let checked = self.report_damage_from(offset, max_bytes, &mut is_active_damaged);
         // A damaged active segment is rolled, because after a restart only the scrub finds the damage again,
@@ -178,7 +179,7 @@ impl UnifiedLog {
     }
 
     fn rebuild_indexes(&self, segment: &LogSegment, end_offset: i64, is_active: bool) -> io::Result<()> {
-        tracing::warn!(
+        warn!(
             "rebuilding the missing or damaged indexes of {}",
             segment.path().display()
         );

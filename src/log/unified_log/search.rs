@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use parking_lot::RwLockReadGuard;
 
-use crate::log::segment::LogSegment;
-use crate::log::{LogError, TimestampAndOffset, UnifiedLog};
-use crate::record::effort::{Allowance, EffortMeter};
-use crate::record::reader::RecordReader;
-use crate::record::{BatchHeader, NO_TIMESTAMP, RecordError};
+use crate::segment::LogSegment;
+use crate::{LogError, TimestampAndOffset, UnifiedLog};
+use kavka_record::effort::{Allowance, EffortMeter};
+use kavka_record::reader::RecordReader;
+use kavka_record::{BatchHeader, NO_TIMESTAMP, RecordError};
 
 type Found = Option<TimestampAndOffset>;
 
@@ -29,11 +29,7 @@ impl UnifiedLog {
 
     /// Finds the first record at or after `timestamp`, or with `None` the first with the largest timestamp.
     /// `allowance` limits the work of inflating batches.
-    pub(crate) fn search_by_time(
-        &self,
-        timestamp: Option<i64>,
-        allowance: &Allowance,
-    ) -> Result<Found, LogError> {
+    pub fn search_by_time(&self, timestamp: Option<i64>, allowance: &Allowance) -> Result<Found, LogError> {
         loop {
             self.log_dir().check_online()?;
             // This lock keeps truncations out, but is released while a batch is searched. The count of
@@ -99,7 +95,7 @@ impl UnifiedLog {
 }
 
 /// Finds the first record at or above `min_offset` whose timestamp is at least `timestamp`.
-pub(crate) fn search_batch(
+pub fn search_batch(
     header: &BatchHeader,
     batch: &[u8],
     timestamp: i64,

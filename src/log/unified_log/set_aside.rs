@@ -10,18 +10,18 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::io::disk::OpenMode;
-use crate::log::checkpoint::{PARTITION_METADATA, format_partition_metadata};
-use crate::log::dirs::partition_files::{FileKind, file_name};
-use crate::log::segment::{LogSegment, floor_segment};
-use crate::log::{Folder, LogError, UnifiedLog};
+use crate::checkpoint::{PARTITION_METADATA, format_partition_metadata};
+use crate::dirs::partition_files::{FileKind, file_name};
+use crate::segment::{LogSegment, floor_segment};
+use crate::{Folder, LogError, UnifiedLog};
+use kavka_io::disk::OpenMode;
 
 const COPY_BYTES: u64 = 1024 * 1024;
 
 impl UnifiedLog {
     /// Like `truncate_to`, and returns the folder with the removed records. Nobody may append meanwhile. On a
     /// full disk the log stays as it is.
-    pub(crate) fn truncate_and_set_aside(&self, offset: i64) -> Result<PathBuf, LogError> {
+    pub fn truncate_and_set_aside(&self, offset: i64) -> Result<PathBuf, LogError> {
         // A concurrent flush would miss the file of a segment that has moved, and blame the disk.
         let _locks = (self.flushing.lock(), self.removal.lock());
         self.log_dir().check_space(&*self.files.context.clock)?;

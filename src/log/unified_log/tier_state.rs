@@ -10,12 +10,12 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use super::tiered::LogOutline;
-use crate::log::dirs::partition_files::PartitionFiles;
-use crate::log::error::unless_disk_full;
-use crate::log::{LogError, TopicPartition, UnifiedLog};
-use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use crate::dirs::partition_files::PartitionFiles;
+use crate::error::unless_disk_full;
+use crate::{LogError, TopicPartition, UnifiedLog};
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 
-pub(crate) const TIER_MARK: &str = ".kavka_tiered";
+pub const TIER_MARK: &str = ".kavka_tiered";
 const NOT_TIERED: u64 = 0;
 /// No catalog is ever read up to this moment, so nothing is decided about a log that has it.
 const MOMENT_PENDING: u64 = u64::MAX;
@@ -58,7 +58,7 @@ impl PartitionFiles {
 }
 
 impl UnifiedLog {
-    pub(crate) fn has_tier_mark(&self) -> bool {
+    pub fn has_tier_mark(&self) -> bool {
         self.tiers.has_mark.load(Ordering::Acquire)
     }
 
@@ -79,7 +79,7 @@ impl UnifiedLog {
 
     /// The moment from which the log is tiered. While this is `None`, no local segment is deleted on the
     /// grounds that remote storage has a copy.
-    pub(crate) fn tiered_since(&self) -> Option<u64> {
+    pub fn tiered_since(&self) -> Option<u64> {
         Some(self.tiers.since.load(Ordering::SeqCst)).filter(|since| *since != NOT_TIERED)
     }
 
@@ -89,7 +89,7 @@ impl UnifiedLog {
     /// may delete remote segments, and has noted that in the catalog before it asked. To see that note, the
     /// replica needs a moment that is later than its answer. So the log first counts as tiered, which ends
     /// such answers, and only then is the moment drawn.
-    pub(crate) fn begin_tiering(&self, now: impl FnOnce() -> u64) {
+    pub fn begin_tiering(&self, now: impl FnOnce() -> u64) {
         if self.tiered_since().is_none() {
             self.tiers.since.store(MOMENT_PENDING, Ordering::SeqCst);
             self.tiers.since.store(now(), Ordering::SeqCst);
@@ -98,7 +98,7 @@ impl UnifiedLog {
 
     /// Stops local retention from relying on remote storage, after waiting for any removal of segments that
     /// is under way. The mark stays for as long as the log begins in remote storage.
-    pub(crate) fn end_tiering(&self) -> Result<(), LogError> {
+    pub fn end_tiering(&self) -> Result<(), LogError> {
         let _removal = self.removal.lock();
         self.check_open_and_online()?;
         self.tiers.end.store(0, Ordering::Release);
@@ -117,13 +117,13 @@ impl UnifiedLog {
         self.lock_open().map(drop)
     }
 
-    pub(crate) fn tiered_end(&self) -> i64 {
+    pub fn tiered_end(&self) -> i64 {
         self.tiers.end.load(Ordering::Acquire)
     }
 
     /// Lets local retention delete the segments below `offset`, which remote storage holds too. It does
     /// nothing if the log was truncated or has left tiered storage since `outline` was taken.
-    pub(crate) fn set_tiered_end(&self, offset: i64, outline: &LogOutline) -> Result<(), LogError> {
+    pub fn set_tiered_end(&self, offset: i64, outline: &LogOutline) -> Result<(), LogError> {
         let _removal = self.removal.lock();
         self.check_open_and_online()?;
         let is_current =
@@ -141,7 +141,7 @@ impl UnifiedLog {
 
     /// Notes where the leader has said that its local segments begin. It does nothing unless the log has been
     /// tiered without a break since `outline` was taken, which was before the leader was asked.
-    pub(crate) fn set_leader_local_start(&self, offset: i64, outline: &LogOutline) {
+    pub fn set_leader_local_start(&self, offset: i64, outline: &LogOutline) {
         let _removal = self.removal.lock();
         if outline.tiered_since.is_some() && self.tiered_since() == outline.tiered_since {
             self.tiers.leader_local_start.store(offset, Ordering::Release);
@@ -149,30 +149,30 @@ impl UnifiedLog {
     }
 
     /// True if another replica has records on its disk that neither this one nor remote storage has.
-    pub(crate) fn lacks_records(&self) -> bool {
+    pub fn lacks_records(&self) -> bool {
         self.tiers.lacks_records.load(Ordering::Acquire)
     }
 
     /// Returns true if the value has changed.
-    pub(crate) fn set_lacks_records(&self, lacks: bool) -> bool {
+    pub fn set_lacks_records(&self, lacks: bool) -> bool {
         self.tiers.lacks_records.swap(lacks, Ordering::AcqRel) != lacks
     }
 
     /// An offset that the catalog promises, but the store has lost.
-    pub(crate) fn unreadable_offset(&self) -> Option<i64> {
+    pub fn unreadable_offset(&self) -> Option<i64> {
         Some(self.tiers.unreadable_offset.load(Ordering::Acquire)).filter(|offset| *offset >= 0)
     }
 
-    pub(crate) fn set_unreadable_offset(&self, offset: i64) {
+    pub fn set_unreadable_offset(&self, offset: i64) {
         self.tiers.unreadable_offset.store(offset, Ordering::Release);
     }
 
     /// The records from this offset on may describe remote segments, so they stay whatever the configs say.
-    pub(crate) fn needed_from(&self) -> i64 {
+    pub fn needed_from(&self) -> i64 {
         self.tiers.needed_from.load(Ordering::Acquire)
     }
 
-    pub(crate) fn set_needed_from(&self, offset: i64) {
+    pub fn set_needed_from(&self, offset: i64) {
         self.tiers.needed_from.store(offset, Ordering::Release);
     }
 }

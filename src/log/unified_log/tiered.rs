@@ -15,50 +15,50 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::config::tiering::TierPolicy;
-use crate::log::dirs::partition_files::FileKind;
-use crate::log::leader_epoch_cache::{EpochEntry, LeaderEpochCache};
-use crate::log::segment::LogSegment;
-use crate::log::segment::transaction_index::collect_aborted;
-use crate::log::{AbortedTxn, LogError, UnifiedLog};
+use crate::dirs::partition_files::FileKind;
+use crate::leader_epoch_cache::{EpochEntry, LeaderEpochCache};
+use crate::segment::LogSegment;
+use crate::segment::transaction_index::collect_aborted;
+use crate::{AbortedTxn, LogError, UnifiedLog};
+use kavka_config::tiering::TierPolicy;
 
 /// All that an empty log needs in order to go on where remote storage ends.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct LocalBeginning {
-    pub(crate) log_start_offset: i64,
+pub struct LocalBeginning {
+    pub log_start_offset: i64,
     /// The offset of the next record.
-    pub(crate) offset: i64,
-    pub(crate) epochs: Vec<EpochEntry>,
-    pub(crate) producer_snapshot: Vec<u8>,
+    pub offset: i64,
+    pub epochs: Vec<EpochEntry>,
+    pub producer_snapshot: Vec<u8>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct LocalSegment {
-    pub(crate) offsets: Range<i64>,
-    pub(crate) size_bytes: u64,
-    pub(crate) largest_timestamp_ms: i64,
+pub struct LocalSegment {
+    pub offsets: Range<i64>,
+    pub size_bytes: u64,
+    pub largest_timestamp_ms: i64,
 }
 
 /// A log at one moment.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct LogOutline {
-    pub(crate) log_start_offset: i64,
-    pub(crate) last_stable_offset: i64,
-    pub(crate) high_watermark: i64,
-    pub(crate) epochs: Vec<EpochEntry>,
+pub struct LogOutline {
+    pub log_start_offset: i64,
+    pub last_stable_offset: i64,
+    pub high_watermark: i64,
+    pub epochs: Vec<EpochEntry>,
     /// The last is the active one.
-    pub(crate) segments: Vec<LocalSegment>,
+    pub segments: Vec<LocalSegment>,
     /// How often the log has been truncated. Another count later shows that the outline is outdated.
-    pub(crate) truncations: u64,
+    pub truncations: u64,
     /// The moment from which the log counts as tiered. It is no time, but a number that `replica/tiering/`
     /// counts up. With `None`, no local segment is deleted on the grounds that remote storage has a copy.
-    pub(crate) tiered_since: Option<u64>,
+    pub tiered_since: Option<u64>,
     /// Where the leader's local segments begin, or 0 if the leader was not asked.
-    pub(crate) leader_local_start: i64,
+    pub leader_local_start: i64,
 }
 
 impl LogOutline {
-    pub(crate) fn local_log_start_offset(&self) -> i64 {
+    pub fn local_log_start_offset(&self) -> i64 {
         let first = self.segments.first().map_or(0, |segment| segment.offsets.start);
         first.max(self.log_start_offset)
     }
@@ -66,25 +66,25 @@ impl LogOutline {
 
 impl UnifiedLog {
     /// Returns `None` unless tiering is switched on for the topic.
-    pub(crate) fn tier_policy(&self) -> Option<TierPolicy> {
+    pub fn tier_policy(&self) -> Option<TierPolicy> {
         self.files.context.tier_policy(&self.topic_partition.topic)
     }
 
     /// The first offset that can be read from disk.
-    pub(crate) fn local_log_start_offset(&self) -> i64 {
+    pub fn local_log_start_offset(&self) -> i64 {
         self.segments.load()[0].base_offset().max(self.log_start_offset())
     }
 
-    pub(crate) fn has_remote_part(&self) -> bool {
+    pub fn has_remote_part(&self) -> bool {
         // This never holds for a log that is not tiered, because its start rises before its segments go.
         self.segments.load()[0].base_offset() > self.log_start_offset()
     }
 
-    pub(crate) fn epoch_entries(&self) -> Vec<EpochEntry> {
+    pub fn epoch_entries(&self) -> Vec<EpochEntry> {
         self.epochs.read().entries().to_vec()
     }
 
-    pub(crate) fn outline(&self) -> Result<LogOutline, LogError> {
+    pub fn outline(&self) -> Result<LogOutline, LogError> {
         self.log_dir().check_online()?;
         let _reading = self.reading.read();
         // The segments are taken after the offsets, so that they reach at least as far.
@@ -116,11 +116,7 @@ impl UnifiedLog {
 
     /// Adds the epochs of remote records, which the epoch file has lost. It does nothing if the log has
     /// changed since `outline`.
-    pub(crate) fn prepend_epochs(
-        &self,
-        earlier: &[EpochEntry],
-        outline: &LogOutline,
-    ) -> Result<(), LogError> {
+    pub fn prepend_epochs(&self, earlier: &[EpochEntry], outline: &LogOutline) -> Result<(), LogError> {
         let mut writer = self.lock_open()?;
         if self.truncations() != outline.truncations || self.epoch_entries().first() != outline.epochs.first()
         {
@@ -136,7 +132,7 @@ impl UnifiedLog {
 
     /// The aborted transactions that overlap `offsets` and whose markers are on disk, and the offset from
     /// which those markers were looked for.
-    pub(crate) fn locally_aborted(&self, offsets: Range<i64>) -> Result<(i64, Vec<AbortedTxn>), LogError> {
+    pub fn locally_aborted(&self, offsets: Range<i64>) -> Result<(i64, Vec<AbortedTxn>), LogError> {
         let _reading = self.reading.read();
         let segments = self.segments();
         let aborted = collect_aborted(&segments, offsets).map_err(Into::into);
@@ -144,7 +140,7 @@ impl UnifiedLog {
     }
 
     /// Empties this log, which then goes on where the segments of `other` begin.
-    pub(crate) fn restart_like(&self, other: &UnifiedLog) -> Result<(), LogError> {
+    pub fn restart_like(&self, other: &UnifiedLog) -> Result<(), LogError> {
         // Retention raises the log start before it removes a segment. The first segment is therefore read
         // first: the other way round, a log that is not tiered could seem to have remote records.
         let (first_base, start) = (other.segments()[0].base_offset(), other.log_start_offset());

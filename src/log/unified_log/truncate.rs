@@ -18,13 +18,14 @@ use parking_lot::{MutexGuard, RwLockWriteGuard};
 
 use super::tiered::LocalBeginning;
 use super::{SEGMENTS_A_STEP, WriterState};
-use crate::io::disk::is_no_space;
-use crate::log::dirs::partition_files::{DELETED_SUFFIX, FileKind};
-use crate::log::error::unless_disk_full;
-use crate::log::leader_epoch_cache::LeaderEpochCache;
-use crate::log::producer_state::snapshot::decode_snapshot;
-use crate::log::segment::{LogSegment, floor_segment};
-use crate::log::{LogError, LogOffsetMetadata, UnifiedLog};
+use crate::dirs::partition_files::{DELETED_SUFFIX, FileKind};
+use crate::error::unless_disk_full;
+use crate::leader_epoch_cache::LeaderEpochCache;
+use crate::producer_state::snapshot::decode_snapshot;
+use crate::segment::{LogSegment, floor_segment};
+use crate::{LogError, LogOffsetMetadata, UnifiedLog};
+use kavka_io::disk::is_no_space;
+use kavka_telemetry::info;
 
 const NO_SUFFIX: &str = "";
 
@@ -72,7 +73,7 @@ impl UnifiedLog {
             .find_cut(offset)
             .map_err(|error| self.read_error(new_active, error))?;
 
-        tracing::info!("{}: truncating to offset {offset}", self.topic_partition);
+        info!("{}: truncating to offset {offset}", self.topic_partition);
         if aside.is_none() {
             self.rename_early_if_many(&mut reading, &mut writer, &segments[index + 1..], offset)?;
         }
@@ -108,7 +109,7 @@ impl UnifiedLog {
     ///
     /// The epochs and the producers are durable before the new segment exists. A crash therefore leaves
     /// either a shorter old log or the whole new beginning, and never a leader that cannot find its history.
-    pub(crate) fn begin_anew(&self, beginning: &LocalBeginning) -> Result<(), LogError> {
+    pub fn begin_anew(&self, beginning: &LocalBeginning) -> Result<(), LogError> {
         let LocalBeginning {
             log_start_offset,
             offset,
@@ -123,7 +124,7 @@ impl UnifiedLog {
         }
         self.store_beginning(beginning)?;
 
-        tracing::info!(
+        info!(
             "{}: emptying the log to go on at {offset}, after remote storage",
             self.topic_partition
         );
@@ -218,7 +219,7 @@ impl UnifiedLog {
         if offset < 0 {
             return Err(self.out_of_range(offset));
         }
-        tracing::info!("{}: emptying the log to start at {offset}", self.topic_partition);
+        info!("{}: emptying the log to start at {offset}", self.topic_partition);
         self.begin_truncation(writer, offset, self.log_start_offset().min(log_start_offset))?;
         self.delete_newest_first(writer, &self.segments(), aside)?;
         // The old segments are gone, so the log cannot go on even if the disk is only full.

@@ -12,13 +12,13 @@
 use uuid::Uuid;
 
 use super::incarnation;
-use crate::metadata::MetadataImage;
-use crate::metadata::cluster::sorted_directories;
-use crate::protocol::messages::broker_registration_request::{Feature, Listener};
-use crate::protocol::messages::{
+use crate::MetadataImage;
+use crate::cluster::sorted_directories;
+use kavka_protocol::messages::broker_registration_request::{Feature, Listener};
+use kavka_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerId, BrokerRegistrationRequest,
 };
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 /// The numbers are those of Kafka's `BrokerState` metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -13,14 +13,15 @@ use uuid::Uuid;
 
 use super::broker_lifecycle::{Action, BrokerLifecycle, BrokerLifecycleConfig, BrokerState};
 use super::log_report_board::LogReportBoard;
-use crate::client::warn_if_denied;
-use crate::io::clock::Clock;
-use crate::metadata::{MetadataDelta, MetadataImage, MetadataPublisher};
-use crate::protocol::messages::{
+use crate::{MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_client::warn_if_denied;
+use kavka_io::clock::Clock;
+use kavka_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
-use crate::protocol::private_tags::LOG_REPORTS_TAG;
-use crate::protocol::{ApiError, ApiKey, ErrorCode};
+use kavka_protocol::private_tags::LOG_REPORTS_TAG;
+use kavka_protocol::{ApiError, ApiKey, ErrorCode};
+use kavka_telemetry::{debug, warn};
 
 const ORDERS_MAX: usize = 64;
 /// The registration and the controlled shutdown have deadlines, which are checked while a request is in
@@ -153,7 +154,7 @@ impl BrokerLifecycleManager {
 
     /// Registers again without the claim of a clean shutdown, because records have turned out to be missing.
     /// The broker must still be fenced. It then waits like [`Self::caught_up`].
-    pub(crate) async fn register_as_unclean(&self) -> bool {
+    pub async fn register_as_unclean(&self) -> bool {
         let (mut status, old_epoch) = (self.status(), self.broker_epoch());
         let _ = self.orders.send(Order::RegisterAsUnclean).await;
         let is_registered = status
@@ -165,7 +166,7 @@ impl BrokerLifecycleManager {
 
     /// From now on, heartbeats carry the reports of this board. Each describes the log of a partition without
     /// a leader, so that the controller can choose one.
-    pub(crate) async fn report_logs(&self, board: Arc<LogReportBoard>) {
+    pub async fn report_logs(&self, board: Arc<LogReportBoard>) {
         let _ = self.orders.send(Order::ReportLogs(board)).await;
     }
 
@@ -178,7 +179,7 @@ impl BrokerLifecycleManager {
     }
 
     /// Sets the directories that heartbeats name as cordoned. It never waits.
-    pub(crate) fn set_cordoned_log_dirs(&self, directories: Vec<Uuid>) {
+    pub fn set_cordoned_log_dirs(&self, directories: Vec<Uuid>) {
         let before = std::mem::replace(&mut *self.cordoned_log_dirs.lock(), directories.clone());
         if before != directories {
             // If the queue is full, another order wakes the task.
@@ -194,7 +195,7 @@ impl BrokerLifecycleManager {
     }
 
     /// False if the controlled shutdown has ended without the controller's consent.
-    pub(crate) fn is_shutdown_granted(&self) -> bool {
+    pub fn is_shutdown_granted(&self) -> bool {
         self.is_shutdown_granted.load(Ordering::Acquire)
     }
 
@@ -332,7 +333,7 @@ impl Task {
         self.status.send_if_modified(|current| {
             let changed = *current != status;
             if changed {
-                tracing::debug!(state = ?status.state, epoch = status.broker_epoch, "broker life cycle");
+                debug!(state = ?status.state, epoch = status.broker_epoch, "broker life cycle");
             }
             *current = status;
             changed
@@ -350,13 +351,13 @@ impl Task {
                         }
                         _ => "",
                     };
-                    tracing::warn!("the broker could not register and tries again: {error}{hint}");
+                    warn!("the broker could not register and tries again: {error}{hint}");
                 }
                 self.lifecycle.on_registration_answer(now_ms, answer);
             }
             ControllerResponse::Heartbeat(answer) => {
                 if let Err(error) = &answer {
-                    tracing::warn!("a heartbeat to the active controller failed: {error}");
+                    warn!("a heartbeat to the active controller failed: {error}");
                 }
                 self.lifecycle.on_heartbeat_answer(now_ms, answer);
             }

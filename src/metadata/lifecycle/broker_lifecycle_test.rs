@@ -1,8 +1,8 @@
 use uuid::Uuid;
 
 use super::{Action, BrokerLifecycle, BrokerLifecycleConfig, BrokerState};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
 fn config() -> BrokerLifecycleConfig {
     BrokerLifecycleConfig {

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::broker_lifecycle_manager::{ChannelFuture, LifecycleChannel};
-use crate::client::ControllerChannel;
-use crate::protocol::ApiError;
-use crate::protocol::messages::{
+use kavka_client::ControllerChannel;
+use kavka_protocol::ApiError;
+use kavka_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
 

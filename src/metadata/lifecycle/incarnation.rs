@@ -12,7 +12,7 @@ const SIGNATURE: [u8; 6] = *b"kavka\x01";
 
 /// Returns the id for a process that compares logs. The signature takes 48 of the bits of `random`, and
 /// `successor` takes one.
-pub(crate) fn signed(random: Uuid) -> Uuid {
+pub fn signed(random: Uuid) -> Uuid {
     let mut bytes = random.into_bytes();
     bytes[..SIGNATURE.len()].copy_from_slice(&SIGNATURE);
     // The lowest bit stays clear, so that `successor` can set it.
@@ -20,17 +20,17 @@ pub(crate) fn signed(random: Uuid) -> Uuid {
 }
 
 /// False for Apache Kafka, and for the versions of kavka that do not compare logs.
-pub(crate) fn is_signed(incarnation: Uuid) -> bool {
+pub fn is_signed(incarnation: Uuid) -> bool {
     incarnation.as_bytes().starts_with(&SIGNATURE)
 }
 
 /// The id with which a process registers again when it has found that records are missing. The new
 /// registration claims no clean shutdown.
-pub(crate) fn successor(incarnation: Uuid) -> Uuid {
+pub fn successor(incarnation: Uuid) -> Uuid {
     Uuid::from_u128(incarnation.as_u128() | 1)
 }
 
 /// True if the process that began with the id `first` may have registered with `other`.
-pub(crate) fn is_same_process(first: Uuid, other: Uuid) -> bool {
+pub fn is_same_process(first: Uuid, other: Uuid) -> bool {
     first == other || (is_signed(first) && successor(first) == other)
 }

@@ -9,13 +9,13 @@ use uuid::Uuid;
 
 /// A report names only this many of a log's last leader epochs. That is enough, because the controller looks
 /// only at the epochs since the end of the last leader's log.
-pub(crate) const REPORTED_EPOCHS_MAX: usize = 100;
+pub const REPORTED_EPOCHS_MAX: usize = 100;
 /// A log with damaged or missing batches reports this as its start offset, and so loses against a log that is
 /// otherwise as good. A field of its own would break the controllers of an earlier release.
-pub(crate) const START_OF_A_DAMAGED_LOG: i64 = -1;
+pub const START_OF_A_DAMAGED_LOG: i64 = -1;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct LogReport {
+pub struct LogReport {
     pub topic_id: Uuid,
     pub partition: i32,
     /// The epoch in which the partition has no leader. Nothing is appended or truncated in that epoch.
@@ -36,7 +36,7 @@ pub(crate) struct LogReport {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("its reports of logs end in the middle of one")]
-pub(crate) struct TruncatedReport;
+pub struct TruncatedReport;
 
 impl From<bytes::TryGetError> for TruncatedReport {
     fn from(_: bytes::TryGetError) -> Self {

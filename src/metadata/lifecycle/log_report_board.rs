@@ -30,12 +30,12 @@ struct Rounds {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct LogReportBoard {
+pub struct LogReportBoard {
     rounds: Mutex<Rounds>,
     added: Notify,
 }
 
-pub(crate) struct ReportPage {
+pub struct ReportPage {
     /// The encoded reports, for a tagged field of the heartbeat.
     pub field: Bytes,
     /// The next heartbeat should follow at once.

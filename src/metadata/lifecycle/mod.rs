@@ -13,6 +13,6 @@
 pub mod broker_lifecycle;
 pub mod broker_lifecycle_manager;
 pub mod heartbeat_channel;
-pub(crate) mod incarnation;
-pub(crate) mod log_report;
-pub(crate) mod log_report_board;
+pub mod incarnation;
+pub mod log_report;
+pub mod log_report_board;

@@ -12,16 +12,16 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::api::reply::ResponseHead;
-use crate::api::router::{self, RequestHead};
-use crate::api::{RequestError, ResponseFrame};
-use crate::protocol::messages::{
+use kavka_api::reply::ResponseHead;
+use kavka_api::router::{self, RequestHead};
+use kavka_api::{RequestError, ResponseFrame};
+use kavka_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
-use crate::protocol::{ApiKey, Decodable, Encodable, ErrorCode, StrBytes};
-use crate::security::Principal;
-use crate::security::sasl::mechanism::{SaslError, ServerExchange, ServerStep};
-use crate::security::sasl::{EnabledMechanism, SaslServer};
+use kavka_protocol::{ApiKey, Decodable, Encodable, ErrorCode, StrBytes};
+use kavka_security::Principal;
+use kavka_security::sasl::mechanism::{SaslError, ServerExchange, ServerStep};
+use kavka_security::sasl::{EnabledMechanism, SaslServer};
 
 /// The longest real login, GSSAPI after two ApiVersions requests, takes six frames.
 const FRAMES_MAX: usize = 16;

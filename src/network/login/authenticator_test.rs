@@ -1,9 +1,9 @@
 //! `compat-tests/security/logins.py` compares the responses with those of Apache Kafka.
 
 use super::*;
-use crate::client::encode_request;
-use crate::protocol::messages::ApiVersionsRequest;
-use crate::security::sasl::mechanism::ServerMechanism;
+use kavka_client::encode_request;
+use kavka_protocol::messages::ApiVersionsRequest;
+use kavka_security::sasl::mechanism::ServerMechanism;
 
 const NOW_MS: i64 = 1000;
 

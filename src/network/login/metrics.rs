@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::ListenerLogin;
-use crate::metrics::Page;
-use crate::security::tls::NodeTls;
+use kavka_metrics::Page;
+use kavka_security::tls::NodeTls;
 
 #[derive(Clone, Copy)]
 pub(super) enum LoginEvent {

@@ -22,10 +22,10 @@ pub use self::metrics::collect_metrics;
 use self::metrics::{LoginCounters, LoginEvent};
 use super::connection::{ConnectionEnd, ServedConnection};
 use super::sendfile::write_frame;
-use crate::api::{ApiError, ResponseFrame};
-use crate::io::clock::Clock;
-use crate::protocol::{ApiKey, ErrorCode};
-use crate::security::sasl::SaslServer;
+use kavka_api::{ApiError, ResponseFrame};
+use kavka_io::clock::Clock;
+use kavka_protocol::{ApiKey, ErrorCode};
+use kavka_security::sasl::SaslServer;
 
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);
 /// The least time between two re-authentications. As in Kafka, a SaslHandshake that comes sooner is handled

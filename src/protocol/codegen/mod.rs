@@ -1,4 +1,4 @@
-//! The generator with which `build.rs` turns schemas into Rust. It is not part of the library.
+//! The generator with which `build.rs` turns schemas into Rust. The library has only its parser.
 
 pub mod schema;
 pub mod tables;

@@ -240,13 +240,13 @@ pub fn message_tests(rpcs: &[MessageSchema], records: &[MessageSchema]) -> Strin
         let Versions { min, max } = message.versions;
         line!(
             out,
-            "(\"{0}\", ({min}, {max}), crate::protocol::messages::{0}::VERSIONS),",
+            "(\"{0}\", ({min}, {max}), crate::messages::{0}::VERSIONS),",
             message.name
         );
     }
     line!(out, "] }}\nfn round_trips() -> Vec<(Layout, RoundTrip)> {{ vec![");
     for message in rpcs.iter().filter(|message| message.kind != "header") {
-        let ty = format!("crate::protocol::messages::{}", message.name);
+        let ty = format!("crate::messages::{}", message.name);
         // The tests are in another module than the statics, so `fields: &FETCH_REQUEST` becomes
         // `fields: &layout::FETCH_REQUEST`.
         let layout = layout_value(message).replace("fields: &", "fields: &layout::");
@@ -255,7 +255,7 @@ pub fn message_tests(rpcs: &[MessageSchema], records: &[MessageSchema]) -> Strin
     // No type is generated for QuorumStateData.
     for message in records.iter().filter(|message| message.name != "QuorumStateData") {
         let family = family_of(message);
-        let ty = format!("crate::protocol::records::{family}::{}", snake(&message.name));
+        let ty = format!("crate::records::{family}::{}", snake(&message.name));
         let layout = layout_value(message).replace("fields: &", "fields: &layout::records::");
         line!(out, "({layout}, round_trip::<{ty}::{}>),", message.name);
     }

@@ -10,7 +10,7 @@ use super::schema::{MessageSchema, SchemaField, Struct, Type, Versions};
 use super::{GENERATED_RPCS, snake};
 use std::fmt::Write as _;
 
-const PRELUDE: &str = "#[allow(unused_imports)] use crate::protocol::prelude::*;\n";
+const PRELUDE: &str = "#[allow(unused_imports)] use crate::prelude::*;\n";
 /// The first flexible version of a message that has none.
 const NEVER_FLEXIBLE: i16 = i16::MAX;
 

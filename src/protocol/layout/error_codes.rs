@@ -4,13 +4,13 @@
 //! returns `None` if the response is cut off or malformed, and that ends the walk.
 
 use super::{Field, Kind, within};
-use crate::protocol::ApiKey;
+use crate::ApiKey;
 
 /// A part of a response: its bytes, and its length. Records that stay in a file have a length but no bytes.
 type Part<'a> = (&'a [u8], usize);
 
 /// Calls `found` with each error code of a response, NONE too. `parts` begins with the size prefix.
-pub(crate) fn visit_error_codes<'a>(
+pub fn visit_error_codes<'a>(
     key: ApiKey,
     version: i16,
     parts: impl Iterator<Item = Part<'a>>,
@@ -158,8 +158,8 @@ mod error_codes_test {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::protocol::Encodable;
-    use crate::protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
+    use crate::Encodable;
+    use crate::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
 
     fn codes(key: ApiKey, version: i16, parts: &[Part<'_>]) -> Vec<i16> {
         let mut codes = Vec::new();

@@ -5,7 +5,7 @@
 use std::fmt::Write;
 
 use super::{Field, Kind, LayoutWalk, LengthWidth, request, within};
-use crate::protocol::java_text;
+use crate::java_text;
 
 /// The text of a larger request is cut after about this many bytes.
 const TEXT_BYTES_MAX: usize = 8 * 1024;
@@ -13,7 +13,7 @@ const STRING_BYTES_MAX: usize = 512;
 
 /// Walks along the body by the request's layout, which lists its fields with their types and versions. Tagged
 /// fields are left out. The text ends with `...` if it is cut, or if the body is malformed.
-pub(crate) fn request_text(api_key: i16, version: i16, body: &[u8]) -> String {
+pub fn request_text(api_key: i16, version: i16, body: &[u8]) -> String {
     let mut text = String::new();
     let shown = request(api_key).and_then(|layout| {
         layout

@@ -1,7 +1,7 @@
 use super::*;
-use crate::protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use crate::protocol::messages::{AlterConfigsRequest, RenewDelegationTokenRequest};
-use crate::protocol::{ApiKey, Encodable};
+use crate::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use crate::messages::{AlterConfigsRequest, RenewDelegationTokenRequest};
+use crate::{ApiKey, Encodable};
 
 fn text_of(key: ApiKey, version: i16, request: &impl Encodable) -> String {
     let mut body = bytes::BytesMut::new();

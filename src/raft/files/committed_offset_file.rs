@@ -10,13 +10,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::io::disk::{Disk, DiskFile, OpenMode, is_no_space};
-use crate::raft::RaftError;
+use crate::RaftError;
+use kavka_io::disk::{Disk, DiskFile, OpenMode, is_no_space};
 
 const FILE_NAME: &str = "kavka-committed-offset";
 
 #[derive(Debug)]
-pub(in crate::raft) struct CommittedOffsetFile {
+pub(crate) struct CommittedOffsetFile {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     /// The first write opens the file.
@@ -27,11 +27,7 @@ pub(in crate::raft) struct CommittedOffsetFile {
 
 impl CommittedOffsetFile {
     /// `log_end_offset` limits the value, because a power loss may have taken the end of the log.
-    pub(in crate::raft) fn open(
-        disk: Arc<dyn Disk>,
-        dir: &Path,
-        log_end_offset: i64,
-    ) -> Result<Self, RaftError> {
+    pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path, log_end_offset: i64) -> Result<Self, RaftError> {
         let path = dir.join(FILE_NAME);
         let stored = match disk.read(&path) {
             Ok(content) => decode(&content),
@@ -47,12 +43,12 @@ impl CommittedOffsetFile {
         })
     }
 
-    pub(in crate::raft) fn offset(&self) -> Option<i64> {
+    pub(crate) fn offset(&self) -> Option<i64> {
         self.offset
     }
 
     /// The new value survives the death of the process, but not yet a power loss.
-    pub(in crate::raft) fn advance(&mut self, offset: i64) -> Result<(), RaftError> {
+    pub(crate) fn advance(&mut self, offset: i64) -> Result<(), RaftError> {
         if Some(offset) <= self.offset {
             return Ok(());
         }
@@ -72,7 +68,7 @@ impl CommittedOffsetFile {
         file.write_all_at(encode(offset).as_bytes(), 0)
     }
 
-    pub(in crate::raft) fn sync(&mut self) -> Result<(), RaftError> {
+    pub(crate) fn sync(&mut self) -> Result<(), RaftError> {
         if !self.is_dirty {
             return Ok(());
         }
@@ -111,7 +107,7 @@ fn decode(content: &[u8]) -> Option<i64> {
 #[cfg(test)]
 mod committed_offset_file_test {
     use super::*;
-    use crate::io::sim_disk::SimDisk;
+    use kavka_io::sim_disk::SimDisk;
 
     #[test]
     fn offset_only_grows_and_is_limited_by_the_log_and_dropped_if_torn() {

@@ -11,9 +11,9 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 
-use crate::raft::RaftEndpoint;
-use crate::raft::machine::voters::{ReplicaKey, VoterNode, VoterSet};
-use crate::record::control_record::ControlRecordType;
+use crate::RaftEndpoint;
+use crate::machine::voters::{ReplicaKey, VoterNode, VoterSet};
+use kavka_record::control_record::ControlRecordType;
 
 const WRITTEN_VERSION: i16 = 0;
 /// An error has this type if the record's key cannot be read.

@@ -19,22 +19,21 @@ use parking_lot::Mutex;
 
 use super::records::{self, DecodedBatch, MAX_BATCH_SIZE_BYTES};
 use super::snapshot::{SnapshotFileName, SnapshotReader, deleted_path, snapshot_path};
-use crate::io::disk::{Disk, OpenMode, is_no_space};
-use crate::log::{FetchIsolation, LogError, UnifiedLog};
-use crate::protocol::ErrorCode;
-use crate::raft::machine::node::LogView;
-use crate::raft::machine::rpc::{SnapshotFetch, SnapshotSlice};
-use crate::raft::machine::voters::QuorumHistory;
-use crate::raft::{
+use crate::machine::node::LogView;
+use crate::machine::rpc::{SnapshotFetch, SnapshotSlice};
+use crate::machine::voters::QuorumHistory;
+use crate::{
     BOOTSTRAP_SNAPSHOT_ID, CLUSTER_METADATA_TOPIC_ID, CommittedBatch, OffsetAndEpoch, RaftError,
     SnapshotContents,
 };
-use crate::record::{BatchHeader, Batches, RecordError};
+use kavka_io::disk::{Disk, OpenMode, is_no_space};
+use kavka_log::{FetchIsolation, LogError, UnifiedLog};
+use kavka_protocol::ErrorCode;
+use kavka_record::{BatchHeader, Batches, RecordError};
+use kavka_telemetry::error;
 
 /// Kafka's `file.delete.delay.ms`.
 const FILE_DELETE_DELAY_MS: i64 = 60_000;
-/// How much of the log is read at a time. Tests use a small size so that chunks end inside batches.
-const READ_CHUNK_BYTES: usize = if cfg!(test) { 700 } else { 1024 * 1024 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
@@ -87,6 +86,15 @@ impl MetadataLog {
         metadata_log.recover_snapshots()?;
         metadata_log.truncate_to_latest_snapshot()?;
         Ok(metadata_log)
+    }
+
+    /// How much of the log is read at a time. Tests and simulations read little, so that reads end inside
+    /// batches.
+    fn read_bytes_max(&self) -> usize {
+        match cfg!(test) || self.disk.is_simulated() {
+            true => 700,
+            false => 1024 * 1024,
+        }
     }
 
     /// Registers the usable snapshots. The other snapshot files are removed last, so that a directory that
@@ -250,7 +258,7 @@ impl MetadataLog {
             .open(&snapshot_path(&self.dir, id), OpenMode::Read)
             .and_then(|file| file.read_at(&mut bytes, position.unsigned_abs()))
             .map_err(|error| {
-                tracing::error!(%error, %id, "a snapshot of the metadata log cannot be read");
+                error!(%error, %id, "a snapshot of the metadata log cannot be read");
                 ErrorCode::UnknownServerError
             })?;
         bytes.truncate(read);
@@ -274,7 +282,7 @@ impl MetadataLog {
             next_offset = id.offset;
         }
         while next_offset < self.log.log_end_offset() {
-            let bytes = self.read(next_offset, READ_CHUNK_BYTES)?;
+            let bytes = self.read(next_offset, self.read_bytes_max())?;
             for (header, batch) in self.whole_batches(&bytes, next_offset)? {
                 let control = records::control_records(&batch).map_err(|reason| self.corrupt(reason))?;
                 for (offset, record) in control {
@@ -331,7 +339,7 @@ impl MetadataLog {
         if offset >= end {
             return Ok(Vec::new());
         }
-        let bytes = self.read(offset, READ_CHUNK_BYTES)?;
+        let bytes = self.read(offset, self.read_bytes_max())?;
         self.whole_batches(&bytes, offset)?
             .into_iter()
             .take_while(|(header, _)| header.base_offset < end)

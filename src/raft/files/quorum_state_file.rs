@@ -11,11 +11,11 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
 use uuid::Uuid;
 
-use crate::common::ids::uuid_text;
-use crate::io::disk::Disk;
-use crate::raft::RaftError;
-use crate::raft::machine::roles::ElectionState;
-use crate::raft::machine::voters::ReplicaKey;
+use crate::RaftError;
+use crate::machine::roles::ElectionState;
+use crate::machine::voters::ReplicaKey;
+use kavka_concepts::ids::uuid_text;
+use kavka_io::disk::Disk;
 
 pub const QUORUM_STATE_FILE_NAME: &str = "quorum-state";
 

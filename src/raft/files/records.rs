@@ -6,9 +6,9 @@
 use bytes::{Bytes, BytesMut};
 
 use super::control::ControlRecord;
-use crate::raft::{CommittedBatch, MetadataRecord, OffsetAndEpoch, VersionedRecord};
-use crate::record::reader::DECODED_SIZE_MAX;
-use crate::record::{
+use crate::{CommittedBatch, MetadataRecord, OffsetAndEpoch, VersionedRecord};
+use kavka_record::reader::DECODED_SIZE_MAX;
+use kavka_record::{
     BatchBuilder, BatchHeader, BatchOptions, Batches, RecordError, crc_is_valid, records_of_bounded,
 };
 

@@ -1,13 +1,11 @@
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::*;
-use crate::record::Batches;
-use crate::record::records_of;
+use kavka_record::Batches;
+use kavka_record::records_of;
 
 fn golden(folder: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/golden")
-        .join(folder)
+    kavka_test_support::repository().join("tests/golden").join(folder)
 }
 
 /// Segments and checkpoints of every golden metadata log, and the file that Kafka before 4.1 formatted with.

@@ -16,10 +16,10 @@ use bytes::Bytes;
 
 use super::control::ControlRecord;
 use super::records::{self, DecodedBatch};
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::raft::machine::voters::VoterSet;
-use crate::raft::{CommittedBatch, OffsetAndEpoch, RaftError, SnapshotContents, VersionedRecord};
-use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, crc_is_valid};
+use crate::machine::voters::VoterSet;
+use crate::{CommittedBatch, OffsetAndEpoch, RaftError, SnapshotContents, VersionedRecord};
+use kavka_io::disk::{Disk, DiskFile, OpenMode};
+use kavka_record::{BatchHeader, RECORD_BATCH_OVERHEAD, crc_is_valid};
 
 const SUFFIX: &str = ".checkpoint";
 const PARTIAL_SUFFIX: &str = ".checkpoint.part";

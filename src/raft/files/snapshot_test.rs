@@ -1,9 +1,9 @@
 use std::io;
 
 use super::*;
-use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, NoOpRecord};
-use crate::raft::CommittedBatch;
+use crate::CommittedBatch;
+use kavka_io::sim_disk::{SimDisk, SimOperation};
+use kavka_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, NoOpRecord};
 
 const ID: OffsetAndEpoch = OffsetAndEpoch::new(300, 7);
 

@@ -11,14 +11,12 @@ use uuid::Uuid;
 
 use super::records;
 use super::snapshot::{SnapshotReader, SnapshotWriter, snapshot_path};
-use crate::io::disk::Disk;
-use crate::protocol::records::metadata::MetadataRecord;
-use crate::raft::machine::voters::{ReplicaKey, VoterNode, VoterSet};
-use crate::raft::{
-    BOOTSTRAP_SNAPSHOT_ID, CLUSTER_METADATA_TOPIC_NAME, RaftEndpoint, RaftError, VersionedRecord,
-};
-use crate::record::reader::DECODED_SIZE_MAX;
-use crate::record::{BatchHeader, records_of_bounded};
+use crate::machine::voters::{ReplicaKey, VoterNode, VoterSet};
+use crate::{BOOTSTRAP_SNAPSHOT_ID, CLUSTER_METADATA_TOPIC_NAME, RaftEndpoint, RaftError, VersionedRecord};
+use kavka_io::disk::Disk;
+use kavka_protocol::records::metadata::MetadataRecord;
+use kavka_record::reader::DECODED_SIZE_MAX;
+use kavka_record::{BatchHeader, records_of_bounded};
 
 const LEGACY_BOOTSTRAP_FILE_NAME: &str = "bootstrap.checkpoint";
 
@@ -61,8 +59,8 @@ pub fn write_bootstrap_checkpoint(
         VoterSet::new(voters.iter().map(|voter| VoterNode {
             key: ReplicaKey::new(voter.voter_id, voter.voter_directory_id),
             endpoints: voter.endpoints.clone(),
-            min_kraft_version: crate::raft::MIN_KRAFT_VERSION,
-            max_kraft_version: crate::raft::MAX_KRAFT_VERSION,
+            min_kraft_version: crate::MIN_KRAFT_VERSION,
+            max_kraft_version: crate::MAX_KRAFT_VERSION,
         }))
     });
     // This snapshot covers no record of the log, so it takes the current time for that of its last record.

@@ -1,15 +1,13 @@
 use std::path::PathBuf;
 
 use super::*;
-use crate::io::disk::SystemDisk;
-use crate::io::sim_disk::SimDisk;
-use crate::protocol::records::metadata::FeatureLevelRecord;
-use crate::raft::files::control::ControlRecord;
+use crate::files::control::ControlRecord;
+use kavka_io::disk::SystemDisk;
+use kavka_io::sim_disk::SimDisk;
+use kavka_protocol::records::metadata::FeatureLevelRecord;
 
 fn golden(folder: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/golden")
-        .join(folder)
+    kavka_test_support::repository().join("tests/golden").join(folder)
 }
 
 fn features(records: &[VersionedRecord]) -> Vec<(String, i16)> {

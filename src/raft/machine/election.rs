@@ -15,8 +15,8 @@ use super::rpc::{
     BeginEpoch, Candidacy, CurrentLeader, EndEpoch, RaftRequest, RaftResponse, SendFailure, SendResult,
 };
 use super::voters::ReplicaKey;
-use crate::protocol::ErrorCode;
-use crate::raft::{OffsetAndEpoch, RaftEndpoint};
+use crate::{OffsetAndEpoch, RaftEndpoint};
+use kavka_protocol::ErrorCode;
 
 /// Higher epochs from other nodes are refused. No cluster has had so many elections, and a stored epoch near
 /// `i32::MAX` would leave no room for the next one.
@@ -33,7 +33,7 @@ const CANDIDATE_HEAD_START_MS: i64 = 150;
 impl RaftNode {
     /// Resumes the role that `quorum-state` implies. A former leader begins as resigned, and a sole voter
     /// stands at once.
-    pub(in crate::raft) fn start(&mut self, stored: ElectionState, log: &dyn LogView) {
+    pub(crate) fn start(&mut self, stored: ElectionState, log: &dyn LogView) {
         self.epoch = stored.epoch.max(log.end_offset().epoch);
         // If the log has a higher epoch, the stored leader and vote are those of a past one.
         if stored.epoch == self.epoch {
@@ -237,7 +237,7 @@ impl RaftNode {
         }
     }
 
-    pub(in crate::raft) fn resign(&mut self, log: &dyn LogView) {
+    pub(crate) fn resign(&mut self, log: &dyn LogView) {
         if let QuorumRole::Leader(state) = &self.role {
             self.transition(self.current_leader(), self.resigned_role(state.successors()), log);
         }
@@ -482,7 +482,7 @@ impl RaftNode {
     }
 
     /// True while a resigned leader still has voters to inform.
-    pub(in crate::raft) fn is_handing_over(&self) -> bool {
+    pub(crate) fn is_handing_over(&self) -> bool {
         matches!(&self.role, QuorumRole::Resigned { uninformed, .. } if !uninformed.is_empty())
     }
 

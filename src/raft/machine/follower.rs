@@ -15,9 +15,9 @@ use super::roles::{LeaderContact, QuorumRole};
 use super::rpc::{
     FetchContent, MetadataFetch, RaftRequest, RaftResponse, SendFailure, SendResult, SnapshotFetch,
 };
-use crate::protocol::ErrorCode;
-use crate::raft::OffsetAndEpoch;
-use crate::raft::files::control::ControlRecord;
+use crate::OffsetAndEpoch;
+use crate::files::control::ControlRecord;
+use kavka_protocol::ErrorCode;
 
 /// How long the leader may hold a fetch for which it has nothing new. Kafka uses the same constant.
 const FETCH_MAX_WAIT_MS: i64 = 500;

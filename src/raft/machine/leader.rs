@@ -12,9 +12,9 @@ use super::rpc::{
     CurrentLeader, FetchAnswer, FetchContent, MetadataFetch, QuorumDescription, RaftResponse, SnapshotFetch,
 };
 use super::voters::VoterSet;
-use crate::protocol::ErrorCode;
-use crate::raft::BOOTSTRAP_SNAPSHOT_ID;
-use crate::raft::files::control::ControlRecord;
+use crate::BOOTSTRAP_SNAPSHOT_ID;
+use crate::files::control::ControlRecord;
+use kavka_protocol::ErrorCode;
 
 /// When so many fetches wait, further ones are answered at once.
 const PARKED_FETCHES_MAX: usize = 10_000;
@@ -24,7 +24,7 @@ const UNKNOWN_HIGH_WATERMARK: i64 = -1;
 pub(super) struct ParkedFetch {
     token: ResponseToken,
     request: MetadataFetch,
-    pub(in crate::raft) deadline_ms: i64,
+    pub(crate) deadline_ms: i64,
 }
 
 /// Decides what a replica needs whose log ends at `offset` with a record of `epoch`.
@@ -74,8 +74,8 @@ impl RaftNode {
         // kraft.version. At the start of the epoch, only this node's own are known.
         state.reported_voters = Arc::new(voters.with_updated(self.local_voter()));
         // A test can plant a bug here, to show that the simulation finds it.
-        #[cfg(test)]
-        if self.config.planted_bug == Some(crate::raft::PlantedBug::OldEpochIsCommittedByCounting) {
+        #[cfg(any(test, feature = "testing"))]
+        if self.config.planted_bug == Some(crate::PlantedBug::OldEpochIsCommittedByCounting) {
             state.epoch_start_offset = 0;
         }
         let leader = CurrentLeader {
@@ -126,7 +126,7 @@ impl RaftNode {
     }
 
     /// The high watermark, if this node leads and has committed a record of its own epoch.
-    pub(in crate::raft) fn leader_high_watermark(&self) -> Option<i64> {
+    pub(crate) fn leader_high_watermark(&self) -> Option<i64> {
         match &self.role {
             QuorumRole::Leader(state) => state.high_watermark,
             _ => None,

@@ -17,11 +17,9 @@ use super::rpc::{
 };
 use super::voter_changes::VoterChange;
 use super::voters::{QuorumHistory, ReplicaKey, VoterNode};
-use crate::protocol::ErrorCode;
-use crate::raft::files::control::ControlRecord;
-use crate::raft::{
-    LeaderAndEpoch, MAX_KRAFT_VERSION, MIN_KRAFT_VERSION, OffsetAndEpoch, RaftConfig, RaftEndpoint,
-};
+use crate::files::control::ControlRecord;
+use crate::{LeaderAndEpoch, MAX_KRAFT_VERSION, MIN_KRAFT_VERSION, OffsetAndEpoch, RaftConfig, RaftEndpoint};
+use kavka_protocol::ErrorCode;
 
 /// Both clocks at the moment of a step.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -122,17 +120,17 @@ pub enum Output {
 
 #[derive(Debug)]
 pub struct RaftNode {
-    pub(in crate::raft) config: RaftConfig,
-    pub(in crate::raft) local: ReplicaKey,
-    pub(in crate::raft) quorum: Arc<QuorumHistory>,
+    pub(crate) config: RaftConfig,
+    pub(crate) local: ReplicaKey,
+    pub(crate) quorum: Arc<QuorumHistory>,
     /// The time of the current step.
-    pub(in crate::raft) now: Now,
-    pub(in crate::raft) epoch: i32,
-    pub(in crate::raft) voted: Option<ReplicaKey>,
+    pub(crate) now: Now,
+    pub(crate) epoch: i32,
+    pub(crate) voted: Option<ReplicaKey>,
     /// The leader of `epoch`, even if it has resigned or cannot be reached.
-    pub(in crate::raft) leader_id: Option<i32>,
-    pub(in crate::raft) leader_endpoints: Vec<RaftEndpoint>,
-    pub(in crate::raft) role: QuorumRole,
+    pub(crate) leader_id: Option<i32>,
+    pub(crate) leader_endpoints: Vec<RaftEndpoint>,
+    pub(crate) role: QuorumRole,
     /// When the fetch timer or the election timer of the role expires.
     pub(super) role_deadline_ms: i64,
     /// When Kafka's timeouts would start an election. kavka may start one earlier (`election.rs`).
@@ -140,12 +138,12 @@ pub struct RaftNode {
     /// The rounds of votes that this node has lost since it last had a working leader.
     pub(super) lost_rounds: u32,
     /// The highest high watermark that this node has known since its start, in any epoch.
-    pub(in crate::raft) high_watermark: Option<i64>,
+    pub(crate) high_watermark: Option<i64>,
     /// The fetches that wait at the leader for news.
     pub(super) parked: Vec<ParkedFetch>,
-    pub(in crate::raft) voter_change: Option<VoterChange>,
+    pub(crate) voter_change: Option<VoterChange>,
     /// The requests that are in flight, and the pauses before the next ones.
-    pub(in crate::raft) outbox: Outbox,
+    pub(crate) outbox: Outbox,
     pub(super) shutting_down: bool,
     outputs: Vec<Output>,
     /// What the last `Output::LeaderChanged` has said.
@@ -347,7 +345,7 @@ impl RaftNode {
         }
     }
 
-    pub(in crate::raft) fn current_leader(&self) -> CurrentLeader {
+    pub(crate) fn current_leader(&self) -> CurrentLeader {
         CurrentLeader {
             leader_id: self.leader_id,
             epoch: self.epoch,
@@ -355,7 +353,7 @@ impl RaftNode {
         }
     }
 
-    pub(in crate::raft) fn leader_endpoint(&self) -> Option<RaftEndpoint> {
+    pub(crate) fn leader_endpoint(&self) -> Option<RaftEndpoint> {
         self.quorum_endpoint(&self.leader_endpoints)
     }
 
@@ -378,11 +376,11 @@ impl RaftNode {
             .collect()
     }
 
-    pub(in crate::raft) fn is_voter(&self) -> bool {
+    pub(crate) fn is_voter(&self) -> bool {
         self.config.is_controller && self.quorum.last_voters().is_voter(&self.local)
     }
 
-    pub(in crate::raft) fn is_only_voter(&self) -> bool {
+    pub(crate) fn is_only_voter(&self) -> bool {
         self.is_voter() && self.quorum.last_voters().len() == 1
     }
 
@@ -396,20 +394,20 @@ impl RaftNode {
         }
     }
 
-    pub(in crate::raft) fn cluster_id(&self) -> Option<String> {
+    pub(crate) fn cluster_id(&self) -> Option<String> {
         Some(self.config.cluster_id.clone())
     }
 
-    pub(in crate::raft) fn output(&mut self, output: Output) {
+    pub(crate) fn output(&mut self, output: Output) {
         self.outputs.push(output);
     }
 
-    pub(in crate::raft) fn answer(&mut self, token: ResponseToken, response: RaftResponse) {
+    pub(crate) fn answer(&mut self, token: ResponseToken, response: RaftResponse) {
         self.output(Output::Answer(token, response));
     }
 
     /// Sends a request, unless one for the same purpose is in flight to that endpoint or has just failed.
-    pub(in crate::raft) fn send(
+    pub(crate) fn send(
         &mut self,
         purpose: RequestPurpose,
         to: RaftEndpoint,
@@ -431,9 +429,9 @@ impl RaftNode {
             self.outputs.pop();
         }
         let voted = self.voted;
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         let voted = match self.config.planted_bug {
-            Some(crate::raft::PlantedBug::VoteIsNotPersisted) => None,
+            Some(crate::PlantedBug::VoteIsNotPersisted) => None,
             _ => voted,
         };
         self.output(Output::Persist(ElectionState {

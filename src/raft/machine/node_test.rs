@@ -1,9 +1,9 @@
 use uuid::Uuid;
 
 use super::*;
-use crate::raft::VoterSet;
-use crate::raft::machine::replica_progress::LeaderState;
-use crate::raft::machine::rpc::{
+use crate::VoterSet;
+use crate::machine::replica_progress::LeaderState;
+use crate::machine::rpc::{
     BeginEpoch, Candidacy, EndEpoch, FetchAnswer, FetchContent, MetadataFetch, QuorumDescription,
     ReplicaStatus,
 };
@@ -641,7 +641,7 @@ fn fetch_by_position_gets_records_divergence_or_a_snapshot() {
 #[test]
 fn fetch_from_the_start_is_served_by_the_log_if_only_the_formatting_checkpoint_is_there() {
     let (mut node, mut log) = leader();
-    log.snapshots = vec![crate::raft::BOOTSTRAP_SNAPSHOT_ID];
+    log.snapshots = vec![crate::BOOTSTRAP_SNAPSHOT_ID];
     assert_eq!(
         node.step(at(0), request_of(RaftRequest::Fetch(fetch(0, 0))), &log),
         [Output::Answer(
@@ -1100,7 +1100,7 @@ fn broker_is_an_observer_even_if_the_voter_set_names_it() {
 fn voters_cannot_change_before_a_record_of_the_epoch_is_committed() {
     let (mut node, log) = (sole_voter(), TestLog::default());
     node.step(at(0), Input::Start(ElectionState::default()), &log);
-    let remove = RaftRequest::RemoveVoter(crate::raft::machine::rpc::RemoveVoter {
+    let remove = RaftRequest::RemoveVoter(crate::machine::rpc::RemoveVoter {
         cluster_id: None,
         voter: local(),
     });

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use super::rpc::RequestId;
-use crate::raft::RaftEndpoint;
+use crate::RaftEndpoint;
 
 /// Why a request is sent. For each purpose, at most one request to an endpoint is in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use super::replica_progress::LeaderState;
 use super::voters::{ReplicaKey, VoterSet};
-use crate::raft::OffsetAndEpoch;
+use crate::OffsetAndEpoch;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QuorumRole {

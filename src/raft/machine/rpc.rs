@@ -8,8 +8,8 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::voters::{ReplicaKey, VoterNode};
-use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::{OffsetAndEpoch, RaftEndpoint};
+use crate::{OffsetAndEpoch, RaftEndpoint};
+use kavka_protocol::{ApiError, ErrorCode};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RaftRequest {

@@ -11,19 +11,19 @@ use super::outbox::{Lane, RequestPurpose};
 use super::roles::{LeaderContact, QuorumRole};
 use super::rpc::{AddVoter, RaftRequest, RaftResponse, RemoveVoter, SendFailure, SendResult, UpdateVoter};
 use super::voters::{ReplicaKey, VoterNode, VoterSet};
-use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::RaftEndpoint;
-use crate::raft::files::control::ControlRecord;
+use crate::RaftEndpoint;
+use crate::files::control::ControlRecord;
+use kavka_protocol::{ApiError, ErrorCode};
 
 const NO_DEADLINE: i64 = i64::MAX;
 
 /// The one change that the leader is working on.
 #[derive(Debug)]
-pub(in crate::raft) struct VoterChange {
+pub(crate) struct VoterChange {
     /// The request, until it is answered.
     token: Option<ResponseToken>,
     /// When the request times out. It is `NO_DEADLINE` if no request waits.
-    pub(in crate::raft) deadline_ms: i64,
+    pub(crate) deadline_ms: i64,
     stage: VoterChangeStage,
 }
 
@@ -65,7 +65,7 @@ impl RaftNode {
     }
 
     /// Static voters have no offset in the log, and count as committed.
-    pub(in crate::raft) fn are_voters_committed(&self) -> bool {
+    pub(crate) fn are_voters_committed(&self) -> bool {
         self.quorum
             .last_voters_offset()
             .is_none_or(|offset| Some(offset) < self.high_watermark)

@@ -9,9 +9,9 @@ use std::fmt;
 
 use uuid::Uuid;
 
-use crate::common::ids::uuid_text;
-use crate::raft::files::control::ControlRecord;
-use crate::raft::{OffsetAndEpoch, RaftEndpoint};
+use crate::files::control::ControlRecord;
+use crate::{OffsetAndEpoch, RaftEndpoint};
+use kavka_concepts::ids::uuid_text;
 
 /// A node and the directory of its metadata log. Static voters and old request versions name no directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

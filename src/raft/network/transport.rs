@@ -11,12 +11,13 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use super::wire;
-use crate::client::{Address, ClientError, Connector, MISSING_PERMISSION_ADVICE, Peer, api_versions_request};
-use crate::protocol::ErrorCode;
-use crate::raft::RaftConfig;
-use crate::raft::machine::rpc::{OutgoingRequest, RaftRequest, RaftResponse, SendFailure, SendResult};
-use crate::raft::runtime::client::RaftShared;
-use crate::raft::runtime::driver::RaftCommand;
+use crate::RaftConfig;
+use crate::machine::rpc::{OutgoingRequest, RaftRequest, RaftResponse, SendFailure, SendResult};
+use crate::runtime::client::RaftShared;
+use crate::runtime::driver::RaftCommand;
+use kavka_client::{Address, ClientError, Connector, MISSING_PERMISSION_ADVICE, Peer, api_versions_request};
+use kavka_protocol::ErrorCode;
+use kavka_telemetry::warn;
 
 const IDLE_CONNECTIONS_PER_NODE_MAX: usize = 2;
 /// When more addresses than this have been used, all idle connections are closed.
@@ -30,7 +31,7 @@ struct RemoteNode {
     last_failure: Option<String>,
 }
 
-pub(in crate::raft) struct RaftTransport {
+pub(crate) struct RaftTransport {
     connector: Connector,
     runtime: Handle,
     timeout: Duration,
@@ -41,7 +42,7 @@ pub(in crate::raft) struct RaftTransport {
 }
 
 impl RaftTransport {
-    pub(in crate::raft) fn new(config: &RaftConfig, connector: &Connector, runtime: &Handle) -> Self {
+    pub(crate) fn new(config: &RaftConfig, connector: &Connector, runtime: &Handle) -> Self {
         Self {
             connector: connector.with_client_id(format!("raft-client-{}", config.node_id)),
             runtime: runtime.clone(),
@@ -52,7 +53,7 @@ impl RaftTransport {
         }
     }
 
-    pub(in crate::raft) fn send(self: &Arc<Self>, outgoing: OutgoingRequest, shared: &RaftShared) {
+    pub(crate) fn send(self: &Arc<Self>, outgoing: OutgoingRequest, shared: &RaftShared) {
         let (transport, commands) = (Arc::clone(self), shared.commands.clone());
         self.runtime.spawn(async move {
             let result = transport.deliver(&outgoing).await;
@@ -124,7 +125,7 @@ impl RaftTransport {
                 node.idle.clear();
                 peer.distrust_address();
                 if failure != node.last_failure {
-                    tracing::warn!(
+                    warn!(
                         "a request to the controller at {} failed: {reason}",
                         peer.address()
                     );

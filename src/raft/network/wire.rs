@@ -6,13 +6,13 @@
 
 use uuid::Uuid;
 
-use crate::protocol::messages::{self, BrokerId, TopicName};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::raft::machine::rpc::{
+use crate::machine::rpc::{
     AddVoter, BeginEpoch, Candidacy, CurrentLeader, EndEpoch, FetchAnswer, FetchContent, MetadataFetch,
     RaftResponse, RemoveVoter, SnapshotFetch, SnapshotSlice, UpdateVoter, VoterKey,
 };
-use crate::raft::{CLUSTER_METADATA_TOPIC_ID, CLUSTER_METADATA_TOPIC_NAME, OffsetAndEpoch, RaftEndpoint};
+use crate::{CLUSTER_METADATA_TOPIC_ID, CLUSTER_METADATA_TOPIC_NAME, OffsetAndEpoch, RaftEndpoint};
+use kavka_protocol::messages::{self, BrokerId, TopicName};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 const FIRST_FETCH_VERSION_WITH_REPLICA_STATE: i16 = 15;
 

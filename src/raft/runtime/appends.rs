@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use crate::raft::files::control::ControlRecord;
-use crate::raft::files::records::{self, MAX_BATCH_SIZE_BYTES};
-use crate::raft::{RaftError, VersionedRecord};
+use crate::files::control::ControlRecord;
+use crate::files::records::{self, MAX_BATCH_SIZE_BYTES};
+use crate::{RaftError, VersionedRecord};
 
 /// Kafka also lets ten full batches wait.
 const PENDING_BYTES_MAX: usize = 10 * MAX_BATCH_SIZE_BYTES;
@@ -13,9 +13,9 @@ const PENDING_BYTES_MAX: usize = 10 * MAX_BATCH_SIZE_BYTES;
 pub(super) struct AppendQueue {
     epoch: i32,
     /// The offset of the next record. It is `None` unless this node leads `epoch`.
-    pub(in crate::raft) next_offset: Option<i64>,
+    pub(crate) next_offset: Option<i64>,
     /// The reason why raft has stopped or is stopping.
-    pub(in crate::raft) ended: Option<RaftError>,
+    pub(crate) ended: Option<RaftError>,
     /// True once an upgrade of kraft.version was accepted in this epoch.
     pub(super) has_upgraded: bool,
     /// Each batch with its end offset.
@@ -25,7 +25,7 @@ pub(super) struct AppendQueue {
 
 impl AppendQueue {
     /// Drops the waiting batches: they belong to a leadership that has ended.
-    pub(in crate::raft) fn reset(&mut self, epoch: i32, next_offset: Option<i64>) {
+    pub(crate) fn reset(&mut self, epoch: i32, next_offset: Option<i64>) {
         *self = Self {
             epoch,
             next_offset,
@@ -97,12 +97,12 @@ impl AppendQueue {
         self.pending.push((batch, end_offset));
     }
 
-    pub(in crate::raft) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.pending.is_empty()
     }
 
     /// Removes the waiting batches, and returns each with its end offset.
-    pub(in crate::raft) fn take(&mut self) -> Vec<(Bytes, i64)> {
+    pub(crate) fn take(&mut self) -> Vec<(Bytes, i64)> {
         self.pending_bytes = 0;
         std::mem::take(&mut self.pending)
     }

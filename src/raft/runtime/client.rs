@@ -14,35 +14,35 @@ use super::appends::AppendQueue;
 use super::driver::{RaftCommand, RaftDriver};
 use super::status::{QuorumContact, QuorumStatus};
 use super::timings::QuorumTimings;
-use crate::client::{Connector, ControllerNode, Traffic};
-use crate::io::clock::Clock;
-use crate::io::disk::Disk;
-use crate::io::threads::{self, Thread};
-use crate::log::UnifiedLog;
-use crate::metrics::Page;
-use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::files::control::ControlRecord;
-use crate::raft::files::metadata_log::MetadataLog;
-use crate::raft::files::snapshot::{RECORDS_PER_BATCH, SnapshotWriter};
-use crate::raft::founding::QuorumPast;
-use crate::raft::machine::node::LogView;
-use crate::raft::machine::rpc::{CurrentLeader, RaftRequest, RaftResponse, RequestId, SendResult};
-use crate::raft::machine::voters::{QuorumHistory, VoterSet};
-use crate::raft::network::transport::RaftTransport;
-use crate::raft::{
+use crate::files::control::ControlRecord;
+use crate::files::metadata_log::MetadataLog;
+use crate::files::snapshot::{RECORDS_PER_BATCH, SnapshotWriter};
+use crate::founding::QuorumPast;
+use crate::machine::node::LogView;
+use crate::machine::rpc::{CurrentLeader, RaftRequest, RaftResponse, RequestId, SendResult};
+use crate::machine::voters::{QuorumHistory, VoterSet};
+use crate::network::transport::RaftTransport;
+use crate::{
     BOOTSTRAP_SNAPSHOT_ID, LeaderAndEpoch, MetadataRecord, OffsetAndEpoch, RaftConfig, RaftError,
     RaftListener, VersionedRecord,
 };
+use kavka_client::{Connector, ControllerNode, Traffic};
+use kavka_io::clock::Clock;
+use kavka_io::disk::Disk;
+use kavka_io::threads::{self, Thread};
+use kavka_log::UnifiedLog;
+use kavka_metrics::Page;
+use kavka_protocol::{ApiError, ErrorCode};
 
 /// What the handles and the driver share.
-pub(in crate::raft) struct RaftShared {
-    pub(in crate::raft) node_id: i32,
+pub(crate) struct RaftShared {
+    pub(crate) node_id: i32,
     /// Whether this node has ever seen a quorum, which decides whether a new one may be founded. The driver
     /// sets it from the files at the start, and when another node's fetch shows that there was a quorum.
     pub(super) past: Mutex<QuorumPast>,
-    pub(in crate::raft) log: Arc<MetadataLog>,
-    pub(in crate::raft) clock: Arc<dyn Clock>,
-    pub(in crate::raft) commands: SyncSender<RaftCommand>,
+    pub(crate) log: Arc<MetadataLog>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) commands: SyncSender<RaftCommand>,
     pub(super) appends: Mutex<AppendQueue>,
     pub(super) status: Mutex<QuorumStatus>,
     pub(super) timings: Mutex<QuorumTimings>,
@@ -69,7 +69,7 @@ pub struct RaftClient {
 }
 
 impl RaftClient {
-    pub(in crate::raft) fn new(shared: Arc<RaftShared>) -> Self {
+    pub(crate) fn new(shared: Arc<RaftShared>) -> Self {
         let thread = Arc::new(RaftThread {
             commands: shared.commands.clone(),
             handle: Mutex::new(None),
@@ -113,8 +113,7 @@ impl RaftClient {
                 batch?.records.iter().for_each(&mut *visit);
             }
         } else if let Some(metadata_log_dir) = log.dir().parent() {
-            let bootstrap =
-                crate::raft::files::storage::read_bootstrap_records(&**log.disk(), metadata_log_dir)?;
+            let bootstrap = crate::files::storage::read_bootstrap_records(&**log.disk(), metadata_log_dir)?;
             for (record, _version) in bootstrap.unwrap_or_default() {
                 visit(&record);
             }
@@ -123,11 +122,7 @@ impl RaftClient {
     }
 
     /// Visits the records below `end` that the log still has, also those that a snapshot covers.
-    pub(crate) fn visit_log_below(
-        &self,
-        end: i64,
-        visit: &mut dyn FnMut(&MetadataRecord),
-    ) -> Result<(), RaftError> {
+    pub fn visit_log_below(&self, end: i64, visit: &mut dyn FnMut(&MetadataRecord)) -> Result<(), RaftError> {
         self.visit_log(self.shared.log.log_start_offset(), end, visit)
     }
 
@@ -202,18 +197,18 @@ impl RaftClient {
         self.shared.status.lock().leader
     }
 
-    pub(crate) fn quorum_contact(&self) -> QuorumContact {
+    pub fn quorum_contact(&self) -> QuorumContact {
         self.shared.status.lock().contact
     }
 
     /// While this node has no contact with an active controller: since when, on the monotonic clock.
-    pub(crate) fn contact_lost_ms(&self) -> Option<i64> {
+    pub fn contact_lost_ms(&self) -> Option<i64> {
         self.shared.status.lock().contact_lost_ms
     }
 
     /// Whether this node has ever seen a quorum. Any epoch above 0 proves that. Records and voters that have
     /// arrived since the start need no check: they come from a leader, so the epoch has risen before them.
-    pub(crate) fn past(&self) -> QuorumPast {
+    pub fn past(&self) -> QuorumPast {
         match self.leader_and_epoch().epoch {
             0 => *self.shared.past.lock(),
             _ => QuorumPast::Member,
@@ -266,7 +261,7 @@ impl RaftClient {
     }
 
     /// False for a controller with a new disk, until its directory id is among the voters.
-    pub(crate) fn is_voter(&self) -> bool {
+    pub fn is_voter(&self) -> bool {
         self.shared.status.lock().is_voter
     }
 
@@ -348,7 +343,7 @@ impl RaftClient {
     }
 
     /// Like [`Self::shutdown`], but tasks can run on this thread meanwhile.
-    pub(crate) async fn stop(&self) {
+    pub async fn stop(&self) {
         let _ = self.shared.commands.send(RaftCommand::Shutdown);
         let handle = self.thread.handle.lock().take();
         if let Some(handle) = handle {

@@ -2,8 +2,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::Duration;
+use std::sync::mpsc::channel;
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -12,230 +11,17 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::*;
-use crate::io::clock::SystemClock;
-use crate::io::disk::SystemDisk;
-use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::log::{LogConfig, LogManager, LogManagerConfig};
-use crate::metadata::{
-    MetadataDelta, MetadataImage, MetadataLoader, MetadataLoaderConfig, MetadataPublisher,
-};
-use crate::protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, NoOpRecord};
-use crate::raft::files::metadata_log::Retention;
-use crate::raft::files::snapshot::snapshot_path;
-use crate::raft::files::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
-use crate::raft::machine::rpc::{FetchContent, MetadataFetch, SnapshotFetch};
-use crate::raft::{CommittedBatch, RaftEndpoint, ReplicaKey, SnapshotContents};
-use crate::record::Batches;
-
-const DIRECTORY: Uuid = Uuid::from_u128(0xd1);
-/// What no test should ever need.
-const PATIENCE: Duration = Duration::from_secs(20);
-
-#[derive(Debug)]
-enum Event {
-    Commit(Vec<CommittedBatch>),
-    Snapshot(OffsetAndEpoch, Vec<CommittedBatch>),
-    Leader(LeaderAndEpoch),
-    Fatal(RaftError),
-    Shutdown,
-}
-
-struct TestListener {
-    events: Sender<Event>,
-    /// Each commit waits for a word, where there is one to wait for.
-    gate: Option<Receiver<()>>,
-}
-
-impl RaftListener for TestListener {
-    fn handle_commit(&mut self, batches: Vec<CommittedBatch>) {
-        let _ = self.events.send(Event::Commit(batches));
-        if let Some(gate) = &self.gate {
-            let _ = gate.recv();
-        }
-    }
-
-    fn handle_load_snapshot(&mut self, snapshot: SnapshotContents) {
-        let id = snapshot.snapshot_id;
-        let _ = self
-            .events
-            .send(Event::Snapshot(id, snapshot.map(Result::unwrap).collect()));
-    }
-
-    fn handle_leader_change(&mut self, leader: LeaderAndEpoch) {
-        let _ = self.events.send(Event::Leader(leader));
-    }
-
-    fn handle_fatal_error(&mut self, error: &RaftError) {
-        let _ = self.events.send(Event::Fatal(error.clone()));
-    }
-
-    fn begin_shutdown(&mut self) {
-        let _ = self.events.send(Event::Shutdown);
-    }
-}
-
-fn listen(client: &RaftClient) -> Receiver<Event> {
-    let (events, receiver) = channel();
-    client.register(Box::new(TestListener { events, gate: None }));
-    receiver
-}
-
-fn next(events: &Receiver<Event>) -> Event {
-    events.recv_timeout(PATIENCE).expect("an event")
-}
-
-/// The epoch that this node leads, and the batches and the snapshot that were handed over before.
-struct Led {
-    epoch: i32,
-    snapshot: Option<(OffsetAndEpoch, Vec<CommittedBatch>)>,
-    batches: Vec<CommittedBatch>,
-}
-
-fn until_leader(events: &Receiver<Event>) -> Led {
-    let mut led = Led {
-        epoch: 0,
-        snapshot: None,
-        batches: Vec::new(),
-    };
-    loop {
-        match next(events) {
-            Event::Commit(batches) => led.batches.extend(batches),
-            Event::Snapshot(id, batches) => led.snapshot = Some((id, batches)),
-            Event::Leader(leader) if leader.leader_id == Some(1) => {
-                led.epoch = leader.epoch;
-                return led;
-            }
-            Event::Leader(_) => {}
-            other => panic!("{other:?}"),
-        }
-    }
-}
-
-/// Batches up to the one that ends at `last_offset`.
-fn until_committed(events: &Receiver<Event>, last_offset: i64) -> Vec<CommittedBatch> {
-    let mut all: Vec<CommittedBatch> = Vec::new();
-    while all.last().is_none_or(|batch| batch.last_offset < last_offset) {
-        match next(events) {
-            Event::Commit(batches) => all.extend(batches),
-            other => panic!("{other:?}"),
-        }
-    }
-    all
-}
-
-fn endpoint(port: u16) -> RaftEndpoint {
-    RaftEndpoint {
-        name: "CONTROLLER".into(),
-        host: "127.0.0.1".into(),
-        port,
-    }
-}
-
-fn config() -> RaftConfig {
-    RaftConfig {
-        listeners: vec![endpoint(9093)],
-        ..RaftConfig::new(1, DIRECTORY, "cluster")
-    }
-}
-
-fn feature(level: i16) -> VersionedRecord {
-    let mut record = FeatureLevelRecord::default();
-    record.name = "metadata.version".into();
-    record.feature_level = level;
-    (MetadataRecord::FeatureLevel(record), 0)
-}
-
-fn no_op() -> VersionedRecord {
-    (MetadataRecord::NoOp(NoOpRecord::default()), 0)
-}
-
-fn open(disk: &Arc<dyn Disk>, log_dir: &Path, config: RaftConfig) -> Result<RaftClient, RaftError> {
-    open_by(Arc::new(SystemClock::new()), disk, log_dir, config)
-}
-
-/// The runtime never runs, so no request leaves the node.
-fn start(
-    config: RaftConfig,
-    log: Arc<UnifiedLog>,
-    disk: Arc<dyn Disk>,
-    clock: Arc<dyn Clock>,
-) -> Result<RaftClient, RaftError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    RaftClient::start(
-        config,
-        log,
-        disk,
-        clock,
-        &Connector::new("test", PATIENCE),
-        runtime.handle(),
-    )
-}
-
-fn describe(client: &RaftClient) -> ErrorCode {
-    block_on(client.handle(RaftRequest::DescribeQuorum)).error()
-}
-
-/// Returns the high watermark and the batches.
-async fn fetch_records(client: &RaftClient, fetch: MetadataFetch) -> (i64, Bytes) {
-    let RaftResponse::Fetch(answer) = client.handle(RaftRequest::Fetch(fetch)).await else {
-        panic!("the fetch failed")
-    };
-    assert_eq!(answer.error, ErrorCode::None);
-    let FetchContent::Records(batches) = answer.content else {
-        panic!("{answer:?}")
-    };
-    (answer.high_watermark, batches)
-}
-
-fn open_by(
-    clock: Arc<dyn Clock>,
-    disk: &Arc<dyn Disk>,
-    log_dir: &Path,
-    config: RaftConfig,
-) -> Result<RaftClient, RaftError> {
-    let manager = LogManager::open(
-        LogManagerConfig::new(vec![log_dir.to_owned()]),
-        Arc::clone(disk),
-        Arc::clone(&clock),
-    )
-    .map_err(|error| RaftError::Log(error.to_string()))?;
-    let log = manager
-        .open_metadata_log(log_dir, LogConfig::default())
-        .map_err(|error| RaftError::Log(error.to_string()))?;
-    start(config, log, Arc::clone(disk), clock)
-}
-
-/// Formats `/data` for a dynamic quorum of this node alone.
-fn formatted(disk: &Arc<dyn Disk>, log_dir: &Path) {
-    disk.create_dir_all(log_dir).unwrap();
-    disk.sync_dir(log_dir.parent().unwrap()).unwrap();
-    let checkpoint = BootstrapCheckpoint {
-        kraft_version: 1,
-        voters: Some(vec![BootstrapVoter {
-            voter_id: 1,
-            voter_directory_id: DIRECTORY,
-            endpoints: vec![endpoint(9093)],
-        }]),
-        records: vec![feature(33)],
-    };
-    write_bootstrap_checkpoint(disk, log_dir, &checkpoint, 1).unwrap();
-}
-
-fn simulated() -> (SimDisk, Arc<dyn Disk>, PathBuf) {
-    let sim = SimDisk::new();
-    let disk: Arc<dyn Disk> = Arc::new(sim.clone());
-    let log_dir = PathBuf::from("/data");
-    formatted(&disk, &log_dir);
-    (sim, disk, log_dir)
-}
-
-fn block_on<T>(future: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap()
-        .block_on(future)
-}
+use crate::files::metadata_log::Retention;
+use crate::files::snapshot::snapshot_path;
+use crate::machine::rpc::{MetadataFetch, SnapshotFetch};
+use crate::test_support::*;
+use crate::{CommittedBatch, ReplicaKey};
+use kavka_io::clock::SystemClock;
+use kavka_io::disk::SystemDisk;
+use kavka_io::sim_disk::{SimDisk, SimOperation};
+use kavka_log::{LogConfig, LogManager, LogManagerConfig};
+use kavka_protocol::records::metadata::MetadataRecord;
+use kavka_record::Batches;
 
 #[test]
 fn formatted_node_leads_epoch_1_and_commits_what_is_appended() {
@@ -696,9 +482,7 @@ fn snapshot_is_fetched_in_slices() {
 // ---- directories that Apache Kafka left
 
 fn golden(folder: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/golden")
-        .join(folder)
+    kavka_test_support::repository().join("tests/golden").join(folder)
 }
 
 fn golden_config(folder: &str) -> RaftConfig {
@@ -856,53 +640,4 @@ fn real_disk_keeps_a_snapshot_read_only_and_starts_again() {
         assert_eq!(mode & 0o777, 0o400);
         client.shutdown();
     }
-}
-
-/// Stands still, like a broker that recovers its logs, until the sender is dropped.
-struct StalledPublisher(parking_lot::Mutex<Receiver<()>>);
-
-impl MetadataPublisher for StalledPublisher {
-    fn name(&self) -> &'static str {
-        "stalled"
-    }
-
-    fn on_metadata_update(&self, _: &MetadataDelta, _: &Arc<MetadataImage>) {
-        let _ = self.0.lock().recv();
-    }
-}
-
-#[test]
-fn raft_commits_while_the_loader_stands_still() {
-    let (_, disk, log_dir) = simulated();
-    let client = open(&disk, &log_dir, config()).unwrap();
-    let settings = MetadataLoaderConfig {
-        max_bytes_between_snapshots: usize::MAX,
-        max_snapshot_interval_ms: 0,
-        faults_are_fatal: true,
-        on_fatal: Box::new(|reason| panic!("{reason}")),
-    };
-    let (raft, clock) = (Arc::new(client.clone()), Arc::new(SystemClock::new()));
-    let loader = MetadataLoader::start(settings, raft, clock, Default::default()).unwrap();
-    let mut published = loader.published_offset();
-    let mut until_published = |offset: i64| {
-        block_on(async {
-            let reached = published.wait_for(|seen| *seen == offset);
-            assert!(matches!(tokio::time::timeout(PATIENCE, reached).await, Ok(Ok(_))));
-        });
-    };
-    client.register(loader.listener());
-    let events = listen(&client);
-    let epoch = until_leader(&events).epoch;
-    until_published(client.append(epoch, vec![feature(33)]).unwrap());
-
-    let (release, gate) = channel();
-    loader.install_publishers(vec![Arc::new(StalledPublisher(gate.into()))]);
-    // These are more commits than the loader's queue holds.
-    for _ in 0..1100 {
-        until_committed(&events, client.append(epoch, vec![no_op()]).unwrap());
-    }
-    drop(release);
-    until_published(client.log_end_offset() - 1);
-    loader.shutdown();
-    client.shutdown();
 }

@@ -1,8 +1,8 @@
 //! Hands snapshots, committed batches and leader changes to the listeners, each at its own pace.
 
-use crate::raft::files::metadata_log::MetadataLog;
-use crate::raft::machine::node::LogView;
-use crate::raft::{CommittedBatch, LeaderAndEpoch, RaftError, RaftListener};
+use crate::files::metadata_log::MetadataLog;
+use crate::machine::node::LogView;
+use crate::{CommittedBatch, LeaderAndEpoch, RaftError, RaftListener};
 
 /// A listener with this many events in its queue is left out until it has fewer. This must stay well below
 /// the length of the queues: the metadata loader stands still while the broker recovers its logs, and a raft
@@ -26,7 +26,7 @@ pub(super) struct CommitDelivery {
 }
 
 impl CommitDelivery {
-    pub(in crate::raft) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             subscribers: Vec::new(),
             leader: LeaderAndEpoch::UNKNOWN,
@@ -49,7 +49,7 @@ impl CommitDelivery {
     }
 
     /// Tells every listener that raft has ended, in order or by an error.
-    pub(in crate::raft) fn end(&mut self, result: &Result<(), RaftError>) {
+    pub(crate) fn end(&mut self, result: &Result<(), RaftError>) {
         for mut subscriber in self.subscribers.drain(..) {
             match result {
                 Ok(()) => subscriber.listener.begin_shutdown(),
@@ -59,13 +59,13 @@ impl CommitDelivery {
     }
 
     /// When to look again at the listeners that were left out because of their backlog.
-    pub(in crate::raft) fn retry_ms(&self, now_ms: i64) -> Option<i64> {
+    pub(crate) fn retry_ms(&self, now_ms: i64) -> Option<i64> {
         self.has_left_out_listener.then_some(now_ms + BACKLOG_POLL_MS)
     }
 
     /// Gives one chunk of batches to each listener that is behind, and then tells it of a new leader. Returns
     /// true if a listener is still behind.
-    pub(in crate::raft) fn advance(
+    pub(crate) fn advance(
         &mut self,
         log: &MetadataLog,
         high_watermark: Option<i64>,

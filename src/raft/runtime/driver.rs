@@ -22,21 +22,22 @@ use tokio::sync::{oneshot, watch};
 use super::client::RaftShared;
 use super::delivery::CommitDelivery;
 use super::status::{QuorumContact, QuorumStatus};
-use crate::client::{Address, ControllerNode};
-use crate::io::clock::Clock;
-use crate::io::disk::Disk;
-use crate::io::threads::Worker;
-use crate::log::UnifiedLog;
-use crate::raft::files::committed_offset_file::CommittedOffsetFile;
-use crate::raft::files::metadata_log::{MetadataLog, Retention};
-use crate::raft::files::quorum_state_file::QuorumStateFile;
-use crate::raft::files::snapshot::PartialSnapshot;
-use crate::raft::founding::{QuorumPast, reveals_a_quorum};
-use crate::raft::machine::node::{Input, LogView, Now, Output, RaftNode, ResponseToken};
-use crate::raft::machine::roles::ElectionState;
-use crate::raft::machine::rpc::{OutgoingRequest, RaftRequest, RaftResponse, RequestId, SendResult};
-use crate::raft::machine::voters::{QuorumHistory, ReplicaKey, VoterNode, VoterSet};
-use crate::raft::{RaftClient, RaftConfig, RaftEndpoint, RaftError, RaftListener};
+use crate::files::committed_offset_file::CommittedOffsetFile;
+use crate::files::metadata_log::{MetadataLog, Retention};
+use crate::files::quorum_state_file::QuorumStateFile;
+use crate::files::snapshot::PartialSnapshot;
+use crate::founding::{QuorumPast, reveals_a_quorum};
+use crate::machine::node::{Input, LogView, Now, Output, RaftNode, ResponseToken};
+use crate::machine::roles::ElectionState;
+use crate::machine::rpc::{OutgoingRequest, RaftRequest, RaftResponse, RequestId, SendResult};
+use crate::machine::voters::{QuorumHistory, ReplicaKey, VoterNode, VoterSet};
+use crate::{RaftClient, RaftConfig, RaftEndpoint, RaftError, RaftListener};
+use kavka_client::{Address, ControllerNode};
+use kavka_io::clock::Clock;
+use kavka_io::disk::Disk;
+use kavka_io::threads::Worker;
+use kavka_log::UnifiedLog;
+use kavka_telemetry::{error, warn};
 
 const COMMANDS_MAX: usize = 1024;
 const COMMANDS_PER_TURN: usize = 256;
@@ -44,7 +45,7 @@ const COMMANDS_PER_TURN: usize = 256;
 const HAND_OVER_MAX_MS: i64 = 500;
 
 /// What other threads ask of the driver.
-pub(in crate::raft) enum RaftCommand {
+pub(crate) enum RaftCommand {
     /// A batch was queued.
     Wake,
     Register(Box<dyn RaftListener>),
@@ -157,7 +158,7 @@ impl RaftDriver {
     /// Tells the listeners of the shutdown or the fatal error, also those whose registration is still queued.
     fn end(mut self, result: Result<(), RaftError>) {
         if let Err(error) = &result {
-            tracing::error!(%error, "raft has stopped, so this node can no longer follow the metadata");
+            error!(%error, "raft has stopped, so this node can no longer follow the metadata");
             self.shared.log.report_to_log_dir(error);
             self.shared.appends.lock().ended = Some(error.clone());
             self.publish_no_leader();
@@ -254,7 +255,7 @@ impl RaftDriver {
         };
         match self.shared.log.clean(now.wall_ms, retention) {
             Err(error) if error.is_no_space() => {
-                tracing::warn!(%error, "old metadata cannot be deleted while the disk is full");
+                warn!(%error, "old metadata cannot be deleted while the disk is full");
                 Ok(())
             }
             result => result.map(drop),

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use crate::metrics::Page;
-use crate::raft::machine::node::RaftNode;
-use crate::raft::machine::roles::{LeaderContact, QuorumRole};
-use crate::raft::machine::rpc::CurrentLeader;
-use crate::raft::machine::voters::{QuorumHistory, VoterSet};
-use crate::raft::{LeaderAndEpoch, OffsetAndEpoch};
+use crate::machine::node::RaftNode;
+use crate::machine::roles::{LeaderContact, QuorumRole};
+use crate::machine::rpc::CurrentLeader;
+use crate::machine::voters::{QuorumHistory, VoterSet};
+use crate::{LeaderAndEpoch, OffsetAndEpoch};
+use kavka_metrics::Page;
 
 /// Whether this node takes part in a working quorum. The id of the leader does not say so: as in Kafka, a
 /// node keeps it until the next election is won.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum QuorumContact {
+pub enum QuorumContact {
     None,
     CatchingUp,
     CaughtUp,
@@ -20,19 +20,19 @@ pub(crate) enum QuorumContact {
 
 #[derive(Debug, Clone)]
 pub(super) struct QuorumStatus {
-    pub(in crate::raft) contact: QuorumContact,
+    pub(crate) contact: QuorumContact,
     /// While there is no contact: since when, on the monotonic clock. `update` sets it.
-    pub(in crate::raft) contact_lost_ms: Option<i64>,
-    pub(in crate::raft) leader: LeaderAndEpoch,
+    pub(crate) contact_lost_ms: Option<i64>,
+    pub(crate) leader: LeaderAndEpoch,
     /// The leader as responses name it, even if it has resigned.
-    pub(in crate::raft) named_leader: CurrentLeader,
-    pub(in crate::raft) high_watermark: Option<i64>,
-    pub(in crate::raft) quorum: Arc<QuorumHistory>,
+    pub(crate) named_leader: CurrentLeader,
+    pub(crate) high_watermark: Option<i64>,
+    pub(crate) quorum: Arc<QuorumHistory>,
     /// On the leader: the voters that an upgrade of kraft.version would write.
-    pub(in crate::raft) reported_voters: Option<Arc<VoterSet>>,
+    pub(crate) reported_voters: Option<Arc<VoterSet>>,
     /// The snapshot that is being downloaded, and how many of its bytes have arrived.
-    pub(in crate::raft) download: Option<(OffsetAndEpoch, i64)>,
-    pub(in crate::raft) is_voter: bool,
+    pub(crate) download: Option<(OffsetAndEpoch, i64)>,
+    pub(crate) is_voter: bool,
     /// The value of the metric `current-state`.
     state: &'static str,
     voted_id: Option<i32>,
@@ -42,7 +42,7 @@ pub(super) struct QuorumStatus {
 }
 
 impl QuorumStatus {
-    pub(in crate::raft) fn of(node: &RaftNode) -> Self {
+    pub(crate) fn of(node: &RaftNode) -> Self {
         let leading = match &node.role {
             QuorumRole::Leader(state) => Some(state),
             _ => None,

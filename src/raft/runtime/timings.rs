@@ -1,7 +1,7 @@
 //! The rates and latencies among raft's metrics. As in Kafka, they cover the last 30 to 60 seconds. Pure.
 
-use crate::raft::machine::node::RaftNode;
-use crate::raft::machine::roles::QuorumRole;
+use crate::machine::node::RaftNode;
+use crate::machine::roles::QuorumRole;
 
 const WINDOW_MS: i64 = 30_000;
 

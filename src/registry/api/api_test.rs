@@ -1,8 +1,8 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::registry::records::Marker;
-use crate::security::acl::AclOperation;
+use crate::records::Marker;
+use kavka_security::acl::AclOperation;
 
 /// A registry whose records are applied at once.
 #[derive(Default)]
@@ -81,10 +81,9 @@ impl Topic {
             highest_ids: self.state.highest_lost_ids(),
             ..Marker::default()
         });
-        replay.state.apply(
-            crate::registry::records::MARKER_KEY,
-            Some(marker.to_string().as_bytes()),
-        );
+        replay
+            .state
+            .apply(crate::records::MARKER_KEY, Some(marker.to_string().as_bytes()));
         replay
     }
 }

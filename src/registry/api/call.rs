@@ -9,10 +9,10 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use super::ApiRequest;
-use crate::registry::error::{Code, RegistryResult};
-use crate::registry::json;
-use crate::registry::subject::{self, DEFAULT_CONTEXT};
-use crate::security::acl::AclOperation;
+use crate::error::{Code, RegistryResult};
+use crate::json;
+use crate::subject::{self, DEFAULT_CONTEXT};
+use kavka_security::acl::AclOperation;
 
 const SUBJECT_BYTES_MAX: usize = 1000;
 /// The longest text that is parsed into a tree of JSON, which can take eighty times as much memory.
@@ -20,15 +20,15 @@ const TREE_BYTES_MAX: usize = 64 * 1024;
 /// A `subjectPrefix` that begins so applies to all contexts.
 const ANY_CONTEXT: &str = ":*:";
 
-pub(crate) trait Permissions: Send + Sync {
+pub trait Permissions: Send + Sync {
     /// Without a topic, the question is about the cluster.
     fn allow(&self, operation: AclOperation, topic: Option<&str>) -> bool;
 }
 
 /// The sender of a request. `None` is a sender who may do everything.
-pub(crate) type Caller = Option<Arc<dyn Permissions>>;
+pub type Caller = Option<Arc<dyn Permissions>>;
 
-pub(in crate::registry) struct Call {
+pub(crate) struct Call {
     pub(super) method: Method,
     /// The path without `/contexts/NAME` in front. It is split before it is decoded, as a subject may have a
     /// slash.
@@ -43,7 +43,7 @@ pub(in crate::registry) struct Call {
 }
 
 impl Call {
-    pub(in crate::registry) fn new(request: &ApiRequest, caller: Caller) -> RegistryResult<Self> {
+    pub(crate) fn new(request: &ApiRequest, caller: Caller) -> RegistryResult<Self> {
         let (path, query) = request.target.split_once('?').unwrap_or((&request.target, ""));
         let decode = |segment| percent_decode_str(segment).decode_utf8().map(String::from);
         let segments = path.split('/').filter(|segment| !segment.is_empty()).map(decode);

@@ -12,11 +12,11 @@ use super::schemas::{Offer, SchemaRequest};
 use super::scopes::Mode;
 use super::views::{choose, no_such_subject, version_number};
 use super::{Decider, Outcome};
-use crate::registry::error::{Code, RegistryResult};
-use crate::registry::records::{RecordKey, StoreRecord};
-use crate::registry::state::Version;
-use crate::registry::subject;
-use crate::security::acl::AclOperation;
+use crate::error::{Code, RegistryResult};
+use crate::records::{RecordKey, StoreRecord};
+use crate::state::Version;
+use crate::subject;
+use kavka_security::acl::AclOperation;
 
 const CONTEXTS_MAX: usize = 1000;
 const CONTEXT_BYTES_MAX: usize = 100;

@@ -26,23 +26,25 @@ use super::error::{Code, RegistryError, RegistryResult};
 use super::records::StoreRecord;
 use super::state::State;
 pub(super) use call::Call;
-pub(crate) use call::{Caller, Permissions};
-pub(crate) use scopes::{Defaults, Level};
+pub(crate) use call::Caller;
+pub use call::Permissions;
+pub(crate) use scopes::Defaults;
+pub use scopes::Level;
 
 #[derive(Debug, Clone)]
-pub(crate) struct ApiRequest {
-    pub(crate) method: Method,
+pub struct ApiRequest {
+    pub method: Method,
     /// The path and the query, as they are sent.
-    pub(crate) target: String,
-    pub(crate) body: Bytes,
+    pub target: String,
+    pub body: Bytes,
     /// True if another instance has passed it on.
-    pub(crate) is_forwarded: bool,
+    pub is_forwarded: bool,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct ApiResponse {
-    pub(crate) status: u16,
-    pub(crate) body: Bytes,
+pub struct ApiResponse {
+    pub status: u16,
+    pub body: Bytes,
 }
 
 impl From<RegistryError> for ApiResponse {

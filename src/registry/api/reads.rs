@@ -11,10 +11,10 @@ use uuid::Uuid;
 
 use super::views::{choose, version_number};
 use super::{Decider, Outcome, no_such_route};
-use crate::registry::error::{Code, RegistryError, RegistryResult};
-use crate::registry::state::Version;
-use crate::registry::subject::{self, DEFAULT_CONTEXT};
-use crate::security::acl::AclOperation;
+use crate::error::{Code, RegistryError, RegistryResult};
+use crate::state::Version;
+use crate::subject::{self, DEFAULT_CONTEXT};
+use kavka_security::acl::AclOperation;
 
 /// `/schemas` has the texts too, so a client must ask for more page by page.
 const SCHEMAS_IN_LIST_MAX: usize = 1000;

@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 use super::call::{context_named, tree_of};
 use super::views::no_such_subject;
 use super::{Decider, Outcome};
-use crate::registry::error::{Code, RegistryResult};
-use crate::registry::json::essence;
-use crate::registry::records::{RecordKey, StoreRecord};
-use crate::registry::state::Fields;
-use crate::registry::subject;
-use crate::security::acl::AclOperation;
+use crate::error::{Code, RegistryResult};
+use crate::json::essence;
+use crate::records::{RecordKey, StoreRecord};
+use crate::state::Fields;
+use crate::subject;
+use kavka_security::acl::AclOperation;
 
 const DEFAULT_CONTEXT_SCOPE: &str = "";
 const LEVEL_FIELD: &str = "compatibilityLevel";
@@ -37,7 +37,7 @@ const UNSUPPORTED_FIELDS: [&str; 6] = [
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Level {
+pub struct Level {
     pub(crate) name: &'static str,
     /// A new schema must read what earlier ones wrote.
     pub(super) is_backward: bool,
@@ -48,7 +48,7 @@ pub(crate) struct Level {
 }
 
 impl Level {
-    pub(crate) const NAMES: [&str; 7] = [
+    pub const NAMES: [&str; 7] = [
         "NONE",
         "BACKWARD",
         "BACKWARD_TRANSITIVE",

@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 
 use super::Decider;
-use crate::registry::error::{Code, RegistryError, RegistryResult};
-use crate::registry::formats::SchemaType;
-use crate::registry::state::Version;
-use crate::registry::subject;
+use crate::error::{Code, RegistryError, RegistryResult};
+use crate::state::Version;
+use crate::subject;
+use kavka_schema_formats::SchemaType;
 
 impl<'a> Decider<'a> {
     /// With `format=serialized`, Protobuf is shown as a descriptor in Base64.

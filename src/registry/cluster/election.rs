@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::registry::{CLIENT_ID, json};
+use crate::{CLIENT_ID, json};
 
 /// The version of the group's JSON. Karapace, another registry, sends 2 and goes by other rules.
 const VERSION: i64 = 1;
@@ -16,12 +16,12 @@ const DUPLICATE_URLS: i64 = 1;
 
 /// Where other instances reach this one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Identity {
-    pub(crate) host: String,
-    pub(crate) port: u16,
+pub struct Identity {
+    pub host: String,
+    pub port: u16,
     #[serde(rename = "master_eligibility")]
-    pub(crate) is_eligible: bool,
-    pub(crate) scheme: String,
+    pub is_eligible: bool,
+    pub scheme: String,
 }
 
 impl Identity {
@@ -55,7 +55,7 @@ impl Identity {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::registry) enum Writer {
+pub(crate) enum Writer {
     This,
     Other {
         url: String,

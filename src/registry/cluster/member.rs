@@ -10,14 +10,15 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::election::{self, Identity, Writer};
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, CoordinatorKind, Route, check, text};
-use crate::protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use crate::protocol::messages::sync_group_request::SyncGroupRequestAssignment;
-use crate::protocol::messages::{
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, CoordinatorKind, Route, check, text};
+use kavka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kavka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kavka_protocol::messages::{
     GroupId, HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
     SyncGroupRequest, SyncGroupResponse,
 };
-use crate::protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_telemetry::{info, warn};
 
 /// The group's protocol has the same type and name as in Confluent's registry.
 const PROTOCOL_TYPE: &str = "sr";
@@ -28,13 +29,13 @@ const HEARTBEATS_IN_SESSION: u32 = 6;
 
 /// The result of one election.
 #[derive(Debug, Clone)]
-pub(in crate::registry) struct Term {
+pub(crate) struct Term {
     /// How many elections this instance has seen.
-    pub(in crate::registry) number: u64,
-    pub(in crate::registry) writer: Writer,
+    pub(crate) number: u64,
+    pub(crate) writer: Writer,
 }
 
-pub(in crate::registry) struct Member {
+pub(crate) struct Member {
     cluster: Cluster,
     group: String,
     identity: Identity,
@@ -47,12 +48,7 @@ pub(in crate::registry) struct Member {
 }
 
 impl Member {
-    pub(in crate::registry) fn new(
-        cluster: Cluster,
-        group: String,
-        identity: Identity,
-        session: Duration,
-    ) -> Self {
+    pub(crate) fn new(cluster: Cluster, group: String, identity: Identity, session: Duration) -> Self {
         Self {
             cluster,
             group,
@@ -65,7 +61,7 @@ impl Member {
     }
 
     /// Waits until an election is over.
-    pub(in crate::registry) async fn term(&self) -> Term {
+    pub(crate) async fn term(&self) -> Term {
         let mut terms = self.term.subscribe();
         loop {
             if let Some(term) = terms.borrow_and_update().clone() {
@@ -77,7 +73,7 @@ impl Member {
     }
 
     /// Says why no writer is known, if none is.
-    pub(in crate::registry) fn lack_of_writer(&self) -> Option<String> {
+    pub(crate) fn lack_of_writer(&self) -> Option<String> {
         let term = self.term.borrow();
         if term.is_some() {
             return None;
@@ -91,7 +87,7 @@ impl Member {
         Some(self.trouble.lock().clone().unwrap_or_else(still_electing))
     }
 
-    pub(in crate::registry) async fn take_part(&self) -> Infallible {
+    pub(crate) async fn take_part(&self) -> Infallible {
         let mut number = 0;
         let mut last_writer: Option<Writer> = None;
         loop {
@@ -131,7 +127,7 @@ impl Member {
         );
         let former = self.trouble.lock().replace(reason.clone());
         if former.as_ref() != Some(&reason) {
-            tracing::warn!("{reason}");
+            warn!("{reason}");
         }
     }
 
@@ -216,7 +212,7 @@ impl Member {
     }
 
     /// Spares the others the wait for the end of the session.
-    pub(in crate::registry) async fn leave(&self) {
+    pub(crate) async fn leave(&self) {
         let request = LeaveGroupRequest::default()
             .with_group_id(self.group_id())
             .with_member_id(self.id.lock().clone());
@@ -237,8 +233,8 @@ impl Member {
 
 fn log_writer(writer: &Writer) {
     match writer {
-        Writer::This => tracing::info!("This instance of the schema registry is its writer."),
-        Writer::Other { url, .. } => tracing::info!("The writer of the schema registry is {url}."),
-        Writer::Nobody(reason) => tracing::warn!("The schema registry only reads, because {reason}."),
+        Writer::This => info!("This instance of the schema registry is its writer."),
+        Writer::Other { url, .. } => info!("The writer of the schema registry is {url}."),
+        Writer::Nobody(reason) => warn!("The schema registry only reads, because {reason}."),
     }
 }

@@ -11,7 +11,7 @@ mod member;
 mod store;
 mod writer;
 
-pub(crate) use election::Identity;
+pub use election::Identity;
 pub(super) use election::Writer;
 pub(super) use member::Member;
 pub(super) use store::Store;

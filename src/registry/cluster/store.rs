@@ -14,16 +14,17 @@ use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
 use super::writer::PRODUCER_ID;
-use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::cluster_client::admin::topics::NewTopic;
-use crate::cluster_client::consumer::{Slice, SliceRequest};
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
-use crate::common::ConfigResource;
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::record::Batches;
-use crate::registry::error::{Code, RegistryResult};
-use crate::registry::state::State;
+use crate::error::{Code, RegistryResult};
+use crate::state::State;
+use kavka_cluster_client::admin::offsets::IsolationLevel;
+use kavka_cluster_client::admin::topics::NewTopic;
+use kavka_cluster_client::consumer::{Slice, SliceRequest};
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
+use kavka_concepts::ConfigResource;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_record::Batches;
+use kavka_telemetry::{info, warn};
 
 const FETCH_BYTES: usize = 1024 * 1024;
 const INFLATED_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -42,7 +43,7 @@ pub(crate) struct TopicSettings {
     pub(crate) may_have_fewer_replicas: bool,
 }
 
-pub(in crate::registry) struct Store {
+pub(crate) struct Store {
     pub(super) cluster: Cluster,
     pub(super) partition: TopicPartition,
     settings: TopicSettings,
@@ -74,7 +75,7 @@ struct KnownLeader {
 }
 
 impl Store {
-    pub(in crate::registry) fn new(cluster: Cluster, settings: TopicSettings) -> Self {
+    pub(crate) fn new(cluster: Cluster, settings: TopicSettings) -> Self {
         Self {
             cluster,
             partition: TopicPartition::new(settings.name.as_str(), 0),
@@ -87,7 +88,7 @@ impl Store {
         }
     }
 
-    pub(in crate::registry) async fn follow(&self) -> Infallible {
+    pub(crate) async fn follow(&self) -> Infallible {
         let mut leader = KnownLeader::default();
         loop {
             if let Err(error) = self.read_from_the_start(&mut leader).await {
@@ -104,7 +105,7 @@ impl Store {
         );
         let former = self.trouble.lock().replace(text.clone());
         if former.as_ref() != Some(&text) {
-            tracing::warn!("{text}");
+            warn!("{text}");
         }
     }
 
@@ -191,13 +192,13 @@ impl Store {
         let former = self.state.send_replace(Some(Arc::new(state.clone())));
         let topic = &self.settings.name;
         if is_first {
-            tracing::info!(
+            info!(
                 "The schema registry has read {} records of the topic {topic}.",
                 state.changes
             );
         }
         if state.skipped > former.map_or(0, |former| former.skipped) {
-            tracing::warn!(
+            warn!(
                 "The schema registry skips {} records of {topic} that it does not understand.",
                 state.skipped
             );
@@ -309,7 +310,7 @@ impl Store {
             wanted
         };
         if replicas < wanted {
-            tracing::warn!("The topic {name} gets only {replicas} replica(s), because no more brokers run.");
+            warn!("The topic {name} gets only {replicas} replica(s), because no more brokers run.");
         }
         // Schemas are written seldom, and without one a whole topic is unreadable. So each write is synced.
         let configs = [
@@ -377,7 +378,7 @@ impl Store {
     }
 
     /// The newest state that is known. A request that comes during the start waits for it.
-    pub(in crate::registry) async fn loaded(&self) -> RegistryResult<Arc<State>> {
+    pub(crate) async fn loaded(&self) -> RegistryResult<Arc<State>> {
         if let Some(state) = self.state.borrow().clone() {
             return Ok(state);
         }
@@ -385,7 +386,7 @@ impl Store {
     }
 
     /// A state that has all that was acknowledged before this call.
-    pub(in crate::registry) async fn caught_up(&self) -> RegistryResult<Arc<State>> {
+    pub(crate) async fn caught_up(&self) -> RegistryResult<Arc<State>> {
         self.in_time(async {
             let end = self.present_end().await?;
             Ok(self.state_where(|state| state.position >= end).await)

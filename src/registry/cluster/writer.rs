@@ -18,20 +18,21 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::Store;
-use crate::cluster_client::ClusterError;
-use crate::io::switches::{Rule, is_off};
-use crate::protocol::ErrorCode;
-use crate::record::{BatchBuilder, BatchOptions};
-use crate::registry::error::{Code, RegistryError, RegistryResult};
-use crate::registry::records::{MARKER_KEY, Marker, StoreRecord};
-use crate::registry::state::State;
+use crate::error::{Code, RegistryError, RegistryResult};
+use crate::records::{MARKER_KEY, Marker, StoreRecord};
+use crate::state::State;
+use kavka_cluster_client::ClusterError;
+use kavka_io::switches::{Rule, is_off};
+use kavka_protocol::ErrorCode;
+use kavka_record::{BatchBuilder, BatchOptions};
+use kavka_telemetry::error;
 
 /// A cluster hands out producer ids from 0 upwards, and never comes near this one.
 pub(super) const PRODUCER_ID: i64 = 1 << 62;
 /// A batch that has not been read back after this time is sent again.
 const READ_BACK_PATIENCE: Duration = Duration::from_secs(1);
 
-pub(in crate::registry) enum Appended {
+pub(crate) enum Appended {
     Written,
     /// Another batch came first. This is the state after it.
     Overtaken(Arc<State>),
@@ -40,7 +41,7 @@ pub(in crate::registry) enum Appended {
 impl Store {
     /// The future may be dropped at any point. The batch may then still be appended, unless another comes
     /// first.
-    pub(in crate::registry) async fn append(
+    pub(crate) async fn append(
         &self,
         state: &State,
         records: &[StoreRecord],
@@ -121,7 +122,7 @@ impl Store {
         let reason = format!(
             "Another program has written to {topic} at the same time. Is a registry in another group?"
         );
-        tracing::error!("{reason}");
+        error!("{reason}");
         Err(Code::Store.because(reason))
     }
 

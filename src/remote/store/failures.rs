@@ -6,28 +6,28 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::StoreError;
-use crate::common::node_report::StoreRequest;
+use kavka_concepts::node_report::StoreRequest;
 
 /// A reader that still fails asks again within this time.
 const READ_RETRY: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone)]
-pub(crate) struct StoreFailure {
+pub struct StoreFailure {
     /// The first and the last of the failures in a row.
-    pub(crate) first: Instant,
+    pub first: Instant,
     pub(crate) last: Instant,
-    pub(crate) cause: String,
+    pub cause: String,
     /// The store has served another sort of request since the last failure.
     is_contradicted: bool,
 }
 
 /// One entry each for copies, reads and deletions, at the index `StoreRequest as usize`.
 #[derive(Debug, Default)]
-pub(crate) struct StoreFailures(Mutex<[Option<StoreFailure>; 3]>);
+pub struct StoreFailures(Mutex<[Option<StoreFailure>; 3]>);
 
 impl StoreFailures {
     /// Notes how a request has ended.
-    pub(crate) fn note(&self, request: StoreRequest, error: Option<&StoreError>) {
+    pub fn note(&self, request: StoreRequest, error: Option<&StoreError>) {
         // A read that finds an object missing or damaged was still served by the store.
         let is_served_read = |error: &StoreError| request == StoreRequest::Read && error.is_loss();
         let failures = &mut *self.0.lock();
@@ -56,7 +56,7 @@ impl StoreFailures {
     ///
     /// A failed read may never be followed by another read that disproves it. So once a copy or a deletion
     /// has succeeded, the failed read is forgotten after `READ_RETRY` instead.
-    pub(crate) fn latest(&self, request: StoreRequest, memory: Duration) -> Option<StoreFailure> {
+    pub fn latest(&self, request: StoreRequest, memory: Duration) -> Option<StoreFailure> {
         let mut failures = self.0.lock();
         let known = &mut failures[request as usize];
         if let Some(failure) = known.as_ref() {

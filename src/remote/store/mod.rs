@@ -37,17 +37,17 @@ use self::objects::Objects;
 use self::reading::Reader;
 use self::upload::Uploader;
 use super::RemoteSegment;
-use crate::common::node_report::StoreRequest;
-use crate::config::store_settings::StoreSettings;
-use crate::config::{ConfigError, KafkaConfig};
-use crate::io::disk::FileSlice;
-use crate::io::memory::usable_bytes;
-use crate::log::leader_epoch_cache::EpochEntry;
-use crate::log::{AbortedTxn, SegmentIndexes, TimestampAndOffset};
+use kavka_concepts::node_report::StoreRequest;
+use kavka_config::store_settings::StoreSettings;
+use kavka_config::{ConfigError, KafkaConfig};
+use kavka_io::disk::FileSlice;
+use kavka_io::memory::usable_bytes;
+use kavka_log::leader_epoch_cache::EpochEntry;
+use kavka_log::{AbortedTxn, SegmentIndexes, TimestampAndOffset};
 
 /// The text of an error holds no secret, so it may be logged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum StoreError {
+pub enum StoreError {
     #[error("the store lacks the object {0}")]
     Missing(String),
     #[error("{0}")]
@@ -61,15 +61,15 @@ pub(crate) enum StoreError {
 
 impl StoreError {
     /// True if asking again is not likely to help.
-    pub(crate) fn is_loss(&self) -> bool {
+    pub fn is_loss(&self) -> bool {
         matches!(self, Self::Missing(_) | Self::Damaged(_))
     }
 }
 
-pub(crate) type StoreResult<T> = Result<T, StoreError>;
+pub type StoreResult<T> = Result<T, StoreError>;
 
 /// A flat store of objects.
-pub(crate) trait Bucket: Send + Sync + 'static {
+pub trait Bucket: Send + Sync + 'static {
     /// `size` is an estimate of the object's size. An upload that is dropped before its end is aborted.
     fn create<'a>(&'a self, key: &'a str, size: u64) -> BoxFuture<'a, StoreResult<Box<dyn Upload>>>;
     /// Without a range, it returns the whole object if that has at most `bytes_max`.
@@ -88,33 +88,33 @@ pub(crate) trait Bucket: Send + Sync + 'static {
     }
 }
 
-pub(crate) trait Upload: Send {
+pub trait Upload: Send {
     fn write(&mut self, bytes: Bytes) -> BoxFuture<'_, StoreResult<()>>;
     /// The object is durable when this returns.
     fn finish(self: Box<Self>) -> BoxFuture<'static, StoreResult<()>>;
 }
 
 /// The local segment that is being copied.
-pub(crate) trait SegmentSource: Send {
+pub trait SegmentSource: Send {
     /// Returns the next whole batches, or `None` at the end.
     fn next_piece(&mut self) -> BoxFuture<'_, StoreResult<Option<Bytes>>>;
     /// Must be called only after the last piece.
     fn take_indexes(&mut self) -> SegmentIndexes;
 }
 
-pub(crate) struct ReadRequest<'a> {
-    pub(crate) segment: &'a Arc<RemoteSegment>,
+pub struct ReadRequest<'a> {
+    pub segment: &'a Arc<RemoteSegment>,
     /// The read begins with the batch that holds `offsets.start`, or the next one. It has no batch that
     /// begins at or above `offsets.end`.
-    pub(crate) offsets: Range<i64>,
-    pub(crate) max_bytes: usize,
+    pub offsets: Range<i64>,
+    pub max_bytes: usize,
     /// The first batch is returned even if it is larger than `max_bytes`.
-    pub(crate) min_one_batch: bool,
+    pub min_one_batch: bool,
     /// The segment that a reader will want after this one.
-    pub(crate) next: Option<&'a Arc<RemoteSegment>>,
+    pub next: Option<&'a Arc<RemoteSegment>>,
 }
 
-pub(crate) enum RemoteRead {
+pub enum RemoteRead {
     Records {
         /// Whole batches whose checksums are right.
         slice: FileSlice,
@@ -135,7 +135,7 @@ fn damaged(what: impl Into<String>) -> StoreError {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> StoreResult<T> + Send + 'static,
 ) -> StoreResult<T> {
-    let ended = crate::io::threads::spawn_blocking(work).await;
+    let ended = kavka_io::threads::spawn_blocking(work).await;
     ended.unwrap_or_else(|_| Err(interrupted()))
 }
 
@@ -151,7 +151,7 @@ fn cache_bytes_within(usable: u64, default: usize) -> usize {
 }
 
 /// Reads and writes segments in the format of Aiven's plug-in.
-pub(crate) struct SegmentStore {
+pub struct SegmentStore {
     objects: Arc<Objects>,
     uploader: Uploader,
     reader: Arc<Reader>,
@@ -159,7 +159,7 @@ pub(crate) struct SegmentStore {
 
 impl SegmentStore {
     /// Sends no request yet. Without a `bucket`, it opens that of the settings. All work runs on `runtime`.
-    pub(crate) fn new(
+    pub fn new(
         config: &KafkaConfig,
         bucket: Option<Arc<dyn Bucket>>,
         runtime: Handle,
@@ -182,7 +182,7 @@ impl SegmentStore {
 
     /// Returns when all three objects are durable. The result is the segment's custom metadata, which the
     /// caller stores in `__remote_log_metadata`.
-    pub(crate) async fn upload(
+    pub async fn upload(
         &self,
         segment: &RemoteSegment,
         source: &mut dyn SegmentSource,
@@ -193,32 +193,28 @@ impl SegmentStore {
     }
 
     /// See [`Bucket::check_not_replaced`].
-    pub(crate) async fn check_not_replaced(&self) -> StoreResult<()> {
+    pub async fn check_not_replaced(&self) -> StoreResult<()> {
         self.objects.bucket.check_not_replaced().await
     }
 
     /// Deletes whatever a copy of this segment has left, whole or not.
-    pub(crate) async fn delete(&self, segment: &RemoteSegment) -> StoreResult<()> {
+    pub async fn delete(&self, segment: &RemoteSegment) -> StoreResult<()> {
         let deleted = self.objects.delete(segment).await;
         self.failures().note(StoreRequest::Delete, deleted.as_ref().err());
         deleted
     }
 
-    pub(crate) fn failures(&self) -> &StoreFailures {
+    pub fn failures(&self) -> &StoreFailures {
         &self.objects.failures
     }
 
     /// Answers from the cache, or begins the downloads that are missing and wakes `waker` when one has ended.
-    pub(crate) fn poll_read(
-        &self,
-        request: &ReadRequest<'_>,
-        waker: &Waker,
-    ) -> Poll<StoreResult<RemoteRead>> {
+    pub fn poll_read(&self, request: &ReadRequest<'_>, waker: &Waker) -> Poll<StoreResult<RemoteRead>> {
         self.reader.poll_read(request, waker)
     }
 
     /// The segment's transaction index, like [`Self::poll_read`].
-    pub(crate) fn poll_aborted(
+    pub fn poll_aborted(
         &self,
         segment: &Arc<RemoteSegment>,
         waker: &Waker,
@@ -232,7 +228,7 @@ impl SegmentStore {
     }
 
     /// The first record within `offsets` whose timestamp is at least `timestamp_ms`.
-    pub(crate) async fn search(
+    pub async fn search(
         &self,
         segment: &Arc<RemoteSegment>,
         offsets: Range<i64>,
@@ -242,7 +238,7 @@ impl SegmentStore {
     }
 
     /// All leader epochs up to the segment's end, and the producer snapshot there.
-    pub(crate) async fn state_at_end(
+    pub async fn state_at_end(
         &self,
         segment: &Arc<RemoteSegment>,
     ) -> StoreResult<(Vec<EpochEntry>, Vec<u8>)> {
@@ -250,7 +246,7 @@ impl SegmentStore {
     }
 
     /// The bytes that the cache holds now, those of responses that are being sent included.
-    pub(crate) fn cached_bytes(&self) -> usize {
+    pub fn cached_bytes(&self) -> usize {
         self.reader.cached_bytes()
     }
 }

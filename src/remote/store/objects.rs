@@ -10,10 +10,10 @@ use tokio::sync::Semaphore;
 use super::format::cipher::KeyRing;
 use super::format::keys::{Object, ObjectKeys};
 use super::{Bucket, StoreError, StoreFailures, StoreResult, damaged, interrupted};
-use crate::common::node_report::StoreRequest;
-use crate::config::ConfigError;
-use crate::config::store_settings::StoreSettings;
-use crate::remote::RemoteSegment;
+use crate::RemoteSegment;
+use kavka_concepts::node_report::StoreRequest;
+use kavka_config::ConfigError;
+use kavka_config::store_settings::StoreSettings;
 
 /// The time limit of a deletion or a download. A download gets one second more for each MiB.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);

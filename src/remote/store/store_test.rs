@@ -16,12 +16,12 @@ use super::format::keys::{Object, ObjectKeys};
 use super::format::manifest::Manifest;
 use super::test_support::*;
 use super::*;
-use crate::config::store_settings::CustomFields;
-use crate::log::TopicPartition;
-use crate::record::{Batches, records_of};
-use crate::remote::SegmentState;
+use crate::SegmentState;
+use kavka_config::store_settings::CustomFields;
+use kavka_log::TopicPartition;
+use kavka_record::{Batches, records_of};
 
-const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/tiered");
+const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/tiered");
 const SMALL_CACHE: (&str, &str) = ("kavka.remote.cache.bytes", "16777216");
 
 fn golden_lines(name: &str) -> Vec<Value> {

@@ -10,11 +10,11 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::*;
-use crate::log::TopicPartition;
-use crate::log::checkpoint::format_epochs;
-use crate::log::producer_state::snapshot::encode_snapshot;
-use crate::record::{BatchBuilder, BatchOptions};
-use crate::remote::SegmentState;
+use crate::SegmentState;
+use kavka_log::TopicPartition;
+use kavka_log::checkpoint::format_epochs;
+use kavka_log::producer_state::snapshot::encode_snapshot;
+use kavka_record::{BatchBuilder, BatchOptions};
 
 pub(super) type Stored = Arc<Mutex<BTreeMap<String, Bytes>>>;
 

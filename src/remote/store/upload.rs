@@ -16,9 +16,9 @@ use super::format::keys::{Object, ObjectKeys};
 use super::format::manifest::Manifest;
 use super::objects::Objects;
 use super::{SegmentSource, StoreError, StoreResult, Upload, blocking};
-use crate::log::SegmentIndexes;
-use crate::record::BatchHeader;
-use crate::remote::RemoteSegment;
+use crate::RemoteSegment;
+use kavka_log::SegmentIndexes;
+use kavka_record::BatchHeader;
 
 pub(super) struct Uploader {
     objects: Arc<Objects>,

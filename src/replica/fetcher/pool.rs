@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{FetcherConfig, ReplicaFetcher};
-use crate::metrics::Meter;
-use crate::metrics::RecentRate;
-use crate::replica::{PartitionKey, TopicIdPartition};
+use crate::{PartitionKey, TopicIdPartition};
+use kavka_metrics::Meter;
+use kavka_metrics::RecentRate;
 
 /// A fetcher that is shared between the task that drives it and the partitions that change their role.
 pub struct FetcherHandle {
@@ -21,8 +21,8 @@ pub struct FetcherHandle {
     pub fetcher: Mutex<ReplicaFetcher>,
     pub(super) partition_added: Notify,
     /// The fetches that were answered.
-    pub(in crate::replica) fetches: Meter,
-    pub(in crate::replica) fetch_rate: RecentRate,
+    pub(crate) fetches: Meter,
+    pub(crate) fetch_rate: RecentRate,
 }
 
 struct FetcherAssignment {

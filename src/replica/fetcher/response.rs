@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 
-use crate::client::{ClientError, decode_response};
-use crate::protocol::ErrorCode;
-use crate::protocol::by_hand::MessageReader;
-use crate::protocol::messages::{FetchRequest, FetchResponse};
-use crate::replica::{DivergingEpoch, PartitionKey};
+use crate::{DivergingEpoch, PartitionKey};
+use kavka_client::{ClientError, decode_response};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::by_hand::MessageReader;
+use kavka_protocol::messages::{FetchRequest, FetchResponse};
 
 /// A fetcher reuses one value of this type for all its responses.
 #[derive(Debug, Default, PartialEq, Eq)]

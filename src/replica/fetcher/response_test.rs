@@ -3,8 +3,8 @@
 use bytes::BytesMut;
 
 use super::*;
-use crate::protocol::test_messages::{Random, damaged};
-use crate::protocol::{ApiKey, Decodable, Encodable, layout};
+use kavka_protocol::test_messages::{Random, damaged};
+use kavka_protocol::{ApiKey, Decodable, Encodable, layout};
 
 const CORRELATION_ID: i32 = 7;
 

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use crate::protocol::messages::fetch_request::{self, FetchRequest, FetchTopic, ForgottenTopic};
-use crate::replica::sessions::fetch_session::{INITIAL_EPOCH, INVALID_SESSION_ID, next_epoch};
-use crate::replica::{FetchPartition, PartitionKey};
+use crate::sessions::fetch_session::{INITIAL_EPOCH, INVALID_SESSION_ID, next_epoch};
+use crate::{FetchPartition, PartitionKey};
+use kavka_protocol::messages::fetch_request::{self, FetchRequest, FetchTopic, ForgottenTopic};
 
 #[derive(Debug, Default)]
 struct SessionEntry {

@@ -16,14 +16,14 @@ use bytes::Bytes;
 
 use super::response::{LeaderAnswer, LeaderResponse};
 use super::session::ClientSession;
-use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::protocol::messages::{
+use crate::sessions::fetch_session::{INITIAL_EPOCH, INVALID_SESSION_ID};
+use crate::{DivergingEpoch, FetchPartition, PartitionKey, TopicIdPartition};
+use kavka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kavka_protocol::messages::{
     BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, TopicName,
 };
-use crate::protocol::special_timestamps::{EARLIEST, LATEST};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::replica::sessions::fetch_session::{INITIAL_EPOCH, INVALID_SESSION_ID};
-use crate::replica::{DivergingEpoch, FetchPartition, PartitionKey, TopicIdPartition};
+use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 /// The first pause after an error. It doubles up to `replica.fetch.backoff.ms`. It is short because the usual
 /// cause is a leader that gets the same metadata a moment later than its follower.

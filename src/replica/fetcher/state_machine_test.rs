@@ -1,9 +1,9 @@
 //! The requests that a fetcher sends, and when.
 
 use super::*;
-use crate::protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
-use crate::replica::ReplicationConfig;
-use crate::replica::test_support::id;
+use crate::ReplicationConfig;
+use crate::test_support::id;
+use kavka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 
 const SESSION_ID: i32 = 42;
 const NOW: i64 = 10_000;

@@ -13,15 +13,16 @@ use tokio::task::JoinSet;
 use super::response::LeaderResponse;
 use super::state_machine::SPARE_PARTITIONS_MAX;
 use super::{FetcherAction, FetcherHandle, FollowerPosition, LogChange, LogUpdate};
-use crate::client::{Address, ClientError, Peer, warn_if_denied};
-use crate::io::alarm::with_alarm;
-use crate::io::calm_queue;
-use crate::log::UnifiedLog;
-use crate::metadata::MetadataVersion;
-use crate::protocol::messages::{ApiVersionsRequest, FetchRequest, ListOffsetsRequest};
-use crate::protocol::{ApiKey, ErrorCode};
-use crate::replica::log_dirs::disk_gate::PooledJob;
-use crate::replica::{ClusterLinks, Partition, ReplicaError, ReplicaManager};
+use crate::log_dirs::disk_gate::PooledJob;
+use crate::{ClusterLinks, Partition, ReplicaError, ReplicaManager};
+use kavka_client::{Address, ClientError, Peer, warn_if_denied};
+use kavka_io::alarm::with_alarm;
+use kavka_io::calm_queue;
+use kavka_log::UnifiedLog;
+use kavka_metadata::MetadataVersion;
+use kavka_protocol::messages::{ApiVersionsRequest, FetchRequest, ListOffsetsRequest};
+use kavka_protocol::{ApiKey, ErrorCode};
+use kavka_telemetry::warn;
 
 /// A fetch that lacks a new partition gets this long before it is abandoned. A busy leader answers within
 /// this time, and then the connection and the session survive.
@@ -33,7 +34,7 @@ const SECOND_CONNECTION_BACKOFF: Duration = Duration::from_secs(1);
 const SYNCS_AT_ONCE_MAX: usize = 5;
 
 /// Starts a task for every fetcher that the pool creates. A panic in one of them is passed on.
-pub(in crate::replica) async fn run_fetchers(manager: &Arc<ReplicaManager>, links: &Arc<ClusterLinks>) {
+pub(crate) async fn run_fetchers(manager: &Arc<ReplicaManager>, links: &Arc<ClusterLinks>) {
     let mut tasks = JoinSet::new();
     loop {
         // The pool only ever appends fetchers, so the first `tasks.len()` of them have their tasks.
@@ -164,7 +165,7 @@ impl FetcherTask {
         for (id, error) in errors {
             warn_if_denied(ApiKey::Fetch, error.code());
             let (partition, leader, error) = (id.topic_partition, handle.leader_id, error.name());
-            tracing::warn!(%partition, leader, error, "the leader refuses this replica's fetches");
+            warn!(%partition, leader, error, "the leader refuses this replica's fetches");
         }
     }
 
@@ -193,7 +194,7 @@ impl FetcherTask {
     fn report_failure(&self, error: &str) {
         if self.handle.fetcher.lock().on_request_failed(self.now_ms()) {
             let leader = self.handle.leader_id;
-            tracing::warn!(leader, error, "the replica fetcher cannot reach the leader");
+            warn!(leader, error, "the replica fetcher cannot reach the leader");
         }
     }
 
@@ -333,7 +334,7 @@ fn report_update(
     let keeps_failing = handle.fetcher.lock().on_log_updated(now_ms, update, position);
     if keeps_failing && let Err(error) = result {
         let partition = &update.partition.topic_partition;
-        tracing::warn!(%partition, %error, "this replica cannot follow its leader and keeps trying");
+        warn!(%partition, %error, "this replica cannot follow its leader and keeps trying");
     }
 }
 

@@ -1,9 +1,9 @@
 //! How a fetcher applies the partitions of a response.
 
 use super::*;
-use crate::io::stalling_disk::StallingCall;
-use crate::replica::test_brokers::{BROKER_EPOCH, Brokers, serve_fetch};
-use crate::replica::test_support::*;
+use crate::test_brokers::{BROKER_EPOCH, Brokers, serve_fetch};
+use crate::test_support::*;
+use kavka_io::stalling_disk::StallingCall;
 
 #[tokio::test]
 async fn partitions_of_a_response_are_synced_side_by_side() {

@@ -9,12 +9,12 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use crate::log::TopicPartition;
-use crate::replica::Partition;
-use crate::shared_map::SharedMap;
+use crate::Partition;
+use kavka_collections::shared_map::SharedMap;
+use kavka_log::TopicPartition;
 
 #[derive(Clone)]
-pub(in crate::replica) enum HostedPartition {
+pub(crate) enum HostedPartition {
     Online(Arc<Partition>),
     /// The log of the topic with this id is in an offline log directory.
     Offline(Uuid),

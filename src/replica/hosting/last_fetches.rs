@@ -7,8 +7,9 @@
 
 use std::time::Duration;
 
-use crate::io::switches::{Rule, is_off};
-use crate::replica::ReplicaManager;
+use crate::ReplicaManager;
+use kavka_io::switches::{Rule, is_off};
+use kavka_telemetry::warn;
 
 /// A healthy leader answers much sooner, and an unhealthy one must not hold up the shutdown for long.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -17,7 +18,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 impl ReplicaManager {
     /// Waits until the new leaders have compared all uncommitted records with their logs. The controller
     /// must have granted the shutdown, so that this broker is about to lead nothing.
-    pub(crate) async fn await_matched_logs(&self) {
+    pub async fn await_matched_logs(&self) {
         let mut unmatched = self.online_partitions();
         let all_matched = async {
             loop {
@@ -30,7 +31,7 @@ impl ReplicaManager {
             }
         };
         if tokio::time::timeout(PATIENCE, all_matched).await.is_err() {
-            tracing::warn!(
+            warn!(
                 partitions = unmatched.len(),
                 "the broker stops before all leaders have checked its uncommitted records"
             );

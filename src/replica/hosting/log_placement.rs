@@ -9,11 +9,12 @@ use std::sync::{Arc, LazyLock};
 
 use uuid::Uuid;
 
-use crate::log::{LogError, LogStanding, TopicPartition, UnifiedLog};
-use crate::metadata::partition::directory_id;
-use crate::metadata::{MetadataDelta, MetadataImage, PartitionRegistration};
-use crate::raft::{MetadataRecord, RaftClient};
-use crate::replica::ReplicaManager;
+use crate::ReplicaManager;
+use kavka_log::{LogError, LogStanding, TopicPartition, UnifiedLog};
+use kavka_metadata::partition::directory_id;
+use kavka_metadata::{MetadataDelta, MetadataImage, PartitionRegistration};
+use kavka_raft::{MetadataRecord, RaftClient};
+use kavka_telemetry::warn;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Removal {
@@ -24,7 +25,7 @@ enum Removal {
 
 impl ReplicaManager {
     /// Gives access to the metadata log. Without it, no log counts as removed at the start.
-    pub(crate) fn read_removals_from(&self, raft: RaftClient) {
+    pub fn read_removals_from(&self, raft: RaftClient) {
         let _ = self.metadata_log.set(raft);
     }
 
@@ -48,7 +49,7 @@ impl ReplicaManager {
         if let Some(raft) = self.metadata_log.get()
             && let Err(error) = raft.visit_log_below(image.offset() + 1, &mut visit)
         {
-            tracing::warn!(%error, "the metadata log cannot be read, so logs of deleted topics may be kept");
+            warn!(%error, "the metadata log cannot be read, so logs of deleted topics may be kept");
         }
         removed
     }
@@ -63,7 +64,7 @@ impl ReplicaManager {
     ) -> LogStanding {
         let TopicPartition { topic, partition } = log.topic_partition();
         let Some(topic_id) = log.topic_id().or_else(|| self.restore_topic_id(image, log)) else {
-            tracing::warn!(%topic, partition, "the log has no topic id and matches no partition of this directory, so it is a stray");
+            warn!(%topic, partition, "the log has no topic id and matches no partition of this directory, so it is a stray");
             return LogStanding::Unknown;
         };
         match image.topics.partition(topic_id, *partition) {
@@ -113,13 +114,13 @@ impl ReplicaManager {
         if !is_here || !has_plausible_epochs || !log.could_have_topic_id(topic_id) {
             return None;
         }
-        tracing::warn!(
+        warn!(
             %topic, partition,
             "partition.metadata is lost or cut off: the log, which ends at offset {}, gets topic id {topic_id} from the metadata",
             log.log_end_offset()
         );
         if let Err(error) = log.assign_topic_id(topic_id) {
-            tracing::warn!(%topic, partition, "partition.metadata is not written: {error}; the next start tries again");
+            warn!(%topic, partition, "partition.metadata is not written: {error}; the next start tries again");
         }
         Some(topic_id)
     }
@@ -230,10 +231,10 @@ mod log_placement_test {
     use std::path::Path;
 
     use super::*;
-    use crate::io::disk::Disk;
-    use crate::metadata::{MetadataProvenance, MetadataPublisher};
-    use crate::protocol::records::metadata::RemoveTopicRecord;
-    use crate::replica::test_support::{Fixture, NODE, topic};
+    use crate::test_support::{Fixture, NODE, topic};
+    use kavka_io::disk::Disk;
+    use kavka_metadata::{MetadataProvenance, MetadataPublisher};
+    use kavka_protocol::records::metadata::RemoveTopicRecord;
 
     #[test]
     fn running_broker_deletes_a_removed_log_but_keeps_one_that_a_snapshot_lacks() {

@@ -16,14 +16,15 @@ use std::time::Duration;
 use indexmap::IndexSet;
 use uuid::Uuid;
 
-use crate::io::threads;
-use crate::log::{LogConfig, LogError, TopicPartition};
-use crate::metadata::{
+use crate::hosting::hosted_partitions::HostedPartition;
+use crate::hosting::reconcile_queues::QueueId;
+use crate::{Partition, ReplicaManager};
+use kavka_io::threads;
+use kavka_log::{LogConfig, LogError, TopicPartition};
+use kavka_metadata::{
     ConfigResourceType, MetadataDelta, MetadataImage, MetadataPublisher, PartitionRegistration,
 };
-use crate::replica::hosting::hosted_partitions::HostedPartition;
-use crate::replica::hosting::reconcile_queues::QueueId;
-use crate::replica::{Partition, ReplicaManager};
+use kavka_telemetry::{debug, error, info};
 
 /// A metadata update stops waiting for a queue that takes longer than this for one partition.
 const STALL_PATIENCE: Duration = Duration::from_secs(1);
@@ -85,8 +86,8 @@ impl ReplicaManager {
     fn load_logs_at_start(&self, image: &Arc<MetadataImage>) {
         if let Err(error) = self.load_logs(image) {
             match error {
-                LogError::ShuttingDown => tracing::info!("loading the logs ends early: the node shuts down"),
-                _ => tracing::error!(%error, "could not load the logs"),
+                LogError::ShuttingDown => info!("loading the logs ends early: the node shuts down"),
+                _ => error!(%error, "could not load the logs"),
             }
             self.started.send_replace(Some(Err(error)));
             return;
@@ -99,7 +100,7 @@ impl ReplicaManager {
     }
 
     /// Waits until the logs of the published metadata have been created or deleted.
-    pub(crate) async fn wait_for_logs(&self) {
+    pub async fn wait_for_logs(&self) {
         self.reconcile_queues.creations_and_deletions_ended().await;
     }
 
@@ -134,7 +135,7 @@ impl ReplicaManager {
         let work = move || {
             // A queue that lost its worker would never be drained again.
             while catch_unwind(AssertUnwindSafe(|| manager.drain(&queue))).is_err() {
-                tracing::error!("applying metadata panicked, so some partitions may keep an outdated role");
+                error!("applying metadata panicked, so some partitions may keep an outdated role");
             }
         };
         threads::spawn("reconcile", work).is_ok()
@@ -186,7 +187,7 @@ impl ReplicaManager {
             return true;
         };
         if let Err(error) = partition.apply_registration(&registration) {
-            tracing::error!(partition = %name, %error, "could not become the leader");
+            error!(partition = %name, %error, "could not become the leader");
             self.mark_offline(&[partition]);
         }
         false
@@ -216,7 +217,7 @@ impl ReplicaManager {
         }
         // One call makes the whole series of deletions durable.
         if has_deleted && let Err(error) = self.log_manager().finish_deletions() {
-            tracing::error!(%error, "could not finish the deletion of logs");
+            error!(%error, "could not finish the deletion of logs");
         }
     }
 
@@ -234,8 +235,8 @@ impl ReplicaManager {
         };
         self.cancel_move(name, None);
         match self.log_manager().delete_in_series(name) {
-            Ok(()) => tracing::info!(partition = %name, "{message}"),
-            Err(error) => tracing::error!(partition = %name, %error, "could not delete the log"),
+            Ok(()) => info!(partition = %name, "{message}"),
+            Err(error) => error!(partition = %name, %error, "could not delete the log"),
         }
     }
 
@@ -269,14 +270,14 @@ impl ReplicaManager {
                 self.insert_hosted(name, HostedPartition::Online(Arc::new(partition)));
             }
             Err(error) if error.is_no_space() => {
-                tracing::debug!(partition = %name, %error, "the log is created when the disk has space");
+                debug!(partition = %name, %error, "the log is created when the disk has space");
                 self.insert_hosted(name, HostedPartition::WaitingForSpace(topic_id));
                 self.is_waiting_for_space.store(true, Ordering::Release);
                 // The replica leaves the ISR, so that writes to the partition go on.
                 self.withdraw_without_log(topic_id, name, &registration);
             }
             Err(error) => {
-                tracing::error!(partition = %name, %error, "could not open the log");
+                error!(partition = %name, %error, "could not open the log");
                 self.insert_hosted(name, HostedPartition::Offline(topic_id));
             }
         }

@@ -14,11 +14,11 @@ use indexmap::IndexSet;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 
-use crate::io::threads;
-use crate::log::TopicPartition;
+use kavka_io::threads;
+use kavka_log::TopicPartition;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::replica) enum QueueId {
+pub(crate) enum QueueId {
     Roles { log_dir: Arc<Path> },
     CreationAndDeletion,
 }
@@ -29,7 +29,7 @@ struct ReconcileQueue {
 }
 
 #[derive(Default)]
-pub(in crate::replica) struct ReconcileQueues {
+pub(crate) struct ReconcileQueues {
     /// A queue exists exactly as long as it has a worker.
     queues: Mutex<BTreeMap<QueueId, ReconcileQueue>>,
     worker_ended: Condvar,

@@ -13,23 +13,24 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
-use crate::io::clock::Clock;
-use crate::io::threads;
-use crate::log::{
-    AppendOrigin, FetchIsolation, LogConfig, LogError, LogManager, ProducerStateSummary, TopicPartition,
-    TransactionCheck, VerificationGuard, VerificationRequest,
-};
-use crate::metadata::MetadataCache;
-use crate::record::effort::Effort;
-use crate::replica::context::ReplicationContext;
-use crate::replica::hosting::hosted_partitions::{HostedPartition, HostedPartitions, partitions_of};
-use crate::replica::hosting::reconcile_queues::ReconcileQueues;
-use crate::replica::log_dirs::alter_log_dirs::Moves;
-use crate::replica::partition::EarlyBatches;
-use crate::replica::{
+use crate::context::ReplicationContext;
+use crate::hosting::hosted_partitions::{HostedPartition, HostedPartitions, partitions_of};
+use crate::hosting::reconcile_queues::ReconcileQueues;
+use crate::log_dirs::alter_log_dirs::Moves;
+use crate::partition::EarlyBatches;
+use crate::{
     ACKS_ALL, DirectoryAssignments, DiskGate, FetchSessionCache, OffsetResult, OffsetSpec, Partition,
     PartitionKey, PartitionListener, ReplicaError, ReplicationConfig, TopicIdPartition,
 };
+use kavka_io::clock::Clock;
+use kavka_io::threads;
+use kavka_log::{
+    AppendOrigin, FetchIsolation, LogConfig, LogError, LogManager, ProducerStateSummary, TopicPartition,
+    TransactionCheck, VerificationGuard, VerificationRequest,
+};
+use kavka_metadata::MetadataCache;
+use kavka_record::effort::Effort;
+use kavka_telemetry::error;
 
 /// How long a shutdown waits for a log that is being created or deleted.
 const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(30);
@@ -59,29 +60,29 @@ pub struct ReplicaManager {
     log_manager: Arc<LogManager>,
     pub(crate) metadata: MetadataCache,
     /// At the start, the metadata log is searched for proof that a log on disk was removed from this broker.
-    pub(in crate::replica) metadata_log: std::sync::OnceLock<crate::raft::RaftClient>,
+    pub(crate) metadata_log: std::sync::OnceLock<kavka_raft::RaftClient>,
     pub(crate) directories: Arc<DirectoryAssignments>,
     /// The moves of logs between this broker's log directories.
     pub(crate) moves: Moves,
     pub(crate) weak: Weak<Self>,
-    pub(in crate::replica) context: Arc<ReplicationContext>,
-    pub(in crate::replica) topic_log_config: TopicLogConfig,
+    pub(crate) context: Arc<ReplicationContext>,
+    pub(crate) topic_log_config: TopicLogConfig,
     hosted: HostedPartitions,
     /// The batches that were refused because their partition was not hosted yet. A producer's later batches
     /// must not overtake them. The lock is held while a partition enters `hosted`, so that no refusal gets
     /// lost in between.
-    pub(in crate::replica) early_batches: Mutex<EarlyBatches>,
-    pub(in crate::replica) reconcile_queues: ReconcileQueues,
+    pub(crate) early_batches: Mutex<EarlyBatches>,
+    pub(crate) reconcile_queues: ReconcileQueues,
     /// Counts the changes of log configs and is held during one, so that a log being created misses none.
     pub(super) config_changes: Mutex<u64>,
     /// Some log could not be created because its disk was full.
     pub(super) is_waiting_for_space: AtomicBool,
-    pub(in crate::replica) shutdown_requested: Notify,
+    pub(crate) shutdown_requested: Notify,
     verifies_transactions: AtomicBool,
     fetch_sessions: FetchSessionCache,
     pub(crate) gate: DiskGate,
     /// `None` until the first metadata image has been applied.
-    pub(in crate::replica) started: watch::Sender<Option<Result<(), LogError>>>,
+    pub(crate) started: watch::Sender<Option<Result<(), LogError>>>,
 }
 
 impl ReplicaManager {
@@ -137,7 +138,7 @@ impl ReplicaManager {
     }
 
     /// True once the logs are loaded, which follows this process's own registration.
-    pub(crate) fn has_started(&self) -> bool {
+    pub fn has_started(&self) -> bool {
         matches!(*self.started.borrow(), Some(Ok(())))
     }
 
@@ -159,7 +160,7 @@ impl ReplicaManager {
         self.verifies_transactions.store(is_enabled, Ordering::Relaxed);
     }
 
-    pub(crate) fn set_session_timeout_ms(&self, timeout_ms: i32) {
+    pub fn set_session_timeout_ms(&self, timeout_ms: i32) {
         self.context
             .session_timeout_ms
             .store(timeout_ms.into(), Ordering::Relaxed);
@@ -186,7 +187,7 @@ impl ReplicaManager {
 
     /// Like `get_partition`, but returns `mismatch` if the hosted partition has another topic id. A nil id
     /// matches every topic.
-    pub(crate) fn partition_of_topic(
+    pub fn partition_of_topic(
         &self,
         id: &TopicIdPartition,
         mismatch: ReplicaError,
@@ -199,10 +200,7 @@ impl ReplicaManager {
         Ok(partition)
     }
 
-    pub(in crate::replica) fn partition_by_key(
-        &self,
-        (topic_id, index): PartitionKey,
-    ) -> Option<Arc<Partition>> {
+    pub(crate) fn partition_by_key(&self, (topic_id, index): PartitionKey) -> Option<Arc<Partition>> {
         let id = TopicIdPartition::new(topic_id, self.metadata.load().topics.name_of(topic_id)?, index);
         self.partition_of_topic(&id, ReplicaError::UnknownTopicId).ok()
     }
@@ -222,7 +220,7 @@ impl ReplicaManager {
             .collect()
     }
 
-    pub(in crate::replica) fn offline_partition_count(&self) -> usize {
+    pub(crate) fn offline_partition_count(&self) -> usize {
         let is_offline = |hosted: &&HostedPartition| !matches!(hosted, HostedPartition::Online(_));
         self.hosted.all().values().filter(is_offline).count()
     }
@@ -235,7 +233,7 @@ impl ReplicaManager {
         waiting.map(|(name, _)| name.clone()).collect()
     }
 
-    pub(in crate::replica) fn hosted_partition(&self, name: &TopicPartition) -> Option<HostedPartition> {
+    pub(crate) fn hosted_partition(&self, name: &TopicPartition) -> Option<HostedPartition> {
         self.hosted.get(name)
     }
 
@@ -293,7 +291,7 @@ impl ReplicaManager {
     }
 
     /// [`Self::find_offset`] below the high watermark of a partition that this broker leads.
-    pub(crate) async fn find_offset_as_leader(
+    pub async fn find_offset_as_leader(
         &self,
         name: &TopicPartition,
         spec: OffsetSpec,
@@ -304,7 +302,7 @@ impl ReplicaManager {
     }
 
     /// This runs on the pool, because an append that hangs on its disk holds the producers' lock.
-    pub(crate) async fn active_producers(
+    pub async fn active_producers(
         &self,
         topic_partition: &TopicPartition,
     ) -> Result<Vec<ProducerStateSummary>, ReplicaError> {
@@ -331,7 +329,7 @@ impl ReplicaManager {
     /// Writes `replication-offset-checkpoint` in every log directory.
     pub fn checkpoint_high_watermarks(&self) {
         if let Err(error) = self.log_manager.checkpoint_high_watermarks() {
-            tracing::error!(%error, "could not write the high watermark checkpoints");
+            error!(%error, "could not write the high watermark checkpoints");
         }
     }
 
@@ -341,7 +339,7 @@ impl ReplicaManager {
         let (manager, log_dir) = (self.clone(), log_dir.to_path_buf());
         let work = move || manager.take_offline(&log_dir);
         if let Err(error) = threads::spawn("log-dir-failure", work) {
-            tracing::error!(%error, "could not start a thread to take a failed log directory offline");
+            error!(%error, "could not start a thread to take a failed log directory offline");
         }
     }
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::io::disk::{Disk, OpenMode};
-use crate::log::FetchIsolation;
-use crate::protocol::records::metadata::MetadataRecord;
-use crate::replica::test_support::*;
+use crate::test_support::*;
+use kavka_io::disk::{Disk, OpenMode};
+use kavka_log::FetchIsolation;
+use kavka_protocol::records::metadata::MetadataRecord;
 
 fn latest(fixture: &Fixture, topic: &str) -> Result<Option<OffsetResult>, ReplicaError> {
     fixture
@@ -137,7 +137,7 @@ fn log_that_lost_its_topic_id_is_not_taken_for_a_later_topics() {
     // Of their texts not only the last character differs.
     let later = id(64);
     let cut_off = |id: Uuid| {
-        let text = crate::log::checkpoint::format_partition_metadata(id);
+        let text = kavka_log::checkpoint::format_partition_metadata(id);
         text.into_bytes()[..42].to_vec()
     };
     let start_again = |leader_epochs: (i32, i32), left: Vec<u8>, dirs: &[&str]| {
@@ -208,7 +208,7 @@ fn log_that_lost_its_topic_id_in_another_directory_is_set_aside() {
 
 #[test]
 fn log_that_lost_its_topic_id_is_kept_if_the_metadata_names_none_of_the_directories() {
-    use crate::metadata::partition::directory_id::LOST;
+    use kavka_metadata::partition::directory_id::LOST;
     let has_log_after_start = |named, has_rival| {
         let fixture = Fixture::on_dirs(Arc::default(), Arc::default(), &["/a", "/b"]);
         let in_directory = |directory| {
@@ -369,7 +369,7 @@ async fn node_has_started_when_the_first_image_is_published() {
 fn topic_that_is_made_on_a_full_disk_is_served_when_there_is_room() {
     let fixture = Fixture::new();
     fixture.disk.fail_from(
-        crate::io::sim_disk::SimOperation::AnyChange,
+        kavka_io::sim_disk::SimOperation::AnyChange,
         0,
         std::io::ErrorKind::StorageFull,
     );
@@ -392,7 +392,7 @@ fn topic_that_is_made_on_a_full_disk_is_served_when_there_is_room() {
 fn topic_that_is_deleted_before_there_was_room_for_it_does_not_come_back() {
     let fixture = Fixture::new();
     fixture.disk.fail_from(
-        crate::io::sim_disk::SimOperation::AnyChange,
+        kavka_io::sim_disk::SimOperation::AnyChange,
         0,
         std::io::ErrorKind::StorageFull,
     );

@@ -11,12 +11,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::metadata::partition::LeaderRecoveryState;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
-use crate::protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, BrokerId};
-use crate::replica::PartitionKey;
-use crate::replica::isr::replica_state::{IsrDecision, IsrProposal};
+use crate::PartitionKey;
+use crate::isr::replica_state::{IsrDecision, IsrProposal};
+use kavka_metadata::partition::LeaderRecoveryState;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
+use kavka_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, BrokerId};
 
 /// The pause after a failure. It also follows a refusal, or each fetch would repeat the refused proposal.
 const RETRY_BACKOFF_MS: i64 = 50;

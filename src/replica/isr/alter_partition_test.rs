@@ -1,10 +1,10 @@
 //! A leader changes its ISR through a controller that the test plays.
 
 use super::*;
-use crate::protocol::messages::alter_partition_response as response;
-use crate::replica::FetchParams;
-use crate::replica::test_brokers::{BROKER_EPOCH, Brokers};
-use crate::replica::test_support::*;
+use crate::FetchParams;
+use crate::test_brokers::{BROKER_EPOCH, Brokers};
+use crate::test_support::*;
+use kavka_protocol::messages::alter_partition_response as response;
 
 fn next_proposal(brokers: &Brokers) -> Option<PartitionData> {
     brokers.clock.advance(RETRY_BACKOFF_MS);

@@ -30,7 +30,7 @@ const FIRST_REPAIR_PAUSE_MS: i64 = 10_000;
 /// Two damaged replicas would pass the leadership to and fro. This pause doubles up to `REPAIR_BACKOFF_MS`.
 const FIRST_HANDOVER_PAUSE_MS: i64 = 10_000;
 /// However short the session is, a write that ends within this time was only slow.
-pub(in crate::replica) const STALL_MS_MIN: i64 = 5_000;
+pub(crate) const STALL_MS_MIN: i64 = 5_000;
 /// A broker whose session has ended shows as fenced within this time.
 const FENCING_DELAY_MS: i64 = 2_000;
 /// A leader keeps silent followers in the ISR for at most this long beyond `replica.lag.time.max.ms`.

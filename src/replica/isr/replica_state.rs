@@ -17,11 +17,11 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use crate::log::LogOffsetMetadata;
-use crate::metadata::partition::directory_id;
-use crate::metadata::{ClusterImage, NO_LEADER, PartitionRegistration};
-use crate::replica::ReplicaError;
-use crate::replica::sessions::idle_fetches::{IdleFetches, IdleFetchesGuard, LastRequestTime};
+use crate::ReplicaError;
+use crate::sessions::idle_fetches::{IdleFetches, IdleFetchesGuard, LastRequestTime};
+use kavka_log::LogOffsetMetadata;
+use kavka_metadata::partition::directory_id;
+use kavka_metadata::{ClusterImage, NO_LEADER, PartitionRegistration};
 
 /// Fetch requests before version 15 do not carry the follower's broker epoch.
 pub const UNKNOWN_BROKER_EPOCH: i64 = -1;

@@ -1,8 +1,8 @@
 //! Epoch checks, ISR sizes and high watermark rules.
 
 use super::*;
-use crate::metadata::cluster::BrokerRegistration;
-use crate::protocol::records::metadata::RegisterBrokerRecord;
+use kavka_metadata::cluster::BrokerRegistration;
+use kavka_protocol::records::metadata::RegisterBrokerRecord;
 
 fn registration(replicas: &[i32], isr: &[i32], epoch: i32) -> Arc<PartitionRegistration> {
     Arc::new(PartitionRegistration {

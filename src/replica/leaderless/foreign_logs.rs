@@ -9,15 +9,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::log_inquiry::{EpochAnswer, LogInquiry};
-use crate::client::{Address, ClientError, Peer, warn_if_denied};
-use crate::metadata::MetadataImage;
-use crate::metadata::lifecycle::log_report::LogReport;
-use crate::protocol::messages::{
+use crate::{ClusterLinks, PartitionKey, ReplicaManager};
+use kavka_client::{Address, ClientError, Peer, warn_if_denied};
+use kavka_metadata::MetadataImage;
+use kavka_metadata::lifecycle::log_report::LogReport;
+use kavka_protocol::messages::{
     BrokerId, FetchRequest, ListOffsetsRequest, TopicName, fetch_request, list_offsets_request,
 };
-use crate::protocol::special_timestamps::{EARLIEST, LATEST};
-use crate::protocol::{ApiKey, ErrorCode, StrBytes};
-use crate::replica::{ClusterLinks, PartitionKey, ReplicaManager};
+use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
+use kavka_protocol::{ApiKey, ErrorCode, StrBytes};
+use kavka_telemetry::debug;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,7 +36,7 @@ fn name_of(image: &MetadataImage, report: &LogReport) -> TopicName {
 }
 
 impl ReplicaManager {
-    pub(in crate::replica) async fn report_foreign_logs(&self, links: &ClusterLinks) {
+    pub(crate) async fn report_foreign_logs(&self, links: &ClusterLinks) {
         loop {
             tokio::time::sleep(INTERVAL).await;
             let image = self.metadata.image();
@@ -46,7 +47,7 @@ impl ReplicaManager {
                         // The board keeps the new reports beside this broker's own for the same partitions.
                         Ok(reports) => self.context.log_reports.put_beside(self.config.node_id, reports),
                         Err(error) => {
-                            tracing::debug!(%error, "a broker cannot be asked for its logs");
+                            debug!(%error, "a broker cannot be asked for its logs");
                             break;
                         }
                     }

@@ -6,7 +6,7 @@
 //! one is the start of the next. The result is a report by which the controller compares the logs of a
 //! partition that has no leader.
 
-use crate::metadata::lifecycle::log_report::{LogReport, REPORTED_EPOCHS_MAX};
+use kavka_metadata::lifecycle::log_report::{LogReport, REPORTED_EPOCHS_MAX};
 
 const BELOW_ALL_EPOCHS: i32 = -1;
 

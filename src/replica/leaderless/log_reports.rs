@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use crate::log::{TopicPartition, UnifiedLog};
-use crate::metadata::lifecycle::log_report::{LogReport, START_OF_A_DAMAGED_LOG};
-use crate::metadata::lifecycle::log_report_board::LogReportBoard;
-use crate::metadata::{MetadataImage, PartitionRegistration};
-use crate::replica::context::ReplicationContext;
-use crate::replica::{PartitionKey, ReplicaManager};
+use crate::context::ReplicationContext;
+use crate::{PartitionKey, ReplicaManager};
+use kavka_log::{TopicPartition, UnifiedLog};
+use kavka_metadata::lifecycle::log_report::{LogReport, START_OF_A_DAMAGED_LOG};
+use kavka_metadata::lifecycle::log_report_board::LogReportBoard;
+use kavka_metadata::{MetadataImage, PartitionRegistration};
 
 impl ReplicationContext {
     /// Replaces the partition's report, which heartbeats carry. Only a partition without a leader and with
@@ -47,7 +47,7 @@ impl ReplicationContext {
 }
 
 impl ReplicaManager {
-    pub(crate) fn log_reports(&self) -> Arc<LogReportBoard> {
+    pub fn log_reports(&self) -> Arc<LogReportBoard> {
         self.context.log_reports.clone()
     }
 
@@ -56,7 +56,7 @@ impl ReplicaManager {
     /// removed with the logs.
     ///
     /// Must run after the logs are loaded and before empty ones take the place of those that are gone.
-    pub(in crate::replica) fn note_missing_logs(&self, image: &MetadataImage) {
+    pub(crate) fn note_missing_logs(&self, image: &MetadataImage) {
         let node_id = self.config.node_id;
         for (topic, index, partition) in image.topics.partitions() {
             let is_relied_on = partition.isr.contains(&node_id)

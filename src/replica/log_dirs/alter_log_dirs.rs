@@ -24,11 +24,12 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
 
-use crate::io::threads::{self, Worker};
-use crate::log::{LogError, LogManager, TopicPartition, UnifiedLog};
+use kavka_io::threads::{self, Worker};
+use kavka_log::{LogError, LogManager, TopicPartition, UnifiedLog};
 
-use crate::replica::hosting::hosted_partitions::HostedPartition;
-use crate::replica::{Partition, ReplicaError, ReplicaManager};
+use crate::hosting::hosted_partitions::HostedPartition;
+use crate::{Partition, ReplicaError, ReplicaManager};
+use kavka_telemetry::{error, info, warn};
 
 /// The default of `replica.fetch.backoff.ms`.
 const RETRY: Duration = Duration::from_secs(1);
@@ -200,7 +201,7 @@ impl ReplicaManager {
                 // may hold the last records of the lost log, so it is kept.
                 Ok(partition) if partition.log().parent_dir() == future.parent_dir() => {
                     if let Err(error) = self.log_manager().keep_future_as_stray(topic_partition) {
-                        tracing::warn!(partition = %topic_partition, %error, "could not set the copy of a lost log aside");
+                        warn!(partition = %topic_partition, %error, "could not set the copy of a lost log aside");
                     }
                 }
                 Ok(partition) => self.resume_move(&partition, &future),
@@ -220,19 +221,19 @@ impl ReplicaManager {
         };
         match prepared {
             Ok(()) => {
-                tracing::info!(partition = %topic_partition, to = %future.parent_dir().display(), "the move to another log directory continues");
+                info!(partition = %topic_partition, to = %future.parent_dir().display(), "the move to another log directory continues");
                 self.start_move(partition);
             }
             Err(error) => {
-                tracing::error!(partition = %topic_partition, %error, "could not restart the copy, so the move is cancelled");
+                error!(partition = %topic_partition, %error, "could not restart the copy, so the move is cancelled");
                 self.delete_copy(topic_partition);
             }
         }
     }
 
-    pub(in crate::replica) fn delete_copy(&self, topic_partition: &TopicPartition) {
+    pub(crate) fn delete_copy(&self, topic_partition: &TopicPartition) {
         if let Err(error) = self.log_manager().delete_future(topic_partition) {
-            tracing::warn!(partition = %topic_partition, %error, "could not delete the copy of a cancelled move");
+            warn!(partition = %topic_partition, %error, "could not delete the copy of a cancelled move");
         }
     }
 
@@ -260,7 +261,7 @@ impl ReplicaManager {
             };
             match threads::spawn_worker("alter-log-dirs", mover) {
                 Ok(_) => state.threads += 1,
-                Err(error) => tracing::error!(%error, "could not start a thread to move replicas"),
+                Err(error) => error!(%error, "could not start a thread to move replicas"),
             }
         }
     }
@@ -288,7 +289,7 @@ impl ReplicaManager {
 
     /// Tells the controller the replica's directory. If a move has announced its target, this repeats that
     /// target, because the move will not do so again. The lock keeps the two assignments in order.
-    pub(in crate::replica) fn announce_directory(&self, partition: &Partition) {
+    pub(crate) fn announce_directory(&self, partition: &Partition) {
         let (state, name) = (self.moves.state.lock(), partition.topic_partition());
         let moving = state.moves.get(name);
         let target = moving.and_then(|moving| moving.announced_target.get().copied());
@@ -327,7 +328,7 @@ impl ReplicaManager {
             return MoveStep::Done;
         };
         if !logs.is_log_dir_online(&future.parent_dir()) {
-            tracing::warn!(partition = %topic_partition, "the move is cancelled because its target directory is offline");
+            warn!(partition = %topic_partition, "the move is cancelled because its target directory is offline");
             self.cancel_move(topic_partition, Some(&partition));
             let _ = logs.delete_future(topic_partition);
             return MoveStep::Done;
@@ -341,7 +342,7 @@ impl ReplicaManager {
             Err(error) => {
                 let had_failed = moving.has_failed.swap(true, Ordering::AcqRel);
                 if !had_failed {
-                    tracing::error!(partition = %topic_partition, %error, "could not be moved to another log directory; it is tried again");
+                    error!(partition = %topic_partition, %error, "could not be moved to another log directory; it is tried again");
                 }
                 MoveStep::Again(RETRY)
             }
@@ -434,14 +435,14 @@ impl ReplicaManager {
                 if !is_swapped {
                     return Ok(MoveStep::Again(POLL_INTERVAL));
                 }
-                tracing::info!(partition = %moving.topic_partition, from = %moving.from.display(), to = %target.display(), "moved");
+                info!(partition = %moving.topic_partition, from = %moving.from.display(), to = %target.display(), "moved");
                 Ok(MoveStep::Done)
             }
         }
     }
 
     fn announce_move_target(&self, moving: &Arc<Move>, topic_id: Uuid, directory: Uuid) -> MoveStep {
-        tracing::info!(partition = %moving.topic_partition, "the copy is complete, and the move waits for the controller");
+        info!(partition = %moving.topic_partition, "the copy is complete, and the move waits for the controller");
         // The lock keeps this assignment in order with those of `announce_directory`.
         let _moves = self.moves.state.lock();
         if moving.is_cancelled.load(Ordering::Acquire) {

@@ -1,14 +1,14 @@
 use std::time::Instant;
 
-use crate::io::disk::Disk;
-use crate::io::sim_disk::SimDisk;
-use crate::log::FetchIsolation;
-use crate::metadata::partition::directory_id;
-use crate::protocol::records::metadata::{
+use crate::test_support::*;
+use kavka_io::disk::Disk;
+use kavka_io::sim_disk::SimDisk;
+use kavka_log::FetchIsolation;
+use kavka_metadata::partition::directory_id;
+use kavka_protocol::records::metadata::{
     ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionRecord, TopicRecord,
 };
-use crate::record::BatchOptions;
-use crate::replica::test_support::*;
+use kavka_record::BatchOptions;
 use uuid::Uuid;
 
 use super::*;
@@ -147,7 +147,7 @@ fn move_to_where_it_lies_is_nothing() {
 fn log_that_starts_within_a_batch_moves_with_its_start() {
     let fixture = fixture();
     fixture.publish(&topic_in("t", id(0), directory_id(0)));
-    let mut builder = crate::record::BatchBuilder::new(BatchOptions::default());
+    let mut builder = kavka_record::BatchBuilder::new(BatchOptions::default());
     for _ in 0..10 {
         builder.append(1_699_999_999_000, None, Some(b"v"), &[]);
     }
@@ -367,7 +367,7 @@ fn deleted_key_does_not_come_back_with_a_copy_whose_directory_was_offline() {
 
     // Once for the value, once for the tombstone.
     let log = logs.get(&topic_partition("t")).unwrap();
-    log.update_config(crate::log::LogConfig {
+    log.update_config(kavka_log::LogConfig {
         min_cleanable_dirty_ratio: 0.0,
         delete_retention_ms: 0,
         ..(*log.config()).clone()
@@ -375,17 +375,17 @@ fn deleted_key_does_not_come_back_with_a_copy_whose_directory_was_offline() {
     append("deleted", None);
     for key in ["one", "two"] {
         log.roll().unwrap();
-        logs.clean_all(&crate::log::LogCleanerConfig::default());
+        logs.clean_all(&kavka_log::LogCleanerConfig::default());
         fixture.clock.advance(10);
         append(key, Some(b"v"));
     }
-    let keys = |log: &crate::log::UnifiedLog| {
+    let keys = |log: &kavka_log::UnifiedLog| {
         let mut keys = Vec::new();
         while let Some(next) = keys.last().map_or(Some(0), |(offset, _)| Some(offset + 1)) {
             let found = log.read_bytes(next, 1, FetchIsolation::LogEnd, true).unwrap();
             let before = keys.len();
-            for batch in crate::record::Batches::of_bytes(&found) {
-                for record in crate::record::records_of(&batch.unwrap().1).unwrap() {
+            for batch in kavka_record::Batches::of_bytes(&found) {
+                for record in kavka_record::records_of(&batch.unwrap().1).unwrap() {
                     let record = record.unwrap();
                     let key = String::from_utf8(record.key.unwrap().to_vec()).unwrap();
                     keys.push((record.offset, key));

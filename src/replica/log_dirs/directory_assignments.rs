@@ -15,13 +15,14 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use crate::client::{Backoff, ControllerChannel};
-use crate::log::UnifiedLog;
-use crate::metadata::{MetadataCache, MetadataImage};
-use crate::protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
-use crate::protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerId};
-use crate::protocol::{ApiError, ErrorCode};
-use crate::replica::isr::replica_state::UNKNOWN_BROKER_EPOCH;
+use crate::isr::replica_state::UNKNOWN_BROKER_EPOCH;
+use kavka_client::{Backoff, ControllerChannel};
+use kavka_log::UnifiedLog;
+use kavka_metadata::{MetadataCache, MetadataImage};
+use kavka_protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
+use kavka_protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerId};
+use kavka_protocol::{ApiError, ErrorCode};
+use kavka_telemetry::{debug, warn};
 
 /// This is Kafka's limit, `AssignReplicasToDirsRequest.MAX_ASSIGNMENTS_PER_REQUEST`.
 const ASSIGNMENTS_PER_REQUEST_MAX: usize = 2250;
@@ -85,7 +86,7 @@ impl DirectoryAssignments {
     }
 
     /// True if the metadata assigns the replica to the directory in which this log lies.
-    pub(in crate::replica) fn is_assigned(&self, image: &MetadataImage, log: &UnifiedLog) -> bool {
+    pub(crate) fn is_assigned(&self, image: &MetadataImage, log: &UnifiedLog) -> bool {
         let partition = log.topic_partition().partition;
         let registration = log
             .topic_id()
@@ -110,7 +111,7 @@ impl DirectoryAssignments {
     }
 
     #[cfg(test)]
-    pub(in crate::replica) fn pending_directory(&self, topic_id: Uuid, partition: i32) -> Option<Uuid> {
+    pub(crate) fn pending_directory(&self, topic_id: Uuid, partition: i32) -> Option<Uuid> {
         self.waiting
             .lock()
             .get(&(topic_id, partition))
@@ -186,12 +187,12 @@ impl DirectoryAssignments {
     ) -> bool {
         match answer {
             Ok(response) if response.error_code == 0 => complete_accepted(&mut sent, &response),
-            Ok(response) => tracing::warn!(
+            Ok(response) => warn!(
                 error = %ErrorCode::from_code(response.error_code),
                 "the controller did not take the replicas' directories; they are sent again"
             ),
             Err(error) => {
-                tracing::debug!(%error, "the controller could not be told of the replicas' directories")
+                debug!(%error, "the controller could not be told of the replicas' directories")
             }
         }
         let is_done = sent.is_empty();

@@ -1,9 +1,9 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::assign_replicas_to_dirs_response as response;
-use crate::replica::test_support::{Fixture, NODE, id, topic};
+use crate::test_support::{Fixture, NODE, id, topic};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::assign_replicas_to_dirs_response as response;
 
 const FIRST: Uuid = Uuid::from_u128(501);
 const SECOND: Uuid = Uuid::from_u128(502);

@@ -35,10 +35,10 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
-use crate::io::clock::Clock;
-use crate::io::striped::Striped;
-use crate::io::threads;
-use crate::record::effort::Effort;
+use kavka_io::clock::Clock;
+use kavka_io::striped::Striped;
+use kavka_io::threads;
+use kavka_record::effort::Effort;
 
 /// Work counts as stuck when it has made no progress for this long.
 const STUCK_MS: i64 = 20;
@@ -54,7 +54,7 @@ thread_local! {
 
 /// The time of the long jobs whose results this thread has received since the last call. Called before and
 /// after a poll of a request, it tells what that request's quota has to pay for.
-pub(crate) fn take_long_work_time() -> Duration {
+pub fn take_long_work_time() -> Duration {
     LONG_WORK_TIME.take()
 }
 
@@ -346,7 +346,7 @@ impl DiskGate {
     }
 
     /// [`Self::run`] for work that normally needs only the page cache, and so may run inline.
-    pub(crate) fn run_quick<T: Send + 'static>(
+    pub fn run_quick<T: Send + 'static>(
         &self,
         log_dir: &Path,
         work: impl FnOnce() -> T + Send + 'static,
@@ -382,7 +382,7 @@ impl DiskGate {
     /// Repeats work for which a brief `Effort`, a limit on an attempt's work and memory, was too little.
     /// `work` returns `None` if it needs more. It gets a long effort first, if the gate guards the directory,
     /// and then an unlimited one. Returns `None` if the runtime shuts down first.
-    pub(crate) async fn run_long<T: Send + 'static>(
+    pub async fn run_long<T: Send + 'static>(
         &self,
         log_dir: &Path,
         work: impl Fn(Effort) -> Option<T> + Send + Sync + 'static,

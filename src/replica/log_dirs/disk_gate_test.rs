@@ -6,13 +6,13 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::*;
-use crate::io::clock::SystemClock;
-use crate::io::sim_disk::SimDisk;
-use crate::io::stalling_disk::{StallingCall, StallingDisk};
-use crate::log::{LogConfig, LogManager, LogManagerConfig, VerificationRequest};
-use crate::metadata::MetadataCache;
-use crate::replica::test_support::{NODE, TestClock, batch, change, id, publish_to, topic, topic_partition};
-use crate::replica::{FetchIsolation, OffsetSpec, ReplicaManager, ReplicaManagerConfig, TopicIdPartition};
+use crate::test_support::{NODE, TestClock, batch, change, id, publish_to, topic, topic_partition};
+use crate::{FetchIsolation, OffsetSpec, ReplicaManager, ReplicaManagerConfig, TopicIdPartition};
+use kavka_io::clock::SystemClock;
+use kavka_io::sim_disk::SimDisk;
+use kavka_io::stalling_disk::{StallingCall, StallingDisk};
+use kavka_log::{LogConfig, LogManager, LogManagerConfig, VerificationRequest};
+use kavka_metadata::MetadataCache;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 

@@ -9,14 +9,14 @@
 use std::time::Duration;
 
 use super::Partition;
-use crate::replica::ReplicaError;
+use crate::ReplicaError;
 
 /// A client that waits in vain should soon look for another leader.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Partition {
     /// Succeeds if no other leader can have committed a record before this call.
-    pub(crate) async fn confirm_leadership(&self) -> Result<(), ReplicaError> {
+    pub async fn confirm_leadership(&self) -> Result<(), ReplicaError> {
         let (leader_epoch, round) = {
             let mut state = self.leader_state()?;
             (state.leader_epoch(), state.begin_confirmation())

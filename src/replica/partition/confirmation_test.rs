@@ -3,8 +3,8 @@
 use std::pin::{Pin, pin};
 use std::task::{Context, Waker};
 
-use crate::replica::test_brokers::Brokers;
-use crate::replica::test_support::*;
+use crate::test_brokers::Brokers;
+use crate::test_support::*;
 
 fn is_pending(future: Pin<&mut impl Future>) -> bool {
     future.poll(&mut Context::from_waker(Waker::noop())).is_pending()

@@ -13,10 +13,11 @@ use bytes::Bytes;
 use super::Partition;
 use super::missed_compaction::FirstCopy;
 use super::replacement::Replacement;
-use crate::log::{LogError, UnifiedLog};
-use crate::record::{Batches, NO_PARTITION_LEADER_EPOCH};
-use crate::replica::ReplicaError;
-use crate::replica::fetcher::{FollowerPosition, LogChange, LogUpdate};
+use crate::ReplicaError;
+use crate::fetcher::{FollowerPosition, LogChange, LogUpdate};
+use kavka_log::{LogError, UnifiedLog};
+use kavka_record::{Batches, NO_PARTITION_LEADER_EPOCH};
+use kavka_telemetry::error;
 
 /// What a follower remembers between two responses.
 pub(super) struct Following {
@@ -200,7 +201,7 @@ impl Partition {
                     "and after a restart or an unclean election it is unknown whether they were committed"
                 }
             };
-            tracing::error!(
+            error!(
                 partition = %self.topic_partition(),
                 "the leader lacks offsets {first} to {}, {verdict}. They were set aside in {}, where \
                  kavka dump-log can read them",

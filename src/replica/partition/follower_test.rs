@@ -1,14 +1,14 @@
 //! Followers end up with their leader's log, whatever happened before.
 
 use super::*;
-use crate::io::clock::Clock;
-use crate::io::sim_disk::SimOperation;
-use crate::log::FetchIsolation;
-use crate::protocol::records::metadata::{ConfigRecord, RegisterBrokerRecord};
-use crate::record::{BatchBuilder, BatchOptions};
-use crate::replica::test_brokers::{BROKER_EPOCH, Brokers};
-use crate::replica::test_support::*;
-use crate::replica::{DivergingEpoch, OffsetSpec};
+use crate::test_brokers::{BROKER_EPOCH, Brokers};
+use crate::test_support::*;
+use crate::{DivergingEpoch, OffsetSpec};
+use kavka_io::clock::Clock;
+use kavka_io::sim_disk::SimOperation;
+use kavka_log::FetchIsolation;
+use kavka_protocol::records::metadata::{ConfigRecord, RegisterBrokerRecord};
+use kavka_record::{BatchBuilder, BatchOptions};
 
 fn append(brokers: &Brokers, leader_epoch: i32, fetch_offset: i64, records: Bytes) -> LogUpdate {
     let change = LogChange::Append {

@@ -5,8 +5,9 @@ use std::sync::{Arc, Weak};
 
 use super::Partition;
 use super::follower::{append_replicated, follow_offsets};
-use crate::log::{FetchIsolation, LogError, LogManager, UnifiedLog};
-use crate::replica::DivergingEpoch;
+use crate::DivergingEpoch;
+use kavka_log::{FetchIsolation, LogError, LogManager, UnifiedLog};
+use kavka_telemetry::warn;
 
 /// The default of `replica.fetch.max.bytes`.
 const CHUNK_BYTES: usize = 1024 * 1024;
@@ -95,7 +96,7 @@ impl Partition {
             // The current log's directory has failed, so the future log may be all that is left, and stays.
             Err(error) if !logs.is_log_dir_online(&self.log().parent_dir()) => return Err(error),
             Err(error) if is_wanted() => {
-                tracing::warn!(partition = %name, %error, "the move is cancelled because its copy cannot be written");
+                warn!(partition = %name, %error, "the move is cancelled because its copy cannot be written");
                 // A failure takes the target directory offline, which the controller learns.
                 let _ = logs.delete_future(name);
             }

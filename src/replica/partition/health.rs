@@ -8,8 +8,8 @@
 use std::sync::atomic::Ordering;
 
 use super::Partition;
-use crate::log::UnifiedLog;
-use crate::replica::isr::handover::{HandoverAction, ReplicaHealth, SilentFollowers};
+use crate::isr::handover::{HandoverAction, ReplicaHealth, SilentFollowers};
+use kavka_log::UnifiedLog;
 
 fn is_damaged(log: &UnifiedLog) -> bool {
     log.first_damaged_offset().is_some() || log.lacks_records()

@@ -8,16 +8,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{DueSync, Partition};
-use crate::log::producer_state::BatchStart;
-use crate::log::{
+use crate::isr::replica_state::{IsrDecision, IsrProposal, PartitionState};
+use crate::waiting::purgatory::NewBytes;
+use crate::{ACKS_ALL, ReplicaError};
+use kavka_log::producer_state::BatchStart;
+use kavka_log::{
     AppendOrigin, LogAppendInfo, LogError, TransactionCheck, UnifiedLog, ValidatedAppend, VerificationGuard,
     VerificationRequest,
 };
-use crate::record::BatchHeader;
-use crate::record::effort::Allowance;
-use crate::replica::isr::replica_state::{IsrDecision, IsrProposal, PartitionState};
-use crate::replica::waiting::purgatory::NewBytes;
-use crate::replica::{ACKS_ALL, ReplicaError};
+use kavka_record::BatchHeader;
+use kavka_record::effort::Allowance;
+use kavka_telemetry::{info, warn};
 
 /// `DeleteRecordsRequest.HIGH_WATERMARK`.
 const DELETE_UP_TO_HIGH_WATERMARK: i64 = -1;
@@ -353,11 +354,11 @@ impl Partition {
         let has_expanded = after.iter().any(|id| !before.contains(id));
         counters.isr_shrinks.add(has_shrunk.into());
         counters.isr_expands.add(has_expanded.into());
-        tracing::info!(partition = %self.topic_partition(), "the ISR changed from {before:?} to {after:?}");
+        info!(partition = %self.topic_partition(), "the ISR changed from {before:?} to {after:?}");
     }
 
     /// Raises the log start offset. Returns the offset that `offset` stands for, and the low watermark.
-    pub(crate) fn delete_records_on_leader(&self, offset: i64) -> Result<(i64, i64), ReplicaError> {
+    pub fn delete_records_on_leader(&self, offset: i64) -> Result<(i64, i64), ReplicaError> {
         let _role = self.role.read();
         self.check_leads()?;
         let log = self.log();
@@ -374,7 +375,7 @@ impl Partition {
         let (needed_from, partition) = (log.needed_from(), self.topic_partition().to_string());
         if offset > needed_from.max(log.log_start_offset()) {
             // The response has no room for a reason.
-            tracing::warn!(
+            warn!(
                 "DeleteRecords of {partition} is refused: its records from offset {needed_from} on may \
                  describe remote segments, which cannot be read without them"
             );

@@ -12,7 +12,7 @@
 
 use bytes::Bytes;
 
-use crate::record::{BatchHeader, Batches};
+use kavka_record::{BatchHeader, Batches};
 
 /// Up to this size a log is fetched anew after any gap, so that no clock has to be right.
 const SMALL_LOG_BYTES: u64 = 256 * 1024 * 1024;

@@ -57,23 +57,24 @@ use uuid::Uuid;
 use follower::Following;
 use future_log::Mirror;
 pub use offsets::LeaderOffsets;
-pub(crate) use read::{PartitionRead, ReadLimits};
-pub(in crate::replica) use refill::Refill;
+pub use read::{PartitionRead, ReadLimits};
+pub(crate) use refill::Refill;
 pub(crate) use refused_batches::EarlyBatches;
 use refused_batches::RefusedBatches;
 pub(crate) use unsynced_appends::DueSync;
 use unsynced_appends::UnsyncedAppends;
 
-use crate::log::{LogConfig, LogError, TopicPartition, UnifiedLog};
-use crate::metadata::partition::directory_id;
-use crate::metadata::{LeaderRecoveryState, PartitionRegistration};
-use crate::replica::context::ReplicationContext;
-use crate::replica::isr::handover::Handover;
-use crate::replica::isr::replica_state::PartitionState;
-use crate::replica::log_dirs::disk_gate::{DiskGate, InlineSlot};
-use crate::replica::metrics::ClientTraffic;
-use crate::replica::waiting::purgatory::WaitList;
-use crate::replica::{ReplicaError, TopicIdPartition, throttle};
+use crate::context::ReplicationContext;
+use crate::isr::handover::Handover;
+use crate::isr::replica_state::PartitionState;
+use crate::log_dirs::disk_gate::{DiskGate, InlineSlot};
+use crate::metrics::ClientTraffic;
+use crate::waiting::purgatory::WaitList;
+use crate::{ReplicaError, TopicIdPartition, throttle};
+use kavka_log::{LogConfig, LogError, TopicPartition, UnifiedLog};
+use kavka_metadata::partition::directory_id;
+use kavka_metadata::{LeaderRecoveryState, PartitionRegistration};
+use kavka_telemetry::debug;
 
 /// Receives a partition's events in order, on the thread that causes them. The coordinators implement it.
 /// A listener must not block and must not call back into the partition.
@@ -208,14 +209,14 @@ impl Partition {
     }
 
     /// The counters of this partition's topic, and those of all topics.
-    pub(in crate::replica) fn traffic(&self) -> [&ClientTraffic; 2] {
+    pub(crate) fn traffic(&self) -> [&ClientTraffic; 2] {
         [
             &self.topic_traffic,
             &self.context.counters.traffic.own().all_topics,
         ]
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, PartitionState> {
+    pub fn state(&self) -> MutexGuard<'_, PartitionState> {
         self.state.lock()
     }
 
@@ -295,7 +296,7 @@ impl Partition {
         self.list_for_check();
         if is_new_epoch {
             self.waiters.on_state_change();
-            tracing::debug!(
+            debug!(
                 partition = %self.id.topic_partition,
                 leader = registration.leader,
                 leader_epoch = registration.leader_epoch,
@@ -390,11 +391,11 @@ impl Partition {
         true
     }
 
-    pub(crate) fn add_listener(&self, listener: Arc<dyn PartitionListener>) {
+    pub fn add_listener(&self, listener: Arc<dyn PartitionListener>) {
         self.listeners.lock().all.push(listener);
     }
 
-    pub(crate) fn remove_listener(&self, listener: &Arc<dyn PartitionListener>) {
+    pub fn remove_listener(&self, listener: &Arc<dyn PartitionListener>) {
         self.listeners
             .lock()
             .all

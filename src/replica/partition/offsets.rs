@@ -1,9 +1,9 @@
 //! Looks up a partition's offsets: by time or position (ListOffsets), and by leader epoch.
 
 use super::Partition;
-use crate::record::NO_TIMESTAMP;
-use crate::record::effort::Allowance;
-use crate::replica::{FetchIsolation, OffsetResult, OffsetSpec, ReplicaError};
+use crate::{FetchIsolation, OffsetResult, OffsetSpec, ReplicaError};
+use kavka_record::NO_TIMESTAMP;
+use kavka_record::effort::Allowance;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaderOffsets {
@@ -28,7 +28,7 @@ impl Partition {
 
     /// Returns `None` if no record matches. `isolation` is `None` for followers and the debugging consumer.
     /// Without `needs_leader`, a follower answers too.
-    pub(crate) fn list_offset(
+    pub fn list_offset(
         &self,
         spec: OffsetSpec,
         isolation: Option<FetchIsolation>,
@@ -117,7 +117,7 @@ impl Partition {
     }
 
     /// The largest epoch up to `leader_epoch` and its end offset, or `None` if the log does not know it.
-    pub(crate) fn last_offset_for_leader_epoch(
+    pub fn last_offset_for_leader_epoch(
         &self,
         current_leader_epoch: Option<i32>,
         leader_epoch: i32,

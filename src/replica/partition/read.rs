@@ -7,16 +7,15 @@ use std::sync::atomic::Ordering;
 use std::task::Waker;
 
 use super::Partition;
-use crate::log::{FetchDataInfo, LogError, UnifiedLog};
-use crate::replica::isr::replica_state::{PartitionState, UNKNOWN_BROKER_EPOCH};
-use crate::replica::sessions::idle_fetches::{IdleFetchesGuard, LastRequestTime};
-use crate::replica::{
-    DivergingEpoch, FetchIsolation, FetchParams, FetchPartition, FetchPartitionData, ReplicaError,
-};
+use crate::isr::replica_state::{PartitionState, UNKNOWN_BROKER_EPOCH};
+use crate::sessions::idle_fetches::{IdleFetchesGuard, LastRequestTime};
+use crate::{DivergingEpoch, FetchIsolation, FetchParams, FetchPartition, FetchPartitionData, ReplicaError};
+use kavka_log::{FetchDataInfo, LogError, UnifiedLog};
+use kavka_telemetry::debug;
 
 /// How much room the response has left for a partition.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ReadLimits {
+pub struct ReadLimits {
     pub max_bytes: usize,
     /// The first batch is returned whole even if it is larger than `max_bytes`.
     pub min_one_batch: bool,
@@ -29,7 +28,7 @@ impl ReadLimits {
     };
 }
 
-pub(crate) struct PartitionRead {
+pub struct PartitionRead {
     pub data: FetchPartitionData,
     /// The fetch must not wait for more bytes.
     pub is_urgent: bool,
@@ -54,7 +53,7 @@ impl Partition {
 
     /// Like `fetch_records`. If records must first be downloaded from remote storage, the end of the
     /// download wakes `waker`. Without a `waker`, it wakes the fetches that wait for this partition.
-    pub(crate) fn fetch_records_waking(
+    pub fn fetch_records_waking(
         &self,
         params: &FetchParams,
         request: &FetchPartition,
@@ -176,7 +175,7 @@ impl Partition {
         if log.first_damaged_offset().is_none()
             && let Err(error) = log.look_for_damage(offset, max_bytes)
         {
-            tracing::debug!(partition = %self.topic_partition(), %error, "could not check the fetched records");
+            debug!(partition = %self.topic_partition(), %error, "could not check the fetched records");
         }
         self.list_for_check();
     }
@@ -355,7 +354,7 @@ impl Partition {
     }
 
     /// Counts bytes that are sent to a consumer.
-    pub(crate) fn record_bytes_out(&self, bytes: usize) {
+    pub fn record_bytes_out(&self, bytes: usize) {
         for traffic in self.traffic() {
             traffic.bytes_out.add(bytes);
         }

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use super::Partition;
 use super::follower::{append_replicated, follow_offsets};
-use crate::io::disk::FileSlice;
-use crate::log::{LogError, UnifiedLog};
+use kavka_io::disk::FileSlice;
+use kavka_log::{LogError, UnifiedLog};
 
 /// Its files are deleted when it is dropped, unless it has become the partition's log.
-pub(in crate::replica) struct Refill {
+pub(crate) struct Refill {
     partition: Arc<Partition>,
     old: Arc<UnifiedLog>,
     new: Arc<UnifiedLog>,

@@ -19,9 +19,9 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::log::producer_state::BatchStart;
-use crate::record::BatchHeader;
-use crate::replica::{ReplicaError, TopicIdPartition};
+use crate::{ReplicaError, TopicIdPartition};
+use kavka_log::producer_state::BatchStart;
+use kavka_record::BatchHeader;
 
 const PRODUCERS_MAX: usize = 1_000;
 const EARLY_BATCHES_MAX: usize = 20_000;

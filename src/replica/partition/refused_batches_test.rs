@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use fastrand::Rng;
 
 use super::*;
-use crate::api::error_map::replica_error;
-use crate::protocol::ErrorCode;
-use crate::record::BatchOptions;
-use crate::replica::fetcher::{LogChange, LogUpdate};
-use crate::replica::partition::Partition;
-use crate::replica::test_support::*;
-use crate::sim::seeds::run_seeds;
+use crate::error_map::replica_error;
+use crate::fetcher::{LogChange, LogUpdate};
+use crate::partition::Partition;
+use crate::test_support::*;
+use kavka_protocol::ErrorCode;
+use kavka_record::BatchOptions;
+use kavka_test_support::seeds::run_seeds;
 
 const GAP: ErrorCode = ErrorCode::OutOfOrderSequenceNumber;
 const PRODUCER: i64 = 7;

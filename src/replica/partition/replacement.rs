@@ -17,9 +17,10 @@ use bytes::Bytes;
 use super::Partition;
 use super::follower::Following;
 use super::missed_compaction::{FirstCopy, has_gap, has_thinned_batch, may_hide_deletions};
-use crate::log::UnifiedLog;
-use crate::replica::ReplicaError;
-use crate::replica::fetcher::{LogChange, LogUpdate};
+use crate::ReplicaError;
+use crate::fetcher::{LogChange, LogUpdate};
+use kavka_log::UnifiedLog;
+use kavka_telemetry::{info, warn};
 
 pub(super) struct Replacement {
     log: Arc<UnifiedLog>,
@@ -120,7 +121,7 @@ impl Partition {
             true => "it is damaged",
             false => "the leader has compacted records that this replica never had",
         };
-        tracing::warn!(partition = %self.topic_partition(), "the log is fetched anew, because {reason}");
+        warn!(partition = %self.topic_partition(), "the log is fetched anew, because {reason}");
         following.replacement = Some(Replacement {
             log,
             is_repair,
@@ -189,7 +190,7 @@ impl Partition {
     }
 
     fn put_off_repair(&self, error: &ReplicaError) {
-        tracing::warn!(partition = %self.topic_partition(), %error, "the repair of the log is put off");
+        warn!(partition = %self.topic_partition(), %error, "the repair of the log is put off");
         let (mut handover, now_ms) = (self.handover.lock(), self.context.now_ms());
         match error {
             ReplicaError::Log(error) if error.is_no_space() => handover.on_repair_without_space(now_ms),
@@ -215,7 +216,7 @@ impl Partition {
         self.handover.lock().on_repaired();
         self.context.check_requested.notify_one();
         self.waiters.on_state_change();
-        tracing::info!(partition = %self.topic_partition(), "the log that was fetched anew has replaced the old one");
+        info!(partition = %self.topic_partition(), "the log that was fetched anew has replaced the old one");
         Ok(())
     }
 }

@@ -8,10 +8,11 @@ use std::task::Waker;
 
 use super::Partition;
 use super::read::{PartitionRead, ReadLimits, offsets_of};
-use crate::log::{LocalBeginning, LogError, UnifiedLog};
-use crate::metadata::PartitionRegistration;
-use crate::replica::tiering::RemoteFetch;
-use crate::replica::{FetchIsolation, FetchParams, OffsetResult, OffsetSpec, ReplicaError};
+use crate::tiering::RemoteFetch;
+use crate::{FetchIsolation, FetchParams, OffsetResult, OffsetSpec, ReplicaError};
+use kavka_log::{LocalBeginning, LogError, UnifiedLog};
+use kavka_metadata::PartitionRegistration;
+use kavka_telemetry::warn;
 
 impl Partition {
     /// Answers a fetch that the log has refused, if only remote storage has its offset.
@@ -99,10 +100,10 @@ impl Partition {
     /// Notes whether another replica has records that neither this one nor remote storage has. If so, this
     /// one counts as damaged: the next periodic check makes it give up any leadership, and fetch its log
     /// anew.
-    pub(in crate::replica) fn set_lacks_records(&self, log: &UnifiedLog, lacks: bool) {
+    pub(crate) fn set_lacks_records(&self, log: &UnifiedLog, lacks: bool) {
         let has_changed = log.set_lacks_records(lacks);
         if has_changed && lacks {
-            tracing::warn!(
+            warn!(
                 "{}: another replica has records on its disk that neither this one nor remote storage has",
                 self.topic_partition()
             );
@@ -143,14 +144,14 @@ impl Partition {
 
     /// True while this replica's leadership is put off because `must_ask_store` held. The wait ends in
     /// `lead_after_remote_storage`, or when newer metadata gives the replica a role.
-    pub(in crate::replica) fn waits_for_store(&self) -> bool {
+    pub(crate) fn waits_for_store(&self) -> bool {
         self.awaited_leadership.lock().is_some() && self.stopped.get().is_none()
     }
 
     /// Takes the leadership that has waited for remote storage, if it still waits. `beginning` is the point
     /// at which a log goes on behind the remote records. A log that ends below it is emptied and begins
     /// there.
-    pub(in crate::replica) fn lead_after_remote_storage(
+    pub(crate) fn lead_after_remote_storage(
         &self,
         beginning: Option<&LocalBeginning>,
     ) -> Result<(), LogError> {
@@ -162,7 +163,7 @@ impl Partition {
         self.list_for_check();
         let (log, end_offset) = (self.log(), self.log().log_end_offset());
         if let Some(beginning) = beginning.filter(|beginning| beginning.offset > end_offset) {
-            tracing::warn!(
+            warn!(
                 "{}: the log ends at offset {end_offset}, but remote storage has records up to offset {}. They \
                  are served, and new records follow them. Later records that were not copied are lost.",
                 self.topic_partition(),
@@ -176,7 +177,7 @@ impl Partition {
 
     /// Completes a search by time whose result on disk is `local`. A match in remote storage comes earlier in
     /// the log, so it replaces `local`.
-    pub(in crate::replica) async fn search_remote(
+    pub(crate) async fn search_remote(
         &self,
         spec: OffsetSpec,
         isolation: Option<FetchIsolation>,
@@ -202,7 +203,7 @@ impl Partition {
     }
 
     /// Does nothing unless this broker still leads in that epoch.
-    pub(in crate::replica) fn raise_log_start(&self, leader_epoch: i32, offset: i64) -> Result<(), LogError> {
+    pub(crate) fn raise_log_start(&self, leader_epoch: i32, offset: i64) -> Result<(), LogError> {
         let _role = self.role.read();
         if self.leader_state_in_epoch(Some(leader_epoch)).is_err() {
             return Ok(());
@@ -216,7 +217,7 @@ impl Partition {
 
     /// Empties a follower's log that ends below `beginning`, so that it goes on behind the remote records.
     /// `beginning` lies within the log of the leader of `leader_epoch`, which has committed all before it.
-    pub(in crate::replica) fn begin_after_remote_storage(
+    pub(crate) fn begin_after_remote_storage(
         &self,
         leader_epoch: i32,
         beginning: &LocalBeginning,

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLockWriteGuard};
 
 use super::Partition;
-use crate::log::{LogError, LogOffsetMetadata, UnifiedLog};
+use kavka_log::{LogError, LogOffsetMetadata, UnifiedLog};
 
 /// Tells one append from the others.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -19,7 +19,7 @@ use uuid::Uuid;
 use super::session_partitions::{
     OwnKeyMap, PartitionNumber, SessionKey, SessionPartitions, ToldOffsets, is_quiet,
 };
-use crate::replica::{FetchPartition, FetchPartitionData, IdlePartitions, PartitionKey, TopicIdPartition};
+use crate::{FetchPartition, FetchPartitionData, IdlePartitions, PartitionKey, TopicIdPartition};
 
 pub const INVALID_SESSION_ID: i32 = 0;
 pub const INITIAL_EPOCH: i32 = 0;
@@ -71,7 +71,7 @@ pub struct SessionPartition {
 }
 
 impl SessionPartition {
-    pub(in crate::replica) fn of(id: TopicIdPartition) -> Self {
+    pub(crate) fn of(id: TopicIdPartition) -> Self {
         Self {
             topic_id: id.topic_id,
             topic: Some(id.topic_partition.topic),
@@ -80,7 +80,7 @@ impl SessionPartition {
     }
 
     /// `None` while the topic id is unknown.
-    pub(in crate::replica) fn resolved(&self) -> Option<TopicIdPartition> {
+    pub(crate) fn resolved(&self) -> Option<TopicIdPartition> {
         let topic = self.topic.clone()?;
         Some(TopicIdPartition::new(self.topic_id, topic, self.partition))
     }
@@ -135,7 +135,7 @@ pub(super) enum FetchKind {
 
 /// What a request says about its session. `requested` must not hold a partition twice.
 #[derive(Clone, Copy)]
-pub(crate) struct SessionRequest<'a> {
+pub struct SessionRequest<'a> {
     pub metadata: FetchMetadata,
     pub uses_topic_ids: bool,
     pub requested: &'a [(SessionPartition, FetchPartition)],
@@ -338,11 +338,7 @@ impl FetchSessionShard {
     }
 
     /// Succeeds if an incremental request is the one that its session expects.
-    pub(in crate::replica) fn check(
-        &self,
-        metadata: FetchMetadata,
-        uses_topic_ids: bool,
-    ) -> Result<(), SessionError> {
+    pub(crate) fn check(&self, metadata: FetchMetadata, uses_topic_ids: bool) -> Result<(), SessionError> {
         match self.sessions.get(&metadata.session_id) {
             None => Err(SessionError::IdNotFound),
             Some(session) if session.epoch != metadata.epoch => Err(SessionError::InvalidEpoch),
@@ -489,7 +485,7 @@ impl FetchSessionShard {
         }
     }
 
-    pub(in crate::replica) fn idle_partitions(&self, session_id: i32) -> Option<Arc<IdlePartitions>> {
+    pub(crate) fn idle_partitions(&self, session_id: i32) -> Option<Arc<IdlePartitions>> {
         let AssertUnwindSafe(idle) = self.sessions.get(&session_id)?.idle.as_ref()?;
         Some(idle.clone())
     }

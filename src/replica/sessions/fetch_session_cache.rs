@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::replica::FetchParams;
-use crate::replica::sessions::fetch_session::{
+use crate::FetchParams;
+use crate::sessions::fetch_session::{
     FetchSessionShard, INVALID_SESSION_ID, SHARDS, SessionResponse, shard_of,
 };
-use crate::replica::sessions::idle_partitions::IdlePartitions;
+use crate::sessions::idle_partitions::IdlePartitions;
 
 pub struct FetchSessionCache {
     shards: Vec<Mutex<FetchSessionShard>>,
@@ -50,7 +50,7 @@ impl FetchSessionCache {
     }
 
     /// The numbers of sessions, of their partitions, and of evictions so far.
-    pub(in crate::replica) fn counts(&self) -> (usize, usize, u64) {
+    pub(crate) fn counts(&self) -> (usize, usize, u64) {
         let (mut sessions, mut partitions, mut evictions) = (0, 0, 0);
         for shard in &self.shards {
             let (shard_sessions, shard_partitions, shard_evictions) = shard.lock().counts();

@@ -12,17 +12,15 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
-use crate::coordinator::runtime::driver::marker_batch;
-use crate::coordinator::runtime::{ProducerIdAndEpoch, TransactionEnd};
-use crate::record::{BatchOptions, Batches};
-use crate::replica::sessions::fetch_session::{
-    FetchContext, FetchSessionShard, SessionPartition, SessionResponse,
-};
-use crate::replica::sessions::test_session::{TestSession, read_all};
-use crate::replica::test_brokers::partition_data;
-use crate::replica::test_support::*;
-use crate::replica::{FetchIsolation, FetchParams, FetchPartition, ReplicaManager, TopicIdPartition};
-use crate::sim::seeds::run_seeds;
+use crate::sessions::fetch_session::{FetchContext, FetchSessionShard, SessionPartition, SessionResponse};
+use crate::sessions::test_session::{TestSession, read_all};
+use crate::test_brokers::partition_data;
+use crate::test_support::marker_batch;
+use crate::test_support::*;
+use crate::{FetchIsolation, FetchParams, FetchPartition, ReplicaManager, TopicIdPartition};
+use kavka_record::control_record::ControlRecordType;
+use kavka_record::{BatchOptions, Batches};
+use kavka_test_support::seeds::run_seeds;
 
 const TOPICS: [&str; 5] = ["a", "b", "c", "d", "e"];
 const ALL: &[i32] = &[1, 2, 3];
@@ -52,16 +50,11 @@ fn apply_event(fixture: &Fixture, seed: u64) {
             let mut producers = Vec::from_iter(log.active_producers().iter().map(|it| it.producer_id));
             producers.sort();
             for producer_id in producers {
-                let end = TransactionEnd {
-                    producer: ProducerIdAndEpoch {
-                        producer_id,
-                        producer_epoch: 0,
-                    },
-                    coordinator_epoch: 0,
-                    committed: random.bool(),
-                    transaction_version: 0,
+                let end = match random.bool() {
+                    true => ControlRecordType::Commit,
+                    false => ControlRecordType::Abort,
                 };
-                let marker = marker_batch(end, 1_700_000_000_000).unwrap();
+                let marker = marker_batch(producer_id, end);
                 at_once(manager.append_markers(0, 0, vec![(partition.id().clone(), marker)]));
             }
         }

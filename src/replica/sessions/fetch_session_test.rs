@@ -5,7 +5,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::*;
-use crate::replica::ReplicaError;
+use crate::ReplicaError;
 
 const NOW: i64 = 1_000_000;
 
@@ -50,7 +50,7 @@ fn data(high_watermark: i64) -> FetchPartitionData {
 
 fn with_records(high_watermark: i64) -> FetchPartitionData {
     FetchPartitionData {
-        records: vec![crate::replica::fetch::test_slice(10)],
+        records: vec![crate::fetch::test_slice(10)],
         ..data(high_watermark)
     }
 }
@@ -231,7 +231,7 @@ fn answer_leaves_out_what_did_not_change() {
     let (mut shard, id) = shard_with(10, &partitions);
     incremental(&mut shard, id, 1);
     let failed = FetchPartitionData::failed(ReplicaError::UnknownTopicId);
-    let diverging = crate::replica::fetch::DivergingEpoch {
+    let diverging = crate::fetch::DivergingEpoch {
         epoch: 1,
         end_offset: 2,
     };
@@ -300,7 +300,7 @@ fn error_gone_is_told_even_if_nothing_else_changed() {
 fn high_watermark_is_told_again_after_a_divergence() {
     let (mut shard, id) = shard_with(10, &[named("a", 0)]);
     incremental(&mut shard, id, 1);
-    let diverging = crate::replica::fetch::DivergingEpoch {
+    let diverging = crate::fetch::DivergingEpoch {
         epoch: 1,
         end_offset: 5,
     };

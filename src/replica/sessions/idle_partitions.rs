@@ -35,20 +35,20 @@ use super::fetch_session::{
 };
 use super::idle_fetches::{IdleFetchesGuard, LastRequestTime};
 use super::session_partitions::{CachedPartition, OwnKeyMap, PartitionNumber, SessionKey, is_quiet};
-use crate::metadata::{BrokerRegistration, MetadataImage};
-use crate::replica::waiting::delayed_fetch::{FetchWork, FetchedPartition};
-use crate::replica::waiting::purgatory::{ChangedPartitions, ForwardingGuard, Waiter, WatchGuard};
-use crate::replica::{FetchParams, FetchPartition, ReplicaError, ReplicaManager};
-use crate::security::Principal;
-use crate::security::acl::AccessControlEntry;
-use crate::shared_map::SharedMap;
+use crate::waiting::delayed_fetch::{FetchWork, FetchedPartition};
+use crate::waiting::purgatory::{ChangedPartitions, ForwardingGuard, Waiter, WatchGuard};
+use crate::{FetchParams, FetchPartition, ReplicaError, ReplicaManager};
+use kavka_collections::shared_map::SharedMap;
+use kavka_metadata::{BrokerRegistration, MetadataImage};
+use kavka_security::Principal;
+use kavka_security::acl::AccessControlEntry;
 
 /// While a large fetch finishes, it lets other sessions have the shard's lock after this many partitions.
 const PARTITIONS_A_STEP: usize = 256;
 
 /// Who has sent a fetch.
 #[derive(Clone, Copy)]
-pub(crate) struct FetchSender<'a> {
+pub struct FetchSender<'a> {
     pub principal: &'a Principal,
     pub address: IpAddr,
     /// It must not be newer than the ACLs by which the partitions are authorized.
@@ -158,7 +158,7 @@ pub struct IdlePartitions {
 /// Only tests call `changed`, `unpark` and `park`. A request takes the same steps through its `SessionFetch`,
 /// which also checks the session's epoch.
 impl IdlePartitions {
-    pub(in crate::replica) fn new(session_id: i32, params: &FetchParams) -> Self {
+    pub(crate) fn new(session_id: i32, params: &FetchParams) -> Self {
         let watched = WatchedPartitions {
             by_number: OwnKeyMap::default(),
             epoch: INITIAL_EPOCH,
@@ -354,7 +354,7 @@ impl SessionFetch {
 
     /// Lets the idle partitions wake `waiter`. Returns `None` if an idle partition has had an event
     /// already, or if a later request has arrived. The fetch must then call `add_changed` and not sleep.
-    pub(in crate::replica) fn watch(&self, waiter: &Arc<Waiter>) -> Option<ForwardingGuard<'_>> {
+    pub(crate) fn watch(&self, waiter: &Arc<Waiter>) -> Option<ForwardingGuard<'_>> {
         let watched = self.idle.watched.lock();
         if watched.epoch != self.epoch {
             return None;
@@ -364,7 +364,7 @@ impl SessionFetch {
 
     /// Adds the idle partitions that have had an event since the request arrived, and keeps the session's
     /// order. Returns false if waiting is of no use, because the session has been closed or has moved on.
-    pub(in crate::replica) fn add_changed(
+    pub(crate) fn add_changed(
         &self,
         manager: &ReplicaManager,
         partitions: &mut Vec<FetchedPartition>,

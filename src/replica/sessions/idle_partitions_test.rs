@@ -6,9 +6,9 @@ use std::task::{Context, Waker};
 use tokio::time::Instant;
 
 use super::*;
-use crate::protocol::records::metadata::AccessControlEntryRecord;
-use crate::replica::sessions::test_session::{TestSession, read_all};
-use crate::replica::test_support::*;
+use crate::sessions::test_session::{TestSession, read_all};
+use crate::test_support::*;
+use kavka_protocol::records::metadata::AccessControlEntryRecord;
 
 const TOPICS: usize = 50;
 const BROKER_EPOCH: i64 = 7;

@@ -9,11 +9,11 @@ use super::fetch_session::{
     SessionResponse,
 };
 use super::idle_partitions::{FetchSender, SessionFetch};
-use crate::replica::waiting::delayed_fetch::{FetchWork, FetchedPartition};
-use crate::replica::{FetchParams, FetchPartitionData, ReplicaError, ReplicaManager};
+use crate::waiting::delayed_fetch::{FetchWork, FetchedPartition};
+use crate::{FetchParams, FetchPartitionData, ReplicaError, ReplicaManager};
 
 /// A fetch from its arrival to its response.
-pub(crate) struct OpenFetch<'a> {
+pub struct OpenFetch<'a> {
     manager: &'a ReplicaManager,
     params: &'a FetchParams,
     uses_topic_ids: bool,

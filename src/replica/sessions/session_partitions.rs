@@ -11,10 +11,10 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::fetch_session::SessionPartition;
-use crate::replica::{FetchPartition, FetchPartitionData};
+use crate::{FetchPartition, FetchPartitionData};
 
 /// No two partitions of a session ever get the same number.
-pub(in crate::replica) type PartitionNumber = u64;
+pub(crate) type PartitionNumber = u64;
 
 /// A map with a quick hash, for keys that the broker chooses. Keys that a client chooses need the default
 /// hash, which resists deliberate collisions.
@@ -22,7 +22,7 @@ pub(super) type OwnKeyMap<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
 
 /// Places are ordered as the session reads their partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::replica) struct SessionPlace {
+pub(crate) struct SessionPlace {
     /// A partition that moves to the end of the order gets a turn above all others.
     turn: u64,
     pub number: PartitionNumber,

@@ -2,14 +2,14 @@
 
 use std::net::Ipv4Addr;
 
-use crate::replica::sessions::fetch_session::{
+use crate::sessions::fetch_session::{
     FetchMetadata, INITIAL_EPOCH, INVALID_SESSION_ID, SessionError, SessionPartition, SessionResponse,
     next_epoch,
 };
-use crate::replica::{
+use crate::{
     FetchParams, FetchPartition, FetchSender, OpenFetch, ReplicaManager, SessionRequest, TopicIdPartition,
 };
-use crate::security::Principal;
+use kavka_security::Principal;
 
 #[derive(Clone)]
 pub struct TestSession {

@@ -2,17 +2,17 @@
 
 use super::topic::{peer_of, topic_name};
 use super::{TierError, Tiering};
-use crate::client::Peer;
-use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::protocol::messages::metadata_request::MetadataRequestTopic;
-use crate::protocol::messages::offset_for_leader_epoch_request::{
+use crate::{ClusterLinks, Partition};
+use kavka_client::Peer;
+use kavka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kavka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kavka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use crate::protocol::messages::{
+use kavka_protocol::messages::{
     BrokerId, ListOffsetsRequest, MetadataRequest, OffsetForLeaderEpochRequest, TopicName,
 };
-use crate::protocol::{ApiError, StrBytes};
-use crate::replica::{ClusterLinks, Partition};
+use kavka_protocol::{ApiError, StrBytes};
 
 /// A follower answers ListOffsets only to this id.
 const DEBUGGING_REPLICA_ID: i32 = -2;

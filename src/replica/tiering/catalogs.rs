@@ -11,11 +11,12 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use crate::record::{Batches, crc_is_valid, records_of_bounded};
-use crate::remote::SegmentState;
-use crate::remote::catalog::{Catalog, RemoteLog};
-use crate::remote::events::{self, Event};
-use crate::replica::PartitionKey;
+use crate::PartitionKey;
+use kavka_record::{Batches, crc_is_valid, records_of_bounded};
+use kavka_remote::SegmentState;
+use kavka_remote::catalog::{Catalog, RemoteLog};
+use kavka_remote::events::{self, Event};
+use kavka_telemetry::debug;
 
 const INFLATED_BATCH_BYTES_MAX: usize = 16 << 20;
 
@@ -219,7 +220,7 @@ pub(super) fn events_in(records: &Bytes, mut position: Position) -> (Vec<(i64, E
             }
             match record.value.as_ref().and_then(Event::decode) {
                 Some(event) => events.push((record.offset, event)),
-                None => tracing::debug!(
+                None => debug!(
                     offset = record.offset,
                     "a record of __remote_log_metadata is skipped"
                 ),

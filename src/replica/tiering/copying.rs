@@ -11,14 +11,15 @@ use tokio::time::Instant;
 
 use super::metrics::{Lags, TierMeter};
 use super::rounds::{on_disk, outline_of};
-use super::{Job, TierError, Tiering, new_segment_id, warn};
-use crate::common::node_report::StoreRequest;
-use crate::log::{SegmentCopy, SegmentIndexes};
-use crate::remote::events::Event;
-use crate::remote::planner::Situation;
-use crate::remote::store::{SegmentSource, StoreError, StoreResult};
-use crate::remote::{RemoteSegment, SegmentState};
-use crate::replica::{Partition, ReplicaManager};
+use super::{Job, TierError, Tiering, new_segment_id, warn_of_failure};
+use crate::{Partition, ReplicaManager};
+use kavka_concepts::node_report::StoreRequest;
+use kavka_log::{SegmentCopy, SegmentIndexes};
+use kavka_remote::events::Event;
+use kavka_remote::planner::Situation;
+use kavka_remote::store::{SegmentSource, StoreError, StoreResult};
+use kavka_remote::{RemoteSegment, SegmentState};
+use kavka_telemetry::debug;
 
 const QUOTA_PAUSE: Duration = Duration::from_millis(20);
 /// The pause after a failed copy doubles, up to this many times `remote.log.manager.task.interval.ms`.
@@ -85,7 +86,7 @@ impl Copier {
                 }
                 Err(error) => {
                     if self.leads() {
-                        warn(&format!("copy {}", self.partition.topic_partition()), &error);
+                        warn_of_failure(&format!("copy {}", self.partition.topic_partition()), &error);
                     }
                     return None;
                 }
@@ -123,7 +124,7 @@ impl Copier {
             Err(error) => {
                 if self.leads() {
                     tiering.meters.add(&name.topic, TierMeter::CopyErrors, 1);
-                    warn(&format!("copy {name}"), &error.into());
+                    warn_of_failure(&format!("copy {name}"), &error.into());
                 }
                 return Ok(CopyOutcome::Failed(Arc::new(segment)));
             }
@@ -161,7 +162,7 @@ impl Copier {
         tiering
             .meters
             .add(&name.topic, TierMeter::CopyBytes, segment.size_bytes);
-        tracing::debug!(
+        debug!(
             "{name}: the offsets {:?} were copied to remote storage",
             segment.offsets
         );
@@ -239,7 +240,7 @@ impl Copier {
         match tiering.delete_marked(key, &segments).await {
             Ok(()) => true,
             Err(error) => {
-                warn("delete a failed copy", &error);
+                warn_of_failure("delete a failed copy", &error);
                 is_untouched
             }
         }

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::metrics::TierMeter;
-use super::{Job, TierError, Tiering, warn};
-use crate::common::node_report::StoreRequest;
-use crate::remote::events::Event;
-use crate::remote::{RemoteSegment, SegmentState};
-use crate::replica::PartitionKey;
+use super::{Job, TierError, Tiering, warn_of_failure};
+use crate::PartitionKey;
+use kavka_concepts::node_report::StoreRequest;
+use kavka_remote::events::Event;
+use kavka_remote::{RemoteSegment, SegmentState};
 
 /// The events of so many segments fit well into one batch.
 const SEGMENTS_PER_STEP: usize = 200;
@@ -37,7 +37,7 @@ pub(super) async fn of_garbage(
             tiering.delete_marked(key, segments).await
         };
         if let Err(error) = deleted.await {
-            return warn("delete segments", &error);
+            return warn_of_failure("delete segments", &error);
         }
     }
 }
@@ -46,7 +46,7 @@ pub(super) async fn of_deleted_topics(tiering: Arc<Tiering>, jobs: Vec<Job>) {
     // A topic that this broker's metadata lacks may be new instead of deleted, so the metadata must be up to
     // date first.
     if let Err(error) = tiering.catch_up_with_controller().await {
-        return warn("delete the segments of a deleted topic", &error);
+        return warn_of_failure("delete the segments of a deleted topic", &error);
     }
     for job in jobs {
         let ((topic_id, _), image) = (job.key, tiering.parts.metadata.image());

@@ -7,14 +7,15 @@ use std::sync::Arc;
 
 use super::asking::OtherReplica;
 use super::metrics::TierMeter;
-use super::{Job, NO_CATALOG, TierError, Tiering, warn};
-use crate::log::LocalBeginning;
-use crate::log::producer_state::snapshot::encode_snapshot;
-use crate::protocol::special_timestamps::{EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD};
-use crate::remote::RemoteSegment;
-use crate::remote::catalog::RemoteLog;
-use crate::replica::{ClusterLinks, Partition, ReplicaError, ReplicaManager};
-use crate::stable_sort::StableSort;
+use super::{Job, NO_CATALOG, TierError, Tiering, warn_of_failure};
+use crate::{ClusterLinks, Partition, ReplicaError, ReplicaManager};
+use kavka_collections::stable_sort::StableSort;
+use kavka_log::LocalBeginning;
+use kavka_log::producer_state::snapshot::encode_snapshot;
+use kavka_protocol::special_timestamps::{EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD};
+use kavka_remote::RemoteSegment;
+use kavka_remote::catalog::RemoteLog;
+use kavka_telemetry::warn;
 
 pub(super) async fn run(
     job: Job,
@@ -56,7 +57,7 @@ pub(super) async fn run(
         Ok(()) => manager.fetchers().restart(partition.id().key()),
         Err(error) => {
             tiering.meters.add(&name.topic, TierMeter::JoinErrors, 1);
-            warn(&format!("give the follower of {name} its beginning"), &error);
+            warn_of_failure(&format!("give the follower of {name} its beginning"), &error);
         }
     }
 }
@@ -100,7 +101,7 @@ async fn beginning(
     let segment = candidates
         .first()
         .ok_or(TierError::NotYet("its catalog lacks the last remote segment"))?;
-    tracing::warn!(
+    warn!(
         "{}: the remote segment with offset {} ends with records that the leader has lost, so this follower \
          begins without knowing the producers",
         partition.topic_partition(),

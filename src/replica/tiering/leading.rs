@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::rounds::{on_disk, outline_of};
-use super::{Job, TierError, Tiering, warn};
-use crate::log::LocalBeginning;
-use crate::log::producer_state::snapshot::encode_snapshot;
-use crate::remote::planner::Situation;
-use crate::replica::{Partition, ReplicaManager};
+use super::{Job, TierError, Tiering, warn_of_failure};
+use crate::{Partition, ReplicaManager};
+use kavka_log::LocalBeginning;
+use kavka_log::producer_state::snapshot::encode_snapshot;
+use kavka_remote::planner::Situation;
+use kavka_telemetry::warn;
 
 const PAUSE: Duration = Duration::from_millis(500);
 /// An object of the store counts as lost when this many attempts have found it missing or damaged.
@@ -34,7 +35,7 @@ pub(super) async fn run(job: Job, manager: Arc<ReplicaManager>, partition: Arc<P
             losses += u32::from(error.is_lost_object());
             let name = partition.topic_partition();
             // `warn` puts "tiered storage cannot" before these words.
-            warn(
+            warn_of_failure(
                 &format!("tell where {name} ends, which takes no requests until then"),
                 &error,
             );
@@ -65,7 +66,7 @@ async fn beginning(
         // The catalog cannot be read, but the log is not empty. Such a log has rarely lost a copied record,
         // so its producers must not wait for long.
         Err(error) if log.log_start_offset() < log.log_end_offset() => {
-            tracing::warn!("{name} is served without a comparison with remote storage, because {error}");
+            warn!("{name} is served without a comparison with remote storage, because {error}");
             return Ok(None);
         }
         Err(error) => return Err(error),
@@ -82,13 +83,13 @@ async fn beginning(
     let (epochs, producer_snapshot) = match tiering.parts.store.state_at_end(segment).await {
         Ok(state) => state,
         Err(error) if error.is_loss() && is_object_lost && log.size_in_bytes() > 0 => {
-            tracing::warn!("{name} keeps its records and goes on at its own end, because {error}");
+            warn!("{name} keeps its records and goes on at its own end, because {error}");
             return Ok(None);
         }
         // The log is empty. It begins with this segment's epochs, and gets the earlier ones from the catalog
         // in the next round.
         Err(error) if error.is_loss() && is_object_lost => {
-            tracing::warn!("{name} begins without knowing the producers, because {error}");
+            warn!("{name} begins without knowing the producers, because {error}");
             (segment.epochs.clone(), encode_snapshot(std::iter::empty()))
         }
         Err(error) => return Err(error.into()),

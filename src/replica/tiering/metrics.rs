@@ -6,10 +6,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::Tiering;
-use crate::metrics::Page;
-use crate::remote::RemoteSegment;
-use crate::remote::planner::Situation;
-use crate::replica::{PartitionKey, TopicIdPartition};
+use crate::{PartitionKey, TopicIdPartition};
+use kavka_metrics::Page;
+use kavka_remote::RemoteSegment;
+use kavka_remote::planner::Situation;
 
 /// In the order of [`METERS`].
 #[derive(Debug, Clone, Copy)]
@@ -145,7 +145,7 @@ impl TierMeters {
 }
 
 impl Tiering {
-    pub(in crate::replica) fn collect_metrics(&self, page: &mut Page) {
+    pub(crate) fn collect_metrics(&self, page: &mut Page) {
         let mut counts = self.meters.counts.lock().clone();
         counts.entry(all_topics()).or_default();
         let mut gauges = BTreeMap::from([(all_topics(), [0_u64; GAUGES.len()])]);

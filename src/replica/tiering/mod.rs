@@ -52,18 +52,18 @@ use uuid::Uuid;
 use super::broker_producer::BrokerProducer;
 use super::throttle::ReplicationThrottle;
 use super::{ClusterLinks, PartitionKey, ProducerIdAllocator, ReplicaError, ReplicaManager};
-use crate::client::ClientError;
-use crate::config::CurrentConfig;
-use crate::config::tiering::TierPolicy;
-use crate::io::clock::Clock;
-use crate::log::LogError;
-use crate::metadata::MetadataCache;
-use crate::protocol::ApiError;
-use crate::protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
-use crate::remote::store::{SegmentStore, StoreError};
-use crate::telemetry::log_limiter::LogLimiter;
+use kavka_client::ClientError;
+use kavka_config::CurrentConfig;
+use kavka_config::tiering::TierPolicy;
+use kavka_io::clock::Clock;
+use kavka_log::LogError;
+use kavka_metadata::MetadataCache;
+use kavka_protocol::ApiError;
+use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
+use kavka_remote::store::{SegmentStore, StoreError};
+use kavka_telemetry::{log_limiter::LogLimiter, warn};
 
-pub(in crate::replica) use reading::RemoteFetch;
+pub(crate) use reading::RemoteFetch;
 
 const TASK_INTERVAL: &str = "remote.log.manager.task.interval.ms";
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -103,16 +103,16 @@ impl From<LogError> for TierError {
     }
 }
 
-pub(crate) struct TieringParts {
-    pub(crate) node_id: i32,
-    pub(crate) config: Arc<CurrentConfig>,
-    pub(crate) metadata: MetadataCache,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) store: SegmentStore,
-    pub(crate) producer: BrokerProducer,
+pub struct TieringParts {
+    pub node_id: i32,
+    pub config: Arc<CurrentConfig>,
+    pub metadata: MetadataCache,
+    pub clock: Arc<dyn Clock>,
+    pub store: SegmentStore,
+    pub producer: BrokerProducer,
     /// `deleting` allocates a block of producer ids only to wait until this broker's metadata shows it, which
     /// proves that the metadata is up to date.
-    pub(crate) producer_ids: Arc<dyn ProducerIdAllocator>,
+    pub producer_ids: Arc<dyn ProducerIdAllocator>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -124,7 +124,7 @@ enum JobKind {
     Restore,
 }
 
-pub(in crate::replica) struct Tiering {
+pub(crate) struct Tiering {
     parts: TieringParts,
     began_ms: i64,
     catalogs: catalogs::Catalogs,
@@ -166,7 +166,7 @@ impl Job {
 impl ReplicaManager {
     /// Must come before the first metadata is published, because the logs need their tier policies when they
     /// are loaded.
-    pub(crate) fn enable_tiering(&self, parts: TieringParts) {
+    pub fn enable_tiering(&self, parts: TieringParts) {
         let (config, metadata) = (parts.config.clone(), parts.metadata.clone());
         self.log_manager().set_tier_policies(Box::new(move |topic| {
             // An internal topic is never tiered, because its readers begin at the first offset. Nor is the
@@ -179,13 +179,13 @@ impl ReplicaManager {
         self.context.tiering.get_or_init(|| Arc::new(Tiering::new(parts)));
     }
 
-    pub(crate) fn has_tiering(&self) -> bool {
+    pub fn has_tiering(&self) -> bool {
         self.context.tiering.get().is_some()
     }
 
     /// True if this broker is to lead a log that may have lost its end, and has yet to ask whether the store
     /// has later records.
-    pub(crate) fn has_logs_to_compare_with_store(&self) -> bool {
+    pub fn has_logs_to_compare_with_store(&self) -> bool {
         self.has_tiering()
             && self
                 .online_partitions()
@@ -232,12 +232,12 @@ impl Tiering {
         }
     }
 
-    pub(in crate::replica) fn on_roles_or_configs_changed(&self) {
+    pub(crate) fn on_roles_or_configs_changed(&self) {
         self.has_news.notify_one();
     }
 
     /// The leader has answered OFFSET_MOVED_TO_TIERED_STORAGE. The fetcher asks again after a pause.
-    pub(in crate::replica) fn on_follower_behind(&self, key: PartitionKey) {
+    pub(crate) fn on_follower_behind(&self, key: PartitionKey) {
         self.behind.lock().insert(key);
         self.has_news.notify_one();
     }
@@ -279,7 +279,7 @@ impl Tiering {
         loop {
             match attempt().await {
                 Ok(result) => return result,
-                Err(error) => warn(what, &error),
+                Err(error) => warn_of_failure(what, &error),
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(self.interval());
@@ -294,8 +294,8 @@ fn new_segment_id() -> Uuid {
     Uuid::from_u128(fastrand::u128(1 << 64..1 << 127))
 }
 
-fn warn(what: &str, error: &TierError) {
+fn warn_of_failure(what: &str, error: &TierError) {
     if WARNINGS.admits_now() {
-        tracing::warn!("tiered storage cannot {what}, and will try again: {error}");
+        warn!("tiered storage cannot {what}, and will try again: {error}");
     }
 }

@@ -11,23 +11,23 @@ use std::time::Duration;
 use indexmap::IndexMap;
 
 use super::metrics::TierMeter;
-use super::{NO_CATALOG, TierError, Tiering, warn};
-use crate::common::node_report::StoreRequest;
-use crate::io::disk::FileSlice;
-use crate::log::leader_epoch_cache::EpochEntry;
-use crate::log::{AbortedTransaction, AbortedTxn, FetchIsolation, TimestampAndOffset, UnifiedLog};
-use crate::remote::catalog::{Piece, RemoteLog};
-use crate::remote::store::{ReadRequest, RemoteRead, StoreError};
-use crate::replica::partition::ReadLimits;
-use crate::replica::{OffsetSpec, PartitionKey};
-use crate::stable_sort::StableSort;
+use super::{NO_CATALOG, TierError, Tiering, warn_of_failure};
+use crate::partition::ReadLimits;
+use crate::{OffsetSpec, PartitionKey};
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::node_report::StoreRequest;
+use kavka_io::disk::FileSlice;
+use kavka_log::leader_epoch_cache::EpochEntry;
+use kavka_log::{AbortedTransaction, AbortedTxn, FetchIsolation, TimestampAndOffset, UnifiedLog};
+use kavka_remote::catalog::{Piece, RemoteLog};
+use kavka_remote::store::{ReadRequest, RemoteRead, StoreError};
 
 /// For this long after the start, a missing catalog is no reason for a warning.
 const START_PATIENCE_MS: i64 = 30_000;
 /// With more waiting searches than this, the oldest one loses its progress.
 const ABORT_SEARCHES_MAX: usize = 1024;
 
-pub(in crate::replica) enum RemoteFetch {
+pub(crate) enum RemoteFetch {
     Records(FileSlice, Option<Vec<AbortedTransaction>>),
     /// The response has no room, the quota is used up, or the records are not visible yet.
     Nothing,
@@ -67,7 +67,7 @@ impl Tiering {
     }
 
     /// How long a fetch that has nothing else waits for a download, even if its own wait is shorter.
-    pub(in crate::replica) fn download_wait(&self) -> Duration {
+    pub(crate) fn download_wait(&self) -> Duration {
         let wait_ms: i32 = self
             .parts
             .config
@@ -77,7 +77,7 @@ impl Tiering {
         Duration::from_millis(wait_ms.unsigned_abs().into())
     }
 
-    pub(in crate::replica) fn fetch(
+    pub(crate) fn fetch(
         &self,
         (key, log): (PartitionKey, &UnifiedLog),
         offset: i64,
@@ -111,7 +111,7 @@ impl Tiering {
             }
             Poll::Ready(Err(error)) => {
                 self.meters.add(&name.topic, TierMeter::FetchErrors, 1);
-                warn(&format!("read offset {offset} of {name}"), &error);
+                warn_of_failure(&format!("read offset {offset} of {name}"), &error);
                 match error.is_lost_object() {
                     true => RemoteFetch::Lost,
                     false => RemoteFetch::Failed,
@@ -122,7 +122,7 @@ impl Tiering {
 
     /// The offset after the last record in remote storage. Returns `Some(None)` if there is no remote record,
     /// and `None` until the catalog is known.
-    pub(in crate::replica) fn remote_end(&self, key: PartitionKey, log: &UnifiedLog) -> Option<Option<i64>> {
+    pub(crate) fn remote_end(&self, key: PartitionKey, log: &UnifiedLog) -> Option<Option<i64>> {
         let part = self.part_of(key, log).ok()?;
         let last = part
             .remote
@@ -133,7 +133,7 @@ impl Tiering {
 
     /// Looks for a remote record that comes before the one that a search of the disk has just found, whose
     /// timestamp is `local`. Returns `Some(None)` if there is no such record, and `None` if the search fails.
-    pub(in crate::replica) async fn search(
+    pub(crate) async fn search(
         &self,
         (key, log): (PartitionKey, &UnifiedLog),
         spec: OffsetSpec,
@@ -150,7 +150,7 @@ impl Tiering {
         let found = tokio::time::timeout(patience, search).await;
         let found = found.unwrap_or(Err(TierError::NotYet("the store is too slow")));
         if let Err(error) = &found {
-            warn(&format!("search {}", log.topic_partition()), error);
+            warn_of_failure(&format!("search {}", log.topic_partition()), error);
         }
         found.ok()
     }

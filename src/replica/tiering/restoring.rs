@@ -9,13 +9,14 @@ use std::task::Poll;
 
 use super::asking::OtherReplica;
 use super::rounds::on_disk;
-use super::{Job, RETRY_PAUSE_MIN, RemoteFetch, TierError, warn};
-use crate::io::disk::FileSlice;
-use crate::log::{FetchIsolation, LogOutline, UnifiedLog};
-use crate::protocol::special_timestamps::EARLIEST_LOCAL;
-use crate::remote::catalog::RemoteLog;
-use crate::replica::partition::{ReadLimits, Refill};
-use crate::replica::{ClusterLinks, Partition, ReplicaManager};
+use super::{Job, RETRY_PAUSE_MIN, RemoteFetch, TierError, warn_of_failure};
+use crate::partition::{ReadLimits, Refill};
+use crate::{ClusterLinks, Partition, ReplicaManager};
+use kavka_io::disk::FileSlice;
+use kavka_log::{FetchIsolation, LogOutline, UnifiedLog};
+use kavka_protocol::special_timestamps::EARLIEST_LOCAL;
+use kavka_remote::catalog::RemoteLog;
+use kavka_telemetry::info;
 
 const LIMITS: ReadLimits = ReadLimits {
     max_bytes: 1 << 20,
@@ -106,8 +107,10 @@ pub(super) async fn from_store(
         on_disk(manager, partition, move || refill.finish()).await
     };
     match restore.await {
-        Ok(true) => tracing::info!("{name}: the records that only remote storage had are on the disk again"),
-        Err(error) if is_wanted() => warn(&format!("restore the remote records of {name}"), &error),
+        Ok(true) => info!("{name}: the records that only remote storage had are on the disk again"),
+        Err(error) if is_wanted() => {
+            warn_of_failure(&format!("restore the remote records of {name}"), &error)
+        }
         Ok(false) | Err(_) => {}
     }
 }

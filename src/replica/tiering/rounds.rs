@@ -17,16 +17,17 @@ use uuid::Uuid;
 use super::metrics::Lags;
 use super::{
     ClusterLinks, JobKind, TierError, Tiering, copying, deleting, joining, leading, restoring, switching_off,
-    warn,
+    warn_of_failure,
 };
-use crate::config::tiering::TierPolicy;
-use crate::log::{LogError, LogOutline, UnifiedLog};
-use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
-use crate::remote::SegmentState;
-use crate::remote::catalog::RemoteLog;
-use crate::remote::planner::{Deleter, Retention, Situation};
-use crate::replica::{Partition, PartitionKey, ReplicaError, ReplicaManager};
-use crate::stable_sort::StableSort;
+use crate::{Partition, PartitionKey, ReplicaError, ReplicaManager};
+use kavka_collections::stable_sort::StableSort;
+use kavka_config::tiering::TierPolicy;
+use kavka_log::{LogError, LogOutline, UnifiedLog};
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use kavka_remote::SegmentState;
+use kavka_remote::catalog::RemoteLog;
+use kavka_remote::planner::{Deleter, Retention, Situation};
+use kavka_telemetry::warn;
 
 /// News come in bursts, and each look visits all partitions of the broker.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -187,7 +188,9 @@ impl Rounds<'_> {
                 Ok(Ok(())) => {}
                 // The log was closed or deleted during the visit.
                 Ok(Err(TierError::Replica(ReplicaError::Log(LogError::Closed { .. })))) => {}
-                Ok(Err(error)) => warn(&format!("look after {}", partition.topic_partition()), &error),
+                Ok(Err(error)) => {
+                    warn_of_failure(&format!("look after {}", partition.topic_partition()), &error)
+                }
                 Err(_) => stalled_dirs.push(log.parent_dir()),
             }
         }
@@ -270,7 +273,7 @@ impl Rounds<'_> {
         if !lost.is_empty() && (is_leader || !is_tiered) {
             // The steps below go by the outline's epochs, which are incomplete. So this visit only restores
             // the epochs, and asks for another visit at once.
-            tracing::warn!(
+            warn!(
                 "{}: leader epochs are restored from remote storage",
                 partition.topic_partition()
             );

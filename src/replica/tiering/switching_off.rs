@@ -15,15 +15,16 @@ use std::sync::Arc;
 
 use super::asking::OtherReplica;
 use super::rounds::on_disk;
-use super::{Job, TierError, Tiering, deleting, new_segment_id, restoring, warn};
-use crate::io::switches::{Rule, is_off};
-use crate::log::UnifiedLog;
-use crate::protocol::ErrorCode;
-use crate::protocol::special_timestamps::{EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST};
-use crate::remote::catalog::RemoteLog;
-use crate::remote::events::Event;
-use crate::remote::{RemoteSegment, SegmentState};
-use crate::replica::{ClusterLinks, Partition, ReplicaManager};
+use super::{Job, TierError, Tiering, deleting, new_segment_id, restoring, warn_of_failure};
+use crate::{ClusterLinks, Partition, ReplicaManager};
+use kavka_io::switches::{Rule, is_off};
+use kavka_log::UnifiedLog;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::special_timestamps::{EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST};
+use kavka_remote::catalog::RemoteLog;
+use kavka_remote::events::Event;
+use kavka_remote::{RemoteSegment, SegmentState};
+use kavka_telemetry::info;
 
 /// A replica that answers with one of these is asked again in a later round.
 const IN_TRANSITION: [ErrorCode; 4] = [
@@ -91,14 +92,14 @@ pub(super) async fn run(
         Ok(needless) => {
             deleting::of_garbage(job, needless, || leader.may_go_on()).await;
             if tiering.catalogs.log(key).is_some_and(|remote| remote.is_empty()) {
-                tracing::info!(
+                info!(
                     "{} has left tiered storage, and its objects are deleted",
                     partition.topic_partition()
                 );
             }
         }
         Err(error) if leader.may_go_on() => {
-            warn(
+            warn_of_failure(
                 &format!("delete the remote segments of {}", partition.topic_partition()),
                 &error,
             );

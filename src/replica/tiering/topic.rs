@@ -17,24 +17,25 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use super::catalogs::{Cursor, Moment, Position, events_in};
-use super::{NO_CATALOG, RETRY_PAUSE_MIN, TierError, Tiering, warn};
-use crate::client::{Address, Peer, warn_if_denied};
-use crate::common::failed_creation::FailedCreation;
-use crate::config::KafkaConfig;
-use crate::config::tiering::is_tiered;
-use crate::metadata::{ConfigResourceType, MetadataImage, TopicImage};
-use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
-use crate::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::protocol::messages::fetch_response::PartitionData;
-use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::protocol::messages::{BrokerId, CreateTopicsRequest, FetchRequest, ListOffsetsRequest, TopicName};
-use crate::protocol::special_timestamps::{EARLIEST, LATEST};
-use crate::protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
-use crate::record::{BatchBuilder, BatchOptions, NO_PARTITION_LEADER_EPOCH};
-use crate::remote::catalog::{Catalog, RemoteLog};
-use crate::remote::events::Event;
-use crate::replica::{ClusterLinks, PartitionKey, TopicIdPartition};
+use super::{NO_CATALOG, RETRY_PAUSE_MIN, TierError, Tiering, warn_of_failure};
+use crate::{ClusterLinks, PartitionKey, TopicIdPartition};
+use kavka_client::{Address, Peer, warn_if_denied};
+use kavka_concepts::failed_creation::FailedCreation;
+use kavka_config::KafkaConfig;
+use kavka_config::tiering::is_tiered;
+use kavka_metadata::{ConfigResourceType, MetadataImage, TopicImage};
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use kavka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kavka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kavka_protocol::messages::fetch_response::PartitionData;
+use kavka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kavka_protocol::messages::{BrokerId, CreateTopicsRequest, FetchRequest, ListOffsetsRequest, TopicName};
+use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
+use kavka_protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
+use kavka_record::{BatchBuilder, BatchOptions, NO_PARTITION_LEADER_EPOCH};
+use kavka_remote::catalog::{Catalog, RemoteLog};
+use kavka_remote::events::Event;
+use kavka_telemetry::warn;
 
 /// How soon a new leader of a partition is found.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
@@ -87,7 +88,7 @@ pub(super) async fn follow(tiering: &Arc<Tiering>, links: &Arc<ClusterLinks>) {
         };
         note_creation(tiering, &image, created.as_ref().err());
         if let Err(error) = created {
-            warn("create its topic", &error);
+            warn_of_failure("create its topic", &error);
             // The cap keeps a long interval from delaying the next attempt.
             tokio::time::sleep(tiering.interval().min(Duration::from_secs(5))).await;
         }
@@ -258,7 +259,7 @@ async fn read_from(tiering: Arc<Tiering>, links: Arc<ClusterLinks>, leader: i32)
                 failures = failures.saturating_add(1);
                 // A few failures are normal while a leader changes, so only every 20th in a row is logged.
                 if failures.is_multiple_of(20) {
-                    warn("read its topic", &error);
+                    warn_of_failure("read its topic", &error);
                 }
                 tokio::time::sleep((RETRY_PAUSE_MIN * failures).min(FETCH_WAIT)).await;
             }
@@ -379,7 +380,7 @@ impl CatalogReader<'_> {
     /// Empties the catalog after its partition has lost records. Otherwise a local segment could be deleted
     /// because of an event that no longer exists.
     fn start_again(&self, cursor: &Cursor) {
-        tracing::warn!(
+        warn!(
             "{REMOTE_LOG_METADATA_TOPIC}-{} has lost records, and is read again",
             cursor.partition
         );
@@ -444,7 +445,7 @@ impl CatalogReader<'_> {
 
 impl Tiering {
     /// True if the topic exists.
-    pub(in crate::replica) fn has_catalog(&self) -> bool {
+    pub(crate) fn has_catalog(&self) -> bool {
         self.parts
             .metadata
             .load()

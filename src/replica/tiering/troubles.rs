@@ -9,13 +9,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::{JobKind, Tiering};
-use crate::common::failed_creation::FailedCreation;
-use crate::common::node_report::{StoreRequest, TROUBLES_OF_A_KIND_MAX, TroubleKind};
-use crate::common::trouble_list::TroubleList;
-use crate::config::tiering::TierPolicy;
-use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
-use crate::remote::planner::Situation;
-use crate::replica::{PartitionKey, ReplicaManager};
+use crate::{PartitionKey, ReplicaManager};
+use kavka_concepts::failed_creation::FailedCreation;
+use kavka_concepts::node_report::{StoreRequest, TROUBLES_OF_A_KIND_MAX, TroubleKind};
+use kavka_concepts::trouble_list::TroubleList;
+use kavka_config::tiering::TierPolicy;
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use kavka_remote::planner::Situation;
 
 /// A failed read is reported for this long, unless another read follows.
 const READ_MEMORY: Duration = Duration::from_secs(120);
@@ -139,7 +139,7 @@ impl Tiering {
         });
     }
 
-    pub(in crate::replica) fn add_troubles(&self, list: &mut TroubleList, manager: &ReplicaManager) {
+    pub(crate) fn add_troubles(&self, list: &mut TroubleList, manager: &ReplicaManager) {
         self.forget_past_troubles(manager);
         self.add_store_failures(list);
         for (key, backlog) in &*self.troubles.backlogs.lock() {

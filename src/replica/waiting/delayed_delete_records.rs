@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::log::TopicPartition;
-use crate::protocol::internal_topics;
-use crate::replica::waiting::purgatory::{Watermark, wait_for_all};
-use crate::replica::{Partition, ReplicaError, ReplicaManager};
+use crate::waiting::purgatory::{Watermark, wait_for_all};
+use crate::{Partition, ReplicaError, ReplicaManager};
+use kavka_log::TopicPartition;
+use kavka_protocol::internal_topics;
+use kavka_telemetry::debug;
 
 /// One partition's part of a DeleteRecords response. After any error but a timeout the low watermark is -1.
 #[derive(Debug, Clone)]
@@ -123,7 +124,7 @@ impl ReplicaManager {
                     }
                 }
                 Err(error) => {
-                    tracing::debug!(partition = %topic_partition, %error, "records not deleted");
+                    debug!(partition = %topic_partition, %error, "records not deleted");
                     DeleteRecordsResult::failed(error)
                 }
             };

@@ -1,8 +1,8 @@
 //! DeleteRecords: what moves at once, what is refused, and what the answer waits for.
 
 use super::*;
-use crate::log::LogError;
-use crate::replica::test_support::*;
+use crate::test_support::*;
+use kavka_log::LogError;
 
 fn filled(replicas: &[i32], records: usize) -> Fixture {
     let fixture = Fixture::new();

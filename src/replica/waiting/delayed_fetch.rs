@@ -9,20 +9,21 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::log::{LogError, TopicPartition};
-use crate::replica::fetch::{FetchParams, FetchPartition, FetchPartitionData, FetchResult};
-use crate::replica::partition::{PartitionRead, ReadLimits};
-use crate::replica::sessions::fetch_session::{SessionPartition, SessionResponse};
-use crate::replica::sessions::session_partitions::SessionPlace;
-use crate::replica::waiting::purgatory::{Waiter, WatchGuard};
-use crate::replica::{Partition, ReplicaError, ReplicaManager, SessionFetch, TopicIdPartition};
+use crate::fetch::{FetchParams, FetchPartition, FetchPartitionData, FetchResult};
+use crate::partition::{PartitionRead, ReadLimits};
+use crate::sessions::fetch_session::{SessionPartition, SessionResponse};
+use crate::sessions::session_partitions::SessionPlace;
+use crate::waiting::purgatory::{Waiter, WatchGuard};
+use crate::{Partition, ReplicaError, ReplicaManager, SessionFetch, TopicIdPartition};
+use kavka_log::{LogError, TopicPartition};
+use kavka_telemetry::debug;
 
 /// A session keeps room for at most this many partitions from one fetch to the next.
 const SPARE_PARTITIONS_MAX: usize = 16;
 
 /// What a fetch works on. A session keeps it for its next fetch, to save the allocations.
 #[derive(Default)]
-pub(in crate::replica) struct FetchWork {
+pub(crate) struct FetchWork {
     pub partitions: Vec<FetchedPartition>,
     waiter: Option<Arc<Waiter>>,
 }
@@ -51,7 +52,7 @@ impl fmt::Debug for FetchWork {
 }
 
 /// One partition of a fetch.
-pub(in crate::replica) struct FetchedPartition {
+pub(crate) struct FetchedPartition {
     /// Its data is that of the latest read.
     pub answer: SessionResponse,
     /// Its place in the session's order. Only the partitions of an incremental fetch have one.
@@ -131,7 +132,7 @@ impl FetchedPartition {
         if !matches!(error, ReplicaError::Log(LogError::OffsetOutOfRange { .. })) {
             let SessionPartition { topic, partition, .. } = &self.answer.partition;
             let topic = topic.as_deref().unwrap_or_default();
-            tracing::debug!(partition = %format_args!("{topic}-{partition}"), %error, "fetch refused");
+            debug!(partition = %format_args!("{topic}-{partition}"), %error, "fetch refused");
         }
         (self.answer.data, self.read) = (FetchPartitionData::failed(error), None);
     }
@@ -252,7 +253,7 @@ impl ReplicaManager {
 
     /// Like `fetch_messages`, for a fetch that may have a session. The session's idle partitions are not in
     /// `work`, and join the fetch if they change while it waits.
-    pub(in crate::replica) async fn read_until_enough(
+    pub(crate) async fn read_until_enough(
         &self,
         params: &FetchParams,
         work: &mut FetchWork,

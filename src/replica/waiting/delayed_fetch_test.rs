@@ -6,12 +6,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::*;
-use crate::coordinator::runtime::driver::marker_batch;
-use crate::coordinator::runtime::{ProducerIdAndEpoch, TransactionEnd};
-use crate::log::FetchIsolation;
+use crate::test_support::marker_batch;
+use kavka_log::FetchIsolation;
+use kavka_record::control_record::ControlRecordType;
 
-use crate::record::BatchOptions;
-use crate::replica::test_support::*;
+use crate::test_support::*;
+use kavka_record::BatchOptions;
 
 fn led(topics: &[&str]) -> Arc<Fixture> {
     let fixture = Fixture::new();
@@ -219,17 +219,7 @@ fn begin_transaction(fixture: &Fixture, value: &[u8]) -> usize {
 }
 
 async fn commit(fixture: &Fixture) {
-    let producer = ProducerIdAndEpoch {
-        producer_id: 7,
-        producer_epoch: 0,
-    };
-    let end = TransactionEnd {
-        producer,
-        coordinator_epoch: 0,
-        committed: true,
-        transaction_version: 0,
-    };
-    let marker = marker_batch(end, 1_700_000_000_000).unwrap();
+    let marker = marker_batch(7, ControlRecordType::Commit);
     let entries = vec![(TopicIdPartition::new(id(0), "t", 0), marker)];
     let results = fixture.manager.append_markers(0, 0, entries).await.into_results();
     assert!(results[0].1.error.is_none(), "{:?}", results[0].1);

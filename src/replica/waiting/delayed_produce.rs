@@ -18,17 +18,16 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::log::validator::{RECORD_ERRORS_MAX, ValidationError};
-use crate::log::{
-    AppendOrigin, LogAppendInfo, LogError, TopicPartition, TransactionCheck, VerificationGuard,
-};
-use crate::protocol::internal_topics;
-use crate::record::BatchHeader;
-use crate::record::effort::{BRIEF_WORK_MAX, Effort};
-use crate::replica::log_dirs::disk_gate::PooledJob;
-use crate::replica::partition::DueSync;
-use crate::replica::waiting::purgatory::{Watermark, wait_for_all};
-use crate::replica::{ACKS_ALL, Partition, ReplicaError, ReplicaManager, TopicIdPartition};
+use crate::log_dirs::disk_gate::PooledJob;
+use crate::partition::DueSync;
+use crate::waiting::purgatory::{Watermark, wait_for_all};
+use crate::{ACKS_ALL, Partition, ReplicaError, ReplicaManager, TopicIdPartition};
+use kavka_log::validator::{RECORD_ERRORS_MAX, ValidationError};
+use kavka_log::{AppendOrigin, LogAppendInfo, LogError, TopicPartition, TransactionCheck, VerificationGuard};
+use kavka_protocol::internal_topics;
+use kavka_record::BatchHeader;
+use kavka_record::effort::{BRIEF_WORK_MAX, Effort};
+use kavka_telemetry::debug;
 
 /// One record that made its batch fail (KIP-467).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -160,7 +159,7 @@ struct Written {
 }
 
 /// The batches of a request. Most have only one.
-pub(crate) type SentBatches = SmallVec<[(TopicIdPartition, Bytes); 1]>;
+pub type SentBatches = SmallVec<[(TopicIdPartition, Bytes); 1]>;
 type Results = SmallVec<[(TopicIdPartition, AppendResult); 1]>;
 
 /// A produce whose records are in the leader's log, but not necessarily synced or replicated.
@@ -211,7 +210,7 @@ impl Appended {
     }
 
     /// Like `into_results`, without an allocation for a single result.
-    pub(crate) fn results(&self) -> &[(TopicIdPartition, AppendResult)] {
+    pub fn results(&self) -> &[(TopicIdPartition, AppendResult)] {
         &self.results
     }
 
@@ -223,7 +222,7 @@ impl Appended {
     }
 
     /// Like `completed`. The results are final afterwards.
-    pub(crate) async fn complete(&mut self) {
+    pub async fn complete(&mut self) {
         for (index, job) in std::mem::take(&mut self.syncing) {
             self.on_synced(index, job.await);
         }
@@ -314,7 +313,7 @@ impl ReplicaManager {
     }
 
     /// Like `append_records`, without an allocation for a single batch.
-    pub(crate) async fn append_batches(
+    pub async fn append_batches(
         &self,
         timeout_ms: u64,
         required_acks: i16,
@@ -407,7 +406,7 @@ impl ReplicaManager {
 
     /// Notes a batch that is refused because its partition is not yet known or led here. No later batch of
     /// its producer may overtake it. `id` needs only the topic's id or only its name.
-    pub(crate) fn remember_early_batch(&self, id: &TopicIdPartition, records: &[u8]) {
+    pub fn remember_early_batch(&self, id: &TopicIdPartition, records: &[u8]) {
         let Some(batch) = BatchHeader::parse(records)
             .ok()
             .filter(BatchHeader::has_producer_id)
@@ -563,7 +562,7 @@ fn finish_append(
             }),
         ),
         Err(error) => {
-            tracing::debug!(partition = %id.topic_partition, %error, "append refused");
+            debug!(partition = %id.topic_partition, %error, "append refused");
             (AppendResult::refused(error, Some(&partition)), None)
         }
     }

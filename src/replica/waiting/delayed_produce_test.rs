@@ -5,15 +5,15 @@ use std::sync::Mutex;
 use uuid::Uuid;
 
 use super::*;
-use crate::io::sim_disk::SimOperation;
-use crate::io::stalling_disk::StallingCall;
-use crate::log::TopicPartition;
-use crate::record::BatchOptions;
-use crate::record::effort::Allowance;
-use crate::replica::PartitionListener;
-use crate::replica::fetcher::{LogChange, LogUpdate};
-use crate::replica::hosting::replica_manager::ReplicaManager;
-use crate::replica::test_support::*;
+use crate::PartitionListener;
+use crate::fetcher::{LogChange, LogUpdate};
+use crate::hosting::replica_manager::ReplicaManager;
+use crate::test_support::*;
+use kavka_io::sim_disk::SimOperation;
+use kavka_io::stalling_disk::StallingCall;
+use kavka_log::TopicPartition;
+use kavka_record::BatchOptions;
+use kavka_record::effort::Allowance;
 
 fn alone() -> Fixture {
     let fixture = Fixture::new();
@@ -466,7 +466,7 @@ fn first_batch_that_came_before_its_partition_is_not_overtaken() {
 async fn long_work_on_a_small_batch_leaves_the_worker_and_brief_work_does_not() {
     let fixture = alone();
     let zstd = BatchOptions {
-        compression: crate::record::Compression::Zstd,
+        compression: kavka_record::Compression::Zstd,
         ..BatchOptions::default()
     };
     let (brief, inflating) = (

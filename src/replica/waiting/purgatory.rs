@@ -21,9 +21,9 @@ use smallvec::SmallVec;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::io::alarm;
-use crate::log::{FetchIsolation, OffsetListener};
-use crate::replica::sessions::session_partitions::PartitionNumber;
+use crate::sessions::session_partitions::PartitionNumber;
+use kavka_io::alarm;
+use kavka_log::{FetchIsolation, OffsetListener};
 
 /// A countdown that wakes a request at zero. A fetch counts bytes; other requests count partitions.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ impl Waiter {
     }
 
     /// Like `new`, but it reuses the waiter of an earlier wait if no watch refers to that any more.
-    pub(in crate::replica) fn renew(earlier: &mut Option<Arc<Self>>, missing: usize) -> &Arc<Self> {
+    pub(crate) fn renew(earlier: &mut Option<Arc<Self>>, missing: usize) -> &Arc<Self> {
         match earlier.as_mut().and_then(Arc::get_mut) {
             Some(waiter) => *waiter = Self::missing(missing),
             None => *earlier = None,
@@ -63,7 +63,7 @@ impl Waiter {
         self.notify.notify_one();
     }
 
-    pub(in crate::replica) async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         self.notify.notified().await;
     }
 
@@ -76,7 +76,7 @@ impl Waiter {
 
 /// The idle partitions of a session that have had an event. Each watch adds at most one.
 #[derive(Debug, Default)]
-pub(in crate::replica) struct ChangedPartitions(Mutex<Changes>);
+pub(crate) struct ChangedPartitions(Mutex<Changes>);
 
 #[derive(Debug, Default)]
 struct Changes {
@@ -111,7 +111,7 @@ impl ChangedPartitions {
 }
 
 /// The events of a session's idle partitions reach a waiter until this is dropped.
-pub(in crate::replica) struct ForwardingGuard<'a> {
+pub(crate) struct ForwardingGuard<'a> {
     changed: &'a ChangedPartitions,
     waiter: Arc<Waiter>,
 }
@@ -284,7 +284,7 @@ impl WaitList {
 
     /// A read may give another answer now. This wakes nobody, but the event is counted and reaches the idle
     /// watches, so that the next fetch of each session reads the partition again.
-    pub(in crate::replica) fn on_minor_change(&self) {
+    pub(crate) fn on_minor_change(&self) {
         self.dispatch(|_, _| {}, |_| false);
     }
 
@@ -322,7 +322,7 @@ impl WaitList {
         self.register(&mut self.watches.lock(), Watch::Offset(waiter.clone(), watermark))
     }
 
-    pub(in crate::replica) fn watch_idle(
+    pub(crate) fn watch_idle(
         self: &Arc<Self>,
         changed: &Arc<ChangedPartitions>,
         number: PartitionNumber,

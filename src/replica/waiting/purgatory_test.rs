@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::log::FetchIsolation::{HighWatermark, LogEnd, TxnCommitted};
+use kavka_log::FetchIsolation::{HighWatermark, LogEnd, TxnCommitted};
 
 fn list() -> Arc<WaitList> {
     Arc::new(WaitList::default())

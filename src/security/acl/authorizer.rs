@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use super::entry::{AccessControlEntry, AclOperation, ResourceType};
 use super::index::{AclIndex, ClientIdentity};
-use crate::config::{KafkaConfig, authorizer_config};
-use crate::security::Principal;
+use crate::Principal;
+use kavka_config::{KafkaConfig, authorizer_config};
 
 /// Stands for a resource that no ACL names. Like Kafka, `authorize_by_resource_type` tries this name to
 /// learn whether the client may use resources that have no ACLs of their own.
@@ -95,7 +95,7 @@ impl Authorizer {
     }
 
     /// Names the rule by which [`Self::authorize`] has allowed an operation, for the log.
-    pub(crate) fn allowing_rule(
+    pub fn allowing_rule(
         &self,
         acls: &AclIndex,
         client: ClientIdentity<'_>,
@@ -111,7 +111,7 @@ impl Authorizer {
     }
 
     /// True if the client may perform the operation on all resources of the type. It errs towards false.
-    pub(crate) fn authorizes_on_all(
+    pub fn authorizes_on_all(
         &self,
         acls: &AclIndex,
         client: ClientIdentity<'_>,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::protocol::ErrorCode;
+use kavka_protocol::ErrorCode;
 
 /// The name of the only resource of the type Cluster.
 pub const CLUSTER_NAME: &str = "kafka-cluster";

@@ -14,7 +14,7 @@ use super::entry::{AccessControlEntry, AclFilter, AclOperation, ResourceType, WI
 use super::filter_set::FilterSet;
 use super::host::HostPattern;
 use super::prefix_tree::PrefixTree;
-use crate::security::Principal;
+use crate::Principal;
 
 /// This stands for principals of every type.
 const WILDCARD_PRINCIPAL: &str = "User:*";
@@ -150,11 +150,7 @@ impl AclIndex {
 
     /// What [`Self::matching`] returns for each filter, or `None` if that is more than `matches_max` in all.
     /// No ACL is visited twice, however many filters there are.
-    pub(crate) fn matching_each(
-        &self,
-        filters: &[AclFilter<'_>],
-        matches_max: usize,
-    ) -> Option<Vec<Matches<'_>>> {
+    pub fn matching_each(&self, filters: &[AclFilter<'_>], matches_max: usize) -> Option<Vec<Matches<'_>>> {
         // This is `None` if any filter names no principal, so that all principals must be visited.
         let named: Option<BTreeSet<&str>> = filters.iter().map(|filter| filter.principal).collect();
         let principals: Vec<&AclsByResource> = match named {

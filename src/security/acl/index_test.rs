@@ -1,8 +1,8 @@
 use super::*;
-use crate::config::KafkaConfig;
-use crate::config::authorizer_config::STANDARD_AUTHORIZER;
-use crate::security::acl::Authorizer;
-use crate::security::acl::codes::{ALLOW, DENY, LITERAL, PREFIXED};
+use crate::acl::Authorizer;
+use crate::acl::codes::{ALLOW, DENY, LITERAL, PREFIXED};
+use kavka_config::KafkaConfig;
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
 
 fn authorizer(is_open: bool) -> Authorizer {
     let config = KafkaConfig::development_with(&[

@@ -9,7 +9,7 @@ use super::host::{HostPattern, as_java_prints};
 
 impl AccessControlEntry {
     /// Returns a sentence or two for each of the name, the principal and the host that has a mistake.
-    pub(crate) fn mistakes(&self) -> impl Iterator<Item = String> {
+    pub fn mistakes(&self) -> impl Iterator<Item = String> {
         let mistakes = [
             self.mistake_in_name(),
             in_principal(&self.principal),
@@ -76,7 +76,7 @@ fn in_host(host: &str) -> Option<String> {
 #[cfg(test)]
 mod mistakes_test {
     use super::*;
-    use crate::security::acl::codes::{ALL_OPERATIONS, DENY, LITERAL, PREFIXED};
+    use crate::acl::codes::{ALL_OPERATIONS, DENY, LITERAL, PREFIXED};
 
     #[test]
     fn only_parts_that_cannot_match_are_named() {

@@ -19,7 +19,7 @@ mod host;
 mod index;
 mod mistakes;
 mod prefix_tree;
-pub(crate) mod relay;
+pub mod relay;
 
 pub use authorizer::{Authorizer, Denial, Requester};
 pub use entry::{AccessControlEntry, AclFilter, AclOperation, CLUSTER_NAME, ResourceType, codes};

@@ -12,7 +12,7 @@ use super::entry::{AccessControlEntry, AclFilter, codes};
 use super::host::HostPattern;
 
 /// These select the ACLs that apply to `principal`, as in `User:alice`.
-pub(crate) fn filters_of_principal(principal: &str) -> [AclFilter<'_>; 2] {
+pub fn filters_of_principal(principal: &str) -> [AclFilter<'_>; 2] {
     [principal, "User:*"].map(|principal| AclFilter {
         resource_type: codes::ANY,
         resource_name: None,
@@ -26,7 +26,7 @@ pub(crate) fn filters_of_principal(principal: &str) -> [AclFilter<'_>; 2] {
 
 /// True if the relay could gain the client something under this ACL: it denies for certain hosts, or it
 /// allows for certain hosts that are not known to include the client's own `address`.
-pub(crate) fn could_be_evaded(acl: &AccessControlEntry, address: Option<IpAddr>) -> bool {
+pub fn could_be_evaded(acl: &AccessControlEntry, address: Option<IpAddr>) -> bool {
     match HostPattern::of(&acl.host) {
         // These treat all addresses alike. `Nobody` is a text such as a host name, which is never resolved.
         HostPattern::Any | HostPattern::Nobody => false,
@@ -46,9 +46,9 @@ mod relay_test {
 
     use super::super::{AclIndex, AclOperation, Authorizer, ClientIdentity, ResourceType};
     use super::*;
-    use crate::config::KafkaConfig;
-    use crate::config::authorizer_config::STANDARD_AUTHORIZER;
-    use crate::security::Principal;
+    use crate::Principal;
+    use kavka_config::KafkaConfig;
+    use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
 
     const ADDRESSES: [&str; 4] = ["10.0.0.1", "10.0.0.2", "10.1.0.1", "::ffff:10.0.0.1"];
     const HOSTS: [&str; 6] = ["*", "*", "10.0.0.1", "10.0.0.2", "10.0.0.0/16", "a-name"];

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::security::Principal;
+use crate::Principal;
 
 /// One login module of a JAAS configuration. It has no `Debug`, because the options hold passwords.
 #[derive(Clone, PartialEq, Eq)]

@@ -14,9 +14,9 @@ pub mod scram;
 mod settings;
 mod token_secret;
 
-pub(crate) use password::secrets_are_equal;
+pub use password::secrets_are_equal;
 pub use settings::{
-    EnabledMechanism, INTER_BROKER_MECHANISM, SaslClient, SaslServer, inter_broker_mechanism, validate_change,
+    EnabledMechanism, INTER_BROKER_MECHANISM, SaslClient, SaslServer, inter_broker_mechanism,
+    scram_login_of_node, validate_change, validate_request,
 };
-pub(crate) use settings::{scram_login_of_node, validate_request};
 pub use token_secret::TokenSecret;

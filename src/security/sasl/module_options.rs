@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use super::mechanism::LoginModule;
-use crate::config::{ConfigError, ListenerSettings};
+use kavka_config::{ConfigError, ListenerSettings};
 
 pub(super) struct ModuleOptions<'a> {
     pub module: &'a LoginModule,

@@ -45,7 +45,7 @@ impl PasswordLogin {
 
 /// The time of this comparison does not tell where the two differ. HMAC serves only to hash both to one
 /// length and to compare the hashes in constant time, so its key can be empty.
-pub(crate) fn secrets_are_equal(left: &[u8], right: &[u8]) -> bool {
+pub fn secrets_are_equal(left: &[u8], right: &[u8]) -> bool {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &[]);
     hmac::verify(&key, left, hmac::sign(&key, right).as_ref()).is_ok()
 }

@@ -8,8 +8,8 @@ use super::mechanism::{
     ClientExchange, ClientMechanism, LoginModule, SaslError, ServerExchange, ServerMechanism, ServerStep,
 };
 use super::password::{PasswordLogin, check_authorization_id, secrets_are_equal};
-use crate::protocol::java_text;
-use crate::security::Principal;
+use crate::Principal;
+use kavka_protocol::java_text;
 
 #[derive(Clone)]
 pub(super) struct PlainServer {

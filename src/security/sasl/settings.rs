@@ -8,8 +8,8 @@ use super::password::PasswordLogin;
 use super::plain::{PlainClient, PlainServer};
 use super::scram::{CredentialStore, ScramClient, ScramMechanism, ScramServer, random_nonce};
 use super::{gssapi, jaas, oauthbearer};
-use crate::config::java::java_order::sort_as_java_hash_map;
-use crate::config::{ConfigError, KafkaConfig, ListenerSettings, support, value};
+use kavka_config::java::java_order::sort_as_java_hash_map;
+use kavka_config::{ConfigError, KafkaConfig, ListenerSettings, support, value};
 
 pub const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
 const ENABLED_MECHANISMS: &str = "sasl.enabled.mechanisms";
@@ -136,7 +136,7 @@ impl SaslServer {
     }
 
     /// Leaves out each mechanism that cannot be built, unless `on_unusable` passes its error on.
-    pub(crate) fn of_usable_mechanisms(
+    pub fn of_usable_mechanisms(
         settings: &ListenerSettings<'_>,
         store: &Arc<dyn CredentialStore>,
         on_unusable: &dyn Fn(&str, ConfigError) -> Result<(), ConfigError>,
@@ -188,7 +188,7 @@ impl SaslClient {
     }
 
     /// Logs in as a user with PLAIN or SCRAM. Returns `None` for any other mechanism.
-    pub(crate) fn with_password(name: &str, username: &str, password: &str) -> Option<Self> {
+    pub fn with_password(name: &str, username: &str, password: &str) -> Option<Self> {
         let login = PasswordLogin {
             username: username.to_owned(),
             password: password.to_owned(),
@@ -229,7 +229,7 @@ impl SaslClient {
 
 /// The mechanism, the user's name and the password with which a node logs in. Returns `None` for a mechanism
 /// other than SCRAM, for a delegation token, and for a login that is incomplete.
-pub(crate) fn scram_login_of_node(
+pub fn scram_login_of_node(
     settings: &ListenerSettings<'_>,
     key: &str,
     name: &str,
@@ -269,7 +269,7 @@ pub fn validate_change(changed: &KafkaConfig) -> Result<(), ConfigError> {
 /// Like `validate_change`, for a request that alters configs. Apache Kafka stores any SASL value, and one
 /// that it has left must not block other changes. So this excuses each fault that was there before and does
 /// not come from one of `set_keys`, which the request sets.
-pub(crate) fn validate_request(
+pub fn validate_request(
     current: &KafkaConfig,
     changed: &KafkaConfig,
     set_keys: &[&str],

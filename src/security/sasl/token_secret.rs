@@ -3,7 +3,7 @@
 use aws_lc_rs::hmac;
 use bytes::Bytes;
 
-use crate::config::KafkaConfig;
+use kavka_config::KafkaConfig;
 
 pub struct TokenSecret(hmac::Key);
 

@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 use std::fmt;
 
 use super::signature::{SignatureMethod, SubjectKey};
-use crate::config::ConfigError;
+use kavka_config::ConfigError;
 
 const NAMED_CURVES: &str = "jdk.disabled.namedCurves";
 /// 1970-01-01 in a count of days in which 0000-03-01 is day 1.

@@ -6,7 +6,7 @@ use unicode_normalization::UnicodeNormalization;
 use x509_parser::x509::X509Name;
 
 use super::der::{self, DerElement};
-use crate::stable_sort::StableSort;
+use kavka_collections::stable_sort::StableSort;
 
 const COMMON_NAME: &str = "2.5.4.3";
 const EMAIL_ADDRESS: &str = "1.2.840.113549.1.9.1";

@@ -42,7 +42,7 @@ pub enum HandshakeError {
     NoPrincipal(String),
 }
 
-pub(in crate::security) fn explain(error: &rustls::Error) -> String {
+pub(crate) fn explain(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InvalidCertificate(CertificateError::Other(reason)) => reason.to_string(),
         rustls::Error::NoCertificatesPresented => {

@@ -9,10 +9,11 @@ use rustls::ServerConfig;
 
 use super::options::{ClientAuth, TlsOptions};
 use super::store::{FileStamps, StoreSettings};
-use crate::config::{ConfigError, KafkaConfig, ListenerSettings};
-use crate::io::http::TlsSource;
+use kavka_config::{ConfigError, KafkaConfig, ListenerSettings};
+use kavka_io::http::TlsSource;
+use kavka_telemetry::warn;
 
-pub(crate) struct HttpsServerTls {
+pub struct HttpsServerTls {
     options: TlsOptions,
     stores: StoreSettings,
     alias: Option<String>,
@@ -27,10 +28,7 @@ struct LoadedStores {
 
 impl HttpsServerTls {
     /// `properties` has a listener's `ssl.` keys. With an `alias`, clients get only that entry's certificate.
-    pub(crate) fn new(
-        properties: &BTreeMap<String, String>,
-        alias: Option<String>,
-    ) -> Result<Self, ConfigError> {
+    pub fn new(properties: &BTreeMap<String, String>, alias: Option<String>) -> Result<Self, ConfigError> {
         // Despite its name, `of_client` serves here too: it holds the properties without a node's checks.
         let config = KafkaConfig::of_client(properties)?;
         let settings = ListenerSettings::new(&config, "HTTPS");
@@ -48,7 +46,7 @@ impl HttpsServerTls {
         })
     }
 
-    pub(crate) fn into_source(self) -> TlsSource {
+    pub fn into_source(self) -> TlsSource {
         Box::new(move || self.config())
     }
 
@@ -59,7 +57,7 @@ impl HttpsServerTls {
             in_force.stamps = stamps;
             match load(&self.options, &self.stores, self.alias.as_deref()) {
                 Ok(config) => in_force.config = config,
-                Err(error) => tracing::warn!("a port for HTTPS keeps its old stores: {error}"),
+                Err(error) => warn!("a port for HTTPS keeps its old stores: {error}"),
             }
         }
         in_force.config.clone()

@@ -22,10 +22,11 @@ use super::jvm_guards::JvmGuards;
 use super::store::StoreSettings;
 use super::trust::TrustAnchors;
 use super::verifier::PeerVerifier;
-use crate::config::ConfigError;
+use kavka_config::ConfigError;
+use kavka_telemetry::warn;
 
 #[derive(Debug)]
-pub(crate) struct HttpsTrust {
+pub struct HttpsTrust {
     /// `SSL_CERT_FILE` and `SSL_CERT_DIR` replace the system's own certificates.
     of_system: Vec<CertificateDer<'static>>,
     of_jvm: Vec<Vec<u8>>,
@@ -34,9 +35,9 @@ pub(crate) struct HttpsTrust {
 }
 
 impl HttpsTrust {
-    pub(crate) fn load() -> Self {
+    pub fn load() -> Self {
         let warn = |error: &ConfigError| {
-            tracing::warn!(
+            warn!(
                 "An option of the JVM cannot be used for the remote store, whose certificate may therefore be refused: {error}"
             );
         };
@@ -55,16 +56,12 @@ impl HttpsTrust {
         }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.of_system.is_empty() && self.of_jvm.is_empty()
     }
 
     /// The certificates in `further_pem` are trusted too.
-    pub(crate) fn client_config(
-        &self,
-        trusts_system: bool,
-        further_pem: &str,
-    ) -> Result<ClientConfig, Error> {
+    pub fn client_config(&self, trusts_system: bool, further_pem: &str) -> Result<ClientConfig, Error> {
         let provider = Arc::new(default_provider());
         let further = CertificateDer::pem_slice_iter(further_pem.as_bytes()).flatten();
         let of_system: &[CertificateDer<'static>] = if trusts_system { &self.of_system } else { &[] };

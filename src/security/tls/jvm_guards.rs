@@ -16,10 +16,10 @@ use super::scheme::{SCHEMES, Scheme};
 use super::session::TLS13_KEY_BYTES_MAX;
 use super::signature::{HashFunction, KeyType, SignatureMethod};
 use super::trust::PeerRole;
-use crate::config::ConfigError;
-use crate::config::java::java_security::security_property;
-use crate::config::java::jvm_options::{system_property, variable_of};
-use crate::stable_sort::StableSort;
+use kavka_collections::stable_sort::StableSort;
+use kavka_config::ConfigError;
+use kavka_config::java::java_security::security_property;
+use kavka_config::java::jvm_options::{system_property, variable_of};
 
 /// The defaults of `jdk.tls.maxCertificateChainLength` and `jdk.tls.maxHandshakeMessageSize`.
 const CHAIN_LENGTH_MAX: usize = 10;

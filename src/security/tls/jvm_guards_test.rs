@@ -3,11 +3,11 @@
 use rustls::NamedGroup;
 
 use super::*;
-use crate::config::{KafkaConfig, ListenerSettings};
-use crate::security::tls::certificates_test::issue;
-use crate::security::tls::handshake::rehearse;
-use crate::security::tls::options::TlsOptions;
-use crate::security::tls::store::{StoreSettings, Stores};
+use crate::tls::handshake::rehearse;
+use crate::tls::options::TlsOptions;
+use crate::tls::store::{StoreSettings, Stores};
+use crate::tls::test_certificates::issue;
+use kavka_config::{KafkaConfig, ListenerSettings};
 
 const TLS: &str = "jdk.tls.disabledAlgorithms";
 const CERT_PATH: &str = "jdk.certpath.disabledAlgorithms";
@@ -15,7 +15,7 @@ const CERT_PATH: &str = "jdk.certpath.disabledAlgorithms";
 type Pairs<'a> = &'a [(&'a str, &'a str)];
 
 /// Each pair is both a system property and a security property.
-pub(in crate::security::tls) fn guards(properties: Pairs<'_>) -> Result<JvmGuards, ConfigError> {
+pub(in crate::tls) fn guards(properties: Pairs<'_>) -> Result<JvmGuards, ConfigError> {
     let find = |name: &str| {
         let found = properties.iter().find(|(key, _)| *key == name);
         found.map(|(_, value)| value.to_string())

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::net::TcpStream;
 
 use super::record::{Cipher, RecordKey};
-use crate::io::platform;
+use kavka_io::platform;
+use kavka_telemetry::info;
 
 /// Remembers that the kernel has no kTLS, because each attempt would make it search for its module again.
 static IS_MISSING: AtomicBool = AtomicBool::new(false);
@@ -21,13 +22,13 @@ pub(super) fn take_over(tcp: &TcpStream, key: &RecordKey) -> bool {
     if let Err(error) = platform::start_kernel_tls(tcp) {
         let is_missing = error.kind() == io::ErrorKind::Unsupported;
         if is_missing && !IS_MISSING.swap(true, Ordering::Relaxed) {
-            tracing::info!("the kernel has no tls module, so kavka encrypts fetched records itself");
+            info!("the kernel has no tls module, so kavka encrypts fetched records itself");
         }
         return false;
     }
     let is_taken = set_key(tcp, key).is_ok();
     if is_taken {
-        FIRST_USE.call_once(|| tracing::info!("the kernel encrypts fetched records (kTLS)"));
+        FIRST_USE.call_once(|| info!("the kernel encrypts fetched records (kTLS)"));
     }
     is_taken
 }

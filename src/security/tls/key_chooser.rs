@@ -114,8 +114,8 @@ mod tests {
     use rustls::pki_types::PrivateKeyDer;
 
     use super::*;
-    use crate::security::tls::certificates_test::issue;
-    use crate::security::tls::scheme::SCHEMES;
+    use crate::tls::scheme::SCHEMES;
+    use crate::tls::test_certificates::issue;
 
     #[test]
     fn certificate_that_is_valid_now_comes_first_and_then_that_of_the_host() {

@@ -25,8 +25,9 @@ use super::principal_mapper::PrincipalMapper;
 use super::replacement::ReplacementRules;
 use super::store::{FileStamps, StoreSettings, Stores};
 use super::trust;
-use crate::config::{ConfigError, KafkaConfig, ListenerSettings, SecurityProtocol};
-use crate::security::{Principal, Socket};
+use crate::{Principal, Socket};
+use kavka_config::{ConfigError, KafkaConfig, ListenerSettings, SecurityProtocol};
+use kavka_telemetry::{info, warn};
 
 /// Files that were refused are tried again after this many looks, because a certificate may become valid.
 const LOOKS_BETWEEN_RETRIES: u64 = 60;
@@ -58,7 +59,7 @@ impl TlsClient {
     }
 
     /// Returns a client that trusts as these settings say, but shows none of their certificates.
-    pub(crate) fn without_certificate(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
+    pub fn without_certificate(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
         let mut stores = StoreSettings::new(settings)?.load(CLIENT_VERIFIES_PEERS)?;
         stores.keys.clear();
         Ok(Self {
@@ -101,10 +102,10 @@ struct ListenerState {
 
 /// When a listener has no valid certificate any more.
 #[derive(Debug, Clone)]
-pub(crate) struct CertificateEnd {
-    pub(crate) expires_ms: i64,
+pub struct CertificateEnd {
+    pub expires_ms: i64,
     /// The key store, unless the configs hold it as text.
-    pub(crate) file: Option<String>,
+    pub file: Option<String>,
 }
 
 pub struct ListenerTls {
@@ -142,7 +143,7 @@ impl fmt::Debug for ListenerTls {
 
 impl ListenerTls {
     /// If the stores cannot be used, [`Self::check_started`] tells why.
-    pub(super) fn new(config: &KafkaConfig, name: &str) -> Result<Self, ConfigError> {
+    pub fn new(config: &KafkaConfig, name: &str) -> Result<Self, ConfigError> {
         const RULES: &str = "ssl.principal.mapping.rules";
         let settings = ListenerSettings::new(config, name);
         let has_sasl = config.listener_security_protocol_map.get(name) == Some(&SecurityProtocol::SaslSsl);
@@ -191,7 +192,7 @@ impl ListenerTls {
         Ok(listener)
     }
 
-    pub(super) fn check_started(&self) -> Result<(), ConfigError> {
+    pub fn check_started(&self) -> Result<(), ConfigError> {
         match &self.state.lock().start_failure {
             Some(failure) => Err(failure.clone()),
             None => Ok(()),
@@ -211,7 +212,7 @@ impl ListenerTls {
     }
 
     /// Returns `None` if the listener has no key.
-    pub(crate) fn certificate_end(&self) -> Option<CertificateEnd> {
+    pub fn certificate_end(&self) -> Option<CertificateEnd> {
         self.certificate_end.lock().clone()
     }
 
@@ -268,7 +269,7 @@ impl ListenerTls {
         let is_new = hosts.insert(host);
         drop(hosts);
         if is_new {
-            tracing::warn!(
+            warn!(
                 listener = self.name,
                 %host,
                 "a client with TLSv1.2 showed no certificate, so it is User:ANONYMOUS. In that protocol kavka \
@@ -301,7 +302,7 @@ impl ListenerTls {
             state.options = options;
             self.publish(&state.options, &state.stores)?;
         } else if options != state.options {
-            tracing::warn!(
+            warn!(
                 listener = self.name,
                 "TLS settings other than the stores change with the next restart"
             );
@@ -360,16 +361,16 @@ impl ListenerTls {
     fn log_new_stores(&self, options: &TlsOptions, stores: &Stores, is_start: bool) {
         let of_options = options.warnings.iter().chain(&options.lacking_suites);
         for warning in of_options.chain(&stores.warnings) {
-            tracing::warn!(listener = self.name, "{warning}");
+            warn!(listener = self.name, "{warning}");
         }
         if self.is_bound && stores.keys.is_empty() {
-            tracing::warn!(
+            warn!(
                 listener = self.name,
                 "no client can connect, because ssl.keystore.location is not set"
             );
         }
         if !is_start {
-            tracing::info!(
+            info!(
                 listener = self.name,
                 "new connections use the new key store and trust store"
             );

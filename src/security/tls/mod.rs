@@ -22,8 +22,6 @@
 //! A *JVM guard* is a system or security property by which the operator restricts Java's TLS. An *anchor* is
 //! a certificate of a trust store.
 
-#[cfg(test)]
-mod certificates_test;
 mod der;
 mod disabled_algorithms;
 mod distinguished_name;
@@ -43,21 +41,22 @@ mod principal_mapper;
 pub mod record;
 mod replacement;
 mod scheme;
-mod session;
+pub mod session;
 mod signature;
 pub mod store;
+#[cfg(any(test, feature = "testing"))]
+pub mod test_certificates;
 mod trust;
 mod verifier;
 mod writer;
 
 pub use handshake::HandshakeError;
 pub(super) use handshake::explain;
-pub(crate) use https_server::HttpsServerTls;
-pub(crate) use https_trust::HttpsTrust;
+pub use https_server::HttpsServerTls;
+pub use https_trust::HttpsTrust;
 pub use listener::{ListenerTls, TlsClient};
 pub use node::NodeTls;
-pub use options::crypto_provider;
-pub(crate) use options::lacking_suites;
+pub use options::{crypto_provider, lacking_suites};
 pub(crate) use principal_mapper::pattern_warnings;
 pub use session::TlsSession;
 pub use store::pem_private_key;

@@ -9,8 +9,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::ListenerTls;
-use crate::config::{ConfigError, KafkaConfig};
-use crate::stable_sort::CollectByInsert;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_config::{ConfigError, KafkaConfig};
+use kavka_telemetry::{error, warn};
 
 const FILE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -47,9 +48,7 @@ impl NodeTls {
                 .any(|endpoint| endpoint.listener_name == name);
             match listener.check_started() {
                 Err(error) if may_have_stored_configs && is_of_broker => {
-                    tracing::warn!(
-                        "the node will stop unless its dynamic configs name other stores: {error}"
-                    );
+                    warn!("the node will stop unless its dynamic configs name other stores: {error}");
                 }
                 started => started?,
             }
@@ -72,23 +71,19 @@ impl NodeTls {
     }
 
     /// Sets up the TLS of a listener that the running broker opens. It fails if a store cannot be used.
-    pub(crate) fn add_listener(
-        &self,
-        config: &KafkaConfig,
-        name: &str,
-    ) -> Result<Arc<ListenerTls>, ConfigError> {
+    pub fn add_listener(&self, config: &KafkaConfig, name: &str) -> Result<Arc<ListenerTls>, ConfigError> {
         let listener = Arc::new(ListenerTls::new(config, name)?);
         listener.check_started()?;
         self.current.lock().push(listener.clone());
         Ok(listener)
     }
 
-    pub(crate) fn remove_listener(&self, name: &str) {
+    pub fn remove_listener(&self, name: &str) {
         self.current.lock().retain(|listener| listener.name != name);
     }
 
     /// The listeners on which the node accepts connections now.
-    pub(crate) fn open_listeners(&self) -> Vec<Arc<ListenerTls>> {
+    pub fn open_listeners(&self) -> Vec<Arc<ListenerTls>> {
         self.current()
             .into_iter()
             .filter(|listener| listener.is_bound)
@@ -116,7 +111,7 @@ impl NodeTls {
             .iter()
             .try_for_each(|listener| listener.validate(changed));
         validated.map_err(|error| {
-            tracing::warn!("a change of TLS settings was refused: {error}");
+            warn!("a change of TLS settings was refused: {error}");
             let cause = match error {
                 ConfigError::KeyStore { exception, .. } => exception,
                 error => format!("{EXCEPTION}: {error}"),
@@ -162,7 +157,7 @@ impl NodeTls {
     fn change_each(&self, change: impl Fn(&ListenerTls) -> Result<(), ConfigError>) {
         for listener in &self.current() {
             if let Err(error) = change(listener) {
-                tracing::error!(
+                error!(
                     listener = listener.name,
                     "the key store and trust store stay as they were: {error}"
                 );

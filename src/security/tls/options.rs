@@ -15,7 +15,7 @@ use super::key_chooser::KeyChooser;
 use super::key_exchange;
 use super::store::Stores;
 use super::verifier::PeerVerifier;
-use crate::config::{ConfigError, ListenerSettings};
+use kavka_config::{ConfigError, ListenerSettings};
 
 const PROTOCOLS: &str = "ssl.enabled.protocols";
 const CIPHER_SUITES: &str = "ssl.cipher.suites";
@@ -33,7 +33,7 @@ pub fn crypto_provider() -> CryptoProvider {
 }
 
 /// Checks a listener's settings apart from its stores, and names the configured suites that kavka lacks.
-pub(crate) fn lacking_suites(settings: &ListenerSettings<'_>) -> Result<Option<String>, ConfigError> {
+pub fn lacking_suites(settings: &ListenerSettings<'_>) -> Result<Option<String>, ConfigError> {
     Ok(TlsOptions::without_sasl(settings)?.lacking_suites)
 }
 

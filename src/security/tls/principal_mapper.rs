@@ -1,6 +1,6 @@
 //! Applies `ssl.principal.mapping.rules` to the subject of a certificate (`SslPrincipalMapper`). Pure.
 
-use crate::security::java_regex::{JavaRegex, case_change};
+use crate::java_regex::{JavaRegex, case_change};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum MappingRuleError {

@@ -7,9 +7,9 @@ use super::der;
 use super::distinguished_name::{canonical, rfc2253};
 use super::host_name::{address_of, alternative_names};
 use super::store::Stores;
-use crate::config::java::java_order::java_hash;
-use crate::config::{ConfigError, ListenerSettings};
-use crate::stable_sort::StableSort;
+use kavka_collections::stable_sort::StableSort;
+use kavka_config::java::java_order::java_hash;
+use kavka_config::{ConfigError, ListenerSettings};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReplacementRules {
@@ -124,7 +124,7 @@ mod tests {
     use rcgen::{DnType, DnValue};
 
     use super::*;
-    use crate::security::tls::certificates_test::issue;
+    use crate::tls::test_certificates::issue;
 
     #[test]
     fn renewal_may_change_the_type_of_string_but_not_the_name() {

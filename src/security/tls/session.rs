@@ -21,14 +21,14 @@ use super::record::{
     self, CONTENT_BYTES_MAX, Cipher, RECORD_BYTES_MAX, RecordError, RecordKey, RecordReader,
 };
 use super::{kernel, writer};
-use crate::io::platform;
+use kavka_io::platform;
 
 /// A read goes straight into a caller's buffer with this much room. A smaller one would need a system call
 /// for each record, so it gets copies from a read-ahead buffer.
-const IN_PLACE_FROM: usize = 2 * RECORD_BYTES_MAX;
+pub const IN_PLACE_FROM: usize = 2 * RECORD_BYTES_MAX;
 const READ_AHEAD_BYTES: usize = 4 * RECORD_BYTES_MAX;
 /// Java too replaces a key of TLS 1.3 after this many bytes. RFC 8446 allows 2^38.5 for AES-GCM.
-pub(super) const TLS13_KEY_BYTES_MAX: u64 = 1 << 37;
+pub const TLS13_KEY_BYTES_MAX: u64 = 1 << 37;
 /// Each message uses the cipher for up to two blocks more than its length.
 const MESSAGE_OVERHEAD_BYTES: u64 = 32;
 /// The levels of an alert.
@@ -347,6 +347,18 @@ impl TlsSession {
     }
 }
 
-#[cfg(test)]
-#[path = "session_test.rs"]
-mod session_test;
+#[cfg(any(test, feature = "testing"))]
+impl TlsSession {
+    pub fn write_secret(&self) -> impl PartialEq + std::fmt::Debug + use<> {
+        self.state.lock().write_key.secret.clone()
+    }
+
+    pub fn set_written_bytes(&self, count: u64) {
+        self.state.lock().written_bytes = count;
+    }
+
+    pub fn buffer_capacity(&self) -> usize {
+        let state = self.state.lock();
+        state.read_ahead.capacity() + state.incomplete_record.capacity()
+    }
+}

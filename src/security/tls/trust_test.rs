@@ -5,9 +5,9 @@ use rcgen::{
 
 use super::CertificateFault::*;
 use super::*;
-use crate::security::tls::certificates_test::{TestIdentity, as_authority, issue};
-use crate::security::tls::distinguished_name::may_be_within;
-use crate::security::tls::jvm_guards::jvm_guards_test::guards;
+use crate::tls::distinguished_name::may_be_within;
+use crate::tls::jvm_guards::jvm_guards_test::guards;
+use crate::tls::test_certificates::{TestIdentity, as_authority, issue};
 
 const NOW_SECONDS: i64 = 1_800_000_000;
 

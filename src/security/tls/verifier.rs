@@ -223,7 +223,7 @@ impl ClientCertVerifier for PeerVerifier {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::tls::jvm_guards::jvm_guards_test::guards;
+    use crate::tls::jvm_guards::jvm_guards_test::guards;
 
     #[test]
     fn only_a_listener_asks_for_keys_that_it_will_refuse() {

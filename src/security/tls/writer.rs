@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 
 use super::TlsSession;
 use super::record::{APPLICATION_DATA, CONTENT_BYTES_MAX, RECORD_BYTES_MAX};
-use crate::io::platform;
+use kavka_io::platform;
 
 /// This many records leave by one call. They fit the processor's cache, and a slow reader holds no more.
 const RECORDS_TOGETHER: usize = 8;

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use super::FormatError;
-use crate::log::meta_properties::META_PROPERTIES_NAME;
+use kavka_log::meta_properties::META_PROPERTIES_NAME;
 
 /// Fails if the data of one of these unformatted directories seems to lie elsewhere.
-pub(crate) fn check(unformatted: &[PathBuf]) -> Result<(), FormatError> {
+pub fn check(unformatted: &[PathBuf]) -> Result<(), FormatError> {
     for dir in unformatted {
         let name = dir.to_string_lossy();
         // `components` drops a trailing slash, with which `read_link` would follow a link, not read it.

@@ -9,7 +9,7 @@ macro_rules! refuse {
     };
 }
 
-pub(crate) mod misplaced_data;
+pub mod misplaced_data;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -18,24 +18,24 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::config::KafkaConfig;
-use crate::io::clock::{Clock, SystemClock};
-use crate::io::disk::{Disk, SystemDisk};
-use crate::log::meta_properties::{
+use kavka_config::KafkaConfig;
+use kavka_io::clock::{Clock, SystemClock};
+use kavka_io::disk::{Disk, SystemDisk};
+use kavka_log::meta_properties::{
     self, CLUSTER_METADATA_DIR_NAME, META_PROPERTIES_NAME, MetaProperties, MetaPropertiesEnsemble,
     MetaPropertiesError,
 };
-use crate::metadata::MetadataVersion;
-use crate::metadata::feature_table::{FEATURES, Feature};
-use crate::metadata::metadata_version::KRAFT_VERSION;
-use crate::protocol::StrBytes;
-use crate::protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord};
-use crate::raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
-use crate::raft::{RaftEndpoint, RaftError};
+use kavka_metadata::MetadataVersion;
+use kavka_metadata::feature_table::{FEATURES, Feature};
+use kavka_metadata::metadata_version::KRAFT_VERSION;
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord};
+use kavka_raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
+use kavka_raft::{RaftEndpoint, RaftError};
 
 /// The line that tells the user why the directories were not formatted.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum FormatError {
+pub enum FormatError {
     #[error("{0}")]
     Refused(String),
     #[error("{}: {source}", path.display())]
@@ -56,7 +56,7 @@ impl FormatError {
 
 /// The first voters of a dynamic quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) enum InitialControllers {
+pub enum InitialControllers {
     #[default]
     NotGiven,
     /// This node is the only voter.
@@ -68,7 +68,7 @@ pub(crate) enum InitialControllers {
 
 /// An entry of `--initial-controllers`, written as `id@host:port:directory`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct DynamicVoter {
+pub struct DynamicVoter {
     pub id: i32,
     pub host: String,
     pub port: u16,
@@ -76,7 +76,7 @@ pub(crate) struct DynamicVoter {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct FormatOptions {
+pub struct FormatOptions {
     pub cluster_id: String,
     pub ignore_formatted: bool,
     pub release_version: Option<MetadataVersion>,
@@ -101,7 +101,7 @@ impl DynamicVoter {
         let (address, directory_id) = rest
             .rsplit_once(':')
             .ok_or_else(|| invalid("No colon following port could be found."))?;
-        let (host, port) = crate::config::listeners::parse_host_port(address)
+        let (host, port) = kavka_config::listeners::parse_host_port(address)
             .ok_or_else(|| invalid("Failed to parse host and port in dynamic voter string."))?;
         let directory_id = meta_properties::parse_directory_id(directory_id)
             .ok_or_else(|| invalid("Failed to parse directory ID in dynamic voter string."))?;
@@ -147,7 +147,7 @@ struct FormatPlan {
 }
 
 /// Formats the directories of `config` that are not formatted yet; lines for the user go to `out`.
-pub(crate) fn format(
+pub fn format(
     disk: &Arc<dyn Disk>,
     config: &KafkaConfig,
     options: &FormatOptions,
@@ -237,21 +237,14 @@ fn check_directories(
 }
 
 /// Formats a node of a static quorum as `kavka format` does without further flags.
-pub(crate) fn format_with_defaults(config: &KafkaConfig, cluster_id: &str) -> Result<(), FormatError> {
+pub fn format_with_defaults(config: &KafkaConfig, cluster_id: &str) -> Result<(), FormatError> {
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
     let options = FormatOptions {
         cluster_id: cluster_id.to_owned(),
         ..FormatOptions::default()
     };
     let now_ms = SystemClock::new().now_ms();
-    format(
-        &disk,
-        config,
-        &options,
-        now_ms,
-        crate::io::random,
-        &mut io::sink(),
-    )
+    format(&disk, config, &options, now_ms, kavka_io::random, &mut io::sink())
 }
 
 fn write_checkpoint(
@@ -283,7 +276,7 @@ fn write_checkpoint(
 }
 
 /// True if `dir` is missing or holds only what formatting writes, so that no node has ever run on it.
-pub(crate) fn is_unused(disk: &dyn Disk, dir: &Path) -> bool {
+pub fn is_unused(disk: &dyn Disk, dir: &Path) -> bool {
     let holds_only = |dir: &Path, prefixes: &[&str]| match disk.list(dir) {
         Ok(entries) => entries.iter().all(|(name, _)| {
             let name = name.to_string_lossy();

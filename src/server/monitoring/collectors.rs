@@ -6,14 +6,14 @@ use tokio::runtime::Handle;
 
 use super::group_lag;
 use super::request_threads::RequestThreads;
-use crate::api::Broker;
-use crate::api::cluster::troubles;
-use crate::metrics::{Page, Registry, lower_priority, process};
-use crate::network::{SocketServer, login};
-use crate::server::NodeEnvironment;
-use crate::server::broker_listeners::BrokerListeners;
+use crate::NodeEnvironment;
+use crate::broker_listeners::BrokerListeners;
+use kavka_api::Broker;
+use kavka_api::cluster::troubles;
+use kavka_metrics::{Page, Registry, lower_priority, process};
+use kavka_network::{SocketServer, login};
 
-pub(in crate::server) fn registry(
+pub(crate) fn registry(
     node: &NodeEnvironment,
     broker: Arc<Broker>,
     sockets: &SocketServer,

@@ -10,10 +10,10 @@ use futures_util::future::join_all;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 
-use crate::api::Broker;
-use crate::coordinator::group::OffsetKey;
-use crate::log::TopicPartition;
-use crate::metrics::Page;
+use kavka_api::Broker;
+use kavka_coordinator::group::OffsetKey;
+use kavka_log::TopicPartition;
+use kavka_metrics::Page;
 
 /// The most committed offsets that are read for one page.
 const OFFSETS_MAX: usize = 100_000;
@@ -132,7 +132,7 @@ async fn ask_leader<'a>(broker: &Broker, partitions: &[(&'a str, i32)], deadline
 #[cfg(test)]
 mod group_lag_test {
     use super::*;
-    use crate::protocol::StrBytes;
+    use kavka_protocol::StrBytes;
 
     fn commit(group: &str, partition: i32, offset: i64) -> (OffsetKey, i64) {
         let (group, topic) = (

@@ -19,8 +19,8 @@ use std::sync::Arc;
 use tokio::runtime::{Builder, Runtime};
 
 use super::{NodeEnvironment, ServerError};
-use crate::io::http::HttpServer;
-use crate::metrics::{MetricsServer, Registry};
+use kavka_io::http::HttpServer;
+use kavka_metrics::{MetricsServer, Registry};
 
 pub(super) use agent::{AgentOption, agents_of_process};
 pub(super) use collectors::registry;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use crate::metrics::{Page, RecentRate};
+use kavka_metrics::{Page, RecentRate};
 
 pub(super) struct RequestThreads {
     runtime: Handle,

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::runs::{Lock, RecordState, Run, Storage};
 use super::{Cause, GiveUpReason, Holder, Rules, Window};
-use crate::protocol::{ApiError, ErrorCode};
+use kavka_protocol::{ApiError, ErrorCode};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AcknowledgeType {
@@ -25,7 +25,7 @@ impl AcknowledgeType {
 
 /// A range of offsets with one type for all of them, or with one for each.
 #[derive(Debug, Clone)]
-pub(crate) struct Acknowledgement {
+pub struct Acknowledgement {
     pub first_offset: i64,
     pub last_offset: i64,
     pub types: Vec<i8>,
@@ -33,7 +33,7 @@ pub(crate) struct Acknowledgement {
 
 impl Acknowledgement {
     /// The checks that need no window. Only what has passed them may reach one.
-    pub(crate) fn are_well_formed(all: &[Self], may_renew: bool) -> bool {
+    pub fn are_well_formed(all: &[Self], may_renew: bool) -> bool {
         let is_known = |id: &i8| match AcknowledgeType::from_id(*id) {
             Some(AcknowledgeType::Renew) => may_renew,
             known => known.is_some(),
@@ -99,7 +99,7 @@ fn check_holder(run: &Run, holder: Holder) -> Result<(), ApiError> {
 
 impl Window {
     /// Returns true if the member may be answered only after the next write.
-    pub(in crate::share) fn acknowledge(
+    pub(crate) fn acknowledge(
         &mut self,
         holder: Holder,
         acknowledgements: &[Acknowledgement],
@@ -206,7 +206,7 @@ impl Window {
         Err(ApiError::new(ErrorCode::InvalidRequest, message))
     }
 
-    pub(in crate::share) fn nothing_in_flight() -> ApiError {
+    pub(crate) fn nothing_in_flight() -> ApiError {
         invalid_state("Batch record not found. The request batch offsets are not found in the cache.")
     }
 }

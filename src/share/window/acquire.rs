@@ -13,21 +13,21 @@ use super::{Holder, Rules, Window, length_of};
 
 /// The offsets of a batch in the log.
 #[derive(Debug, Clone)]
-pub(in crate::share) struct BatchSpan {
+pub(crate) struct BatchSpan {
     pub offsets: Range<i64>,
     /// False for a marker, for a batch without records, and for an aborted batch under read_committed.
     pub is_deliverable: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct AcquiredRange {
+pub struct AcquiredRange {
     pub offsets: Range<i64>,
     pub delivery_count: i16,
 }
 
 /// What one fetch may take of one partition, and what it has taken.
 #[derive(Debug)]
-pub(in crate::share) struct Acquisition {
+pub(crate) struct Acquisition {
     holder: Holder,
     records_left: i64,
     /// True if `records_left` must not be exceeded. If it is false, the last batch is taken whole.
@@ -44,7 +44,7 @@ pub(in crate::share) struct Acquisition {
 }
 
 impl Acquisition {
-    pub(in crate::share) fn new(holder: Holder, max_records: i64, batch_size: i64, is_exact: bool) -> Self {
+    pub(crate) fn new(holder: Holder, max_records: i64, batch_size: i64, is_exact: bool) -> Self {
         Self {
             holder,
             records_left: max_records,
@@ -61,7 +61,7 @@ impl Acquisition {
         }
     }
 
-    pub(in crate::share) fn records_left(&self) -> i64 {
+    pub(crate) fn records_left(&self) -> i64 {
         self.records_left
     }
 
@@ -116,12 +116,12 @@ impl Acquisition {
 
 impl Window {
     /// The next offsets that can be acquired, if the log has them.
-    pub(in crate::share) fn next_available(&self, rules: &Rules) -> Option<Range<i64>> {
+    pub(crate) fn next_available(&self, rules: &Rules) -> Option<Range<i64>> {
         self.available_from(0, rules)
     }
 
     /// Where the fetch should read next.
-    pub(in crate::share) fn wanted_by(&self, acquisition: &Acquisition, rules: &Rules) -> Option<Range<i64>> {
+    pub(crate) fn wanted_by(&self, acquisition: &Acquisition, rules: &Rules) -> Option<Range<i64>> {
         if acquisition.records_left <= 0 {
             return None;
         }
@@ -153,7 +153,7 @@ impl Window {
 
     /// Locks the records of `batches` that the acquisition may take, and adds them to its `ranges`. `batches`
     /// are what the log holds from the offset `from` on, in order and with none left out.
-    pub(in crate::share) fn acquire(
+    pub(crate) fn acquire(
         &mut self,
         acquisition: &mut Acquisition,
         (from, batches): (i64, &[BatchSpan]),
@@ -253,7 +253,7 @@ impl Window {
     }
 
     /// Undoes an acquisition whose records were not sent, so that it does not count as a delivery.
-    pub(in crate::share) fn take_back(&mut self, holder: Holder, ranges: &[AcquiredRange]) {
+    pub(crate) fn take_back(&mut self, holder: Holder, ranges: &[AcquiredRange]) {
         let changes = ranges
             .iter()
             .map(|range| (range.offsets.clone(), range.delivery_count));

@@ -8,7 +8,7 @@ use super::Window;
 use super::runs::Status;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::share) enum GiveUpReason {
+pub(crate) enum GiveUpReason {
     Rejected,
     /// This and the next two are the ways in which the last allowed delivery can fail.
     Released,
@@ -19,7 +19,7 @@ pub(in crate::share) enum GiveUpReason {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::share) struct GivenUp {
+pub(crate) struct GivenUp {
     pub offsets: Range<i64>,
     pub delivery_count: i16,
     pub reason: GiveUpReason,
@@ -45,7 +45,7 @@ impl Window {
         }
     }
 
-    pub(in crate::share) fn take_given_up(&mut self) -> Vec<GivenUp> {
+    pub(crate) fn take_given_up(&mut self) -> Vec<GivenUp> {
         std::mem::take(&mut self.given_up)
     }
 }

@@ -31,7 +31,8 @@ mod writes;
 
 use std::ops::Range;
 
-pub(crate) use acknowledge::{AcknowledgeType, Acknowledgement};
+pub(crate) use acknowledge::AcknowledgeType;
+pub use acknowledge::Acknowledgement;
 pub(crate) use acquire::AcquiredRange;
 pub(super) use acquire::{Acquisition, BatchSpan};
 pub(super) use given_up::{GiveUpReason, GivenUp};
@@ -42,7 +43,7 @@ pub(super) use writes::Write;
 
 /// The settings of a group that the window follows. They may change between any two calls.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Rules {
+pub struct Rules {
     pub lock_duration_ms: i32,
     pub delivery_count_limit: i16,
     /// No record is delivered for the first time that lies this far beyond the start.

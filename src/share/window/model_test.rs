@@ -10,7 +10,7 @@ use fastrand::Rng;
 use super::runs::{Lock, Status};
 use super::window_test::{RULES, read};
 use super::*;
-use crate::coordinator::share::StateBatch;
+use kavka_coordinator::share::StateBatch;
 
 const OFFSETS: i64 = 150;
 const NEW: Status = Status {
@@ -405,7 +405,7 @@ impl Model {
 
 #[test]
 fn window_agrees_with_an_array_of_offsets() {
-    crate::sim::seeds::run_seeds(80, |seed| {
+    kavka_test_support::seeds::run_seeds(80, |seed| {
         let mut model = Model::new(seed);
         for _ in 0..400 {
             model.step();

@@ -10,14 +10,14 @@ use std::ops::Range;
 use super::{Cause, Holder, Rules};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::share) struct Lock {
+pub(crate) struct Lock {
     /// The member that has acquired the record.
     pub holder: Holder,
     pub deadline_ms: i64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::share) enum RecordState {
+pub(crate) enum RecordState {
     Available,
     Acquired(Lock),
     Acknowledged,
@@ -49,7 +49,7 @@ impl RecordState {
 /// How far a state is on its way to the share coordinator. If the write fails, an acknowledgement is undone,
 /// which puts the lock back. Any other change is written again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::share) enum Storage {
+pub(crate) enum Storage {
     /// The state is stored, or needs no write.
     Settled,
     /// The state waits for the next write. After an acknowledgement, this has the lock to put back.
@@ -59,7 +59,7 @@ pub(in crate::share) enum Storage {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::share) struct Status {
+pub(crate) struct Status {
     pub state: RecordState,
     pub storage: Storage,
     pub delivery_count: i16,
@@ -89,7 +89,7 @@ impl Status {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(in crate::share) struct Run {
+pub(crate) struct Run {
     pub first: i64,
     /// The offset after the last one.
     pub end: i64,

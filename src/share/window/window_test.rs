@@ -1,10 +1,10 @@
 //! Single cases of the window. Where a number is Apache Kafka 4.4's, the test says so.
 
 use super::*;
-use crate::coordinator::share::StateBatch;
-use crate::protocol::ErrorCode;
+use kavka_coordinator::share::StateBatch;
+use kavka_protocol::ErrorCode;
 
-pub(in crate::share) const RULES: Rules = Rules {
+pub(crate) const RULES: Rules = Rules {
     lock_duration_ms: 100,
     delivery_count_limit: 5,
     record_locks_max: 100,

@@ -11,7 +11,7 @@
 
 use super::runs::{RecordState, Runs, Storage};
 use super::{Cause, Rules, Window};
-use crate::coordinator::share::StateBatch;
+use kavka_coordinator::share::StateBatch;
 
 // Kafka's numbers for the delivery states. The number 1, acquired, is never stored.
 const AVAILABLE: i8 = 0;
@@ -28,7 +28,7 @@ pub(super) struct Progress {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::share) struct Write {
+pub(crate) struct Write {
     pub start_offset: i64,
     pub delivery_complete_count: i32,
     pub batches: Vec<StateBatch>,
@@ -36,7 +36,7 @@ pub(in crate::share) struct Write {
 
 impl Window {
     /// A window whose start is not stored yet.
-    pub(in crate::share) fn starting_at(start_offset: i64) -> Self {
+    pub(crate) fn starting_at(start_offset: i64) -> Self {
         Self {
             runs: Runs::starting_at(start_offset),
             stored: Progress {
@@ -50,7 +50,7 @@ impl Window {
     }
 
     /// The batches must ascend and must not overlap. An offset between them has not been delivered.
-    pub(in crate::share) fn load(start_offset: i64, batches: &[StateBatch], rules: &Rules) -> Self {
+    pub(crate) fn load(start_offset: i64, batches: &[StateBatch], rules: &Rules) -> Self {
         let mut window = Self::starting_at(start_offset);
         let offsets_of =
             |batch: &StateBatch| batch.first_offset.max(start_offset)..batch.last_offset.saturating_add(1);
@@ -82,7 +82,7 @@ impl Window {
     /// Checks state that was read back from the share coordinator, to notice a reset or a deletion of the
     /// group. The state must have reached the start that this window has written. As a sample, the window's
     /// first record that is accepted and settled must be accepted in the state too, or lie below its start.
-    pub(in crate::share) fn is_reflected_in(&self, start_offset: i64, batches: &[StateBatch]) -> bool {
+    pub(crate) fn is_reflected_in(&self, start_offset: i64, batches: &[StateBatch]) -> bool {
         let mut settled = self
             .runs
             .iter()
@@ -113,7 +113,7 @@ impl Window {
 
     /// True if an acknowledgement waits for a write, if a change is due, or if the progress is new. Progress
     /// alone is not written while records are acquired, because their acknowledgement carries it.
-    pub(in crate::share) fn has_write(&self) -> bool {
+    pub(crate) fn has_write(&self) -> bool {
         let mut runs = self.runs.iter();
         if self.is_write_awaited || runs.any(|run| matches!(run.status.storage, Storage::Due(_))) {
             return true;
@@ -123,7 +123,7 @@ impl Window {
     }
 
     /// Returns `None` if there is nothing to write, or if a write is in flight.
-    pub(in crate::share) fn begin_write(&mut self) -> Option<Write> {
+    pub(crate) fn begin_write(&mut self) -> Option<Write> {
         if self.sent.is_some() || !self.has_write() {
             return None;
         }
@@ -179,7 +179,7 @@ impl Window {
 
     /// `is_confirmed` is true if the share coordinator has answered the write without an error. Otherwise the
     /// write may still have been applied.
-    pub(in crate::share) fn end_write(&mut self, is_confirmed: bool) {
+    pub(crate) fn end_write(&mut self, is_confirmed: bool) {
         assert!(
             self.sent.is_some(),
             "a write of a share window ends that has not begun"

@@ -13,10 +13,10 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::log_files::StoredBatch;
-use crate::common::ids::uuid_text;
-use crate::log::TopicPartition;
-use crate::remote::store::{Bucket, StoreError, StoreResult, Upload};
-use crate::sim::isolation::now_ms;
+use crate::isolation::now_ms;
+use kavka_concepts::ids::uuid_text;
+use kavka_log::TopicPartition;
+use kavka_remote::store::{Bucket, StoreError, StoreResult, Upload};
 
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// The length of a topic id in a key, with the dash before it.

@@ -15,13 +15,13 @@ use super::invariants::registration;
 use super::setup::{Setup, pick, shuffled};
 use super::workloads::producers::PLAIN;
 use super::world::{CLIENTS, World};
-use crate::io::sim_network::{Delays, HostId};
-use crate::log::TopicPartition;
-use crate::metadata::ConfigResource;
-use crate::protocol::ApiKey;
-use crate::protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
-use crate::sim::isolation::{note, now_ms};
-use crate::sim::scheduler::Scheduler;
+use crate::isolation::{note, now_ms};
+use crate::scheduler::Scheduler;
+use kavka_io::sim_network::{Delays, HostId};
+use kavka_log::TopicPartition;
+use kavka_metadata::ConfigResource;
+use kavka_protocol::ApiKey;
+use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
 
 const FAULT_PHASE_MS: i64 = 12_000;
 /// How long a power loss that is aimed at a roll waits for one.

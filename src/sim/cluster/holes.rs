@@ -5,9 +5,9 @@ use super::log_files;
 use super::scenarios_test::{A, B, Scene, VARIANTS, passes};
 use super::workloads::producers::COMPACTED;
 use super::world::World;
-use crate::io::disk::{Disk, OpenMode};
-use crate::io::switches::{Rule, switch_off};
-use crate::sim::isolation::Isolated;
+use crate::isolation::Isolated;
+use kavka_io::disk::{Disk, OpenMode};
+use kavka_io::switches::{Rule, switch_off};
 
 const VIOLATION: &str = "goes on behind a hole";
 

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::setup::DATA_DIRS;
-use crate::io::disk::Disk;
-use crate::io::sim_disk::SimDisk;
-use crate::log::checkpoint::parse_partition_metadata;
-use crate::log::{Folder, FolderKind, TopicPartition};
-use crate::record::{BatchHeader, Batches, crc_is_valid};
+use kavka_io::disk::Disk;
+use kavka_io::sim_disk::SimDisk;
+use kavka_log::checkpoint::parse_partition_metadata;
+use kavka_log::{Folder, FolderKind, TopicPartition};
+use kavka_record::{BatchHeader, Batches, crc_is_valid};
 
 pub struct SegmentFile {
     pub path: PathBuf,

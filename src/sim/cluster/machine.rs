@@ -11,12 +11,12 @@ use tokio::sync::Notify;
 
 use super::bucket::SimBucket;
 use super::process::{Process, WALL_CLOCK_START_MS};
-use crate::api::Broker;
-use crate::config::KafkaConfig;
-use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::io::sim_network::{HostId, SimNetwork};
-use crate::server::{self, ServerError};
-use crate::sim::isolation::{note, now_ms};
+use crate::isolation::{note, now_ms};
+use kavka_api::Broker;
+use kavka_config::KafkaConfig;
+use kavka_io::sim_disk::{SimDisk, SimOperation};
+use kavka_io::sim_network::{HostId, SimNetwork};
+use kavka_server::ServerError;
 
 pub const NEVER: i64 = i64::MAX;
 
@@ -93,7 +93,8 @@ impl Machine {
         process.spawn(async move {
             let on_built = |services| drop(shared.services.set(services));
             let exit =
-                server::run_simulated(config, disk, clock, bucket, on_built, shared.stop.notified()).await;
+                kavka_server::run_simulated(config, disk, clock, bucket, on_built, shared.stop.notified())
+                    .await;
             shared.exit.replace(Some(exit));
         });
         self.node = Some(RunningNode {

@@ -8,13 +8,13 @@ use super::invariants::progress;
 use super::setup::{METADATA_DIR, Setup, pick, shuffled};
 use super::workloads::{self, Activities};
 use super::world::World;
-use crate::io::disk::Disk;
-use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::log::meta_properties::CLUSTER_METADATA_DIR_NAME;
-use crate::log::metadata_move::MetadataMove;
-use crate::raft::QUORUM_STATE_FILE_NAME;
-use crate::sim::isolation::Isolated;
-use crate::sim::seeds::run_seeds;
+use crate::isolation::Isolated;
+use kavka_io::disk::Disk;
+use kavka_io::sim_disk::{SimDisk, SimOperation};
+use kavka_log::meta_properties::CLUSTER_METADATA_DIR_NAME;
+use kavka_log::metadata_move::MetadataMove;
+use kavka_raft::QUORUM_STATE_FILE_NAME;
+use kavka_test_support::seeds::run_seeds;
 
 /// Does to the disk of a node that has ended what its next starts do, until one is not interrupted.
 fn move_metadata(world: &mut World, id: i32) {

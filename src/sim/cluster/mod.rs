@@ -33,10 +33,10 @@ mod workloads;
 mod world;
 
 use super::isolation::Isolated;
-use super::seeds::run_seeds;
-use crate::protocol::internal_topics::is_internal;
 use bucket::Mood;
 use invariants::{progress, tiers};
+use kavka_protocol::internal_topics::is_internal;
+use kavka_test_support::seeds::run_seeds;
 use setup::{Setup, pick, shuffled};
 use workloads::admin::Topic;
 use workloads::{Activities, Workload};

@@ -10,10 +10,10 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 use tokio::time::{Instant, sleep_until};
 
-use crate::io::clock::Clock;
-use crate::io::sim_network::{HostId, SimHost, SimNetwork};
-use crate::io::sim_threads::SimThreads;
-use crate::sim::isolation::{now_ms, set_position};
+use crate::isolation::{now_ms, set_position};
+use kavka_io::clock::Clock;
+use kavka_io::sim_network::{HostId, SimHost, SimNetwork};
+use kavka_io::sim_threads::SimThreads;
 
 pub const WALL_CLOCK_START_MS: i64 = 1_700_000_000_000;
 /// A process runs when a packet arrives, and otherwise catches up with its timers this often. What it sends

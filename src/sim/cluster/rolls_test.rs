@@ -12,15 +12,15 @@ use super::workloads::client::{Client, pause, topic_of};
 use super::workloads::producers::PLAIN;
 use super::workloads::{Activities, Activity};
 use super::world::World;
-use crate::io::disk::Disk;
-use crate::io::sim_network::Delays;
-use crate::io::switches::{Rule, switch_off};
-use crate::log::TopicPartition;
-use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use crate::protocol::messages::{ProduceRequest, ProduceResponse};
-use crate::record::{BatchBuilder, BatchOptions};
-use crate::sim::isolation::Isolated;
-use crate::sim::seeds::run_seeds;
+use crate::isolation::Isolated;
+use kavka_io::disk::Disk;
+use kavka_io::sim_network::Delays;
+use kavka_io::switches::{Rule, switch_off};
+use kavka_log::TopicPartition;
+use kavka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kavka_protocol::messages::{ProduceRequest, ProduceResponse};
+use kavka_record::{BatchBuilder, BatchOptions};
+use kavka_test_support::seeds::run_seeds;
 
 struct NoErrors;
 

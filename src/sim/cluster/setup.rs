@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::config::KafkaConfig;
-use crate::controller::test_support::feature_level;
-use crate::io::disk::Disk;
-use crate::io::sim_disk::SimDisk;
-use crate::io::sim_network::SimHost;
-use crate::log::meta_properties::{self, META_PROPERTIES_NAME, MetaProperties};
-use crate::metadata::MetadataVersion;
-use crate::raft::RaftEndpoint;
-use crate::raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
+use kavka_config::KafkaConfig;
+use kavka_controller::test_support::feature_level;
+use kavka_io::disk::Disk;
+use kavka_io::sim_disk::SimDisk;
+use kavka_io::sim_network::SimHost;
+use kavka_log::meta_properties::{self, META_PROPERTIES_NAME, MetaProperties};
+use kavka_metadata::MetadataVersion;
+use kavka_raft::RaftEndpoint;
+use kavka_raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
 
 pub const DATA_DIR: &str = "/data";
 /// A cluster uses the first few of these.

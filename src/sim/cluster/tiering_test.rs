@@ -7,12 +7,12 @@ use super::setup::{Setup, Tiers};
 use super::workloads::changing_tiers::{SWITCH_OFF, SWITCH_ON};
 use super::workloads::producers::new_value;
 use super::world::World;
-use crate::controller::test_support::reassignment;
-use crate::io::switches::{Rule, switch_off};
-use crate::log::{TopicPartition, UnifiedLog};
-use crate::metadata::ConfigResource;
-use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
-use crate::sim::isolation::{Isolated, now_ms};
+use crate::isolation::{Isolated, now_ms};
+use kavka_controller::test_support::reassignment;
+use kavka_io::switches::{Rule, switch_off};
+use kavka_log::{TopicPartition, UnifiedLog};
+use kavka_metadata::ConfigResource;
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 
 fn tiered(setup: &mut Setup) {
     setup.segment_bytes = 500;

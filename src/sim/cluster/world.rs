@@ -14,12 +14,12 @@ use super::machine::{Guest, Machine, NEVER, RunningNode};
 use super::process::Process;
 use super::setup::{Formatting, METADATA_DIR, Setup};
 use super::workloads::client::Client;
-use crate::io::disk::Disk;
-use crate::io::sim_disk::SimDisk;
-use crate::io::sim_network::{HostId, SimNetwork};
-use crate::log::TopicPartition;
-use crate::metadata::MetadataImage;
-use crate::sim::isolation::{note, now_ms, set_position};
+use crate::isolation::{note, now_ms, set_position};
+use kavka_io::disk::Disk;
+use kavka_io::sim_disk::SimDisk;
+use kavka_io::sim_network::{HostId, SimNetwork};
+use kavka_log::TopicPartition;
+use kavka_metadata::MetadataImage;
 
 /// The machine of all clients.
 pub const CLIENTS: HostId = 0;

@@ -6,9 +6,9 @@ use fastrand::Rng;
 
 use super::invariants::progress;
 use super::quorum::{Milestone, QuorumEvent, QuorumShape, SimQuorum};
-use crate::io::sim_disk::SimOperation;
-use crate::raft::PlantedBug;
-use crate::sim::network::LinkFaults;
+use crate::network::LinkFaults;
+use kavka_io::sim_disk::SimOperation;
+use kavka_raft::PlantedBug;
 
 const ACTIONS: usize = 60;
 

@@ -5,12 +5,12 @@ use uuid::Uuid;
 use super::invariants::progress::heal_and_check;
 use super::quorum::{QuorumEvent, QuorumShape, SimQuorum};
 use super::replica::{SimReplica, endpoint};
-use crate::raft::ReplicaKey;
-use crate::raft::founding::{Founding, QuorumPast};
-use crate::raft::storage::{BootstrapCheckpoint, BootstrapVoter};
-use crate::sim::clock::DriftingClock;
-use crate::sim::network::LinkFaults;
-use crate::sim::seeds::{failure_of, run_seeds};
+use crate::clock::DriftingClock;
+use crate::network::LinkFaults;
+use kavka_raft::ReplicaKey;
+use kavka_raft::founding::{Founding, QuorumPast};
+use kavka_raft::storage::{BootstrapCheckpoint, BootstrapVoter};
+use kavka_test_support::seeds::{failure_of, run_seeds};
 
 const FIRST: i32 = 1;
 const ACTIONS: usize = 150;

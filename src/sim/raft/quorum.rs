@@ -11,16 +11,16 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 use super::invariants::RaftInvariants;
 use super::replica::{RaftProcess, SimReplica, directory_id, endpoint, record_of};
-use crate::io::sim_disk::SimOperation;
-use crate::protocol::ErrorCode;
-use crate::raft::RaftConfig;
-use crate::raft::rpc::{
+use crate::clock::DriftingClock;
+use crate::network::SimNetwork;
+use crate::scheduler::Scheduler;
+use kavka_io::sim_disk::SimOperation;
+use kavka_protocol::ErrorCode;
+use kavka_raft::RaftConfig;
+use kavka_raft::rpc::{
     AddVoter, OutgoingRequest, RaftRequest, RaftResponse, RemoveVoter, RequestId, SendFailure, SendResult,
 };
-use crate::raft::storage::{BootstrapCheckpoint, BootstrapVoter};
-use crate::sim::clock::DriftingClock;
-use crate::sim::network::SimNetwork;
-use crate::sim::scheduler::Scheduler;
+use kavka_raft::storage::{BootstrapCheckpoint, BootstrapVoter};
 
 /// The ids start at 1: first the voters, then the spare controllers, then one broker.
 #[derive(Debug, Clone, Copy)]

@@ -1,6 +1,6 @@
 use super::faults::run;
-use crate::raft::PlantedBug;
-use crate::sim::seeds::{failure_of, run_seeds};
+use kavka_raft::PlantedBug;
+use kavka_test_support::seeds::{failure_of, run_seeds};
 
 #[test]
 fn invariants_hold_under_random_faults() {

@@ -11,17 +11,17 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::quorum::Call;
-use crate::io::disk::Disk;
-use crate::io::sim_disk::SimDisk;
-use crate::log::{LogConfig, LogManager, LogManagerConfig, UnifiedLog};
-use crate::protocol::records::metadata::ProducerIdsRecord;
-use crate::raft::rpc::RaftResponse;
-use crate::raft::storage::{BootstrapCheckpoint, write_bootstrap_checkpoint};
-use crate::raft::{
+use crate::clock::DriftingClock;
+use kavka_io::disk::Disk;
+use kavka_io::sim_disk::SimDisk;
+use kavka_log::{LogConfig, LogManager, LogManagerConfig, UnifiedLog};
+use kavka_protocol::records::metadata::ProducerIdsRecord;
+use kavka_raft::rpc::RaftResponse;
+use kavka_raft::storage::{BootstrapCheckpoint, write_bootstrap_checkpoint};
+use kavka_raft::{
     CommittedBatch, LeaderAndEpoch, MetadataRecord, OffsetAndEpoch, RaftClient, RaftConfig, RaftDriver,
     RaftEndpoint, RaftError, RaftListener, ReplicaKey, SnapshotContents, VersionedRecord,
 };
-use crate::sim::clock::DriftingClock;
 
 const LOG_DIR: &str = "/data";
 

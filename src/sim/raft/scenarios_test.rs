@@ -5,12 +5,12 @@ use std::io::ErrorKind;
 use super::invariants::progress::heal_and_check;
 use super::quorum::{QuorumEvent, QuorumShape, SimQuorum};
 use super::replica::{SimReplica, directory_id, endpoint};
-use crate::io::sim_disk::SimOperation;
-use crate::metrics::Page;
-use crate::protocol::ErrorCode;
-use crate::raft::storage::BootstrapCheckpoint;
-use crate::raft::{RaftClient, RaftEndpoint};
-use crate::sim::clock::DriftingClock;
+use crate::clock::DriftingClock;
+use kavka_io::sim_disk::SimOperation;
+use kavka_metrics::Page;
+use kavka_protocol::ErrorCode;
+use kavka_raft::storage::BootstrapCheckpoint;
+use kavka_raft::{RaftClient, RaftEndpoint};
 
 const THREE: QuorumShape = QuorumShape {
     voters: 3,

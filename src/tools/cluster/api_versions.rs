@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Node, Route};
-use crate::protocol::ApiKey;
-use crate::protocol::messages::ApiVersionsResponse;
-use crate::protocol::messages::api_versions_response::ApiVersion;
-use crate::stable_sort::{CollectByInsert, StableSort};
-use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::java_style::{DEFAULT_CAPACITY, java_hash, joined, sort_by_hash};
-use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
+use crate::shell::connection::broker_flags;
+use crate::shell::java_style::{DEFAULT_CAPACITY, java_hash, joined, sort_by_hash};
+use crate::shell::{Call, Syntax, Tool, ToolResult};
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Node, Route};
+use kavka_collections::stable_sort::{CollectByInsert, StableSort};
+use kavka_protocol::ApiKey;
+use kavka_protocol::messages::ApiVersionsResponse;
+use kavka_protocol::messages::api_versions_response::ApiVersion;
 
 pub(super) const TOOL: Tool = Tool {
     name: "broker-api-versions",

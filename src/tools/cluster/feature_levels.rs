@@ -2,11 +2,11 @@
 
 use std::io::Write;
 
-use crate::common::MetadataVersion;
-use crate::common::feature_table::{FEATURES, Feature, METADATA_VERSION_NAMES};
-use crate::tools::shell::{ToolError, ToolResult};
+use crate::shell::{ToolError, ToolResult};
+use kavka_concepts::MetadataVersion;
+use kavka_concepts::feature_table::{FEATURES, Feature, METADATA_VERSION_NAMES};
 
-pub(crate) fn parse_feature(text: &str) -> ToolResult<(String, i16)> {
+pub fn parse_feature(text: &str) -> ToolResult<(String, i16)> {
     let Some((name, level)) = text.split_once('=') else {
         fail!("Can't parse feature=level string {text}: equals sign not found.");
     };
@@ -16,7 +16,7 @@ pub(crate) fn parse_feature(text: &str) -> ToolResult<(String, i16)> {
     Ok((name.trim().to_owned(), level))
 }
 
-pub(crate) fn parse_release(text: &str) -> ToolResult<MetadataVersion> {
+pub fn parse_release(text: &str) -> ToolResult<MetadataVersion> {
     let Some(version) = MetadataVersion::from_name(text) else {
         let names = METADATA_VERSION_NAMES.join(", ");
         fail!("Unknown metadata.version '{text}'. Supported metadata.version are: {names}");
@@ -25,7 +25,7 @@ pub(crate) fn parse_release(text: &str) -> ToolResult<MetadataVersion> {
 }
 
 /// Prints the levels that a new cluster gets.
-pub(crate) fn version_mapping(release_version: Option<&str>, out: &mut dyn Write) -> ToolResult {
+pub fn version_mapping(release_version: Option<&str>, out: &mut dyn Write) -> ToolResult {
     let latest = MetadataVersion::LATEST_PRODUCTION.release_name();
     let text = release_version.or(latest).unwrap_or_default();
     let version = parse_release(text)?;
@@ -36,7 +36,7 @@ pub(crate) fn version_mapping(release_version: Option<&str>, out: &mut dyn Write
     Ok(())
 }
 
-pub(crate) fn feature_dependencies(wanted: &[(String, i16)], out: &mut dyn Write) -> ToolResult {
+pub fn feature_dependencies(wanted: &[(String, i16)], out: &mut dyn Write) -> ToolResult {
     if wanted.is_empty() {
         fail!("argument --feature/-f is required");
     }

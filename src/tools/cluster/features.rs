@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 
 use super::feature_levels::{self, parse_feature, parse_release};
 use super::present;
-use crate::cluster_client::Route;
-use crate::cluster_client::admin::features::UpgradeType;
-use crate::common::MetadataVersion;
-use crate::common::feature_table::{FEATURES, Feature};
-use crate::stable_sort::{CollectByInsert, StableSort};
-use crate::tools::shell::connection::{broker_flags, controller_flag};
-use crate::tools::shell::flags::{switch, value};
-use crate::tools::shell::{Call, Flags, Syntax, Tool, ToolResult};
+use crate::shell::connection::{broker_flags, controller_flag};
+use crate::shell::flags::{switch, value};
+use crate::shell::{Call, Flags, Syntax, Tool, ToolResult};
+use kavka_cluster_client::Route;
+use kavka_cluster_client::admin::features::UpgradeType;
+use kavka_collections::stable_sort::{CollectByInsert, StableSort};
+use kavka_concepts::MetadataVersion;
+use kavka_concepts::feature_table::{FEATURES, Feature};
 
 pub(super) const TOOL: Tool = Tool {
     name: "features",
@@ -150,7 +150,7 @@ fn level_text(feature: &str, level: i16) -> String {
     }
 }
 
-pub(crate) fn version_mapping(call: &Call) -> ToolResult {
+pub fn version_mapping(call: &Call) -> ToolResult {
     let release = call.flags.text("release-version")?;
     if call.out.is_json() {
         let version = release.map_or(Ok(MetadataVersion::LATEST_PRODUCTION), parse_release)?;
@@ -164,7 +164,7 @@ pub(crate) fn version_mapping(call: &Call) -> ToolResult {
     Ok(())
 }
 
-pub(crate) fn feature_dependencies(call: &Call) -> ToolResult {
+pub fn feature_dependencies(call: &Call) -> ToolResult {
     let mut features = Vec::new();
     for wanted in call.flags.texts("feature") {
         let (name, level) = parse_feature(wanted)?;

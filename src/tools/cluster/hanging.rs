@@ -13,15 +13,15 @@ use serde_json::{Value, json};
 use super::now_ms;
 use super::table::table;
 use super::transactions::{failed_to, producer_json};
-use crate::cluster_client::admin::transactions::{ProducerState, TransactionFilter};
-use crate::cluster_client::{Cluster, ClusterResult};
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::stable_sort::StableSort;
-use crate::tools::shell::java_style::{
+use crate::shell::java_style::{
     DEFAULT_CAPACITY, distinct, partition_hash, sort_as_java_hash_map, sort_by_hash,
 };
-use crate::tools::shell::{Call, ToolResult};
+use crate::shell::{Call, ToolResult};
+use kavka_cluster_client::admin::transactions::{ProducerState, TransactionFilter};
+use kavka_cluster_client::{Cluster, ClusterResult};
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
 
 const PARTITIONS_PER_REQUEST: usize = 500;
 const MINUTE_MS: i64 = 60_000;

@@ -1,8 +1,8 @@
 //! The stock tools for the cluster as a whole: its nodes, its quorum, its features and its transactions.
 
 mod api_versions;
-pub(crate) mod feature_levels;
-pub(crate) mod features;
+pub mod feature_levels;
+pub mod features;
 mod hanging;
 mod nodes;
 mod quorum;
@@ -11,9 +11,9 @@ mod table;
 mod transactions;
 
 use super::shell::{Call, Tool, ToolError, ToolResult};
-use crate::io::clock::{Clock, SystemClock};
+use kavka_io::clock::{Clock, SystemClock};
 
-pub(crate) const TOOLS: &[Tool] = &[
+pub const TOOLS: &[Tool] = &[
     api_versions::TOOL,
     nodes::TOOL,
     features::TOOL,

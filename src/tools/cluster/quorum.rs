@@ -6,18 +6,18 @@ use clap::Command;
 use uuid::Uuid;
 
 use super::{quorum_description, required_number};
-use crate::client::Address;
-use crate::cluster_client::{ClusterError, Properties};
-use crate::common::ids::{parse_directory_id, uuid_text};
-use crate::common::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
-use crate::config::SecurityProtocol;
-use crate::config::listeners::parse_endpoints;
-use crate::protocol::ErrorCode;
-use crate::tools::shell::connection::{broker_flags, controller_flag};
-use crate::tools::shell::files::read_text;
-use crate::tools::shell::flags::{switch, value};
-use crate::tools::shell::java_style::joined;
-use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use crate::shell::connection::{broker_flags, controller_flag};
+use crate::shell::files::read_text;
+use crate::shell::flags::{switch, value};
+use crate::shell::java_style::joined;
+use crate::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use kavka_client::Address;
+use kavka_cluster_client::{ClusterError, Properties};
+use kavka_concepts::ids::{parse_directory_id, uuid_text};
+use kavka_concepts::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
+use kavka_config::SecurityProtocol;
+use kavka_config::listeners::parse_endpoints;
+use kavka_protocol::ErrorCode;
 
 pub(super) const TOOL: Tool = Tool {
     name: "metadata-quorum",

@@ -6,14 +6,14 @@ use serde_json::{Value, json};
 
 use super::table::table;
 use super::{now_ms, present};
-use crate::client::Address;
-use crate::cluster_client::NO_QUORUM_ADVICE;
-use crate::cluster_client::admin::quorum::Quorum;
-use crate::common::ids::uuid_text;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::describe_quorum_response::ReplicaState;
-use crate::tools::shell::java_style::list;
-use crate::tools::shell::{Call, ToolResult};
+use crate::shell::java_style::list;
+use crate::shell::{Call, ToolResult};
+use kavka_client::Address;
+use kavka_cluster_client::NO_QUORUM_ADVICE;
+use kavka_cluster_client::admin::quorum::Quorum;
+use kavka_concepts::ids::uuid_text;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::describe_quorum_response::ReplicaState;
 
 pub(super) async fn describe(call: &Call) -> ToolResult {
     let (is_status, shows_ages) = (call.flags.has("status"), call.flags.has("human-readable"));
@@ -187,7 +187,7 @@ fn replication_text(quorum: &Quorum, leader: &ReplicaState, now_ms: Option<i64>)
 #[cfg(test)]
 mod quorum_description_test {
     use super::*;
-    use crate::protocol::messages::describe_quorum_response::PartitionData;
+    use kavka_protocol::messages::describe_quorum_response::PartitionData;
 
     fn quorum(voters: [(i32, i64, i64); 2]) -> Quorum {
         let voters = voters.map(|(id, offset, time)| {

@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 
 use super::table::table;
 use super::{hanging, now_ms, present, required_number};
-use crate::cluster_client::admin::transactions::{AbortMarker, ProducerState, TransactionFilter};
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, CoordinatorKind};
-use crate::common::TopicPartition;
-use crate::stable_sort::StableSort;
-use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::{switch, value};
-use crate::tools::shell::java_style::{DEFAULT_CAPACITY, joined, partition_hash, sort_by_hash};
-use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use crate::shell::connection::broker_flags;
+use crate::shell::flags::{switch, value};
+use crate::shell::java_style::{DEFAULT_CAPACITY, joined, partition_hash, sort_by_hash};
+use crate::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use kavka_cluster_client::admin::transactions::{AbortMarker, ProducerState, TransactionFilter};
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, CoordinatorKind};
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::TopicPartition;
 
 pub(super) const TOOL: Tool = Tool {
     name: "transactions",

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::tools::shell::ToolResult;
+use crate::shell::ToolResult;
 
 const BRACKETS: [char; 2] = ['[', ']'];
 

@@ -4,19 +4,19 @@ use serde_json::{Map, Value, json};
 
 use super::changes::Changes;
 use super::entity::{Entity, EntityType, Kind};
-use crate::cluster_client::Cluster;
-use crate::cluster_client::admin::quotas::{EntityQuotas, QuotaMatch};
-use crate::cluster_client::admin::scram::{NewCredential, ScramUser};
-use crate::common::client_quotas::{
+use crate::shell::client_keys::CURLY_QUOTES;
+use crate::shell::java_style::{java_hash, joined, sort_by_hash};
+use crate::shell::{Call, ToolError, ToolResult};
+use kavka_cluster_client::Cluster;
+use kavka_cluster_client::admin::quotas::{EntityQuotas, QuotaMatch};
+use kavka_cluster_client::admin::scram::{NewCredential, ScramUser};
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::client_quotas::{
     CLIENT_ID, CONNECTION_CREATION_RATE, CONSUMER_BYTE_RATE, CONTROLLER_MUTATION_RATE, ClientQuotaEntity, IP,
     PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, USER,
 };
-use crate::config::value::java_double;
-use crate::security::sasl::scram::{MIN_ITERATIONS, ScramMechanism};
-use crate::stable_sort::StableSort;
-use crate::tools::shell::client_keys::CURLY_QUOTES;
-use crate::tools::shell::java_style::{java_hash, joined, sort_by_hash};
-use crate::tools::shell::{Call, ToolError, ToolResult};
+use kavka_config::value::java_double;
+use kavka_security::sasl::scram::{MIN_ITERATIONS, ScramMechanism};
 
 const CLIENT_QUOTAS: &[&str] = &[
     PRODUCER_BYTE_RATE,

@@ -10,11 +10,11 @@ use clap::Command;
 use super::changes::{self, Changes};
 use super::entity::{Entity, EntityType, Kind};
 use super::{clients, resources};
-use crate::cluster_client::Cluster;
-use crate::tools::shell::connection::{broker_flags, controller_flag};
-use crate::tools::shell::files::read_properties;
-use crate::tools::shell::flags::{file, switch, value};
-use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
+use crate::shell::connection::{broker_flags, controller_flag};
+use crate::shell::files::read_properties;
+use crate::shell::flags::{file, switch, value};
+use crate::shell::{Call, Syntax, Tool, ToolResult};
+use kavka_cluster_client::Cluster;
 
 pub(super) const TOOL: Tool = Tool {
     name: "configs",

@@ -1,10 +1,10 @@
 //! What the flags of `configs` point at. Pure.
 
-use crate::common::ConfigResourceType;
-use crate::common::client_quotas::{CLIENT_ID, IP, USER};
-use crate::stable_sort::StableSort;
-use crate::tools::shell::java_style::joined;
-use crate::tools::shell::{Flags, ToolResult};
+use crate::shell::java_style::joined;
+use crate::shell::{Flags, ToolResult};
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::ConfigResourceType;
+use kavka_concepts::client_quotas::{CLIENT_ID, IP, USER};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {

@@ -18,4 +18,4 @@ mod resources;
 
 use super::shell::Tool;
 
-pub(crate) const TOOLS: &[Tool] = &[command::TOOL, client_metrics::TOOL];
+pub const TOOLS: &[Tool] = &[command::TOOL, client_metrics::TOOL];

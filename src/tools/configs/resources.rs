@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 
 use super::changes::Changes;
 use super::entity::{Entity, EntityType};
-use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
-use crate::common::{ConfigResource, ConfigResourceType, topic_name};
-use crate::config::describe::ConfigSource;
-use crate::protocol::ErrorCode;
-use crate::stable_sort::{CollectByInsert, StableSort};
-use crate::tools::shell::java_style::{DEFAULT_CAPACITY, joined, sort_as_java_hash_map, sort_by_hash};
-use crate::tools::shell::{Call, Manner, ToolError, ToolResult};
+use crate::shell::java_style::{DEFAULT_CAPACITY, joined, sort_as_java_hash_map, sort_by_hash};
+use crate::shell::{Call, Manner, ToolError, ToolResult};
+use kavka_cluster_client::admin::configs::{ConfigChange, ConfigEntry};
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
+use kavka_collections::stable_sort::{CollectByInsert, StableSort};
+use kavka_concepts::{ConfigResource, ConfigResourceType, topic_name};
+use kavka_config::describe::ConfigSource;
+use kavka_protocol::ErrorCode;
 
 /// The names in Java's admin client, by their numbers in DescribeConfigs.
 const SOURCES: [&str; 9] = [
@@ -68,7 +68,7 @@ async fn require_known_loggers(cluster: &Cluster, node: &ConfigResource, changes
     let known = Vec::from_iter(loggers);
     let nearest = unknown
         .iter()
-        .map(|name| crate::telemetry::nearest_logger(name, &known));
+        .map(|name| kavka_telemetry::nearest_logger(name, &known));
     let nearest = Vec::from_iter(nearest).join(",");
     fail!(
         "Invalid broker logger(s): {}\nThe nearest that exist: {nearest}",

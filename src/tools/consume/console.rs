@@ -13,13 +13,13 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::client::{self, Signals};
 use super::formatter::{self, Formatter};
 use super::stdout::{self, Stdout};
-use crate::cluster_client::consumer::{ConsumerRecord, RecordSource, Verdict};
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Properties};
-use crate::tools::records::flags::{FORMAT_FLAGS, format_of};
-use crate::tools::records::{self, Decoder, Format, Part, Query, Undecided};
-use crate::tools::shell::files::read_properties;
-use crate::tools::shell::flags::{file, switch, value};
-use crate::tools::shell::{Call, ToolError, ToolResult, property_keys};
+use crate::records::flags::{FORMAT_FLAGS, format_of};
+use crate::records::{self, Decoder, Format, Part, Query, Undecided};
+use crate::shell::files::read_properties;
+use crate::shell::flags::{file, switch, value};
+use crate::shell::{Call, ToolError, ToolResult, property_keys};
+use kavka_cluster_client::consumer::{ConsumerRecord, RecordSource, Verdict};
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Properties};
 
 /// After a signal, a write that is under way gets this long, so that its records are not printed again.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_millis(500);

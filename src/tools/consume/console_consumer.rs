@@ -4,13 +4,13 @@ use clap::Command;
 
 use super::client;
 use super::console::{self, Console};
-use crate::cluster_client::Properties;
-use crate::cluster_client::consumer::{Consumer, ConsumerSettings, OffsetReset, Plan, Start, Subscription};
-use crate::common::TopicPartition;
-use crate::tools::records::flags::{query_flags, time_of};
-use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::{switch, value};
-use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
+use crate::records::flags::{query_flags, time_of};
+use crate::shell::connection::broker_flags;
+use crate::shell::flags::{switch, value};
+use crate::shell::{Call, Syntax, Tool, ToolResult};
+use kavka_cluster_client::Properties;
+use kavka_cluster_client::consumer::{Consumer, ConsumerSettings, OffsetReset, Plan, Start, Subscription};
+use kavka_concepts::TopicPartition;
 
 pub(super) const TOOL: Tool = Tool {
     name: "console-consumer",

@@ -4,10 +4,10 @@ use clap::Command;
 
 use super::client;
 use super::console::{self, Console};
-use crate::cluster_client::consumer::{Acknowledgement, ConsumerSettings, ShareConsumer};
-use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::{switch, value};
-use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
+use crate::shell::connection::broker_flags;
+use crate::shell::flags::{switch, value};
+use crate::shell::{Call, Syntax, Tool, ToolResult};
+use kavka_cluster_client::consumer::{Acknowledgement, ConsumerSettings, ShareConsumer};
 
 const NAME: &str = "console-share-consumer";
 

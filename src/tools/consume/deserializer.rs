@@ -4,9 +4,9 @@ use std::io::Write;
 
 use uuid::Uuid;
 
-use crate::cluster_client::Properties;
-use crate::config::value::java_double;
-use crate::protocol::java_text;
+use kavka_cluster_client::Properties;
+use kavka_config::value::java_double;
+use kavka_protocol::java_text;
 
 const PACKAGE: &str = "org.apache.kafka.common.serialization.";
 

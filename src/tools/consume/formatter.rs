@@ -3,13 +3,13 @@
 use std::io::Write;
 
 use super::deserializer::{Charset, Deserializer};
-use crate::cluster_client::Properties;
-use crate::cluster_client::consumer::ConsumerRecord;
-use crate::cluster_client::producer::Headers;
-use crate::record::TimestampType;
-use crate::tools::record_json::{self, DecodeError, FieldReader, Json, name_transaction_status};
-use crate::tools::records::json_line::{self, RecordBytes};
-use crate::tools::records::{Decoder, Draft, Format, Part, plain_text};
+use crate::record_json::{self, DecodeError, FieldReader, Json, name_transaction_status};
+use crate::records::json_line::{self, RecordBytes};
+use crate::records::{Decoder, Draft, Format, Part, plain_text};
+use kavka_cluster_client::Properties;
+use kavka_cluster_client::consumer::ConsumerRecord;
+use kavka_cluster_client::producer::Headers;
+use kavka_record::TimestampType;
 
 pub(super) const DEFAULT_CLASS: &str = "org.apache.kafka.tools.consumer.DefaultMessageFormatter";
 

@@ -22,7 +22,7 @@ mod stdout;
 
 use super::shell::Tool;
 
-pub(crate) const TOOLS: &[Tool] = &[
+pub const TOOLS: &[Tool] = &[
     console_consumer::TOOL,
     console_share_consumer::TOOL,
     performance::TOOL,

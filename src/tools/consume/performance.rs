@@ -7,11 +7,11 @@ use jiff::Zoned;
 
 use super::client::{self, Signals};
 use super::date_format::DateFormat;
-use crate::cluster_client::Properties;
-use crate::cluster_client::consumer::{Consumer, ConsumerSettings, Plan, RecordSource, Verdict};
-use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::{optional_value, switch, value};
-use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use crate::shell::connection::broker_flags;
+use crate::shell::flags::{optional_value, switch, value};
+use crate::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use kavka_cluster_client::Properties;
+use kavka_cluster_client::consumer::{Consumer, ConsumerSettings, Plan, RecordSource, Verdict};
 
 pub(super) const TOOL: Tool = Tool {
     name: "consumer-perf-test",

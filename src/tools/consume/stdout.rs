@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, poll};
 
-use crate::io::threads::spawn_blocking;
+use kavka_io::threads::spawn_blocking;
 
 /// A fast reader gets large buffers, which are cheaper. A slow one gets small ones, so that a rebalance does
 /// not wait long and an interruption repeats little.

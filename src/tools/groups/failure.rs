@@ -4,8 +4,8 @@
 //! the words of Kafka's tools, which show how often an exception was wrapped on its way.
 
 use super::session::Kind;
-use crate::cluster_client::ClusterError;
-use crate::tools::shell::ToolError;
+use crate::shell::ToolError;
+use kavka_cluster_client::ClusterError;
 
 pub(super) type Outcome<T = ()> = Result<T, Failure>;
 

@@ -7,10 +7,10 @@
 use std::collections::{HashMap, HashSet};
 
 use super::session::Session;
-use crate::cluster_client::admin::streams_groups::StreamsGroup;
-use crate::cluster_client::{Cluster, ClusterError};
-use crate::protocol::ErrorCode;
-use crate::tools::shell::java_style::{distinct, sort_as_java_hash_map};
+use crate::shell::java_style::{distinct, sort_as_java_hash_map};
+use kavka_cluster_client::admin::streams_groups::StreamsGroup;
+use kavka_cluster_client::{Cluster, ClusterError};
+use kavka_protocol::ErrorCode;
 
 const ENDINGS: [&str; 4] = [
     "-changelog",

@@ -7,15 +7,15 @@ use std::collections::BTreeSet;
 use futures_util::future::{OptionFuture, join3};
 
 use super::plan::LogRange;
-use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult, Metadata};
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::special_timestamps::{EARLIEST, LATEST};
-use crate::stable_sort::CollectByInsert;
+use kavka_cluster_client::admin::offsets::IsolationLevel;
+use kavka_cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult, Metadata};
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 
-pub(crate) struct Logs {
-    pub(crate) metadata: Metadata,
+pub struct Logs {
+    pub metadata: Metadata,
     starts: ByPartition<i64>,
     ends: ByPartition<i64>,
     /// The offset of the first record at or after [`Wanted::time_ms`]. It is negative if there is none.
@@ -24,10 +24,10 @@ pub(crate) struct Logs {
 
 /// What to ask for besides the ends of the logs.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Wanted {
-    pub(crate) starts: bool,
-    pub(crate) time_ms: Option<i64>,
-    pub(crate) isolation_level: IsolationLevel,
+pub struct Wanted {
+    pub starts: bool,
+    pub time_ms: Option<i64>,
+    pub isolation_level: IsolationLevel,
 }
 
 impl Wanted {
@@ -36,14 +36,14 @@ impl Wanted {
         time_ms: None,
         isolation_level: IsolationLevel::ReadUncommitted,
     };
-    pub(crate) const RANGES: Self = Self {
+    pub const RANGES: Self = Self {
         starts: true,
         ..Self::ENDS
     };
 }
 
 impl Logs {
-    pub(crate) async fn read(
+    pub async fn read(
         cluster: &Cluster,
         partitions: impl IntoIterator<Item = &TopicPartition>,
         wanted: Wanted,
@@ -73,7 +73,7 @@ impl Logs {
     }
 
     /// This needs logs that were read with [`Wanted::starts`].
-    pub(crate) fn range(&self, partition: &TopicPartition) -> ClusterResult<LogRange> {
+    pub fn range(&self, partition: &TopicPartition) -> ClusterResult<LogRange> {
         let offset = |offsets: &ByPartition<i64>| offsets.get(partition).cloned().transpose();
         let (Some(start), Some(end)) = (offset(&self.starts)?, offset(&self.ends)?) else {
             return Err(self.why_unknown(partition));
@@ -101,7 +101,7 @@ impl Logs {
 }
 
 /// All partitions of a topic.
-pub(crate) fn partitions_of(metadata: &Metadata, topic: &str) -> ClusterResult<Vec<TopicPartition>> {
+pub fn partitions_of(metadata: &Metadata, topic: &str) -> ClusterResult<Vec<TopicPartition>> {
     let name = std::sync::Arc::<str>::from(topic);
     let partitions = metadata.topic(topic)?.partitions.iter();
     Ok(partitions

@@ -18,10 +18,10 @@ mod deletion;
 mod failure;
 mod internal_topics;
 mod listing;
-pub(crate) mod logs;
+pub mod logs;
 mod names;
 mod offset_deletion;
-pub(crate) mod plan;
+pub mod plan;
 mod plan_file;
 mod reset;
 mod reset_report;
@@ -35,10 +35,10 @@ mod topology;
 
 use super::shell::Tool;
 
-pub(crate) use names::is_inactive;
-pub(crate) use session::Kind;
+pub use names::is_inactive;
+pub use session::Kind;
 
-pub(crate) const TOOLS: &[Tool] = &[
+pub const TOOLS: &[Tool] = &[
     consumer_groups::TOOL,
     listing::TOOL,
     share_groups::TOOL,

@@ -1,8 +1,8 @@
 //! Parses the group states, group types and partitions that the flags of the group tools name. Pure.
 
 use super::failure::{Failure, Outcome};
-use crate::common::TopicPartition;
-use crate::tools::shell::java_style::distinct;
+use crate::shell::java_style::distinct;
+use kavka_concepts::TopicPartition;
 
 pub(super) const UNKNOWN: &str = "Unknown";
 pub(super) const TYPES: [&str; 4] = ["Classic", "Consumer", "Share", "Streams"];
@@ -15,7 +15,7 @@ pub(super) fn spelled_as(names: &[&'static str], text: &str) -> &'static str {
 }
 
 /// True for the states in which a group has no members.
-pub(crate) fn is_inactive(state: &str) -> bool {
+pub fn is_inactive(state: &str) -> bool {
     matches!(state, "Empty" | "Dead")
 }
 

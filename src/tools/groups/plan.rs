@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::common::TopicPartition;
+use kavka_concepts::TopicPartition;
 
-pub(crate) type Offsets = Vec<(TopicPartition, i64)>;
+pub type Offsets = Vec<(TopicPartition, i64)>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Target {
+pub enum Target {
     Earliest,
     Latest,
     Offset(i64),
@@ -20,25 +20,25 @@ pub(crate) enum Target {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct LogRange {
-    pub(crate) start: i64,
-    pub(crate) end: i64,
+pub struct LogRange {
+    pub start: i64,
+    pub end: i64,
     /// The first record at or after the time of [`Target::Time`].
-    pub(crate) at_time: Option<i64>,
+    pub at_time: Option<i64>,
 }
 
 /// The new offset of one partition, and how it was chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Step {
-    pub(crate) offset: i64,
+pub struct Step {
+    pub offset: i64,
     /// The number that the user asked for, which may lie outside the log.
-    pub(crate) asked: Option<i64>,
+    pub asked: Option<i64>,
     /// True if no record is as new as the time, so that the end of the log was taken.
-    pub(crate) has_no_record: bool,
+    pub has_no_record: bool,
 }
 
 impl Target {
-    pub(crate) fn time_ms(&self) -> Option<i64> {
+    pub fn time_ms(&self) -> Option<i64> {
         match self {
             Self::Time(time_ms) => Some(*time_ms),
             _ => None,
@@ -47,7 +47,7 @@ impl Target {
 
     /// `base` is the offset in the file for [`Self::File`], and otherwise the group's present offset. There
     /// is no step if the target needs a base and has none.
-    pub(crate) fn step(&self, base: Option<i64>, log: LogRange) -> Option<Step> {
+    pub fn step(&self, base: Option<i64>, log: LogRange) -> Option<Step> {
         let at = |offset| Step {
             offset,
             asked: None,

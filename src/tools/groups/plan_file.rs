@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::plan::Offsets;
-use crate::common::TopicPartition;
-use crate::tools::shell::table::java_length;
+use crate::shell::table::java_length;
+use kavka_concepts::TopicPartition;
 
 /// Kafka's tools quote each name that is longer than this.
 const UNQUOTED_LENGTH_MAX: usize = 24;

@@ -9,17 +9,17 @@ use super::failure::{Failure, Outcome, Stage, failed_at};
 use super::names::spelled_as;
 use super::table::{Column, coordinator_json, table};
 use super::{syntax, target};
-use crate::cluster_client::admin::group_members::{GroupDescription, is_consumer_protocol};
-use crate::cluster_client::admin::groups::{GroupOffsets, ListedGroup};
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
-use crate::common::TopicPartition;
-use crate::tools::shell::java_style::sort_as_java_hash_map;
-use crate::tools::shell::{Call, ToolError, ToolResult};
+use crate::shell::java_style::sort_as_java_hash_map;
+use crate::shell::{Call, ToolError, ToolResult};
+use kavka_cluster_client::admin::group_members::{GroupDescription, is_consumer_protocol};
+use kavka_cluster_client::admin::groups::{GroupOffsets, ListedGroup};
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
+use kavka_concepts::TopicPartition;
 
 const DEFAULT_TIMEOUT_MS: i64 = 30_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// Classic groups of consumers count as well.
     Consumer,
     Share,
@@ -27,7 +27,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Consumer => "consumer",
             Self::Share => "share",
@@ -43,7 +43,7 @@ impl Kind {
         }
     }
 
-    pub(crate) fn states(self) -> &'static [&'static str] {
+    pub fn states(self) -> &'static [&'static str] {
         match self {
             Self::Consumer => &[
                 "Stable",

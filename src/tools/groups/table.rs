@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::cluster_client::Node;
-use crate::common::TopicPartition;
-use crate::stable_sort::StableSort;
-use crate::tools::shell::java_style::joined;
-use crate::tools::shell::table::{java_length, padded};
+use crate::shell::java_style::joined;
+use crate::shell::table::{java_length, padded};
+use kavka_cluster_client::Node;
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::TopicPartition;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Column {
@@ -118,7 +118,7 @@ pub(super) fn coordinator_text(node: &Value, gap: &str) -> String {
 
 /// The indexes of the partitions under the name of each topic.
 pub(super) fn assignment_json<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> Value {
-    let topics = crate::cluster_client::by_topic(partitions.into_iter().map(|it| (it, it.partition)));
+    let topics = kavka_cluster_client::by_topic(partitions.into_iter().map(|it| (it, it.partition)));
     Value::Object(
         topics
             .map(|(name, indexes)| (name.to_string(), indexes.into()))

@@ -8,11 +8,11 @@ use clap::Arg;
 use super::failure::{Failure, Outcome};
 use super::plan::Target;
 use super::plan_file::{self, PlanFileError};
-use crate::config::value::duration_seconds;
-use crate::tools::shell::files::read_text;
-use crate::tools::shell::flags::{file, switch, value};
-use crate::tools::shell::java_style::joined;
-use crate::tools::shell::{Call, Flags, time};
+use crate::shell::files::read_text;
+use crate::shell::flags::{file, switch, value};
+use crate::shell::java_style::joined;
+use crate::shell::{Call, Flags, time};
+use kavka_config::value::duration_seconds;
 
 /// All flags that name a target. The relative ones, `by-duration` and `shift-by`, must come last, because
 /// `ABSOLUTE_FLAGS` cuts them off. `syntax.rs` declares `to-current`, and this file all others.

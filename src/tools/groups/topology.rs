@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, HashMap};
 
 use serde_json::{Value, json};
 
-use crate::protocol::messages::streams_group_describe_response::{
+use crate::shell::java_style::{joined, list};
+use kavka_protocol::messages::streams_group_describe_response::{
     TopologyDescription, TopologyDescriptionNode,
 };
-use crate::tools::shell::java_style::{joined, list};
 
 // The values of `node_type`. Any other is taken for a sink.
 const SOURCE: i8 = 1;
@@ -112,8 +112,8 @@ fn sink_topic(node: &TopologyDescriptionNode) -> Option<&str> {
 #[cfg(test)]
 mod topology_test {
     use super::*;
-    use crate::cluster_client::{text as string, topic_name};
-    use crate::protocol::messages::streams_group_describe_response::{
+    use kavka_cluster_client::{text as string, topic_name};
+    use kavka_protocol::messages::streams_group_describe_response::{
         TopologyDescriptionGlobalStore, TopologyDescriptionSubtopology,
     };
 

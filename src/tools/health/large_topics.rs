@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::diagnosis::DISK_SHARE_MAX;
 use super::overview::{BrokerAnswers, Retention};
-use crate::cluster_client::Cluster;
-use crate::cluster_client::admin::log_dirs::LogDir;
-use crate::common::ConfigResource;
-use crate::common::node_report::TroubleKind;
-use crate::protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
-use crate::stable_sort::StableSort;
+use kavka_cluster_client::Cluster;
+use kavka_cluster_client::admin::log_dirs::LogDir;
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::ConfigResource;
+use kavka_concepts::node_report::TroubleKind;
+use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
 
 const TOPICS_OF_A_DISK_MAX: usize = 5;
 const KEYS: [&str; 3] = ["cleanup.policy", "remote.storage.enable", "segment.bytes"];

@@ -15,16 +15,16 @@
 //! A node's report is kavka's own addition to a response, in which the node lists its troubles. Apache Kafka
 //! sends none.
 
-pub(crate) mod diagnosis;
+pub mod diagnosis;
 mod json;
 mod large_topics;
-pub(crate) mod open_transactions;
-pub(crate) mod overview;
-pub(crate) mod restart_check;
+pub mod open_transactions;
+pub mod overview;
+pub mod restart_check;
 mod screen;
 mod status;
-pub(crate) mod survey;
-pub(crate) mod verdict;
+pub mod survey;
+pub mod verdict;
 
 use std::time::Duration;
 
@@ -33,10 +33,10 @@ use serde_json::{Value, json};
 
 use super::shell::flags::value;
 use super::shell::{Call, Tool, ToolResult};
-use crate::cluster_client::Cluster;
-use crate::cluster_client::admin::replica_sets::ReplicaSet;
+use kavka_cluster_client::Cluster;
+use kavka_cluster_client::admin::replica_sets::ReplicaSet;
 
-pub(crate) const TOOLS: &[Tool] = &[status::TOOL, restart_check::TOOL];
+pub const TOOLS: &[Tool] = &[status::TOOL, restart_check::TOOL];
 
 /// A longer list is cut.
 const ROWS_MAX: usize = 10;

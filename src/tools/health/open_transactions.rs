@@ -10,9 +10,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::overview::{OpenTransaction, TransactionOwner};
-use crate::cluster_client::admin::transactions::DescribedTransaction;
-use crate::cluster_client::{Cluster, ClusterResult, Metadata, Node};
-use crate::common::node_report::{NodeReport, TroubleKind};
+use kavka_cluster_client::admin::transactions::DescribedTransaction;
+use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Node};
+use kavka_concepts::node_report::{NodeReport, TroubleKind};
 
 /// While a coordinator moves, neither its old broker nor its new one may list its transactions for a moment.
 const SECOND_LOOK_DELAY: Duration = Duration::from_secs(1);
@@ -20,7 +20,7 @@ const SECOND_LOOK_DELAY: Duration = Duration::from_secs(1);
 /// `brokers` has each running broker with its report, which lists the transactions that are open in the
 /// partitions that it leads. Each transaction begins with the owner `Nobody`. The coordinators are asked up
 /// to twice, and `Nobody` stays only if they deny the transaction both times.
-pub(crate) async fn ask(
+pub async fn ask(
     cluster: &Cluster,
     brokers: &[(&Node, &ClusterResult<Option<NodeReport>>)],
     metadata: &ClusterResult<Metadata>,

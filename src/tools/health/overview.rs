@@ -4,48 +4,48 @@ use std::collections::BTreeMap;
 
 use uuid::Uuid;
 
-use crate::client::Address;
-use crate::cluster_client::admin::lag::GroupLag;
-use crate::cluster_client::admin::log_dirs::LogDir;
-use crate::cluster_client::admin::quorum::Quorum;
-use crate::cluster_client::admin::reassignments::Reassignment;
-use crate::cluster_client::admin::registrations::Registrations;
-use crate::cluster_client::admin::replica_sets::{ReplicaSet, VOTER_PATIENCE};
-use crate::cluster_client::{ClusterError, ClusterResult, Metadata, Node};
-use crate::common::TopicPartition;
-use crate::common::node_report::{NodeReport, TroubleKind};
-use crate::protocol::ErrorCode;
-use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
-use crate::stable_sort::StableSort;
+use kavka_client::Address;
+use kavka_cluster_client::admin::lag::GroupLag;
+use kavka_cluster_client::admin::log_dirs::LogDir;
+use kavka_cluster_client::admin::quorum::Quorum;
+use kavka_cluster_client::admin::reassignments::Reassignment;
+use kavka_cluster_client::admin::registrations::Registrations;
+use kavka_cluster_client::admin::replica_sets::{ReplicaSet, VOTER_PATIENCE};
+use kavka_cluster_client::{ClusterError, ClusterResult, Metadata, Node};
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::TopicPartition;
+use kavka_concepts::node_report::{NodeReport, TroubleKind};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 
-pub(crate) struct Answers {
+pub struct Answers {
     /// The brokers that are not fenced.
-    pub(crate) brokers: BTreeMap<i32, BrokerAnswers>,
+    pub brokers: BTreeMap<i32, BrokerAnswers>,
     pub(crate) registrations: ClusterResult<Registrations>,
     pub(crate) reports_of_fenced: Vec<NodeReport>,
     /// With the report of the active controller.
-    pub(crate) quorum: ClusterResult<(Quorum, Option<NodeReport>)>,
-    pub(crate) metadata: ClusterResult<Metadata>,
-    pub(crate) reassignments: ClusterResult<BTreeMap<TopicPartition, Reassignment>>,
-    pub(crate) min_isrs: ClusterResult<BTreeMap<String, usize>>,
+    pub quorum: ClusterResult<(Quorum, Option<NodeReport>)>,
+    pub metadata: ClusterResult<Metadata>,
+    pub reassignments: ClusterResult<BTreeMap<TopicPartition, Reassignment>>,
+    pub min_isrs: ClusterResult<BTreeMap<String, usize>>,
     /// The topics that brokers store, but that this user may not describe.
     pub(crate) hidden_topics: ClusterResult<Vec<String>>,
     pub(crate) lags: ClusterResult<Vec<GroupLag>>,
-    pub(crate) coordinator_failures: BTreeMap<i32, ClusterError>,
+    pub coordinator_failures: BTreeMap<i32, ClusterError>,
     pub(crate) transactions: Vec<OpenTransaction>,
     /// The retention of the largest topics on the disks that run out of space, by topic name.
     pub(crate) retentions: BTreeMap<String, Retention>,
 }
 
-pub(crate) struct BrokerAnswers {
+pub struct BrokerAnswers {
     pub(crate) node: Node,
-    pub(crate) log_dirs: ClusterResult<Vec<LogDir>>,
+    pub log_dirs: ClusterResult<Vec<LogDir>>,
     pub(crate) report: ClusterResult<Option<NodeReport>>,
 }
 
 impl BrokerAnswers {
     /// A refusal counts too, because it shows that the broker serves requests.
-    pub(crate) fn has_described_disks(&self) -> bool {
+    pub fn has_described_disks(&self) -> bool {
         !matches!(self.log_dirs, Err(ClusterError::Unanswered(_)))
     }
 }
@@ -61,20 +61,20 @@ pub(crate) struct Retention {
 
 /// The oldest transaction that is open in a partition.
 #[derive(Debug)]
-pub(crate) struct OpenTransaction {
-    pub(crate) partition: TopicPartition,
-    pub(crate) producer_id: i64,
-    pub(crate) first_offset: i64,
+pub struct OpenTransaction {
+    pub partition: TopicPartition,
+    pub producer_id: i64,
+    pub first_offset: i64,
     /// The producer chooses this timestamp, so a new batch may look old.
-    pub(crate) last_batch_ms: Option<i64>,
+    pub last_batch_ms: Option<i64>,
     /// The clock of the partition's leader.
-    pub(crate) now_ms: i64,
-    pub(crate) owner: TransactionOwner,
+    pub now_ms: i64,
+    pub owner: TransactionOwner,
 }
 
 /// Who will end an open transaction.
 #[derive(Debug)]
-pub(crate) enum TransactionOwner {
+pub enum TransactionOwner {
     Coordinator {
         transactional_id: String,
         started_ms: Option<i64>,
@@ -86,35 +86,35 @@ pub(crate) enum TransactionOwner {
 }
 
 impl OpenTransaction {
-    pub(crate) fn has_no_owner(&self) -> bool {
+    pub fn has_no_owner(&self) -> bool {
         matches!(self.owner, TransactionOwner::Nobody)
     }
 }
 
 /// A part that is `None` could not be read.
 #[derive(Debug, Default)]
-pub(crate) struct Overview {
-    pub(crate) cluster_id: Option<String>,
-    pub(crate) brokers: BTreeMap<i32, Broker>,
-    pub(crate) voters: Option<Vec<Voter>>,
+pub struct Overview {
+    pub cluster_id: Option<String>,
+    pub brokers: BTreeMap<i32, Broker>,
+    pub voters: Option<Vec<Voter>>,
     /// True if brokers answer, but no active controller does.
     pub(crate) is_quorum_lost: bool,
     pub(crate) controller_report: Option<NodeReport>,
     /// How long ago each node has last fetched the metadata log, as far as the quorum's leader knows.
     pub(crate) last_fetches_ms_ago: BTreeMap<i32, i64>,
     pub(crate) metadata: Metadata,
-    pub(crate) partitions: Option<Partitions>,
+    pub partitions: Option<Partitions>,
     pub(crate) moves: Option<BTreeMap<TopicPartition, Reassignment>>,
-    pub(crate) groups: Option<Vec<GroupLag>>,
+    pub groups: Option<Vec<GroupLag>>,
     pub(crate) transactions: Vec<OpenTransaction>,
     /// The retention of the largest topics on the disks that run out of space, by topic name.
     pub(crate) retentions: BTreeMap<String, Retention>,
     /// What could not be read, and why.
-    pub(crate) unread: Vec<(Part, String)>,
+    pub unread: Vec<(Part, String)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Part {
+pub enum Part {
     Brokers,
     Quorum,
     Partitions,
@@ -122,19 +122,19 @@ pub(crate) enum Part {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Broker {
-    pub(crate) node: Option<Node>,
-    pub(crate) state: BrokerState,
-    pub(crate) replicas: usize,
-    pub(crate) leaders: usize,
-    pub(crate) log_dirs: Option<Vec<LogDir>>,
+pub struct Broker {
+    pub node: Option<Node>,
+    pub state: BrokerState,
+    pub replicas: usize,
+    pub leaders: usize,
+    pub log_dirs: Option<Vec<LogDir>>,
     /// True if it answers other requests, but not the one that touches its disks.
     pub(crate) are_disks_silent: bool,
     pub(crate) report: Option<NodeReport>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum BrokerState {
+pub enum BrokerState {
     Running,
     /// It is not fenced, but has not answered.
     Silent,
@@ -145,30 +145,30 @@ pub(crate) enum BrokerState {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Voter {
-    pub(crate) id: i32,
+pub struct Voter {
+    pub id: i32,
     /// It is nil in a static quorum.
     pub(crate) directory_id: Uuid,
     pub(crate) address: Option<String>,
     /// True if a node with this id but another directory follows the quorum without a vote.
     pub(crate) has_new_disk: bool,
-    pub(crate) is_leader: bool,
-    pub(crate) lag: Option<i64>,
+    pub is_leader: bool,
+    pub lag: Option<i64>,
     /// By the leader's clock. It is `None` if the voter has never fetched from this leader.
-    pub(crate) last_fetch_ms_ago: Option<i64>,
+    pub last_fetch_ms_ago: Option<i64>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Partitions {
-    pub(crate) topics: usize,
-    pub(crate) total: usize,
+pub struct Partitions {
+    pub topics: usize,
+    pub total: usize,
     /// The worst come first.
-    pub(crate) in_trouble: Vec<(Trouble, ReplicaSet)>,
+    pub in_trouble: Vec<(Trouble, ReplicaSet)>,
 }
 
 /// A partition is listed with the first of these that it has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Trouble {
+pub enum Trouble {
     Offline,
     UnderMinIsr,
     UnderReplicated,
@@ -176,7 +176,7 @@ pub(crate) enum Trouble {
 }
 
 impl Overview {
-    pub(crate) fn of(answers: Answers) -> Self {
+    pub fn of(answers: Answers) -> Self {
         let mut overview = Self {
             transactions: answers.transactions,
             retentions: answers.retentions,
@@ -418,7 +418,7 @@ impl Broker {
         format!("{:?}", self.state).to_lowercase()
     }
 
-    pub(crate) fn bytes(&self) -> Option<u64> {
+    pub fn bytes(&self) -> Option<u64> {
         Some(
             self.log_dirs
                 .as_ref()?
@@ -429,7 +429,7 @@ impl Broker {
     }
 }
 
-pub(crate) fn stored_bytes(directory: &LogDir) -> u64 {
+pub fn stored_bytes(directory: &LogDir) -> u64 {
     let sizes = directory
         .replicas
         .iter()
@@ -438,7 +438,7 @@ pub(crate) fn stored_bytes(directory: &LogDir) -> u64 {
 }
 
 impl Voter {
-    pub(crate) fn is_silent(&self) -> bool {
+    pub fn is_silent(&self) -> bool {
         self.last_fetch_ms_ago
             .is_none_or(|ms| u128::from(ms.unsigned_abs()) > VOTER_PATIENCE.as_millis())
     }
@@ -496,7 +496,7 @@ impl Trouble {
         }
     }
 
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Offline => "offline",
             Self::UnderMinIsr => "under min ISR",

@@ -11,16 +11,16 @@ use tokio::time::Instant;
 
 use super::verdict::{Findings, Verdict};
 use super::{impatient, timeout_flag};
-use crate::client::api_versions_request;
-use crate::cluster_client::admin::log_dirs::LogDir;
-use crate::cluster_client::admin::quorum::Quorum;
-use crate::cluster_client::admin::replica_sets::ReplicaSet;
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Node, Route, Topic};
-use crate::common::HealthQuestion;
-use crate::protocol::ErrorCode;
-use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::{optional_value, switch, value};
-use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use crate::shell::connection::broker_flags;
+use crate::shell::flags::{optional_value, switch, value};
+use crate::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use kavka_client::api_versions_request;
+use kavka_cluster_client::admin::log_dirs::LogDir;
+use kavka_cluster_client::admin::quorum::Quorum;
+use kavka_cluster_client::admin::replica_sets::ReplicaSet;
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Node, Route, Topic};
+use kavka_concepts::HealthQuestion;
+use kavka_protocol::ErrorCode;
 
 pub(super) const TOOL: Tool = Tool {
     name: "restart-check",
@@ -121,7 +121,7 @@ fn cannot_tell(node: i32, error: &ClusterError) -> String {
 
 /// Gathers what the verdict on `node` needs: first the brokers that answer with up-to-date metadata, then the
 /// replicas and min ISRs, and last the topics that this user cannot see.
-pub(crate) async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<Findings> {
+pub async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<Findings> {
     let brokers = cluster.nodes().await?;
     let quorum = cluster.describe_committed_quorum().await.map_err(|error| {
         ClusterError::api(error.code(), format!("The quorum cannot be described: {error}"))

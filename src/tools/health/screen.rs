@@ -3,11 +3,11 @@
 use super::ROWS_MAX;
 use super::diagnosis::{self, Finding, Level};
 use super::overview::{Broker, BrokerState, Overview, Part, Trouble};
-use crate::cluster_client::admin::log_dirs::LogDir;
-use crate::stable_sort::StableSort;
-use crate::tools::shell::java_style::joined;
-use crate::tools::shell::table::aligned;
-use crate::tools::shell::units::{bytes, counted};
+use crate::shell::java_style::joined;
+use crate::shell::table::aligned;
+use crate::shell::units::{bytes, counted};
+use kavka_cluster_client::admin::log_dirs::LogDir;
+use kavka_collections::stable_sort::StableSort;
 
 const UNKNOWN: &str = "-";
 

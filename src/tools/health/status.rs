@@ -6,9 +6,9 @@ use super::diagnosis::{self, Circumstances, Level, PATIENCE_MS};
 use super::overview::Overview;
 use super::survey::{self, Depth};
 use super::{impatient, json, screen, timeout_flag};
-use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::{switch, value};
-use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use crate::shell::connection::broker_flags;
+use crate::shell::flags::{switch, value};
+use crate::shell::{Call, Syntax, Tool, ToolError, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
     name: "status",

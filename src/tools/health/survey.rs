@@ -7,22 +7,22 @@ use futures_util::future::{join, join_all, join5};
 
 use super::overview::{Answers, BrokerAnswers};
 use super::{large_topics, open_transactions};
-use crate::cluster_client::admin::registrations::Registrations;
-use crate::cluster_client::{Cluster, ClusterResult, Metadata, Node, Topic};
-use crate::common::node_report::NodeReport;
-use crate::protocol::ErrorCode;
+use kavka_cluster_client::admin::registrations::Registrations;
+use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Node, Topic};
+use kavka_concepts::node_report::NodeReport;
+use kavka_protocol::ErrorCode;
 
 /// The machine of a fenced broker is often gone, so it gets less time than the others.
 const FENCED_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether to ask for the answers that take long in a large cluster. Those that are not asked for are empty.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Depth {
-    pub(crate) lags: bool,
-    pub(crate) transactions: bool,
+pub struct Depth {
+    pub lags: bool,
+    pub transactions: bool,
 }
 
-pub(crate) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
+pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
     let nodes = cluster.nodes().await?;
     // The first round needs only the list of brokers. `join5` takes no sixth request, hence the inner `join`.
     let (registrations, (quorum, reassignments), metadata, brokers, commits) = join5(

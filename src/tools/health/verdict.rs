@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::{ROWS_MAX, set_json};
-use crate::cluster_client::admin::replica_sets::ReplicaSet;
-use crate::stable_sort::StableSort;
-use crate::tools::shell::java_style::joined;
+use crate::shell::java_style::joined;
+use kavka_cluster_client::admin::replica_sets::ReplicaSet;
+use kavka_collections::stable_sort::StableSort;
 
 /// What the cluster has shown about the node that is to stop.
 #[derive(Debug, Default)]
-pub(crate) struct Findings {
+pub struct Findings {
     /// The replicas of each partition, and the voters of the metadata quorum if the node is one of them.
     pub(super) sets: Vec<ReplicaSet>,
     /// The brokers that have just shown that they run and follow the controller.
@@ -26,7 +26,7 @@ pub(crate) struct Findings {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Verdict {
+pub struct Verdict {
     node: i32,
     /// With `--accept-no-spare`, the sets in `without_spare` may pause while the node is down.
     accepts_no_spare: bool,
@@ -42,7 +42,7 @@ impl Verdict {
     /// A set needs the node if fewer than its required replicas would be in sync without it. With a min ISR
     /// of 2, a partition with three replicas of which another one lags is `behind`, which passes with time. A
     /// partition with only two replicas, both in sync, is `without_spare`, which does not.
-    pub(crate) fn of(findings: Findings, node: i32, accepts_no_spare: bool) -> Self {
+    pub fn of(findings: Findings, node: i32, accepts_no_spare: bool) -> Self {
         let mut sets = findings.sets;
         for set in &mut sets {
             // The only set without a partition is the metadata quorum.
@@ -76,7 +76,7 @@ impl Verdict {
         }
     }
 
-    pub(crate) fn can_stop(&self) -> bool {
+    pub fn can_stop(&self) -> bool {
         self.behind.is_empty() && !self.needs_a_person()
     }
 
@@ -97,7 +97,7 @@ impl Verdict {
     }
 
     /// What is in the way, or will pause: headings, each with its entries.
-    pub(crate) fn reasons(&self) -> Vec<(&'static str, Vec<String>)> {
+    pub fn reasons(&self) -> Vec<(&'static str, Vec<String>)> {
         let mut reasons = Vec::new();
         let describe = |set: &ReplicaSet| shortage(set, self.node);
         let no_spare = match self.accepts_no_spare {
@@ -166,7 +166,7 @@ fn shortage(set: &ReplicaSet, node: i32) -> String {
 #[cfg(test)]
 mod verdict_test {
     use super::*;
-    use crate::common::TopicPartition;
+    use kavka_concepts::TopicPartition;
 
     fn partition(members: &[i32], in_sync: &[i32]) -> ReplicaSet {
         ReplicaSet {

@@ -6,12 +6,12 @@ use clap::Command;
 use futures_util::future::{try_join, try_join_all};
 use serde_json::{Value, json};
 
-use crate::cluster_client::{Cluster, ClusterResult, Metadata, Node, Partition};
-use crate::common::TopicPartition;
-use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::{switch, value};
-use crate::tools::shell::units::{counted, listed};
-use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use crate::shell::connection::broker_flags;
+use crate::shell::flags::{switch, value};
+use crate::shell::units::{counted, listed};
+use crate::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Node, Partition};
+use kavka_concepts::TopicPartition;
 
 pub(super) const TOOL: Tool = Tool {
     name: "add-replicas",

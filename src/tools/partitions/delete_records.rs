@@ -6,12 +6,12 @@ use clap::Command;
 use serde_json::json;
 
 use super::json_file::{JsonFile, duplicates};
-use crate::cluster_client::ClusterError;
-use crate::common::TopicPartition;
-use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::file;
-use crate::tools::shell::java_style::joined;
-use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
+use crate::shell::connection::broker_flags;
+use crate::shell::flags::file;
+use crate::shell::java_style::joined;
+use crate::shell::{Call, Syntax, Tool, ToolResult};
+use kavka_cluster_client::ClusterError;
+use kavka_concepts::TopicPartition;
 
 pub(super) const TOOL: Tool = Tool {
     name: "delete-records",

@@ -4,13 +4,13 @@ use clap::Command;
 use serde_json::json;
 
 use super::partition_filter::PartitionFilter;
-use crate::cluster_client::Metadata;
-use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::common::TopicPartition;
-use crate::protocol::special_timestamps::{EARLIEST, LATEST};
-use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::{switch, value};
-use crate::tools::shell::{Call, Flags, Syntax, Tool, ToolResult, time};
+use crate::shell::connection::broker_flags;
+use crate::shell::flags::{switch, value};
+use crate::shell::{Call, Flags, Syntax, Tool, ToolResult, time};
+use kavka_cluster_client::Metadata;
+use kavka_cluster_client::admin::offsets::IsolationLevel;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 
 pub(super) const TOOL: Tool = Tool {
     name: "get-offsets",

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::common::TopicPartition;
-use crate::tools::shell::files::read_text;
-use crate::tools::shell::{Output, ToolError, ToolResult};
+use crate::shell::files::read_text;
+use crate::shell::{Output, ToolError, ToolResult};
+use kavka_concepts::TopicPartition;
 
 const SHOWN_LETTERS_MAX: usize = 60;
 

@@ -6,17 +6,17 @@ use clap::Command;
 use serde_json::json;
 
 use super::json_file::{JsonFile, Place, duplicates};
-use crate::cluster_client::admin::reassignments::ElectionType;
-use crate::cluster_client::{ClusterError, ClusterResult};
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::stable_sort::StableSort;
-use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::{file, switch, value};
-use crate::tools::shell::java_style::{
+use crate::shell::connection::broker_flags;
+use crate::shell::flags::{file, switch, value};
+use crate::shell::java_style::{
     DEFAULT_CAPACITY, joined, list, partition_hash, sort_by_hash, sort_by_partition_hash,
 };
-use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
+use crate::shell::{Call, Syntax, Tool, ToolResult};
+use kavka_cluster_client::admin::reassignments::ElectionType;
+use kavka_cluster_client::{ClusterError, ClusterResult};
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
 
 pub(super) const TOOL: Tool = Tool {
     name: "leader-election",

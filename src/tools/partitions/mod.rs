@@ -19,9 +19,9 @@ mod reassign;
 
 use super::shell::java_style::{DEFAULT_CAPACITY, distinct, sort_by_hash};
 use super::shell::{Call, Tool, ToolError, ToolResult};
-use crate::cluster_client::Cluster;
+use kavka_cluster_client::Cluster;
 
-pub(crate) const TOOLS: &[Tool] = &[
+pub const TOOLS: &[Tool] = &[
     get_offsets::TOOL,
     delete_records::TOOL,
     leader_election::TOOL,

@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use regex::bytes::Regex;
 
-use crate::config::value::split_at_commas;
-use crate::tools::shell::ToolResult;
-use crate::tools::shell::java_style::topic_pattern;
+use crate::shell::ToolResult;
+use crate::shell::java_style::topic_pattern;
+use kavka_config::value::split_at_commas;
 
 #[derive(Debug)]
 pub(super) struct PartitionFilter(Vec<Rule>);

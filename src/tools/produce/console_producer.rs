@@ -14,14 +14,14 @@ use super::Losses;
 use super::encoder::{self, Encoder};
 use super::input::{self, Piece};
 use super::line_reader::{self, LineReader};
-use crate::cluster_client::Properties;
-use crate::cluster_client::producer::{Headers, Producer, ProducerSettings};
-use crate::io::clock::{Clock, SystemClock};
-use crate::tools::records::json_line;
-use crate::tools::shell::files::read_properties;
-use crate::tools::shell::flags::{file, optional_value, switch, value};
-use crate::tools::shell::units::counted;
-use crate::tools::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult, connection, property_keys};
+use crate::records::json_line;
+use crate::shell::files::read_properties;
+use crate::shell::flags::{file, optional_value, switch, value};
+use crate::shell::units::counted;
+use crate::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult, connection, property_keys};
+use kavka_cluster_client::Properties;
+use kavka_cluster_client::producer::{Headers, Producer, ProducerSettings};
+use kavka_io::clock::{Clock, SystemClock};
 
 pub(super) const TOOL: Tool = Tool {
     name: "console-producer",

@@ -2,13 +2,13 @@
 
 use clap::Arg;
 
-use crate::cluster_client::Properties;
-use crate::cluster_client::producer::NewRecord;
-use crate::registry::client::RegistryClient;
-use crate::tools::records::flags::{self, FORMAT_FLAGS};
-use crate::tools::records::{Catalog, Draft, Encoding, Format, Part};
-use crate::tools::shell::flags::value;
-use crate::tools::shell::{Call, ToolResult};
+use crate::records::flags::{self, FORMAT_FLAGS};
+use crate::records::{Catalog, Draft, Encoding, Format, Part};
+use crate::shell::flags::value;
+use crate::shell::{Call, ToolResult};
+use kavka_cluster_client::Properties;
+use kavka_cluster_client::producer::NewRecord;
+use kavka_registry::client::RegistryClient;
 
 /// Like `FORMAT_FLAGS`, this is indexed by `Part`: the key, and then the value.
 const SCHEMA_FLAGS: [&str; 2] = ["key-schema", "value-schema"];

@@ -4,10 +4,10 @@
 
 use regex::bytes::Regex;
 
-use crate::cluster_client::Properties;
-use crate::cluster_client::producer::{Headers, NewRecord};
-use crate::config::java::java_pattern;
-use crate::tools::shell::ToolResult;
+use crate::shell::ToolResult;
+use kavka_cluster_client::Properties;
+use kavka_cluster_client::producer::{Headers, NewRecord};
+use kavka_config::java::java_pattern;
 
 pub(super) const KEYS: [&str; 9] = [
     "topic",

@@ -18,10 +18,10 @@ mod performance;
 mod stats;
 
 use super::shell::{Call, Manner, Tool, ToolError, ToolResult};
-use crate::cluster_client::ClusterError;
-use crate::cluster_client::producer::Producer;
+use kavka_cluster_client::ClusterError;
+use kavka_cluster_client::producer::Producer;
 
-pub(crate) const TOOLS: &[Tool] = &[console_producer::TOOL, performance::TOOL];
+pub const TOOLS: &[Tool] = &[console_producer::TOOL, performance::TOOL];
 
 /// Tells of the records that were not delivered.
 struct Losses<'a> {

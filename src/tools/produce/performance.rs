@@ -8,12 +8,12 @@ use clap::Command;
 use super::Losses;
 use super::payloads::{self, Keys, Payloads, Values};
 use super::stats::Stats;
-use crate::cluster_client::Properties;
-use crate::cluster_client::producer::{Headers, NewRecord, Producer, ProducerSettings};
-use crate::config::java::java_pattern;
-use crate::io::clock::{Clock, SystemClock};
-use crate::tools::shell::flags::{file, switch, value};
-use crate::tools::shell::{Call, Flags, Syntax, Tool, ToolError, ToolResult, connection, files};
+use crate::shell::flags::{file, switch, value};
+use crate::shell::{Call, Flags, Syntax, Tool, ToolError, ToolResult, connection, files};
+use kavka_cluster_client::Properties;
+use kavka_cluster_client::producer::{Headers, NewRecord, Producer, ProducerSettings};
+use kavka_config::java::java_pattern;
+use kavka_io::clock::{Clock, SystemClock};
 
 pub(super) const TOOL: Tool = Tool {
     name: "producer-perf-test",
@@ -185,7 +185,7 @@ fn producer_properties(call: &Call, plan: &Plan) -> ToolResult<Properties> {
         properties.set("transactional.id", id);
     }
     if plan.transaction_ms.is_some() {
-        let id = format!("performance-producer-{}", crate::common::ids::random_uuid());
+        let id = format!("performance-producer-{}", kavka_concepts::ids::random_uuid());
         properties.set_if_absent("transactional.id", id);
     }
     Ok(properties)

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use super::Part;
-use crate::registry::SchemaId;
-use crate::registry::client::{RegistryCallError, RegistryCallResult, RegistryClient};
-use crate::registry::formats::Schema;
+use kavka_registry::SchemaId;
+use kavka_registry::client::{RegistryCallError, RegistryCallResult, RegistryClient};
+use kavka_schema_formats::Schema;
 
 const SCHEMAS_MAX: usize = 1000;
 const SCHEMA_BYTES_MAX: usize = 16 << 20;
@@ -22,7 +22,7 @@ const NO_SUCH_SCHEMA: u32 = 40403;
 /// Returns a schema, and the length of its text with that of its references.
 type LookUp = Box<dyn FnMut(SchemaId) -> RegistryCallResult<(Schema, usize)> + Send>;
 
-pub(crate) struct Catalog {
+pub struct Catalog {
     /// The error says why there is no registry to ask.
     look_up: Result<LookUp, String>,
     /// Why the registry has not answered. It is not asked again, or each record would wait for it.
@@ -36,7 +36,7 @@ pub(crate) struct Catalog {
 
 impl Catalog {
     /// A look-up blocks its thread.
-    pub(crate) fn of(registry: Result<RegistryClient, String>) -> Self {
+    pub fn of(registry: Result<RegistryClient, String>) -> Self {
         Self::new(registry.map(|registry| Box::new(move |id| registry.look_up(id)) as LookUp))
     }
 

@@ -7,10 +7,10 @@ use std::borrow::Cow;
 use uuid::Uuid;
 
 use super::{Catalog, Format, Part, internal, json_text, readable};
-use crate::cluster_client::consumer::ConsumerRecord;
-use crate::record::RawRecord;
-use crate::registry::SchemaId;
-use crate::registry::formats::{SchemaType, decode_raw_protobuf};
+use kavka_cluster_client::consumer::ConsumerRecord;
+use kavka_record::RawRecord;
+use kavka_registry::SchemaId;
+use kavka_schema_formats::{SchemaType, decode_raw_protobuf};
 
 /// A few bytes can decode to a megabyte of nulls, and a batch can hold a million such records. So a decoder
 /// has a credit, in bytes of JSON. Each key or value adds to it by its size, up to this much, and the JSON
@@ -21,7 +21,7 @@ const CREDIT_FOR_A_BYTE: i64 = 64;
 
 /// What the JSON of a key or a value was made by.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Form {
+pub enum Form {
     /// There is no such JSON. The bytes may be text or JSON themselves.
     Bytes,
     Number,
@@ -33,21 +33,21 @@ pub(crate) enum Form {
 }
 
 #[derive(Debug)]
-pub(crate) struct Decoded<'a> {
-    pub(crate) bytes: &'a [u8],
-    pub(crate) format: Format,
-    pub(crate) form: Form,
-    pub(crate) json: Option<&'a str>,
-    pub(crate) schema: Option<SchemaId>,
+pub struct Decoded<'a> {
+    pub bytes: &'a [u8],
+    pub format: Format,
+    pub form: Form,
+    pub json: Option<&'a str>,
+    pub schema: Option<SchemaId>,
     /// The name of Protobuf's message.
-    pub(crate) message: Option<&'a str>,
+    pub message: Option<&'a str>,
     /// Why the bytes were not decoded, or only without their schema.
-    pub(crate) problem: Option<Cow<'a, str>>,
+    pub problem: Option<Cow<'a, str>>,
 }
 
 impl<'a> Decoded<'a> {
     /// Bytes that stay as they are.
-    pub(crate) fn plain(bytes: &'a [u8], format: Format) -> Self {
+    pub fn plain(bytes: &'a [u8], format: Format) -> Self {
         Self {
             bytes,
             format,
@@ -65,7 +65,7 @@ impl<'a> Decoded<'a> {
 
     /// The decoded JSON, or else the bytes themselves if they are JSON. In the format `Auto`, they count only
     /// if they are an object or an array.
-    pub(crate) fn any_json(&self) -> Option<&str> {
+    pub fn any_json(&self) -> Option<&str> {
         let is_wanted = |text: &&str| match self.format {
             Format::Auto => text.trim_start().starts_with(['{', '[']),
             format => format == Format::Json,
@@ -76,8 +76,8 @@ impl<'a> Decoded<'a> {
     }
 }
 
-pub(crate) struct Decoder {
-    pub(crate) formats: [Format; 2],
+pub struct Decoder {
+    pub formats: [Format; 2],
     /// The schemas by their ids, from the registry.
     pub(crate) catalog: Catalog,
     /// The JSON of the key or value that was decoded last.
@@ -86,7 +86,7 @@ pub(crate) struct Decoder {
 }
 
 impl Decoder {
-    pub(crate) fn new(formats: [Format; 2], catalog: Catalog) -> Self {
+    pub fn new(formats: [Format; 2], catalog: Catalog) -> Self {
         Self {
             formats,
             catalog,
@@ -96,7 +96,7 @@ impl Decoder {
     }
 
     /// Returns `None` for a null.
-    pub(crate) fn decode<'a>(&'a mut self, record: &ConsumerRecord<'a>, part: Part) -> Option<Decoded<'a>> {
+    pub fn decode<'a>(&'a mut self, record: &ConsumerRecord<'a>, part: Part) -> Option<Decoded<'a>> {
         let (bytes, format) = (part.of(&record.fields)?, self.formats[part as usize]);
         let earned = CREDIT_FOR_A_RECORD + CREDIT_FOR_A_BYTE * bytes.len() as i64;
         let spent_last_time = self.json.len() as i64;

@@ -1,9 +1,9 @@
 //! A record that is put together from texts. Pure.
 
 use super::{Catalog, EncodeError, Format, Part};
-use crate::cluster_client::producer::{Headers, NewRecord};
-use crate::record::RawRecord;
-use crate::registry::SchemaId;
+use kavka_cluster_client::producer::{Headers, NewRecord};
+use kavka_record::RawRecord;
+use kavka_registry::SchemaId;
 
 /// The first byte of a prefix that names a schema by its number.
 const NUMBER_MAGIC: u8 = 0;
@@ -12,21 +12,21 @@ const GUID_MAGIC: u8 = 1;
 
 /// How the text of a key or a value becomes bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Encoding {
+pub enum Encoding {
     Plain(Format),
     /// The text is JSON. For Protobuf a message may be named, or else it is the schema's first.
     Schema(SchemaId, Option<String>),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Draft {
+pub struct Draft {
     /// The key and the value.
-    pub(crate) parts: [Option<Vec<u8>>; 2],
-    pub(crate) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    pub parts: [Option<Vec<u8>>; 2],
+    pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
 impl Draft {
-    pub(crate) fn of(record: &RawRecord<'_>) -> Self {
+    pub fn of(record: &RawRecord<'_>) -> Self {
         let headers = record
             .headers()
             .map(|(name, value)| (name.to_vec(), value.map(<[u8]>::to_vec)));
@@ -38,7 +38,7 @@ impl Draft {
 
     /// Sets the key or the value. Call it after the headers are set, because it may remove or add the header
     /// that names the schema.
-    pub(crate) fn encode(
+    pub fn encode(
         &mut self,
         part: Part,
         text: &str,
@@ -76,7 +76,7 @@ impl Draft {
     }
 
     /// `headers` is a buffer that the record borrows. Its old content is dropped.
-    pub(crate) fn record<'a>(&'a self, timestamp_ms: i64, headers: &'a mut Headers) -> NewRecord<'a> {
+    pub fn record<'a>(&'a self, timestamp_ms: i64, headers: &'a mut Headers) -> NewRecord<'a> {
         headers.clear();
         for (name, value) in &self.headers {
             headers.push(name, value.as_deref());

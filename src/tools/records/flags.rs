@@ -3,12 +3,12 @@
 use clap::Arg;
 
 use super::{Catalog, Criteria, Decoder, Format, Part, Query};
-use crate::cluster_client::Properties;
-use crate::registry::client::RegistryClient;
-use crate::tools::schemas;
-use crate::tools::shell::connection::is_for_default_address;
-use crate::tools::shell::flags::value;
-use crate::tools::shell::{Call, ToolError, ToolResult, time};
+use crate::schemas;
+use crate::shell::connection::is_for_default_address;
+use crate::shell::flags::value;
+use crate::shell::{Call, ToolError, ToolResult, time};
+use kavka_cluster_client::Properties;
+use kavka_registry::client::RegistryClient;
 
 const NO_REGISTRY: &str = "No schema registry is known. --schema-registry names one.";
 pub(crate) const FORMAT_FLAGS: [&str; 2] = ["key-format", "value-format"];

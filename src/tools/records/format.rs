@@ -4,23 +4,23 @@ use std::fmt::Write;
 use std::str::FromStr;
 
 use super::json_text;
-use crate::record::RawRecord;
-use crate::registry::formats::{DataError, write_float};
+use kavka_record::RawRecord;
+use kavka_schema_formats::{DataError, write_float};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Part {
+pub enum Part {
     Key,
     Value,
 }
 
 impl Part {
-    pub(crate) const BOTH: [Self; 2] = [Self::Key, Self::Value];
+    pub const BOTH: [Self; 2] = [Self::Key, Self::Value];
 
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         ["key", "value"][self as usize]
     }
 
-    pub(crate) fn of<'a>(self, record: &RawRecord<'a>) -> Option<&'a [u8]> {
+    pub fn of<'a>(self, record: &RawRecord<'a>) -> Option<&'a [u8]> {
         [record.key, record.value][self as usize]
     }
 
@@ -32,7 +32,7 @@ impl Part {
 
 /// The numbers are big-endian, as Kafka's serializers write them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Format {
+pub enum Format {
     /// By the schema that the bytes name, or that their internal topic has. Other bytes stay as they are.
     Auto,
     Text,
@@ -49,7 +49,7 @@ pub(crate) enum Format {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum EncodeError {
+pub enum EncodeError {
     #[error("It is not JSON: {0}.")]
     NotJson(#[from] serde_json::Error),
     #[error("It does not consist of pairs of hex digits.")]
@@ -67,7 +67,7 @@ pub(crate) enum EncodeError {
 impl Format {
     /// Each format with its name in flags and URLs, and its label in the console. The order is that of the
     /// variants, which `name` relies on.
-    pub(crate) const ALL: [(Self, &str, &str); 10] = [
+    pub const ALL: [(Self, &str, &str); 10] = [
         (Self::Auto, "auto", "Auto"),
         (Self::Text, "text", "Text"),
         (Self::Json, "json", "JSON"),
@@ -80,23 +80,23 @@ impl Format {
         (Self::Float64, "float64", "Double (float64)"),
     ];
 
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    pub fn named(name: &str) -> Option<Self> {
         let found = Self::ALL
             .into_iter()
             .find(|(_, each, _)| each.eq_ignore_ascii_case(name));
         found.map(|(format, ..)| format)
     }
 
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         let (_, name, _) = Self::ALL[self as usize];
         name
     }
 
-    pub(crate) fn is_writable(self) -> bool {
+    pub fn is_writable(self) -> bool {
         !matches!(self, Self::Auto | Self::Protobuf)
     }
 
-    pub(crate) fn encode(self, text: &str) -> Result<Vec<u8>, EncodeError> {
+    pub fn encode(self, text: &str) -> Result<Vec<u8>, EncodeError> {
         match self {
             Self::Auto | Self::Text => Ok(text.into()),
             Self::Json => Ok(json_text::check(text).map(|()| text.into())?),
@@ -141,13 +141,13 @@ impl Format {
 }
 
 /// The bytes as text, if they are UTF-8 without other control characters than tabs and line ends.
-pub(crate) fn readable(bytes: &[u8]) -> Option<&str> {
+pub fn readable(bytes: &[u8]) -> Option<&str> {
     let is_odd = |letter: char| letter.is_control() && !matches!(letter, '\t' | '\r' | '\n');
     str::from_utf8(bytes).ok().filter(|text| !text.contains(is_odd))
 }
 
 /// Writes each letter for which `is_hidden` holds as an escape, such as `\n` or `\u{202e}`.
-pub(crate) fn with_escapes(text: &str, is_hidden: impl Fn(char) -> bool) -> String {
+pub fn with_escapes(text: &str, is_hidden: impl Fn(char) -> bool) -> String {
     let mut written = String::with_capacity(text.len());
     for letter in text.chars() {
         match is_hidden(letter) {
@@ -159,7 +159,7 @@ pub(crate) fn with_escapes(text: &str, is_hidden: impl Fn(char) -> bool) -> Stri
 }
 
 /// Pairs of hex digits, with a blank between them.
-pub(crate) fn hex(bytes: &[u8]) -> String {
+pub fn hex(bytes: &[u8]) -> String {
     let digit = |half: u8| char::from_digit(half.into(), 16).unwrap_or('0');
     bytes
         .iter()

@@ -1,11 +1,11 @@
 //! The keys and values of Kafka's internal topics as JSON. Pure.
 
 use super::Part;
-use crate::protocol::internal_topics::{
+use crate::record_json::{self, DecodeError, FieldReader, Json};
+use kavka_protocol::internal_topics::{
     GROUP_METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
 };
-use crate::record::RawRecord;
-use crate::tools::record_json::{self, DecodeError, FieldReader, Json};
+use kavka_record::RawRecord;
 
 /// Each topic with the module of its records in Kafka's schemas.
 const MODULES: [(&str, &str); 4] = [

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 const DEPTH_MAX: usize = 128;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TokenKind {
+pub enum TokenKind {
     Opening,
     Closing,
     String,
@@ -20,14 +20,14 @@ pub(crate) enum TokenKind {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Token<'a> {
-    pub(crate) kind: TokenKind,
-    pub(crate) start: usize,
+pub struct Token<'a> {
+    pub kind: TokenKind,
+    pub start: usize,
     pub(crate) text: &'a str,
 }
 
 impl<'a> Token<'a> {
-    pub(crate) fn end(self) -> usize {
+    pub fn end(self) -> usize {
         self.start + self.text.len()
     }
 
@@ -69,12 +69,12 @@ pub(super) fn shortest(number: &str) -> &str {
 }
 
 /// An iterator over tokens. Blanks, commas and colons are no tokens.
-pub(crate) struct Tokens<'a> {
+pub struct Tokens<'a> {
     json: &'a str,
     position: usize,
 }
 
-pub(crate) fn tokens(json: &str) -> Tokens<'_> {
+pub fn tokens(json: &str) -> Tokens<'_> {
     Tokens { json, position: 0 }
 }
 
@@ -107,7 +107,7 @@ impl<'a> Iterator for Tokens<'a> {
 }
 
 /// `bytes` begin after the opening quote of a string.
-pub(crate) fn length_through_closing_quote(bytes: &[u8]) -> Option<usize> {
+pub fn length_through_closing_quote(bytes: &[u8]) -> Option<usize> {
     let mut is_escaped = false;
     for (index, byte) in bytes.iter().enumerate() {
         if is_escaped {
@@ -188,7 +188,7 @@ pub(super) fn find_field(json: &str, path: &str, typed: Option<&str>) -> Option<
     tokens.seek(first, path, typed, 0)
 }
 
-pub(crate) fn check(text: &str) -> serde_json::Result<()> {
+pub fn check(text: &str) -> serde_json::Result<()> {
     serde_json::from_str::<&RawValue>(text).map(drop)
 }
 

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::io::{self, Write};
 
 use super::{Decoded, Decoder, Format, Part, Query, hex, json_line, readable, with_escapes};
-use crate::cluster_client::consumer::ConsumerRecord;
-use crate::tools::shell::time;
+use crate::shell::time;
+use kavka_cluster_client::consumer::ConsumerRecord;
 
 /// Without the byte-order mark, Excel does not take the file for UTF-8.
 const CSV_TITLES: &str = "\u{feff}partition,offset,time,key,value,headers,transaction\r\n";
@@ -15,7 +15,7 @@ const MONTHS: [&str; 12] = [
 const FORMULA_SIGNS: [char; 4] = ['=', '+', '-', '@'];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Layout {
+pub enum Layout {
     Json,
     Csv,
     /// Columns that are parted by tabs. With `true`, the matches are highlighted for a terminal.
@@ -29,7 +29,7 @@ impl Layout {
 
     /// The last line of a file that lacks records, for a reader who sees no exit code. `gaps` says why
     /// records are missing. Only JSON and CSV are exported as files. The CSV row has all seven columns.
-    pub(crate) fn incomplete(self, gaps: &str) -> String {
+    pub fn incomplete(self, gaps: &str) -> String {
         match self {
             Self::Json => format!("{}\n", serde_json::json!({ "incomplete": gaps })),
             _ => format!("{},,,,,,\r\n", cell(&format!("Incomplete: {gaps}"))),

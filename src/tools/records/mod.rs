@@ -23,7 +23,7 @@ pub(crate) mod flags;
 mod format;
 mod internal;
 pub(crate) mod json_line;
-pub(crate) mod json_text;
+pub mod json_text;
 mod listing;
 mod query;
 #[cfg(test)]
@@ -32,14 +32,16 @@ mod scan;
 mod search;
 mod text_filter;
 
-pub(crate) use catalog::Catalog;
-pub(crate) use decoder::{Decoded, Decoder, Form};
-pub(crate) use draft::{Draft, Encoding};
-pub(crate) use format::{EncodeError, Format, Part, hex, readable, with_escapes};
-pub(crate) use listing::{Layout, plain_text};
-pub(crate) use query::{Criteria, Query, Undecided};
-pub(crate) use scan::{INFLATED_BATCH_MAX, Scan, ScanStart, unread_batch};
+pub use catalog::Catalog;
+pub use decoder::{Decoded, Decoder, Form};
+pub use draft::{Draft, Encoding};
+pub(crate) use format::EncodeError;
+pub use format::{Format, Part, hex, readable, with_escapes};
+pub use listing::Layout;
+pub(crate) use listing::plain_text;
+pub use query::{Criteria, Query, Undecided};
+pub use scan::{INFLATED_BATCH_MAX, Scan, ScanStart, unread_batch};
 
 use super::shell::Tool;
 
-pub(crate) const TOOLS: &[Tool] = &[search::TOOL];
+pub const TOOLS: &[Tool] = &[search::TOOL];

@@ -7,7 +7,7 @@ use regex::bytes::Regex;
 
 use super::json_text::{find_field, tokens};
 use super::{Decoded, Decoder, EncodeError, Form, Format, Part, text_filter};
-use crate::cluster_client::consumer::ConsumerRecord;
+use kavka_cluster_client::consumer::ConsumerRecord;
 
 const TEXT_BYTES_MAX: usize = 256;
 const CONDITIONS_MAX: usize = 16;
@@ -17,20 +17,20 @@ const MARKS_MAX: usize = 100;
 
 /// What a user has typed. A record must meet all of it.
 #[derive(Debug, Default)]
-pub(crate) struct Criteria<'a> {
-    pub(crate) text: Option<&'a str>,
-    pub(crate) key: Option<&'a str>,
+pub struct Criteria<'a> {
+    pub text: Option<&'a str>,
+    pub key: Option<&'a str>,
     /// Each is `NAME` or `NAME=VALUE`.
-    pub(crate) headers: Vec<&'a str>,
+    pub headers: Vec<&'a str>,
     /// Each is `PATH=VALUE`.
-    pub(crate) fields: Vec<&'a str>,
-    pub(crate) since_ms: Option<i64>,
+    pub fields: Vec<&'a str>,
+    pub since_ms: Option<i64>,
     /// The first time that is no longer wanted.
-    pub(crate) until_ms: Option<i64>,
+    pub until_ms: Option<i64>,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum QueryError {
+pub enum QueryError {
     #[error("A filter may have at most {TEXT_BYTES_MAX} bytes.")]
     LongText,
     #[error("A search may name at most {CONDITIONS_MAX} headers and fields.")]
@@ -46,7 +46,7 @@ pub(crate) enum QueryError {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Finding {
+pub enum Finding {
     Match,
     NoMatch,
     /// The record could not be decoded, for this reason, so it may be a match.
@@ -55,15 +55,15 @@ pub(crate) enum Finding {
 
 /// The records that could not be decoded, and may match.
 #[derive(Debug, Default)]
-pub(crate) struct Undecided {
-    pub(crate) count: u64,
+pub struct Undecided {
+    pub count: u64,
     /// Why the first of them could not be decoded.
-    pub(crate) reason: Option<String>,
+    pub reason: Option<String>,
 }
 
 impl Undecided {
     /// Counts the record if it is undecided, and returns true if it matches.
-    pub(crate) fn note(&mut self, finding: Finding) -> bool {
+    pub fn note(&mut self, finding: Finding) -> bool {
         match finding {
             Finding::Undecided(reason) => {
                 self.count += 1;
@@ -96,7 +96,7 @@ struct WantedField {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Query {
+pub struct Query {
     text: Option<Regex>,
     key: Option<WantedKey>,
     headers: Vec<WantedHeader>,
@@ -105,11 +105,11 @@ pub(crate) struct Query {
     until_ms: Option<i64>,
     /// Bit `n` is set once the path of `fields[n]` has occurred in a value; see also `HAS_LOOKED`. It serves
     /// only [`Self::unseen_field`]. The console carries it from one request of a search to the next.
-    pub(crate) seen_fields: Cell<u64>,
+    pub seen_fields: Cell<u64>,
 }
 
 impl Query {
-    pub(crate) fn new(criteria: &Criteria<'_>, key_format: Format) -> Result<Self, QueryError> {
+    pub fn new(criteria: &Criteria<'_>, key_format: Format) -> Result<Self, QueryError> {
         if criteria.text.is_some_and(|text| text.len() > TEXT_BYTES_MAX) {
             return Err(QueryError::LongText);
         }
@@ -147,19 +147,19 @@ impl Query {
     }
 
     /// True if it wants every record.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.text.is_none() && self.is_text_alone()
     }
 
     /// True if it has no other condition than perhaps a text.
-    pub(crate) fn is_text_alone(&self) -> bool {
+    pub fn is_text_alone(&self) -> bool {
         let is_for_any_time = self.since_ms.is_none() && self.until_ms.is_none();
         let is_for_any_content = self.key.is_none() && self.headers.is_empty() && self.fields.is_empty();
         is_for_any_time && is_for_any_content
     }
 
     /// A sentence about a field that no value has had, since its name is probably mistyped.
-    pub(crate) fn unseen_field(&self) -> Option<String> {
+    pub fn unseen_field(&self) -> Option<String> {
         let seen = self.seen_fields.get();
         if seen & HAS_LOOKED == 0 {
             return None;
@@ -173,7 +173,7 @@ impl Query {
 
     /// The time and the headers are checked first, so that a record that fails them is not decoded. A failed
     /// condition outweighs an undecided one. If the value is searched for fields, `seen_fields` is updated.
-    pub(crate) fn judge(&self, record: &ConsumerRecord<'_>, decoder: &mut Decoder) -> Finding {
+    pub fn judge(&self, record: &ConsumerRecord<'_>, decoder: &mut Decoder) -> Finding {
         let is_too_early = self.since_ms.is_some_and(|since| record.timestamp < since);
         let is_too_late = self.until_ms.is_some_and(|until| record.timestamp >= until);
         let has_header = |wanted: &WantedHeader| record.fields.headers().any(|header| wanted.is(header));
@@ -274,7 +274,7 @@ impl Query {
 
     /// The ranges to highlight in `shown`, which is the text of a key or a value, or of headers if `part` is
     /// `None`. The ranges are in order, and do not overlap.
-    pub(crate) fn marks(&self, part: Option<Part>, shown: &str) -> Vec<Range<usize>> {
+    pub fn marks(&self, part: Option<Part>, shown: &str) -> Vec<Range<usize>> {
         let found = self
             .text
             .iter()
@@ -289,7 +289,7 @@ impl Query {
         marks
     }
 
-    pub(crate) fn wants_header(&self, header: (&[u8], Option<&[u8]>)) -> bool {
+    pub fn wants_header(&self, header: (&[u8], Option<&[u8]>)) -> bool {
         self.headers.iter().any(|wanted| wanted.is(header))
     }
 }

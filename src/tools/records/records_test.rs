@@ -9,14 +9,14 @@ use uuid::Uuid;
 
 use super::query::Finding;
 use super::*;
-use crate::cluster_client::consumer::ConsumerRecord;
-use crate::cluster_client::producer::Headers;
-use crate::common::TopicPartition;
-use crate::record::TimestampType;
-use crate::registry::SchemaId;
-use crate::registry::client::RegistryCallError;
-use crate::registry::formats::SchemaAge::Stored;
-use crate::registry::formats::{Schema, SchemaType};
+use kavka_cluster_client::consumer::ConsumerRecord;
+use kavka_cluster_client::producer::Headers;
+use kavka_concepts::TopicPartition;
+use kavka_record::TimestampType;
+use kavka_registry::SchemaId;
+use kavka_registry::client::RegistryCallError;
+use kavka_schema_formats::SchemaAge::Stored;
+use kavka_schema_formats::{Schema, SchemaType};
 
 const AVRO: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},
     {"name":"customer","type":["null","string"]},{"name":"tags","type":{"type":"array","items":"string"}}]}"#;

@@ -7,18 +7,18 @@ use std::io;
 use std::ops::Range;
 
 use super::{Decoder, Layout, Query, Undecided};
-use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::cluster_client::consumer::{ConsumerRecord, Slice, SliceRequest};
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Topic};
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::special_timestamps::{EARLIEST, LATEST};
-use crate::record::RecordError;
-use crate::tools::shell::ToolResult;
-use crate::tools::shell::units::counted;
+use crate::shell::ToolResult;
+use crate::shell::units::counted;
+use kavka_cluster_client::admin::offsets::IsolationLevel;
+use kavka_cluster_client::consumer::{ConsumerRecord, Slice, SliceRequest};
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Topic};
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
+use kavka_record::RecordError;
 
 /// The most that one batch may inflate to. Producers begin a new batch after about a megabyte.
-pub(crate) const INFLATED_BATCH_MAX: usize = 16 << 20;
+pub const INFLATED_BATCH_MAX: usize = 16 << 20;
 const FETCH_BYTES: usize = 1 << 20;
 const PIECE_BYTES: usize = 64 << 10;
 const NAMED_GAPS_MAX: usize = 10;
@@ -27,25 +27,25 @@ const NAMED_GAPS_MAX: usize = 10;
 type Sink = Box<dyn FnMut(Vec<u8>) -> io::Result<()> + Send>;
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum ScanStart {
+pub enum ScanStart {
     Offset(i64),
     Time(i64),
 }
 
-pub(crate) struct Scan {
-    pub(crate) cluster: Cluster,
-    pub(crate) topic: Topic,
-    pub(crate) partitions: Vec<TopicPartition>,
-    pub(crate) start: ScanStart,
-    pub(crate) isolation_level: IsolationLevel,
-    pub(crate) query: Query,
-    pub(crate) decoder: Decoder,
-    pub(crate) layout: Layout,
-    pub(crate) matches_max: u64,
+pub struct Scan {
+    pub cluster: Cluster,
+    pub topic: Topic,
+    pub partitions: Vec<TopicPartition>,
+    pub start: ScanStart,
+    pub isolation_level: IsolationLevel,
+    pub query: Query,
+    pub decoder: Decoder,
+    pub layout: Layout,
+    pub matches_max: u64,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Tally {
+pub struct Tally {
     /// How many offsets the scan covers in all partitions.
     pub(crate) offsets: i64,
     pub(crate) offsets_read: i64,
@@ -67,7 +67,7 @@ impl Tally {
     }
 
     /// Sentences about all that was not searched.
-    pub(crate) fn gaps(&self) -> Vec<String> {
+    pub fn gaps(&self) -> Vec<String> {
         let mut sentences = self.named_gaps.clone();
         let more = self.gap_count - self.named_gaps.len();
         if more > 0 {
@@ -96,11 +96,7 @@ struct Sifter {
 
 impl Scan {
     /// `watch` sees the progress after each fetch, and ends the scan if it fails.
-    pub(crate) async fn run(
-        self,
-        sink: Sink,
-        watch: &mut dyn FnMut(&Tally) -> io::Result<()>,
-    ) -> ToolResult<Tally> {
+    pub async fn run(self, sink: Sink, watch: &mut dyn FnMut(&Tally) -> io::Result<()>) -> ToolResult<Tally> {
         let mut tally = Tally::default();
         let ranges = self.ranges(&mut tally).await?;
         let mut fetcher = Fetcher {
@@ -322,7 +318,7 @@ impl Sifter {
     }
 }
 
-pub(crate) fn unread_batch(partition: &TopicPartition, offsets: &Range<i64>, error: &RecordError) -> String {
+pub fn unread_batch(partition: &TopicPartition, offsets: &Range<i64>, error: &RecordError) -> String {
     let reason = match error {
         RecordError::InflatedTooLarge { limit } => {
             format!(

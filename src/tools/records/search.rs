@@ -7,13 +7,13 @@ use clap::Command;
 
 use super::scan::Tally;
 use super::{Format, Layout, Scan, ScanStart, flags};
-use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::value;
-use crate::tools::shell::units::counted;
-use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use crate::shell::connection::broker_flags;
+use crate::shell::flags::value;
+use crate::shell::units::counted;
+use crate::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use kavka_cluster_client::admin::offsets::IsolationLevel;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
 
 pub(super) const TOOL: Tool = Tool {
     name: "search",

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::acl_text::{RESOURCE_TYPES, operation_name, pattern_text, pattern_type_name, resource_type_name};
 use super::principals;
-use crate::security::acl::{AccessControlEntry, AclFilter, AclOperation, CLUSTER_NAME, ResourceType, codes};
-use crate::tools::shell::java_style::list;
-use crate::tools::shell::{Flags, ToolResult};
+use crate::shell::java_style::list;
+use crate::shell::{Flags, ToolResult};
+use kavka_security::acl::{AccessControlEntry, AclFilter, AclOperation, CLUSTER_NAME, ResourceType, codes};
 
 const RESOURCE_FLAGS: [(&str, ResourceType); 5] = [
     ("topic", ResourceType::Topic),
@@ -30,7 +30,7 @@ const ROLES: [(&str, ResourceType, &[AclOperation]); 5] = {
     ]
 };
 
-pub(crate) const ALL_ACLS: AclFilter<'static> = AclFilter {
+pub const ALL_ACLS: AclFilter<'static> = AclFilter {
     resource_type: codes::ANY,
     resource_name: None,
     pattern_type: codes::ANY,

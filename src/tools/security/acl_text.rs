@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::security::acl::{AccessControlEntry, ResourceType, codes};
-use crate::tools::shell::java_style::joined;
+use crate::shell::java_style::joined;
+use kavka_security::acl::{AccessControlEntry, ResourceType, codes};
 
-pub(crate) const RESOURCE_TYPES: [(ResourceType, &str); 6] = [
+pub const RESOURCE_TYPES: [(ResourceType, &str); 6] = [
     (ResourceType::Topic, "TOPIC"),
     (ResourceType::Group, "GROUP"),
     (ResourceType::Cluster, "CLUSTER"),
@@ -15,7 +15,7 @@ pub(crate) const RESOURCE_TYPES: [(ResourceType, &str); 6] = [
 ];
 const UNKNOWN: &str = "UNKNOWN";
 
-pub(crate) fn resource_type_name(code: i8) -> &'static str {
+pub fn resource_type_name(code: i8) -> &'static str {
     let found = RESOURCE_TYPES
         .iter()
         .find(|(resource_type, _)| *resource_type as i8 == code);
@@ -32,7 +32,7 @@ pub(crate) fn pattern_type_name(code: i8) -> &'static str {
     }
 }
 
-pub(crate) fn operation_name(code: i8) -> &'static str {
+pub fn operation_name(code: i8) -> &'static str {
     let mut operations = RESOURCE_TYPES
         .iter()
         .flat_map(|(resource_type, _)| resource_type.operations());
@@ -43,7 +43,7 @@ pub(crate) fn operation_name(code: i8) -> &'static str {
     }
 }
 
-pub(crate) fn permission_type_name(code: i8) -> &'static str {
+pub fn permission_type_name(code: i8) -> &'static str {
     match code {
         codes::ALLOW => "ALLOW",
         codes::DENY => "DENY",

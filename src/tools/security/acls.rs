@@ -11,13 +11,13 @@ use serde_json::json;
 use super::acl_selection::{self, ALL_ACLS};
 use super::acl_text::{entry_lines, entry_of, pattern_of, pattern_type_name, to_json};
 use super::principals;
-use crate::cluster_client::Cluster;
-use crate::security::Principal;
-use crate::security::acl::{AccessControlEntry, AclFilter, codes};
-use crate::tools::shell::connection::{broker_flags, controller_flag};
-use crate::tools::shell::flags::{optional_value, switch, value};
-use crate::tools::shell::java_style::{DEFAULT_CAPACITY, distinct, java_hash, sort_by_hash};
-use crate::tools::shell::{Call, Flags, Syntax, Tool, ToolResult};
+use crate::shell::connection::{broker_flags, controller_flag};
+use crate::shell::flags::{optional_value, switch, value};
+use crate::shell::java_style::{DEFAULT_CAPACITY, distinct, java_hash, sort_by_hash};
+use crate::shell::{Call, Flags, Syntax, Tool, ToolResult};
+use kavka_cluster_client::Cluster;
+use kavka_security::Principal;
+use kavka_security::acl::{AccessControlEntry, AclFilter, codes};
 
 pub(super) const TOOL: Tool = Tool {
     name: "acls",

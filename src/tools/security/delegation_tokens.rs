@@ -11,12 +11,12 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
 use super::principals;
-use crate::cluster_client::Cluster;
-use crate::cluster_client::admin::tokens::IssuedToken;
-use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::{optional_value, switch, value};
-use crate::tools::shell::java_style::list;
-use crate::tools::shell::{Call, Flags, Manner, Syntax, Tool, ToolError, ToolResult};
+use crate::shell::connection::broker_flags;
+use crate::shell::flags::{optional_value, switch, value};
+use crate::shell::java_style::list;
+use crate::shell::{Call, Flags, Manner, Syntax, Tool, ToolError, ToolResult};
+use kavka_cluster_client::Cluster;
+use kavka_cluster_client::admin::tokens::IssuedToken;
 
 pub(super) const TOOL: Tool = Tool {
     name: "delegation-tokens",

@@ -8,17 +8,17 @@
 //! ```
 
 mod acl_selection;
-pub(crate) mod acl_text;
+pub mod acl_text;
 mod acls;
 mod delegation_tokens;
 
 use super::shell::{Flags, Tool, ToolResult};
-use crate::cluster_client::text;
-use crate::security::Principal;
+use kavka_cluster_client::text;
+use kavka_security::Principal;
 
-pub(crate) use acl_selection::ALL_ACLS;
+pub use acl_selection::ALL_ACLS;
 
-pub(crate) const TOOLS: &[Tool] = &[acls::TOOL, delegation_tokens::TOOL];
+pub const TOOLS: &[Tool] = &[acls::TOOL, delegation_tokens::TOOL];
 
 /// Reads the values of a flag such as `--allow-principal User:alice`.
 fn principals(flags: &Flags, name: &str) -> ToolResult<Vec<Principal>> {

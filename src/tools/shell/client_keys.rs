@@ -2,8 +2,8 @@
 //!
 //! No message repeats a value that may be a password.
 
-use crate::cluster_client::Properties;
-use crate::config::SecurityProtocol;
+use kavka_cluster_client::Properties;
+use kavka_config::SecurityProtocol;
 
 const JAAS: &str = "sasl.jaas.config";
 /// Keys of librdkafka, each with the key that Java's client has in its place.
@@ -91,7 +91,7 @@ mod client_keys_test {
     use super::*;
 
     fn mistakes_in(text: &str) -> String {
-        mistakes(&Properties(crate::config::properties::parse(text).unwrap())).join("\n")
+        mistakes(&Properties(kavka_config::properties::parse(text).unwrap())).join("\n")
     }
 
     #[test]

@@ -10,9 +10,9 @@ use super::quoting::flag;
 use super::{
     Call, Flags, Manner, Output, Syntax, ToolError, ToolResult, client_keys, files, output, profiles,
 };
-use crate::cluster_client::{ClientSettings, Cluster, DelayReporter, Properties};
-use crate::config::java::jvm_options;
-use crate::config::providers::{self, ConfigProviders};
+use kavka_cluster_client::{ClientSettings, Cluster, DelayReporter, Properties};
+use kavka_config::java::jvm_options;
+use kavka_config::providers::{self, ConfigProviders};
 
 const DEFAULT_ADDRESS: &str = "localhost:9092";
 const DEFAULT_ADDRESS_ADVICE: &str = "That is the default address; --bootstrap-server names another.";
@@ -35,7 +35,7 @@ const PLAIN_PROPERTIES: [&str; 8] = [
 const HEADING: &str = "Connection";
 
 /// The flags of every tool that talks to brokers. They may stand before or after a subcommand.
-pub(crate) fn broker_flags() -> [Arg; 4] {
+pub fn broker_flags() -> [Arg; 4] {
     [
         value("bootstrap-server", "HOST:PORT,...", "Brokers of the cluster."),
         file(
@@ -69,10 +69,7 @@ pub(crate) fn controller_flag() -> Arg {
 /// The client that the [`broker_flags`] among `words` describe. It serves the shell's completion, so the
 /// words need not be a whole command line. `old_spellings` has pairs of a former and a present name of a
 /// flag.
-pub(crate) fn cluster_of_partial_line(
-    words: Vec<String>,
-    old_spellings: &[(&str, &str)],
-) -> ToolResult<Cluster> {
+pub fn cluster_of_partial_line(words: Vec<String>, old_spellings: &[(&str, &str)]) -> ToolResult<Cluster> {
     let command = Command::new("kavka").no_binary_name(true).args(broker_flags());
     let kept = flags_known_to(&command, &words, old_spellings);
     let flags = Flags::parse(command, Syntax::Plain, kept);
@@ -131,7 +128,7 @@ pub(crate) fn is_for_default_address(properties: &Properties) -> bool {
 
 impl Call {
     /// The flags with which this call has reached the cluster, for the commands that it suggests.
-    pub(crate) fn connection_flags(&self) -> Vec<String> {
+    pub fn connection_flags(&self) -> Vec<String> {
         let mut flags = Vec::new();
         for name in ["bootstrap-server", "profile", "command-config"] {
             flags.extend(self.flags.texts(name).iter().map(|value| flag(name, value)));
@@ -149,12 +146,12 @@ impl Call {
     }
 
     /// The client that the command line describes. It connects at its first call.
-    pub(crate) fn cluster(&self) -> ToolResult<Cluster> {
+    pub fn cluster(&self) -> ToolResult<Cluster> {
         self.cluster_with(&self.client_properties()?)
     }
 
     /// For tools that first add properties of their own to [`Self::client_properties`].
-    pub(crate) fn cluster_with(&self, properties: &Properties) -> ToolResult<Cluster> {
+    pub fn cluster_with(&self, properties: &Properties) -> ToolResult<Cluster> {
         jvm_options::check()?;
         let mut settings = ClientSettings::new(properties)?;
         let report: fn(&str) = |cause| output::note(&format!("Still trying: {cause}"));
@@ -176,7 +173,7 @@ impl Call {
 
     /// Flags override `--command-property`, which overrides `--command-config`, which overrides a profile.
     /// The variables of config providers are replaced.
-    pub(crate) fn client_properties(&self) -> ToolResult<Properties> {
+    pub fn client_properties(&self) -> ToolResult<Properties> {
         self.checked_properties(self.manner == Manner::Kavka)
     }
 

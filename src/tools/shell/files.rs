@@ -5,10 +5,10 @@ use std::io::Read;
 use std::path::Path;
 
 use super::{ToolError, ToolResult, encoding};
-use crate::config::properties;
+use kavka_config::properties;
 
 /// Reads UTF-8, or UTF-16 as PowerShell writes it, and drops a byte-order mark. Line ends stay as they are.
-pub(crate) fn read_text(path: &str) -> ToolResult<String> {
+pub fn read_text(path: &str) -> ToolResult<String> {
     as_text(read(Path::new(path))?, path)
 }
 

@@ -13,10 +13,10 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 
 use super::{Syntax, ToolError, ToolResult};
-use crate::config::error::hide_password;
+use kavka_config::error::hide_password;
 
 /// A flag without a value. It overrides itself, which is clap's way to let it be repeated.
-pub(crate) fn switch(name: &'static str, help: &'static str) -> Arg {
+pub fn switch(name: &'static str, help: &'static str) -> Arg {
     Arg::new(name)
         .long(name)
         .help(help)
@@ -25,23 +25,23 @@ pub(crate) fn switch(name: &'static str, help: &'static str) -> Arg {
 }
 
 /// A flag with a value. It may be repeated.
-pub(crate) fn value(name: &'static str, placeholder: &'static str, help: &'static str) -> Arg {
+pub fn value(name: &'static str, placeholder: &'static str, help: &'static str) -> Arg {
     let flag = Arg::new(name).long(name).value_name(placeholder).help(help);
     flag.action(ArgAction::Append).allow_negative_numbers(true)
 }
 
 /// A flag whose value names a file.
-pub(crate) fn file(name: &'static str, help: &'static str) -> Arg {
+pub fn file(name: &'static str, help: &'static str) -> Arg {
     value(name, "FILE", help).value_hint(ValueHint::FilePath)
 }
 
 /// A flag whose value may be left out.
-pub(crate) fn optional_value(name: &'static str, placeholder: &'static str, help: &'static str) -> Arg {
+pub fn optional_value(name: &'static str, placeholder: &'static str, help: &'static str) -> Arg {
     value(name, placeholder, help).num_args(0..=1)
 }
 
 #[derive(Debug)]
-pub(crate) struct Flags {
+pub struct Flags {
     syntax: Syntax,
     subcommand: Option<String>,
     /// Each flag of the command and of its subcommands.
@@ -100,11 +100,7 @@ fn without_piece_of_password(error: clap::Error, words: &[OsString]) -> clap::Er
 }
 
 impl Flags {
-    pub(crate) fn parse(
-        mut command: Command,
-        syntax: Syntax,
-        words: Vec<OsString>,
-    ) -> Result<Self, clap::Error> {
+    pub fn parse(mut command: Command, syntax: Syntax, words: Vec<OsString>) -> Result<Self, clap::Error> {
         let matches = command.try_get_matches_from_mut(&words);
         let matches = matches.map_err(|error| without_piece_of_password(error, &words))?;
         let of_subcommand = matches.subcommand().map(|(_, matches)| matches);
@@ -132,12 +128,12 @@ impl Flags {
         }
     }
 
-    pub(crate) fn subcommand(&self) -> Option<&str> {
+    pub fn subcommand(&self) -> Option<&str> {
         self.subcommand.as_deref()
     }
 
     /// For code that serves several tools, of which only some have this flag.
-    pub(crate) fn declares(&self, name: &str) -> bool {
+    pub fn declares(&self, name: &str) -> bool {
         self.declared.contains_key(name)
     }
 
@@ -152,32 +148,32 @@ impl Flags {
         }
     }
 
-    pub(crate) fn has(&self, name: &str) -> bool {
+    pub fn has(&self, name: &str) -> bool {
         self.uses_of(name).is_used
     }
 
     /// All values of a flag that may be repeated.
-    pub(crate) fn texts(&self, name: &str) -> &[String] {
+    pub fn texts(&self, name: &str) -> &[String] {
         &self.uses_of(name).texts
     }
 
     /// The same values as they were typed. They need not be UTF-8.
-    pub(crate) fn words(&self, name: &str) -> &[OsString] {
+    pub fn words(&self, name: &str) -> &[OsString] {
         &self.uses_of(name).words
     }
 
-    pub(crate) fn last_path(&self, name: &str) -> Option<PathBuf> {
+    pub fn last_path(&self, name: &str) -> Option<PathBuf> {
         self.words(name).last().map(PathBuf::from)
     }
 
     /// Where each use of the flag stands, for tools in which the order of different flags matters.
-    pub(crate) fn positions(&self, name: &str) -> &[usize] {
+    pub fn positions(&self, name: &str) -> &[usize] {
         &self.uses_of(name).positions
     }
 
     /// The value of a flag that takes only one. A repeat is an error, except in the tools that Kafka builds
     /// on argparse4j, where the last value counts.
-    pub(crate) fn text(&self, name: &str) -> ToolResult<Option<&str>> {
+    pub fn text(&self, name: &str) -> ToolResult<Option<&str>> {
         let values = self.texts(name);
         if values.len() > 1 && self.syntax != Syntax::Argparse {
             misuse!("Found multiple arguments for option {name}, but you asked for only one");
@@ -185,12 +181,12 @@ impl Flags {
         Ok(values.last().map(String::as_str))
     }
 
-    pub(crate) fn required(&self, name: &str) -> ToolResult<&str> {
+    pub fn required(&self, name: &str) -> ToolResult<&str> {
         let missing = || ToolError::Usage(format!("Missing required argument \"[{name}]\""));
         self.text(name)?.ok_or_else(missing)
     }
 
-    pub(crate) fn number<T: FromStr>(&self, name: &str) -> ToolResult<Option<T>> {
+    pub fn number<T: FromStr>(&self, name: &str) -> ToolResult<Option<T>> {
         let invalid = |text| ToolError::Usage(format!("Cannot parse argument '{text}' of option {name}"));
         let parse = |text: &str| text.parse().map_err(|_| invalid(text.to_owned()));
         self.text(name)?.map(parse).transpose()
@@ -203,7 +199,7 @@ impl Flags {
     }
 
     /// Fails if `name` is used together with one of `others`.
-    pub(crate) fn exclude(&self, name: &str, others: &[&str]) -> ToolResult {
+    pub fn exclude(&self, name: &str, others: &[&str]) -> ToolResult {
         for other in others {
             if *other != name && self.has(name) && self.has(other) {
                 misuse!("Option \"[{name}]\" can't be used with option \"[{other}]\"");

@@ -7,11 +7,9 @@ use std::hash::Hash;
 use regex::bytes::Regex;
 
 use super::{ToolError, ToolResult};
-use crate::common::TopicPartition;
-use crate::config::java::java_pattern;
-pub(crate) use crate::config::java_order::{
-    DEFAULT_CAPACITY, java_hash, sort_as_java_hash_map, sort_by_hash,
-};
+use kavka_concepts::TopicPartition;
+use kavka_config::java::java_pattern;
+pub(crate) use kavka_config::java_order::{DEFAULT_CAPACITY, java_hash, sort_as_java_hash_map, sort_by_hash};
 
 /// `TopicPartition.hashCode`.
 pub(crate) fn partition_hash(partition: &TopicPartition) -> u32 {

@@ -18,23 +18,22 @@
 //! ```
 
 pub(crate) mod client_keys;
-pub(crate) mod connection;
+pub mod connection;
 pub(crate) mod encoding;
-pub(crate) mod files;
-pub(crate) mod flags;
+pub mod files;
+pub mod flags;
 pub(crate) mod java_style;
 mod output;
 mod profiles;
 pub(crate) mod property_keys;
-pub(crate) mod quoting;
+pub mod quoting;
 mod syntax;
-pub(crate) mod table;
-pub(crate) mod time;
+pub mod table;
+pub mod time;
 mod tool;
-pub(crate) mod units;
+pub mod units;
 
-pub(crate) use flags::Flags;
+pub use flags::Flags;
 pub(crate) use output::Output;
-pub(crate) use syntax::Syntax;
-pub(crate) use tool::{Call, ToolError, ToolResult};
-pub(crate) use tool::{KAFKA_VERSION, Manner, Tool};
+pub use syntax::Syntax;
+pub use tool::{Call, KAFKA_VERSION, Manner, Tool, ToolError, ToolResult};

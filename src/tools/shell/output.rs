@@ -13,7 +13,7 @@ use super::{Manner, ToolError};
 const BUFFER_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
-pub(crate) struct Output {
+pub struct Output {
     /// The buffer of stdout. Only records wait in it, because text is flushed at once.
     records: RefCell<Vec<u8>>,
     write_error: RefCell<Option<io::Error>>,
@@ -41,11 +41,11 @@ impl Output {
     }
 
     /// If this is true, the tool prints its result with [`Self::json`], and all other text goes to stderr.
-    pub(crate) fn is_json(&self) -> bool {
+    pub fn is_json(&self) -> bool {
         self.is_json
     }
 
-    pub(crate) fn print(&self, text: &str) {
+    pub fn print(&self, text: &str) {
         if self.is_json {
             let _ = io::stderr().write_all(escaped(text).as_bytes());
             return;
@@ -55,12 +55,12 @@ impl Output {
         self.flush();
     }
 
-    pub(crate) fn line(&self, text: &str) {
+    pub fn line(&self, text: &str) {
         self.print(&format!("{text}\n"));
     }
 
     /// Prints one document on one line.
-    pub(crate) fn json(&self, document: &serde_json::Value) {
+    pub fn json(&self, document: &serde_json::Value) {
         self.raw(escaped(&format!("{document}\n")).as_bytes());
         self.flush();
     }
@@ -100,7 +100,7 @@ impl Output {
     }
 
     /// Prints a line to stderr.
-    pub(crate) fn note(&self, text: &str) {
+    pub fn note(&self, text: &str) {
         self.flush();
         note(text);
     }
@@ -111,7 +111,7 @@ impl Output {
     }
 
     /// Prints records that the user has asked for, unchanged. They may wait until [`Self::flush`].
-    pub(crate) fn raw(&self, bytes: &[u8]) {
+    pub fn raw(&self, bytes: &[u8]) {
         let mut records = self.records.borrow_mut();
         records.extend_from_slice(bytes);
         if records.len() >= BUFFER_BYTES {
@@ -120,7 +120,7 @@ impl Output {
         }
     }
 
-    pub(crate) fn flush(&self) {
+    pub fn flush(&self) {
         let (mut records, mut error) = (self.records.borrow_mut(), self.write_error.borrow_mut());
         if error.is_none() && !records.is_empty() {
             let mut stdout = io::stdout().lock();
@@ -154,7 +154,7 @@ fn is_stderr_stdout() -> bool {
 }
 
 pub(super) fn note(text: &str) {
-    crate::io::print_error(&escaped(text));
+    kavka_io::print_error(&escaped(text));
 }
 
 /// Writes each character that could steer a terminal as JSON would, so JSON stays valid.

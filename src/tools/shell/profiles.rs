@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::connection::{BROKERS, has_address};
 use super::{Manner, ToolResult, files};
-use crate::cluster_client::Properties;
+use kavka_cluster_client::Properties;
 
 /// The properties of the profile that `--profile` has `named`, or else `KAVKA_PROFILE`. Without either, the
 /// profile `default` applies, but not to a tool that was called by Kafka's name for it (`Manner::Stock`).

@@ -1,7 +1,7 @@
 //! Warns of properties that Kafka's tools ignore in silence: mistyped ones, and those behind the wrong flag.
 
 use super::Call;
-use crate::cluster_client::Properties;
+use kavka_cluster_client::Properties;
 
 /// A key that needs more edits than this is not taken for a typo.
 const TYPO_EDITS_MAX: usize = 3;

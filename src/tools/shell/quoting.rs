@@ -35,7 +35,7 @@ pub(crate) fn shell_word(text: &str) -> String {
 }
 
 /// A flag with its value, for a shell.
-pub(crate) fn flag(name: &str, value: &str) -> String {
+pub fn flag(name: &str, value: &str) -> String {
     // A word of its own would be taken for the next flag if it is empty or begins with a dash.
     let separator = if value.is_empty() || value.starts_with('-') {
         '='

@@ -9,7 +9,7 @@ use super::ToolResult;
 const RESTRAINING_FLAGS: [&str; 3] = ["dry-run", "node-id", "process-role"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Syntax {
+pub enum Syntax {
     /// jopt-simple, as Kafka sets it up: a flag has one dash or two and cannot be shortened, its value may
     /// begin with a dash, and words that belong to no flag or follow `--` are ignored.
     Jopt,

@@ -31,7 +31,7 @@ pub(crate) fn in_columns(rows: &[impl AsRef<[String]>]) -> Vec<Vec<String>> {
 }
 
 /// The lines of a table as kavka's own tools print it.
-pub(crate) fn aligned(rows: &[impl AsRef<[String]>]) -> Vec<String> {
+pub fn aligned(rows: &[impl AsRef<[String]>]) -> Vec<String> {
     let line = |cells| joined(cells, "  ").trim_end().to_owned();
     in_columns(rows).into_iter().map(line).collect()
 }

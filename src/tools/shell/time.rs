@@ -7,7 +7,7 @@ use jiff::tz::Offset;
 use regex::{Captures, Regex};
 
 /// What to say to a user whose time was refused.
-pub(crate) const ADVICE: &str = "Write the time like 2026-01-31T08:00:00Z, 2026-01-31 09:00+01:00 or \
+pub const ADVICE: &str = "Write the time like 2026-01-31T08:00:00Z, 2026-01-31 09:00+01:00 or \
     2026-01-31, or as milliseconds since 1970, which have 13 digits. Without a zone it is UTC.";
 
 /// The numbers of 13 digits, which are the years 2001 to 2286. Any other is more likely a count of seconds or
@@ -27,7 +27,7 @@ const ZONE: &str = r"(?: ?(?:Z|UTC|GMT|([-+])([01]N|2[0-3])(?::?([0-5]N))?)(?:\[
 
 /// Returns milliseconds since 1970. An earlier time gives 0, because no record is older and negative times
 /// have other meanings in a request.
-pub(crate) fn parse_ms(text: &str) -> Option<i64> {
+pub fn parse_ms(text: &str) -> Option<i64> {
     let text = text.trim().to_ascii_uppercase();
     // The number 0 passes too, because it is the same time in every unit.
     let is_likely = |number: &i64| *number == 0 || LIKELY_MILLISECONDS.contains(number);

@@ -10,38 +10,38 @@ use futures_util::future::LocalBoxFuture;
 use super::flags::{switch, value};
 use super::java_style::joined;
 use super::{Flags, Output, Syntax, syntax};
-use crate::cluster_client::ClusterError;
-use crate::config::ConfigError;
-use crate::config::error::hide_password;
+use kavka_cluster_client::ClusterError;
+use kavka_config::ConfigError;
+use kavka_config::error::hide_password;
 
 /// What the stock tools print for `--version`.
-pub(crate) const KAFKA_VERSION: &str = "4.4.0";
+pub const KAFKA_VERSION: &str = "4.4.0";
 
 /// Kafka's tools of these names print their help to stdout, but exit with 1.
 const FAILING_AFTER_HELP: [&str; 3] = ["cluster", "producer-perf-test", "transactions"];
 /// Kafka's tool of this name takes an empty command line for a wish for help.
 const HELPING_WITHOUT_FLAGS: &str = "producer-perf-test";
 
-pub(crate) struct Tool {
+pub struct Tool {
     /// As in `kavka NAME` and `kafka-NAME.sh`.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     /// The main classes of Kafka's tool, today's first. kavka's own tools have none.
-    pub(crate) classes: &'static [&'static str],
+    pub classes: &'static [&'static str],
     /// One line, as in "creates, lists, describes, changes and deletes topics".
-    pub(crate) summary: &'static str,
-    pub(crate) syntax: Syntax,
+    pub summary: &'static str,
+    pub syntax: Syntax,
     /// Pairs of an old spelling and today's. The tool sees only today's.
-    pub(crate) old_spellings: &'static [(&'static str, &'static str)],
+    pub old_spellings: &'static [(&'static str, &'static str)],
     /// True if the tool takes `--output json`.
-    pub(crate) has_json: bool,
+    pub has_json: bool,
     /// Adds the tool's flags and subcommands.
-    pub(crate) flags: fn(Command) -> Command,
-    pub(crate) main: for<'a> fn(&'a Call) -> LocalBoxFuture<'a, ToolResult>,
+    pub flags: fn(Command) -> Command,
+    pub main: for<'a> fn(&'a Call) -> LocalBoxFuture<'a, ToolResult>,
 }
 
 /// How a tool was called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Manner {
+pub enum Manner {
     /// As `kavka topics`.
     Kavka,
     /// As `kafka-topics.sh`, probably by a script that was written for Apache Kafka.
@@ -56,7 +56,7 @@ impl Manner {
         }
     }
 
-    pub(crate) fn titled(self, name: &'static str, summary: &str) -> Command {
+    pub fn titled(self, name: &'static str, summary: &str) -> Command {
         Command::new(name)
             .bin_name(self.title(name))
             .about(format!("{} {summary}.", self.title(name)))
@@ -65,17 +65,17 @@ impl Manner {
 }
 
 /// One run of a tool.
-pub(crate) struct Call {
-    pub(crate) flags: Flags,
-    pub(crate) out: Output,
-    pub(crate) manner: Manner,
+pub struct Call {
+    pub flags: Flags,
+    pub out: Output,
+    pub manner: Manner,
 }
 
-pub(crate) type ToolResult<T = ()> = Result<T, ToolError>;
+pub type ToolResult<T = ()> = Result<T, ToolError>;
 
 /// Each error but `Exit` is printed to stderr, and gives the exit code 1.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ToolError {
+pub enum ToolError {
     #[error("{0}")]
     Usage(String),
     #[error("{0}")]
@@ -92,7 +92,7 @@ pub(crate) enum ToolError {
 }
 
 impl Tool {
-    pub(crate) fn run(&self, manner: Manner, arguments: Vec<OsString>) -> ExitCode {
+    pub fn run(&self, manner: Manner, arguments: Vec<OsString>) -> ExitCode {
         let words = arguments.iter().map(|word| word.to_string_lossy().into_owned());
         let mut out = Output::new(manner);
         let is_kavka_without_flags = manner == Manner::Kavka && arguments.is_empty();
@@ -129,7 +129,7 @@ impl Tool {
         ExitCode::from(out.finish(code))
     }
 
-    pub(crate) fn command(&self, manner: Manner) -> Command {
+    pub fn command(&self, manner: Manner) -> Command {
         let mut command = manner.titled(self.name, self.summary).no_binary_name(true);
         if self.has_json {
             let output = value(

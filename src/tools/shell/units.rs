@@ -8,7 +8,7 @@ use super::java_style::joined;
 const PREFIXES: [char; 4] = ['K', 'M', 'G', 'T'];
 
 /// Reads `5000`, `50MB` or `1.5 GiB/s`. Only units with an `i` are powers of 1024.
-pub(crate) fn parse_bytes(text: &str) -> Option<u64> {
+pub fn parse_bytes(text: &str) -> Option<u64> {
     let text = text.trim().to_ascii_uppercase();
     let text = text.strip_suffix("/S").unwrap_or(&text);
     let unit = text.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
@@ -27,7 +27,7 @@ pub(crate) fn parse_bytes(text: &str) -> Option<u64> {
     (bytes < i64::MAX as f64).then_some(bytes as u64)
 }
 
-pub(crate) fn bytes(bytes: u64) -> String {
+pub fn bytes(bytes: u64) -> String {
     let (mut number, mut text) = (bytes as f64, format!("{bytes} B"));
     for prefix in PREFIXES {
         number /= 1024.0;
@@ -38,7 +38,7 @@ pub(crate) fn bytes(bytes: u64) -> String {
     text
 }
 
-pub(crate) fn duration(duration: Duration) -> String {
+pub fn duration(duration: Duration) -> String {
     match duration.as_secs() {
         seconds @ ..120 => format!("{seconds} s"),
         seconds @ ..7200 => format!("{} min", seconds / 60),
@@ -47,11 +47,11 @@ pub(crate) fn duration(duration: Duration) -> String {
 }
 
 /// Writes "1 move" or "2 moves".
-pub(crate) fn counted(count: usize, noun: &str) -> String {
+pub fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-pub(crate) fn listed(items: impl IntoIterator<Item = impl Display>) -> String {
+pub fn listed(items: impl IntoIterator<Item = impl Display>) -> String {
     joined(items, ",")
 }
 

@@ -4,9 +4,9 @@ use clap::{Arg, Command};
 
 use super::change;
 use super::show::{self, FILTERS};
-use crate::tools::shell::connection::broker_flags;
-use crate::tools::shell::flags::{switch, value};
-use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
+use crate::shell::connection::broker_flags;
+use crate::shell::flags::{switch, value};
+use crate::shell::{Call, Syntax, Tool, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
     name: "topics",

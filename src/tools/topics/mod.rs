@@ -14,4 +14,4 @@ mod show;
 
 use super::shell::Tool;
 
-pub(crate) const TOOLS: &[Tool] = &[command::TOOL];
+pub const TOOLS: &[Tool] = &[command::TOOL];

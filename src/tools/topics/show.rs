@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::arguments;
-use crate::cluster_client::admin::configs::ConfigEntry;
-use crate::cluster_client::admin::reassignments::Reassignment;
-use crate::cluster_client::admin::topics::{PARTITIONS_PER_RESPONSE, PartitionDescription, TopicDescription};
-use crate::cluster_client::{Cluster, Metadata};
-use crate::common::ids::uuid_text;
-use crate::common::{ConfigResource, TopicPartition};
-use crate::config::describe::ConfigSource;
-use crate::protocol::ErrorCode;
-use crate::protocol::internal_topics::is_internal;
-use crate::stable_sort::StableSort;
-use crate::tools::shell::java_style::{joined, sort_as_java_hash_map};
-use crate::tools::shell::{Call, Flags, ToolResult};
+use crate::shell::java_style::{joined, sort_as_java_hash_map};
+use crate::shell::{Call, Flags, ToolResult};
+use kavka_cluster_client::admin::configs::ConfigEntry;
+use kavka_cluster_client::admin::reassignments::Reassignment;
+use kavka_cluster_client::admin::topics::{PARTITIONS_PER_RESPONSE, PartitionDescription, TopicDescription};
+use kavka_cluster_client::{Cluster, Metadata};
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::ids::uuid_text;
+use kavka_concepts::{ConfigResource, TopicPartition};
+use kavka_config::describe::ConfigSource;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::internal_topics::is_internal;
 
 type Filter = fn(&ShownPartition<'_>) -> bool;
 type Reassignments = BTreeMap<TopicPartition, Reassignment>;
@@ -320,7 +320,7 @@ impl ShownPartition<'_> {
 #[cfg(test)]
 mod show_test {
     use super::*;
-    use crate::cluster_client::Partition;
+    use kavka_cluster_client::Partition;
 
     fn passed(leader: Option<i32>, isr: &[i32], reassignment: Option<&Reassignment>) -> Vec<&'static str> {
         let described = PartitionDescription {

@@ -9,24 +9,24 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::range::{self, Subscriber};
-use crate::cluster_client::consumer::progress::Progress;
-use crate::cluster_client::consumer::settings::{GroupSettings, milliseconds};
-use crate::cluster_client::consumer::watched::Pace;
-use crate::cluster_client::consumer::{Consumer, is_transient, unless_transient};
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, check, text};
-use crate::common::{TopicPartition, embedded_protocol};
-use crate::protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use crate::protocol::messages::leave_group_request::MemberIdentity;
-use crate::protocol::messages::sync_group_request::SyncGroupRequestAssignment;
-use crate::protocol::messages::{
+use crate::consumer::progress::Progress;
+use crate::consumer::settings::{GroupSettings, milliseconds};
+use crate::consumer::watched::Pace;
+use crate::consumer::{Consumer, is_transient, unless_transient};
+use crate::{Cluster, ClusterError, ClusterResult, check, text};
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::{TopicPartition, embedded_protocol};
+use kavka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kavka_protocol::messages::leave_group_request::MemberIdentity;
+use kavka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kavka_protocol::messages::{
     HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
     LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse,
 };
-use crate::protocol::records::consumer_protocol::{
+use kavka_protocol::records::consumer_protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, consumer_protocol_assignment,
 };
-use crate::protocol::{Encodable, ErrorCode};
-use crate::stable_sort::CollectByInsert;
+use kavka_protocol::{Encodable, ErrorCode};
 
 const PROTOCOL_TYPE: &str = "consumer";
 const ASSIGNOR: &str = "range";

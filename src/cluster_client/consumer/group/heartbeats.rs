@@ -13,15 +13,15 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::{LEAVE_EPOCH, eager_interval, must_rejoin, new_member_id};
-use crate::cluster_client::consumer::Consumer;
-use crate::cluster_client::consumer::progress::Progress;
-use crate::cluster_client::consumer::settings::{GroupSettings, milliseconds};
-use crate::cluster_client::consumer::watched::Pace;
-use crate::cluster_client::{ClusterResult, check, text, topic_name};
-use crate::common::TopicPartition;
-use crate::protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
-use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
-use crate::stable_sort::CollectByInsert;
+use crate::consumer::Consumer;
+use crate::consumer::progress::Progress;
+use crate::consumer::settings::{GroupSettings, milliseconds};
+use crate::consumer::watched::Pace;
+use crate::{ClusterResult, check, text, topic_name};
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use kavka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
 /// A heartbeat with this epoch asks to join.
 const JOIN_EPOCH: i32 = 0;

@@ -22,14 +22,14 @@ use uuid::Uuid;
 use super::progress::Progress;
 use super::settings::{GroupProtocol, GroupSettings, milliseconds};
 use super::{Consumer, about_group, is_transient};
-use crate::cluster_client::{ClusterError, ClusterResult, CoordinatorKind, Route, by_topic, check, text};
-use crate::common::TopicPartition;
-use crate::common::ids::uuid_text;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::offset_commit_request::{
+use crate::{ClusterError, ClusterResult, CoordinatorKind, Route, by_topic, check, text};
+use kavka_concepts::TopicPartition;
+use kavka_concepts::ids::uuid_text;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use crate::protocol::messages::{GroupId, OffsetCommitRequest, OffsetCommitResponse};
+use kavka_protocol::messages::{GroupId, OffsetCommitRequest, OffsetCommitResponse};
 
 /// Later versions name topics by their ids.
 const OFFSET_COMMIT_VERSION: i16 = 9;

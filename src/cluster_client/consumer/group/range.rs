@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::stable_sort::StableSort;
+use kavka_collections::stable_sort::StableSort;
 
 #[derive(Debug)]
 pub(super) struct Subscriber {

@@ -4,13 +4,13 @@
 
 use std::collections::VecDeque;
 
-use crate::cluster_client::ClusterResult;
-use crate::cluster_client::consumer::records::Fetched;
-use crate::cluster_client::consumer::{ConsumerRecord, Verdict};
-use crate::protocol::messages::share_fetch_response::AcquiredRecords;
+use crate::ClusterResult;
+use crate::consumer::records::Fetched;
+use crate::consumer::{ConsumerRecord, Verdict};
+use kavka_protocol::messages::share_fetch_response::AcquiredRecords;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Acknowledgement {
+pub enum Acknowledgement {
     /// The offset holds no record for an application.
     Gap = 0,
     Accept = 1,
@@ -149,7 +149,7 @@ impl Ledger {
 mod delivery_test {
     use super::Acknowledgement::{Accept, Gap, Reject, Release};
     use super::*;
-    use crate::cluster_client::consumer::records::records_test::{batch, fetched};
+    use crate::consumer::records::records_test::{batch, fetched};
 
     fn delivery() -> Delivery {
         let range = |first_offset, last_offset| AcquiredRecords {

@@ -22,7 +22,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-pub(crate) use delivery::Acknowledgement;
+pub use delivery::Acknowledgement;
 use delivery::Delivery;
 use session::Session;
 
@@ -31,9 +31,9 @@ use super::reader::next_metadata;
 use super::settings::{GroupSettings, milliseconds};
 use super::watched::{Pace, Watched};
 use super::{ConsumerRecord, ConsumerSettings, RecordSource, Subscription, Verdict, about_group};
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Topic, check, text, topic_name};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+use crate::{Cluster, ClusterError, ClusterResult, Topic, check, text, topic_name};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 
 /// A heartbeat with this epoch asks to join.
 const JOIN_EPOCH: i32 = 0;
@@ -43,7 +43,7 @@ const NO_PARTITIONS: &str = "the group has not assigned any partition, as when t
     cannot be created or has no leader. `kavka status` says more.";
 
 #[derive(Debug)]
-pub(crate) struct ShareConsumer {
+pub struct ShareConsumer {
     cluster: Cluster,
     settings: ConsumerSettings,
     group: GroupSettings,
@@ -130,7 +130,7 @@ impl ShareConsumer {
     /// The consumer acquires at most `record_limit` records, because a further record would never be shown
     /// and yet use up one of its delivery attempts. The limit is ignored if `share.acquire.mode` is set to
     /// `batch_optimized`.
-    pub(crate) fn new(
+    pub fn new(
         cluster: Cluster,
         settings: ConsumerSettings,
         topic: &str,

@@ -10,21 +10,21 @@ use uuid::Uuid;
 
 use super::delivery::{AcknowledgedRun, Delivery};
 use super::{ShareConsumer, ShareState};
-use crate::client::Peer;
-use crate::cluster_client::consumer::fetcher::send_to_broker;
-use crate::cluster_client::consumer::group::LEAVE_TIMEOUT;
-use crate::cluster_client::consumer::records::Fetched;
-use crate::cluster_client::consumer::watched::Pace;
-use crate::cluster_client::consumer::{about_topic, is_transient};
-use crate::cluster_client::{ClusterError, ClusterResult, check, text};
-use crate::common::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::share_acknowledge_request::{
+use crate::consumer::fetcher::send_to_broker;
+use crate::consumer::group::LEAVE_TIMEOUT;
+use crate::consumer::records::Fetched;
+use crate::consumer::watched::Pace;
+use crate::consumer::{about_topic, is_transient};
+use crate::{ClusterError, ClusterResult, check, text};
+use kavka_client::Peer;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
 };
-use crate::protocol::messages::share_fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
-use crate::protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse};
-use crate::stable_sort::CollectByInsert;
+use kavka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
+use kavka_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse};
 
 const OPENING_EPOCH: i32 = 0;
 const CLOSING_EPOCH: i32 = -1;

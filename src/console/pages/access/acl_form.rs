@@ -4,15 +4,15 @@ use maud::html;
 
 use super::acls::in_words;
 use super::{ACLS, form_page};
-use crate::console::fields::Fields;
-use crate::console::link::Link;
-use crate::console::pages::refusal::{ExplainDenial, Need};
-use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::{Page, forms, text};
-use crate::console::visit::Visit;
-use crate::security::acl::AclOperation::Alter;
-use crate::security::acl::{AccessControlEntry, CLUSTER_NAME, ResourceType, codes};
-use crate::tools::security::acl_text::{RESOURCE_TYPES, operation_name};
+use crate::fields::Fields;
+use crate::link::Link;
+use crate::pages::refusal::{ExplainDenial, Need};
+use crate::reply::{ConsoleResult, Problem, Reply};
+use crate::view::{Page, forms, text};
+use crate::visit::Visit;
+use kavka_security::acl::AclOperation::Alter;
+use kavka_security::acl::{AccessControlEntry, CLUSTER_NAME, ResourceType, codes};
+use kavka_tools::security::acl_text::{RESOURCE_TYPES, operation_name};
 
 /// The codes of the operations that apply to any of these types, and the code for "all".
 fn operations_of(types: impl Iterator<Item = ResourceType>) -> Vec<i8> {

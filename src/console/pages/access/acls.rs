@@ -3,19 +3,19 @@
 use maud::{Markup, html};
 
 use super::{ACLS, form_page, list_page};
-use crate::console::link::Link;
-use crate::console::pages::refusal::{ExplainDenial, Need};
-use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::lists::Listing;
-use crate::console::view::table::{Key, TableColumn, sort_keys};
-use crate::console::view::{Tone, forms, text, widgets};
-use crate::console::visit::Visit;
-use crate::protocol::ErrorCode;
-use crate::security::acl::AclOperation::{Alter, Describe};
-use crate::security::acl::{AccessControlEntry, AclFilter, codes};
-use crate::stable_sort::StableSort;
-use crate::tools::security::ALL_ACLS;
-use crate::tools::security::acl_text::{operation_name, permission_type_name, resource_type_name};
+use crate::link::Link;
+use crate::pages::refusal::{ExplainDenial, Need};
+use crate::reply::{ConsoleResult, Problem, Reply};
+use crate::view::lists::Listing;
+use crate::view::table::{Key, TableColumn, sort_keys};
+use crate::view::{Tone, forms, text, widgets};
+use crate::visit::Visit;
+use kavka_collections::stable_sort::StableSort;
+use kavka_protocol::ErrorCode;
+use kavka_security::acl::AclOperation::{Alter, Describe};
+use kavka_security::acl::{AccessControlEntry, AclFilter, codes};
+use kavka_tools::security::ALL_ACLS;
+use kavka_tools::security::acl_text::{operation_name, permission_type_name, resource_type_name};
 
 /// Writes `DESCRIBE_CONFIGS` as "describe configs".
 pub(super) fn in_words(name: &str) -> String {

@@ -15,11 +15,11 @@ mod users;
 use maud::{Markup, html};
 
 use super::Route;
-use crate::console::link::Link;
-use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::view::Section::Access;
-use crate::console::view::{Page, widgets};
-use crate::console::visit::Visit;
+use crate::link::Link;
+use crate::reply::{ConsoleResult, Problem};
+use crate::view::Section::Access;
+use crate::view::{Page, widgets};
+use crate::visit::Visit;
 
 /// `prepares` serves the form or the preview of a change, and `changes` carries it out. A read-only console
 /// serves only `shows`.

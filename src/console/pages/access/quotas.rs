@@ -7,23 +7,23 @@ use futures_util::future::try_join_all;
 use maud::{Markup, html};
 
 use super::{QUOTAS, form_page, list_page};
-use crate::cluster_client::admin::quotas::{EntityQuotas, QuotaMatch};
-use crate::common::client_quotas::{
+use crate::fields::Fields;
+use crate::link::Link;
+use crate::pages::confirmation;
+use crate::pages::refusal::{ExplainDenial, Need};
+use crate::reply::{ConsoleResult, Problem, Reply};
+use crate::view::lists::Listing;
+use crate::view::table::{Key, TableColumn, sort_keys};
+use crate::view::{Page, Tone, forms, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::admin::quotas::{EntityQuotas, QuotaMatch};
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::client_quotas::{
     CLIENT_ID, CONNECTION_CREATION_RATE, CONSUMER_BYTE_RATE, CONTROLLER_MUTATION_RATE, ClientQuotaEntity, IP,
     PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, USER,
 };
-use crate::console::fields::Fields;
-use crate::console::link::Link;
-use crate::console::pages::confirmation;
-use crate::console::pages::refusal::{ExplainDenial, Need};
-use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::lists::Listing;
-use crate::console::view::table::{Key, TableColumn, sort_keys};
-use crate::console::view::{Page, Tone, forms, text, widgets};
-use crate::console::visit::Visit;
-use crate::security::acl::AclOperation::{AlterConfigs, DescribeConfigs};
-use crate::stable_sort::StableSort;
-use crate::tools::shell::units::parse_bytes;
+use kavka_security::acl::AclOperation::{AlterConfigs, DescribeConfigs};
+use kavka_tools::shell::units::parse_bytes;
 
 /// Each part with its label.
 const PARTS: [(&str, &str); 3] = [(USER, "User"), (CLIENT_ID, "Client id"), (IP, "IP address")];

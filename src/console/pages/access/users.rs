@@ -5,23 +5,23 @@ use std::collections::HashSet;
 use maud::{Markup, html};
 
 use super::{USERS, form_page, list_page};
-use crate::cluster_client::ClusterError;
-use crate::cluster_client::admin::quotas::{EntityQuotas, QuotaMatch};
-use crate::cluster_client::admin::scram::{NewCredential, ScramUser};
-use crate::common::ConfigResource;
-use crate::common::web_port::PASSWORD_MECHANISMS;
-use crate::console::fields::Fields;
-use crate::console::gate::Entrance;
-use crate::console::link::Link;
-use crate::console::pages::refusal::{ExplainDenial, Need};
-use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::lists::Listing;
-use crate::console::view::table::{Key, TableColumn, sort_keys};
-use crate::console::view::{Page, Tone, forms, text, widgets};
-use crate::console::visit::Visit;
-use crate::security::acl::AclOperation::{Alter, Describe, DescribeConfigs};
-use crate::security::sasl::scram::{MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism};
-use crate::stable_sort::StableSort;
+use crate::fields::Fields;
+use crate::gate::Entrance;
+use crate::link::Link;
+use crate::pages::refusal::{ExplainDenial, Need};
+use crate::reply::{ConsoleResult, Problem, Reply};
+use crate::view::lists::Listing;
+use crate::view::table::{Key, TableColumn, sort_keys};
+use crate::view::{Page, Tone, forms, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::ClusterError;
+use kavka_cluster_client::admin::quotas::{EntityQuotas, QuotaMatch};
+use kavka_cluster_client::admin::scram::{NewCredential, ScramUser};
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::ConfigResource;
+use kavka_concepts::web_port::PASSWORD_MECHANISMS;
+use kavka_security::acl::AclOperation::{Alter, Describe, DescribeConfigs};
+use kavka_security::sasl::scram::{MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism};
 
 pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     // `kavka configs --describe` asks for the same two things about users, so it needs the same permissions.

@@ -3,22 +3,22 @@
 use maud::{Markup, html};
 
 use super::overview::as_far_as_allowed;
-use crate::cluster_client::admin::log_dirs::LogDir;
-use crate::common::ConfigResource;
-use crate::console::link::Link;
-use crate::console::pages::configs;
-use crate::console::pages::refusal::{ExplainDenial, Need};
-use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::view::table::{TableColumn, sort_keys};
-use crate::console::view::{Page, Tone, text, widgets};
-use crate::console::visit::Visit;
-use crate::security::acl::AclOperation::{Describe, DescribeConfigs};
-use crate::stable_sort::StableSort;
-use crate::tools::health::diagnosis::DISK_SHARE_MAX;
-use crate::tools::health::overview::{Broker, BrokerState, Overview, stored_bytes};
-use crate::tools::health::restart_check;
-use crate::tools::health::survey::{self, Depth};
-use crate::tools::health::verdict::Verdict;
+use crate::link::Link;
+use crate::pages::configs;
+use crate::pages::refusal::{ExplainDenial, Need};
+use crate::reply::{ConsoleResult, Problem};
+use crate::view::table::{TableColumn, sort_keys};
+use crate::view::{Page, Tone, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::admin::log_dirs::LogDir;
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::ConfigResource;
+use kavka_security::acl::AclOperation::{Describe, DescribeConfigs};
+use kavka_tools::health::diagnosis::DISK_SHARE_MAX;
+use kavka_tools::health::overview::{Broker, BrokerState, Overview, stored_bytes};
+use kavka_tools::health::restart_check;
+use kavka_tools::health::survey::{self, Depth};
+use kavka_tools::health::verdict::Verdict;
 
 pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     let depth = Depth {
@@ -123,7 +123,7 @@ fn id_of(visit: &Visit) -> ConsoleResult<i32> {
 }
 
 /// Finds a running broker. It fails at once for one that is down, where a request would wait for its timeout.
-async fn running(visit: &Visit, id: i32) -> ConsoleResult<crate::cluster_client::Node> {
+async fn running(visit: &Visit, id: i32) -> ConsoleResult<kavka_cluster_client::Node> {
     let node = visit
         .cluster
         .nodes()

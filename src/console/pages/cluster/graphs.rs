@@ -5,14 +5,14 @@
 
 use maud::{Markup, html};
 
-use crate::cluster_client::Metadata;
-use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::common::TopicPartition;
-use crate::console::history::{SAMPLE_STEP_MAX_MS, TRAFFIC_INTERVAL_MS, Traffic, rates};
-use crate::console::view::chart::Chart;
-use crate::console::view::text;
-use crate::console::visit::Visit;
-use crate::protocol::special_timestamps::LATEST;
+use crate::history::{SAMPLE_STEP_MAX_MS, TRAFFIC_INTERVAL_MS, Traffic, rates};
+use crate::view::chart::Chart;
+use crate::view::text;
+use crate::visit::Visit;
+use kavka_cluster_client::Metadata;
+use kavka_cluster_client::admin::offsets::IsolationLevel;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::special_timestamps::LATEST;
 
 /// Beyond this, asking for the ends of all partitions every few seconds would be felt by the brokers.
 const PARTITIONS_MAX: usize = 5000;

@@ -13,7 +13,7 @@ mod graphs;
 mod overview;
 
 use super::Route;
-use crate::console::view::Section::{Brokers, Overview};
+use crate::view::Section::{Brokers, Overview};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::shows("", Overview, |visit| Box::pin(overview::show(visit))),

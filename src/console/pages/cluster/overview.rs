@@ -7,17 +7,17 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 
 use super::{findings, graphs};
-use crate::cluster_client::ClusterResult;
-use crate::cluster_client::admin::lag::GroupLag;
-use crate::console::link::Link;
-use crate::console::reply::{ConsoleResult, Problem, ProblemKind};
-use crate::console::view::table::{TableColumn, sort_keys};
-use crate::console::view::{Page, Tone, text, widgets};
-use crate::console::visit::Visit;
-use crate::tools::health::diagnosis::{self, Circumstances, PATIENCE_MS};
-use crate::tools::health::overview::{Answers, BrokerAnswers, BrokerState, Overview, Part, Trouble, Voter};
-use crate::tools::health::survey::{self, Depth};
-use crate::tools::shell::quoting::flag;
+use crate::link::Link;
+use crate::reply::{ConsoleResult, Problem, ProblemKind};
+use crate::view::table::{TableColumn, sort_keys};
+use crate::view::{Page, Tone, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::ClusterResult;
+use kavka_cluster_client::admin::lag::GroupLag;
+use kavka_tools::health::diagnosis::{self, Circumstances, PATIENCE_MS};
+use kavka_tools::health::overview::{Answers, BrokerAnswers, BrokerState, Overview, Part, Trouble, Voter};
+use kavka_tools::health::survey::{self, Depth};
+use kavka_tools::shell::quoting::flag;
 
 /// With more groups, the lag of all of them is too much to ask for every few seconds.
 const GROUPS_MAX: usize = 500;

@@ -7,17 +7,17 @@ use maud::{Markup, html};
 
 use super::group::Group;
 use super::{link, page_under, reading, topic_link};
-use crate::cluster_client::{completed, take_group};
-use crate::common::TopicPartition;
-use crate::console::link::Link;
-use crate::console::pages::confirmation;
-use crate::console::pages::refusal::{ExplainDenial, Need};
-use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::table::{TableColumn, sort_keys};
-use crate::console::view::{Tone, forms, text, widgets};
-use crate::console::visit::Visit;
-use crate::security::acl::AclOperation::{Delete, Read};
-use crate::tools::groups::Kind;
+use crate::link::Link;
+use crate::pages::confirmation;
+use crate::pages::refusal::{ExplainDenial, Need};
+use crate::reply::{ConsoleResult, Problem, Reply};
+use crate::view::table::{TableColumn, sort_keys};
+use crate::view::{Tone, forms, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::{completed, take_group};
+use kavka_concepts::TopicPartition;
+use kavka_security::acl::AclOperation::{Delete, Read};
+use kavka_tools::groups::Kind;
 
 /// With a `topic`, only its partitions count. There are none if the offsets could not be read.
 fn partitions_with_offsets(group: &Group, topic: Option<&str>) -> Vec<TopicPartition> {

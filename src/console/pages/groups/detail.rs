@@ -10,21 +10,21 @@ use super::pace::{self, Pace};
 use super::partitions::{self, host};
 use super::reading::{self, span_in};
 use super::{hindrances, link, state_badge, topic_link};
-use crate::cluster_client::ClusterResult;
-use crate::cluster_client::admin::group_members::{GroupMember, is_consumer_protocol};
-use crate::common::{ConfigResource, ConfigResourceType};
-use crate::console::history::SAMPLE_STEP_MAX_MS;
-use crate::console::link::Link;
-use crate::console::pages::{configs, confirmation};
-use crate::console::reply::{ConsoleResult, ProblemKind, Reply};
-use crate::console::view::chart::Chart;
-use crate::console::view::table::{TableColumn, sort_keys};
-use crate::console::view::{Page, Tone, text, widgets};
-use crate::console::visit::Visit;
-use crate::stable_sort::StableSort;
-use crate::tools::groups::Kind;
-use crate::tools::groups::logs::{Logs, Wanted};
-use crate::tools::shell::units::listed;
+use crate::history::SAMPLE_STEP_MAX_MS;
+use crate::link::Link;
+use crate::pages::{configs, confirmation};
+use crate::reply::{ConsoleResult, ProblemKind, Reply};
+use crate::view::chart::Chart;
+use crate::view::table::{TableColumn, sort_keys};
+use crate::view::{Page, Tone, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::ClusterResult;
+use kavka_cluster_client::admin::group_members::{GroupMember, is_consumer_protocol};
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::{ConfigResource, ConfigResourceType};
+use kavka_tools::groups::Kind;
+use kavka_tools::groups::logs::{Logs, Wanted};
+use kavka_tools::shell::units::listed;
 
 /// The group's page with the tab `tab` open, whose content is refreshed every five seconds.
 pub(super) fn live_tab(visit: &Visit, group: &Group, tab: &str, content: Markup) -> Reply {

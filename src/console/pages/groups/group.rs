@@ -5,18 +5,18 @@ use std::ops::Range;
 
 use maud::{Markup, html};
 
-use crate::cluster_client::admin::group_members::{GroupDescription, GroupMember};
-use crate::cluster_client::admin::lag;
-use crate::cluster_client::{ByPartition, ClusterResult};
-use crate::common::TopicPartition;
-use crate::console::pages::confirmation;
-use crate::console::pages::lag::Outside;
-use crate::console::pages::refusal::{ExplainDenial, Need};
-use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::view::text;
-use crate::security::acl::AclOperation::Describe;
-use crate::stable_sort::CollectByInsert;
-use crate::tools::groups::{Kind, is_inactive};
+use crate::pages::confirmation;
+use crate::pages::lag::Outside;
+use crate::pages::refusal::{ExplainDenial, Need};
+use crate::reply::{ConsoleResult, Problem};
+use crate::view::text;
+use kavka_cluster_client::admin::group_members::{GroupDescription, GroupMember};
+use kavka_cluster_client::admin::lag;
+use kavka_cluster_client::{ByPartition, ClusterResult};
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::TopicPartition;
+use kavka_security::acl::AclOperation::Describe;
+use kavka_tools::groups::{Kind, is_inactive};
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Position {
@@ -180,7 +180,7 @@ impl Lag {
 #[cfg(test)]
 mod group_test {
     use super::*;
-    use crate::protocol::ErrorCode;
+    use kavka_protocol::ErrorCode;
 
     fn group(kind: Kind, offsets: &[Option<i64>]) -> Group {
         let position = |offset| {

@@ -7,17 +7,17 @@ use maud::{Markup, html};
 
 use super::group::Group;
 use super::reading::span_in;
-use crate::cluster_client::ClusterResult;
-use crate::cluster_client::admin::lag::Position;
-use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::common::TopicPartition;
-use crate::console::link::Link;
-use crate::console::pages::lag::Outside;
-use crate::console::view::{Tone, text, widgets};
-use crate::console::visit::Visit;
-use crate::protocol::special_timestamps::LATEST;
-use crate::tools::groups::Kind;
-use crate::tools::groups::logs::Logs;
+use crate::link::Link;
+use crate::pages::lag::Outside;
+use crate::view::{Tone, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::ClusterResult;
+use kavka_cluster_client::admin::lag::Position;
+use kavka_cluster_client::admin::offsets::IsolationLevel;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::special_timestamps::LATEST;
+use kavka_tools::groups::Kind;
+use kavka_tools::groups::logs::Logs;
 
 /// The offsets of a partition from the start of its oldest open transaction to its end.
 pub(super) struct HeldBack {

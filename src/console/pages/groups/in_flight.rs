@@ -8,17 +8,17 @@ use maud::{Markup, html};
 
 use super::group::Group;
 use super::{detail, link, reading, topic_link};
-use crate::cluster_client::Node;
-use crate::cluster_client::admin::group_members::GroupMember;
-use crate::common::in_flight::{FlightState, RangeInFlight, member_digest};
-use crate::console::link::Link;
-use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::view::table::{TableColumn, sort_keys};
-use crate::console::view::{Tone, text, widgets};
-use crate::console::visit::Visit;
-use crate::stable_sort::StableSort;
-use crate::tools::groups::Kind;
-use crate::tools::shell::units::listed;
+use crate::link::Link;
+use crate::reply::{ConsoleResult, Problem};
+use crate::view::table::{TableColumn, sort_keys};
+use crate::view::{Tone, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::Node;
+use kavka_cluster_client::admin::group_members::GroupMember;
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::in_flight::{FlightState, RangeInFlight, member_digest};
+use kavka_tools::groups::Kind;
+use kavka_tools::shell::units::listed;
 
 /// What all brokers have answered.
 #[derive(Default)]

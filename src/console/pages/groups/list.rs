@@ -7,18 +7,18 @@ use maud::{Markup, html};
 
 use super::group::{Group, Lag};
 use super::{reading, state_badge, topic_link};
-use crate::cluster_client::admin::group_members::is_consumer_protocol;
-use crate::cluster_client::admin::groups::ListedGroup;
-use crate::console::link::Link;
-use crate::console::pages::measuring::{LARGE_BATCH, MeasuredTable};
-use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::view::lists::Listing;
-use crate::console::view::table::{TableColumn, sort_keys};
-use crate::console::view::{Page, Tone, forms, text, widgets};
-use crate::console::visit::Visit;
-use crate::stable_sort::CollectByInsert;
-use crate::tools::groups::Kind;
-use crate::tools::groups::logs::{Logs, Wanted};
+use crate::link::Link;
+use crate::pages::measuring::{LARGE_BATCH, MeasuredTable};
+use crate::reply::{ConsoleResult, Problem};
+use crate::view::lists::Listing;
+use crate::view::table::{TableColumn, sort_keys};
+use crate::view::{Page, Tone, forms, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::admin::group_members::is_consumer_protocol;
+use kavka_cluster_client::admin::groups::ListedGroup;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_tools::groups::Kind;
+use kavka_tools::groups::logs::{Logs, Wanted};
 
 const TOPICS_SHOWN_MAX: usize = 3;
 

@@ -27,9 +27,9 @@ mod reset;
 use maud::{Markup, html};
 
 use super::Route;
-use crate::console::link::Link;
-use crate::console::view::Section::Groups;
-use crate::console::view::{Page, Tone, text, widgets};
+use crate::link::Link;
+use crate::view::Section::Groups;
+use crate::view::{Page, Tone, text, widgets};
 
 /// A route that `prepares` is the form or the preview of a change. One that `changes` takes the POST.
 pub(super) const ROUTES: &[Route] = &[

@@ -3,8 +3,8 @@
 use maud::{Markup, html};
 
 use super::group::Lag;
-use crate::console::history::Point;
-use crate::console::view::text;
+use crate::history::Point;
+use crate::view::text;
 
 /// Consumers commit only every few seconds, so the rates are averages over up to this time.
 const WINDOW_MS: i64 = 60_000;

@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::group::{Group, Position};
-use crate::cluster_client::admin::group_members::GroupDescription;
-use crate::cluster_client::admin::groups::GroupOffsets;
-use crate::cluster_client::{ByGroup, ByPartition, Cluster, ClusterResult, take_group};
-use crate::common::TopicPartition;
-use crate::console::pages::refusal::{self, Need};
-use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::visit::Visit;
-use crate::protocol::ErrorCode;
-use crate::security::acl::AclOperation::Describe;
-use crate::tools::groups::Kind;
-use crate::tools::groups::logs::Logs;
+use crate::pages::refusal::{self, Need};
+use crate::reply::{ConsoleResult, Problem};
+use crate::visit::Visit;
+use kavka_cluster_client::admin::group_members::GroupDescription;
+use kavka_cluster_client::admin::groups::GroupOffsets;
+use kavka_cluster_client::{ByGroup, ByPartition, Cluster, ClusterResult, take_group};
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_security::acl::AclOperation::Describe;
+use kavka_tools::groups::Kind;
+use kavka_tools::groups::logs::Logs;
 
 pub(super) const KINDS: [Kind; 3] = [Kind::Consumer, Kind::Share, Kind::Streams];
 

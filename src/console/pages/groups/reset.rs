@@ -9,22 +9,22 @@ use maud::{Markup, html};
 
 use super::group::Group;
 use super::{link, page_under, reading, topic_link};
-use crate::cluster_client::Metadata;
-use crate::cluster_client::admin::group_members::is_consumer_protocol;
-use crate::common::TopicPartition;
-use crate::console::fields::Fields;
-use crate::console::link::Link;
-use crate::console::pages::confirmation::{self, PARTITIONS_MAX};
-use crate::console::pages::refusal::{ExplainDenial, Need};
-use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::table::{TableColumn, sort_keys};
-use crate::console::view::{Page, Tone, forms, text, widgets};
-use crate::console::visit::Visit;
-use crate::security::acl::AclOperation::{Describe, Read};
-use crate::tools::groups::Kind;
-use crate::tools::groups::logs::{Logs, Wanted, partitions_of};
-use crate::tools::groups::plan::{LogRange, Step, Target};
-use crate::tools::shell::time;
+use crate::fields::Fields;
+use crate::link::Link;
+use crate::pages::confirmation::{self, PARTITIONS_MAX};
+use crate::pages::refusal::{ExplainDenial, Need};
+use crate::reply::{ConsoleResult, Problem, Reply};
+use crate::view::table::{TableColumn, sort_keys};
+use crate::view::{Page, Tone, forms, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::Metadata;
+use kavka_cluster_client::admin::group_members::is_consumer_protocol;
+use kavka_concepts::TopicPartition;
+use kavka_security::acl::AclOperation::{Describe, Read};
+use kavka_tools::groups::Kind;
+use kavka_tools::groups::logs::{Logs, Wanted, partitions_of};
+use kavka_tools::groups::plan::{LogRange, Step, Target};
+use kavka_tools::shell::time;
 
 /// The options of the form's field `to`, each with its label.
 const TARGETS: [(&str, &str); 5] = [

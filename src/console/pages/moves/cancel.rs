@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 
 use super::{brokers, ends_of, partition_link};
-use crate::cluster_client::admin::reassignments::Reassignment;
-use crate::common::TopicPartition;
-use crate::console::link::Link;
-use crate::console::pages::confirmation::{self, PARTITIONS_MAX};
-use crate::console::pages::refusal::{ExplainDenial, Need};
-use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::table::{TableColumn, sort_keys};
-use crate::console::view::{Page, Tone, forms, text, widgets};
-use crate::console::visit::Visit;
-use crate::security::acl::AclOperation::{Alter, Describe};
-use crate::stable_sort::CollectByInsert;
+use crate::link::Link;
+use crate::pages::confirmation::{self, PARTITIONS_MAX};
+use crate::pages::refusal::{ExplainDenial, Need};
+use crate::reply::{ConsoleResult, Problem, Reply};
+use crate::view::table::{TableColumn, sort_keys};
+use crate::view::{Page, Tone, forms, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::admin::reassignments::Reassignment;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_concepts::TopicPartition;
+use kavka_security::acl::AclOperation::{Alter, Describe};
 
 /// A message names at most this many partitions.
 const NAMED_MAX: usize = 5;

@@ -3,18 +3,18 @@
 use maud::html;
 
 use super::{brokers, page, partition_link};
-use crate::cluster_client::Metadata;
-use crate::cluster_client::admin::reassignments::ElectionType;
-use crate::common::TopicPartition;
-use crate::console::link::Link;
-use crate::console::pages::confirmation::{self, PARTITIONS_MAX};
-use crate::console::pages::refusal::{ExplainDenial, Need};
-use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::table::{TableColumn, sort_keys};
-use crate::console::view::{forms, text, widgets};
-use crate::console::visit::Visit;
-use crate::protocol::ErrorCode;
-use crate::security::acl::AclOperation::{Alter, Describe};
+use crate::link::Link;
+use crate::pages::confirmation::{self, PARTITIONS_MAX};
+use crate::pages::refusal::{ExplainDenial, Need};
+use crate::reply::{ConsoleResult, Problem, Reply};
+use crate::view::table::{TableColumn, sort_keys};
+use crate::view::{forms, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::Metadata;
+use kavka_cluster_client::admin::reassignments::ElectionType;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_security::acl::AclOperation::{Alter, Describe};
 
 /// A partition whose preferred leader, which is its first replica, does not lead it but could now.
 struct DueElection {

@@ -15,11 +15,11 @@ mod running;
 use maud::{Markup, html};
 
 use super::Route;
-use crate::cluster_client::admin::reassignments::Reassignment;
-use crate::common::TopicPartition;
-use crate::console::link::Link;
-use crate::console::view::Section::Moves;
-use crate::console::view::{Page, text, widgets};
+use crate::link::Link;
+use crate::view::Section::Moves;
+use crate::view::{Page, text, widgets};
+use kavka_cluster_client::admin::reassignments::Reassignment;
+use kavka_concepts::TopicPartition;
 
 /// A route `shows` a page, `prepares` a change with a form or a preview, or `changes` the cluster on a POST.
 pub(super) const ROUTES: &[Route] = &[

@@ -6,17 +6,17 @@ use futures_util::future::join_all;
 use maud::{Markup, html};
 
 use super::{brokers, ends_of, page, partition_link};
-use crate::cluster_client::admin::log_dirs::LogDir;
-use crate::cluster_client::admin::reassignments::Reassignment;
-use crate::cluster_client::{ClusterResult, Node};
-use crate::common::TopicPartition;
-use crate::console::link::Link;
-use crate::console::pages::refusal::{ExplainDenial, Need};
-use crate::console::reply::ConsoleResult;
-use crate::console::view::table::{Key, TableColumn, sort_keys};
-use crate::console::view::{Tone, text, widgets};
-use crate::console::visit::Visit;
-use crate::security::acl::AclOperation::Describe;
+use crate::link::Link;
+use crate::pages::refusal::{ExplainDenial, Need};
+use crate::reply::ConsoleResult;
+use crate::view::table::{Key, TableColumn, sort_keys};
+use crate::view::{Tone, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::admin::log_dirs::LogDir;
+use kavka_cluster_client::admin::reassignments::Reassignment;
+use kavka_cluster_client::{ClusterResult, Node};
+use kavka_concepts::TopicPartition;
+use kavka_security::acl::AclOperation::Describe;
 
 const COPIES_SHOWN_MAX: usize = 50;
 

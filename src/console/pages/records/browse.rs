@@ -13,11 +13,11 @@ use super::progress::{SO_FAR, SoFar};
 use super::reading::{self, Bounds};
 use super::row::{COLUMN_COUNT, titles};
 use super::search::{Direction, Search};
-use crate::console::link::Link;
-use crate::console::pages::topics::subject::NamedTopic;
-use crate::console::reply::{ConsoleResult, Reply};
-use crate::console::view::{Tone, text, widgets};
-use crate::console::visit::Visit;
+use crate::link::Link;
+use crate::pages::topics::subject::NamedTopic;
+use crate::reply::{ConsoleResult, Reply};
+use crate::view::{Tone, text, widgets};
+use crate::visit::Visit;
 
 const ROWS: usize = 50;
 

@@ -5,11 +5,11 @@ use std::ops::Range;
 
 use super::progress::{SO_FAR, SoFar};
 use super::search::Direction;
-use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::console::fields::Fields;
-use crate::console::reply::{ConsoleResult, Problem};
-use crate::tools::records::{Criteria, Format, Query};
-use crate::tools::shell::time;
+use crate::fields::Fields;
+use crate::reply::{ConsoleResult, Problem};
+use kavka_cluster_client::admin::offsets::IsolationLevel;
+use kavka_tools::records::{Criteria, Format, Query};
+use kavka_tools::shell::time;
 
 /// A page reads at most this many partitions. Its address holds an offset for each of them,
 /// and must stay short enough to pass through proxies.

@@ -3,11 +3,11 @@
 use maud::{Markup, html};
 
 use super::choice::{FORMATS, PARTITIONS_MAX, block_name, formats_of};
-use crate::console::link::Link;
-use crate::console::pages::topics::subject::NamedTopic;
-use crate::console::view::forms;
-use crate::console::visit::Visit;
-use crate::tools::records::Format;
+use crate::link::Link;
+use crate::pages::topics::subject::NamedTopic;
+use crate::view::forms;
+use crate::visit::Visit;
+use kavka_tools::records::Format;
 
 const ORIGINS: [(&str, &str); 4] = [
     ("newest", "Newest"),

@@ -10,13 +10,13 @@ use tokio::task::spawn_local;
 
 use super::choice::{Choice, Origin};
 use super::reading::{decoder, fetch, problem_of};
-use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::console::pages::topics::subject::NamedTopic;
-use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::visit::Visit;
-use crate::io::http::ConnectionPulse;
-use crate::protocol::ErrorCode;
-use crate::tools::records::{Layout, Scan, ScanStart};
+use crate::pages::topics::subject::NamedTopic;
+use crate::reply::{ConsoleResult, Problem, Reply};
+use crate::visit::Visit;
+use kavka_cluster_client::admin::offsets::IsolationLevel;
+use kavka_io::http::ConnectionPulse;
+use kavka_protocol::ErrorCode;
+use kavka_tools::records::{Layout, Scan, ScanStart};
 
 /// The search waits when this many pieces of the file have not been taken by the HTTP server yet.
 const PIECES_AHEAD_MAX: usize = 2;

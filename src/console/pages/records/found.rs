@@ -11,15 +11,15 @@ use maud::{Markup, html};
 use super::choice::{AFTER, BEFORE, Choice, Cursor, Origin, block_name};
 use super::progress::{SO_FAR, SoFar};
 use super::search::{Direction, Search};
-use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::common::TopicPartition;
-use crate::console::link::Link;
-use crate::console::pages::lag;
-use crate::console::pages::topics::measures::{offsets_at, spans};
-use crate::console::pages::topics::subject::NamedTopic;
-use crate::console::view::{Tone, text, widgets};
-use crate::console::visit::Visit;
-use crate::protocol::special_timestamps::LATEST;
+use crate::link::Link;
+use crate::pages::lag;
+use crate::pages::topics::measures::{offsets_at, spans};
+use crate::pages::topics::subject::NamedTopic;
+use crate::view::{Tone, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::admin::offsets::IsolationLevel;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::special_timestamps::LATEST;
 
 const NAMED_PARTITIONS_MAX: usize = 10;
 

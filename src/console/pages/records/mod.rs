@@ -38,7 +38,7 @@ mod single;
 mod typed;
 
 use super::Route;
-use crate::console::view::Section::Topics;
+use crate::view::Section::Topics;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::shows("records", Topics, |visit| Box::pin(browse::show(visit))),

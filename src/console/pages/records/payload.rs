@@ -7,10 +7,10 @@ use std::ops::Range;
 
 use maud::{Markup, html};
 
-use crate::console::view::text;
-use crate::registry::formats::SchemaType;
-use crate::tools::records::json_text::{self, Token, TokenKind, Tokens};
-use crate::tools::records::{Decoded, Form, Format, Part, Query, hex, readable, with_escapes};
+use crate::view::text;
+use kavka_schema_formats::SchemaType;
+use kavka_tools::records::json_text::{self, Token, TokenKind, Tokens};
+use kavka_tools::records::{Decoded, Form, Format, Part, Query, hex, readable, with_escapes};
 
 /// Deeper levels are neither indented nor folded, or a few brackets could fill the memory with blanks.
 const INDENT_LEVELS_MAX: usize = 12;
@@ -325,7 +325,7 @@ pub(crate) fn indented(json: &str) -> String {
 #[cfg(test)]
 mod payload_test {
     use super::*;
-    use crate::tools::records::Criteria;
+    use kavka_tools::records::Criteria;
 
     fn payload(bytes: &[u8], text: Option<&str>, size_max: usize, is_for_page: bool) -> Payload {
         let criteria = Criteria {

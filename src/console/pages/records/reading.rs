@@ -10,17 +10,17 @@ use tokio::time::Instant;
 
 use super::choice::formats_of;
 use super::search::{LaneFetch, Search};
-use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::cluster_client::consumer::{Slice, SliceRequest};
-use crate::cluster_client::{ClusterError, ClusterResult};
-use crate::console::pages::refusal::{self, Need};
-use crate::console::pages::schemas::registry_of;
-use crate::console::pages::topics::subject::NamedTopic;
-use crate::console::reply::{ConsoleResult, Problem, ProblemKind};
-use crate::console::visit::Visit;
-use crate::protocol::ErrorCode;
-use crate::security::acl::AclOperation;
-use crate::tools::records::{Catalog, Decoder};
+use crate::pages::refusal::{self, Need};
+use crate::pages::schemas::registry_of;
+use crate::pages::topics::subject::NamedTopic;
+use crate::reply::{ConsoleResult, Problem, ProblemKind};
+use crate::visit::Visit;
+use kavka_cluster_client::admin::offsets::IsolationLevel;
+use kavka_cluster_client::consumer::{Slice, SliceRequest};
+use kavka_cluster_client::{ClusterError, ClusterResult};
+use kavka_protocol::ErrorCode;
+use kavka_security::acl::AclOperation;
+use kavka_tools::records::{Catalog, Decoder};
 
 const FETCHES_AT_ONCE: usize = 4;
 /// The most that a round asks for if the console runs inside a broker. A produce request waits while its

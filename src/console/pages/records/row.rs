@@ -4,12 +4,12 @@ use maud::{Markup, html};
 
 use super::choice::looks_of;
 use super::payload::{Payload, shown};
-use crate::cluster_client::consumer::{ConsumerRecord, TransactionDoubt};
-use crate::console::fields::Fields;
-use crate::console::link::Link;
-use crate::console::view::{Tone, text, widgets};
-use crate::record::TimestampType;
-use crate::tools::records::{Decoded, Decoder, Format, Part, Query};
+use crate::fields::Fields;
+use crate::link::Link;
+use crate::view::{Tone, text, widgets};
+use kavka_cluster_client::consumer::{ConsumerRecord, TransactionDoubt};
+use kavka_record::TimestampType;
+use kavka_tools::records::{Decoded, Decoder, Format, Part, Query};
 
 pub(super) const COLUMN_COUNT: usize = 5;
 

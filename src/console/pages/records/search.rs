@@ -19,10 +19,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use super::row::{Cut, Row};
-use crate::cluster_client::consumer::{ConsumerRecord, Slice, SliceReading};
-use crate::common::TopicPartition;
-use crate::stable_sort::StableSort;
-use crate::tools::records::{Decoder, INFLATED_BATCH_MAX, Query, Undecided, unread_batch};
+use kavka_cluster_client::consumer::{ConsumerRecord, Slice, SliceReading};
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::TopicPartition;
+use kavka_tools::records::{Decoder, INFLATED_BATCH_MAX, Query, Undecided, unread_batch};
 
 const FETCH_BYTES_MAX: usize = 1 << 20;
 const FETCH_BYTES_MIN: usize = 16 << 10;

@@ -2,9 +2,9 @@ use bytes::Bytes;
 use proptest::collection::vec;
 
 use super::*;
-use crate::record::control_record::{ControlRecordType, control_batch};
-use crate::record::{BatchBuilder, BatchOptions, Compression};
-use crate::tools::records::{Catalog, Criteria, Format};
+use kavka_record::control_record::{ControlRecordType, control_batch};
+use kavka_record::{BatchBuilder, BatchOptions, Compression};
+use kavka_tools::records::{Catalog, Criteria, Format};
 
 /// Each batch with the offset after it.
 type Log = Vec<(i64, Bytes)>;

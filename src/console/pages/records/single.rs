@@ -7,18 +7,18 @@ use super::controls::format_fields;
 use super::payload::{Payload, shown};
 use super::reading::{decoder, fetch, off_thread, problem_of};
 use super::row::{Cut, Row, remark, tone_of};
-use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::cluster_client::consumer::{ConsumerRecord, TransactionDoubt};
-use crate::console::fields::Fields;
-use crate::console::link::Link;
-use crate::console::pages::topics::subject::NamedTopic;
-use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::table::{Key, TableColumn, sort_keys};
-use crate::console::view::{text, widgets};
-use crate::console::visit::Visit;
-use crate::protocol::ErrorCode;
-use crate::record::TimestampType;
-use crate::tools::records::{INFLATED_BATCH_MAX, Part, unread_batch};
+use crate::fields::Fields;
+use crate::link::Link;
+use crate::pages::topics::subject::NamedTopic;
+use crate::reply::{ConsoleResult, Problem, Reply};
+use crate::view::table::{Key, TableColumn, sort_keys};
+use crate::view::{text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::admin::offsets::IsolationLevel;
+use kavka_cluster_client::consumer::{ConsumerRecord, TransactionDoubt};
+use kavka_protocol::ErrorCode;
+use kavka_record::TimestampType;
+use kavka_tools::records::{INFLATED_BATCH_MAX, Part, unread_batch};
 
 fn partition_and_offset(query: &Fields) -> ConsoleResult<(i32, i64)> {
     match (query.number::<i32>("partition")?, query.number::<i64>("offset")?) {

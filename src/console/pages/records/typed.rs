@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::payload::{indented, spelled_out};
-use crate::cluster_client::consumer::{ConsumerRecord, TransactionDoubt};
-use crate::console::fields::Fields;
-use crate::console::reply::{ConsoleResult, Problem};
-use crate::tools::records::{Decoded, Decoder, Draft, Form, Format, Part, hex, readable};
+use crate::fields::Fields;
+use crate::reply::{ConsoleResult, Problem};
+use kavka_cluster_client::consumer::{ConsumerRecord, TransactionDoubt};
+use kavka_tools::records::{Decoded, Decoder, Draft, Form, Format, Part, hex, readable};
 
 /// A posted form may have 4 MiB, and its URL encoding turns one byte into up to three.
 const TEXT_BYTES_MAX: usize = 1_300_000;

@@ -3,12 +3,12 @@
 use maud::html;
 
 use super::{link, page_under, registry_of};
-use crate::console::link::Link;
-use crate::console::pages::confirmation;
-use crate::console::reply::{ConsoleResult, Reply};
-use crate::console::view::{Tone, forms, text, widgets};
-use crate::console::visit::Visit;
-use crate::registry::client::RegistryClient;
+use crate::link::Link;
+use crate::pages::confirmation;
+use crate::reply::{ConsoleResult, Reply};
+use crate::view::{Tone, forms, text, widgets};
+use crate::visit::Visit;
+use kavka_registry::client::RegistryClient;
 
 /// What the URL asks to delete. Its hash goes into the form, to notice a change since the preview.
 #[derive(Hash)]

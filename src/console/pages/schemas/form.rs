@@ -7,15 +7,15 @@
 use maud::{Markup, html};
 
 use super::{link, page_under, registry_of, texts};
-use crate::console::link::Link;
-use crate::console::pages::confirmation;
-use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::{Page, Tone, forms, text, widgets};
-use crate::console::visit::Visit;
-use crate::registry::client::{
+use crate::link::Link;
+use crate::pages::confirmation;
+use crate::reply::{ConsoleResult, Problem, Reply};
+use crate::view::{Page, Tone, forms, text, widgets};
+use crate::visit::Visit;
+use kavka_registry::client::{
     CompatibilityVerdict, RegistryClient, SchemaReference, SchemaText, SubjectVersion,
 };
-use crate::registry::formats::SchemaType;
+use kavka_schema_formats::SchemaType;
 
 const TYPES: [(&str, &str); 3] = [
     ("AVRO", "Avro"),

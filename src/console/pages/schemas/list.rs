@@ -4,14 +4,14 @@ use futures_util::future::join_all;
 use maud::{Markup, html};
 
 use super::{link, registry_of};
-use crate::console::link::Link;
-use crate::console::pages::measuring::{MeasuredTable, SMALL_BATCH};
-use crate::console::reply::ConsoleResult;
-use crate::console::view::lists::Listing;
-use crate::console::view::table::{TableColumn, sort_keys};
-use crate::console::view::{Page, text, widgets};
-use crate::console::visit::Visit;
-use crate::registry::client::{RegistryCallError, RegistryClient};
+use crate::link::Link;
+use crate::pages::measuring::{MeasuredTable, SMALL_BATCH};
+use crate::reply::ConsoleResult;
+use crate::view::lists::Listing;
+use crate::view::table::{TableColumn, sort_keys};
+use crate::view::{Page, text, widgets};
+use crate::visit::Visit;
+use kavka_registry::client::{RegistryCallError, RegistryClient};
 
 /// The request for one row may take a thread and a connection, and brings a whole schema.
 const ROWS_AT_A_TIME: usize = 5;

@@ -19,15 +19,15 @@ mod texts;
 use maud::Markup;
 
 use super::Route;
-use crate::console::gate::Browser;
-use crate::console::link::Link;
-use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::server::SchemaSource;
-use crate::console::view::Page;
-use crate::console::view::Section::Schemas;
-use crate::console::visit::Visit;
-use crate::registry::client::RegistryClient;
-use crate::registry::{ConsoleGuest, NoAdmission};
+use crate::gate::Browser;
+use crate::link::Link;
+use crate::reply::{ConsoleResult, Problem};
+use crate::server::SchemaSource;
+use crate::view::Page;
+use crate::view::Section::Schemas;
+use crate::visit::Visit;
+use kavka_registry::client::RegistryClient;
+use kavka_registry::{ConsoleGuest, NoAdmission};
 
 /// A path may occur twice: `prepares` shows the form or the preview of a change, and `changes` takes its
 /// POST.

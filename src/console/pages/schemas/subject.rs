@@ -3,12 +3,12 @@
 use maud::{Markup, html};
 
 use super::{link, page_under, registry_of, texts};
-use crate::console::link::Link;
-use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::view::table::{TableColumn, sort_keys};
-use crate::console::view::{Page, forms, text, widgets};
-use crate::console::visit::Visit;
-use crate::registry::client::SubjectVersion;
+use crate::link::Link;
+use crate::reply::{ConsoleResult, Problem};
+use crate::view::table::{TableColumn, sort_keys};
+use crate::view::{Page, forms, text, widgets};
+use crate::visit::Visit;
+use kavka_registry::client::SubjectVersion;
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let (registry, subject) = (registry_of(visit).await?, visit.query.required("subject")?);

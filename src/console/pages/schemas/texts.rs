@@ -3,10 +3,10 @@
 use maud::{Markup, html};
 
 use super::diff::{self, LineFate};
-use crate::console::pages::records::payload::{indented, spelled_out};
-use crate::registry::client::SchemaText;
-use crate::registry::formats::SCHEMA_BYTES_MAX;
-use crate::tools::records::json_text;
+use crate::pages::records::payload::{indented, spelled_out};
+use kavka_registry::client::SchemaText;
+use kavka_schema_formats::SCHEMA_BYTES_MAX;
+use kavka_tools::records::json_text;
 
 /// The text of a schema, indented if it is JSON. Returns `None` if it is too long for a page. kavka's own
 /// registry accepts no such schema, but another one may.

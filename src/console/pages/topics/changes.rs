@@ -10,13 +10,13 @@ use maud::{Markup, html};
 use super::groups::{Readers, SEARCH_TIME_MAX};
 use super::measures::Measures;
 use super::subject::NamedTopic;
-use crate::cluster_client::admin::topics::NewPartitions;
-use crate::console::link::Link;
-use crate::console::pages::refusal::{self, ExplainDenial, Need};
-use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::{Page, Tone, forms, text, widgets};
-use crate::console::visit::Visit;
-use crate::security::acl::AclOperation::{Alter, Delete};
+use crate::link::Link;
+use crate::pages::refusal::{self, ExplainDenial, Need};
+use crate::reply::{ConsoleResult, Problem, Reply};
+use crate::view::{Page, Tone, forms, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::admin::topics::NewPartitions;
+use kavka_security::acl::AclOperation::{Alter, Delete};
 
 const NAMED_GROUPS_MAX: usize = 10;
 

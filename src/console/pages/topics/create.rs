@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use maud::html;
 
-use crate::cluster_client::admin::topics::NewTopic;
-use crate::console::fields::Fields;
-use crate::console::link::Link;
-use crate::console::pages::refusal::{ExplainDenial, Need};
-use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::{Page, forms};
-use crate::console::visit::Visit;
-use crate::security::acl::AclOperation::Create;
+use crate::fields::Fields;
+use crate::link::Link;
+use crate::pages::refusal::{ExplainDenial, Need};
+use crate::reply::{ConsoleResult, Problem, Reply};
+use crate::view::{Page, forms};
+use crate::visit::Visit;
+use kavka_cluster_client::admin::topics::NewTopic;
+use kavka_security::acl::AclOperation::Create;
 
 const COMMON_CONFIGS: [&str; 3] = ["cleanup.policy", "retention.ms", "min.insync.replicas"];
 const POLICIES: [(&str, &str); 4] = [

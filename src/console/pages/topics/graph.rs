@@ -7,13 +7,13 @@ use maud::{Markup, html};
 
 use super::measures::{Measures, offsets_at};
 use super::subject::NamedTopic;
-use crate::cluster_client::Partition;
-use crate::cluster_client::admin::offsets::IsolationLevel::ReadUncommitted;
-use crate::common::TopicPartition;
-use crate::console::history::{Point, rates};
-use crate::console::view::chart::Chart;
-use crate::console::view::{text, widgets};
-use crate::console::visit::Visit;
+use crate::history::{Point, rates};
+use crate::view::chart::Chart;
+use crate::view::{text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::Partition;
+use kavka_cluster_client::admin::offsets::IsolationLevel::ReadUncommitted;
+use kavka_concepts::TopicPartition;
 
 const HOUR_MS: i64 = 3_600_000;
 /// The bounds of the number of past times that are looked up, which are the points of the graph.

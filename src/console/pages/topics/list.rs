@@ -3,15 +3,15 @@
 use maud::{Markup, html};
 
 use super::measures::{self, Health, Measures, Total};
-use crate::cluster_client::{ClusterResult, Node, Topic};
-use crate::common::TopicPartition;
-use crate::console::link::Link;
-use crate::console::pages::measuring::{LARGE_BATCH, MeasuredTable};
-use crate::console::reply::ConsoleResult;
-use crate::console::view::lists::Listing;
-use crate::console::view::table::{Key, TableColumn, sort_keys};
-use crate::console::view::{Page, Tone, text, widgets};
-use crate::console::visit::Visit;
+use crate::link::Link;
+use crate::pages::measuring::{LARGE_BATCH, MeasuredTable};
+use crate::reply::ConsoleResult;
+use crate::view::lists::Listing;
+use crate::view::table::{Key, TableColumn, sort_keys};
+use crate::view::{Page, Tone, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::{ClusterResult, Node, Topic};
+use kavka_concepts::TopicPartition;
 
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let listing = Listing::of(&visit.here, &visit.query);

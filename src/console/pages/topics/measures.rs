@@ -6,19 +6,19 @@ use std::ops::Range;
 use futures_util::future::join_all;
 use maud::{Markup, html};
 
-use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::cluster_client::{ClusterError, Node, Partition};
-use crate::common::TopicPartition;
-use crate::console::view::table::Key;
-use crate::console::view::{Tone, text, widgets};
-use crate::console::visit::Visit;
-use crate::protocol::special_timestamps::{EARLIEST, LATEST};
+use crate::view::table::Key;
+use crate::view::{Tone, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::admin::offsets::IsolationLevel;
+use kavka_cluster_client::{ClusterError, Node, Partition};
+use kavka_concepts::TopicPartition;
+use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 
 /// Partitions, each with its metadata.
 type Partitions<'a> = [(TopicPartition, &'a Partition)];
 
 /// A partition without a leader, or whose leader does not tell, is left out.
-pub(in crate::console::pages) async fn offsets_at(
+pub(in crate::pages) async fn offsets_at(
     visit: &Visit,
     partitions: &Partitions<'_>,
     timestamp: i64,
@@ -42,7 +42,7 @@ pub(in crate::console::pages) async fn offsets_at(
 }
 
 /// The offsets from the first record to the end, for the partitions of which both are known.
-pub(in crate::console::pages) async fn spans(
+pub(in crate::pages) async fn spans(
     visit: &Visit,
     partitions: &Partitions<'_>,
     isolation_level: IsolationLevel,

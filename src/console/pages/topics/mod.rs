@@ -23,7 +23,7 @@ pub(super) mod subject;
 mod truncation;
 
 use super::Route;
-use crate::console::view::Section::Topics;
+use crate::view::Section::Topics;
 
 /// A route that `shows` only reads. One that `prepares` is the form or the preview of a change, and one that
 /// `changes` takes the POST that makes it.

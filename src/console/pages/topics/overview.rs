@@ -7,14 +7,14 @@ use maud::{Markup, html};
 use super::graph;
 use super::measures::{self, Measures};
 use super::subject::NamedTopic;
-use crate::cluster_client::Partition;
-use crate::common::{ConfigResource, TopicPartition};
-use crate::console::link::Link;
-use crate::console::pages::configs;
-use crate::console::reply::ConsoleResult;
-use crate::console::view::table::{TableColumn, sort_keys};
-use crate::console::view::{Tone, text, widgets};
-use crate::console::visit::Visit;
+use crate::link::Link;
+use crate::pages::configs;
+use crate::reply::ConsoleResult;
+use crate::view::table::{TableColumn, sort_keys};
+use crate::view::{Tone, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::Partition;
+use kavka_concepts::{ConfigResource, TopicPartition};
 
 /// The page reloads no more often, because the graph costs many requests and has at most one point a minute.
 const REFRESH_SECONDS: u32 = 60;

@@ -2,33 +2,33 @@
 
 use maud::{Markup, html};
 
-use crate::cluster_client::{Node, Partition, Topic};
-use crate::common::TopicPartition;
-use crate::console::link::Link;
-use crate::console::pages::refusal::{self, Need};
-use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::view::{Page, text, widgets};
-use crate::console::visit::Visit;
-use crate::protocol::ErrorCode;
-use crate::security::acl::AclOperation::Describe;
+use crate::link::Link;
+use crate::pages::refusal::{self, Need};
+use crate::reply::{ConsoleResult, Problem};
+use crate::view::{Page, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::{Node, Partition, Topic};
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_security::acl::AclOperation::Describe;
 
 const TOPIC_ID: &str = "topic-id";
 /// No topic has a longer name.
 const NAME_BYTES_MAX: usize = 249;
 
-pub(in crate::console::pages) struct NamedTopic<'a> {
-    pub(in crate::console::pages) name: &'a str,
-    pub(in crate::console::pages) metadata: Topic,
+pub(in crate::pages) struct NamedTopic<'a> {
+    pub(in crate::pages) name: &'a str,
+    pub(in crate::pages) metadata: Topic,
     pub(super) brokers: Vec<Node>,
 }
 
 impl<'a> NamedTopic<'a> {
     /// The topic whose name is in this field of the query.
-    pub(in crate::console::pages) async fn of(visit: &'a Visit, field: &str) -> ConsoleResult<Self> {
+    pub(in crate::pages) async fn of(visit: &'a Visit, field: &str) -> ConsoleResult<Self> {
         Self::named(visit, visit.query.required(field)?).await
     }
 
-    pub(in crate::console::pages) async fn named(visit: &Visit, name: &'a str) -> ConsoleResult<Self> {
+    pub(in crate::pages) async fn named(visit: &Visit, name: &'a str) -> ConsoleResult<Self> {
         let missing = || Problem::not_found(format!("There is no topic \"{name}\"."));
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
             return Err(missing());
@@ -46,12 +46,12 @@ impl<'a> NamedTopic<'a> {
         })
     }
 
-    pub(in crate::console::pages) fn partition(&self, index: i32) -> ConsoleResult<&Partition> {
+    pub(in crate::pages) fn partition(&self, index: i32) -> ConsoleResult<&Partition> {
         let found = self.metadata.partitions.iter().find(|it| it.index == index);
         found.ok_or_else(|| Problem::not_found(format!("The topic has no partition {index}.")))
     }
 
-    pub(in crate::console::pages) fn id_of(&self, partition: &Partition) -> TopicPartition {
+    pub(in crate::pages) fn id_of(&self, partition: &Partition) -> TopicPartition {
         TopicPartition::new(self.name, partition.index)
     }
 
@@ -82,7 +82,7 @@ impl<'a> NamedTopic<'a> {
     }
 
     /// A page with the topic's tabs above `body`. `tab` is the label of the tab that is marked as open.
-    pub(in crate::console::pages) fn tab(&self, visit: &Visit, tab: &str, body: Markup) -> Page {
+    pub(in crate::pages) fn tab(&self, visit: &Visit, tab: &str, body: Markup) -> Page {
         let tabs = [
             (Link::topic(self.name), "Overview"),
             (Link::records(self.name), "Records"),
@@ -107,13 +107,13 @@ impl<'a> NamedTopic<'a> {
             .with_actions(actions)
     }
 
-    pub(in crate::console::pages) fn page_below(&self, title: &str, body: Markup) -> Page {
+    pub(in crate::pages) fn page_below(&self, title: &str, body: Markup) -> Page {
         Page::new(title, body)
             .under(Link::to("topics"), "Topics")
             .under(Link::topic(self.name), self.name)
     }
 
-    pub(in crate::console::pages) fn form_page(&self, title: &str, form: Markup) -> Page {
+    pub(in crate::pages) fn form_page(&self, title: &str, form: Markup) -> Page {
         self.page_below(title, html! { .card.narrow { .padded { (form) } } })
     }
 }

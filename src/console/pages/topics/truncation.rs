@@ -8,15 +8,15 @@ use maud::{Markup, html};
 
 use super::measures::{Total, spans};
 use super::subject::NamedTopic;
-use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::common::TopicPartition;
-use crate::console::link::Link;
-use crate::console::pages::refusal::{self, Need};
-use crate::console::reply::{ConsoleResult, Problem, Reply};
-use crate::console::view::table::{TableColumn, sort_keys};
-use crate::console::view::{Page, Tone, forms, text, widgets};
-use crate::console::visit::Visit;
-use crate::security::acl::AclOperation::Delete;
+use crate::link::Link;
+use crate::pages::refusal::{self, Need};
+use crate::reply::{ConsoleResult, Problem, Reply};
+use crate::view::table::{TableColumn, sort_keys};
+use crate::view::{Page, Tone, forms, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::admin::offsets::IsolationLevel;
+use kavka_concepts::TopicPartition;
+use kavka_security::acl::AclOperation::Delete;
 
 const TITLE: &str = "Delete records";
 

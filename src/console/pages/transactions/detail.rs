@@ -4,21 +4,21 @@ use futures_util::future::join_all;
 use maud::{Markup, html};
 
 use super::{age_ms, state_badge};
-use crate::cluster_client::admin::transactions::{DescribedTransaction, ProducerState, is_unfinished};
-use crate::cluster_client::{ClusterError, Node};
-use crate::common::TopicPartition;
-use crate::console::link::Link;
-use crate::console::pages::measuring::{LARGE_BATCH, MeasuredTable};
-use crate::console::pages::refusal::{self, ExplainDenial, Need};
-use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::view::table::{TableColumn, sort_keys};
-use crate::console::view::{Page, text, widgets};
-use crate::console::visit::Visit;
-use crate::protocol::ErrorCode;
-use crate::security::acl::AclOperation::{Describe, Read};
-use crate::stable_sort::StableSort;
-use crate::tools::health::diagnosis::PATIENCE_MS;
-use crate::tools::shell::quoting::flag;
+use crate::link::Link;
+use crate::pages::measuring::{LARGE_BATCH, MeasuredTable};
+use crate::pages::refusal::{self, ExplainDenial, Need};
+use crate::reply::{ConsoleResult, Problem};
+use crate::view::table::{TableColumn, sort_keys};
+use crate::view::{Page, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::admin::transactions::{DescribedTransaction, ProducerState, is_unfinished};
+use kavka_cluster_client::{ClusterError, Node};
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_security::acl::AclOperation::{Describe, Read};
+use kavka_tools::health::diagnosis::PATIENCE_MS;
+use kavka_tools::shell::quoting::flag;
 
 /// Returns the coordinator, and what it knows of the transactional id. All brokers are asked, because a
 /// FindCoordinator request would create the internal topic of transactions.

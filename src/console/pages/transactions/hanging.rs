@@ -4,17 +4,17 @@
 use futures_util::future::join_all;
 use maud::{Markup, html};
 
-use crate::cluster_client::{ClusterResult, Metadata, Node};
-use crate::console::link::Link;
-use crate::console::view::table::{Key, TableColumn, sort_keys};
-use crate::console::view::{Tone, text, widgets};
-use crate::console::visit::Visit;
-use crate::stable_sort::StableSort;
-use crate::tools::health::diagnosis::PATIENCE_MS;
-use crate::tools::health::open_transactions;
-use crate::tools::health::overview::{OpenTransaction, TransactionOwner};
-use crate::tools::shell::quoting::flag;
-use crate::tools::shell::units::listed;
+use crate::link::Link;
+use crate::view::table::{Key, TableColumn, sort_keys};
+use crate::view::{Tone, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::{ClusterResult, Metadata, Node};
+use kavka_collections::stable_sort::StableSort;
+use kavka_tools::health::diagnosis::PATIENCE_MS;
+use kavka_tools::health::open_transactions;
+use kavka_tools::health::overview::{OpenTransaction, TransactionOwner};
+use kavka_tools::shell::quoting::flag;
+use kavka_tools::shell::units::listed;
 
 pub(super) struct Hanging {
     /// It is empty if none was found.

@@ -6,16 +6,16 @@ use futures_util::future::join_all;
 use maud::{Markup, html};
 
 use super::{age_ms, hanging, state_badge};
-use crate::cluster_client::Node;
-use crate::cluster_client::admin::transactions::{DescribedTransaction, ListedTransaction, is_unfinished};
-use crate::console::link::Link;
-use crate::console::pages::measuring::{LARGE_BATCH, MeasuredTable};
-use crate::console::reply::{ConsoleResult, Problem};
-use crate::console::view::lists::Listing;
-use crate::console::view::table::{TableColumn, sort_keys};
-use crate::console::view::{Page, Tone, text, widgets};
-use crate::console::visit::Visit;
-use crate::stable_sort::StableSort;
+use crate::link::Link;
+use crate::pages::measuring::{LARGE_BATCH, MeasuredTable};
+use crate::reply::{ConsoleResult, Problem};
+use crate::view::lists::Listing;
+use crate::view::table::{TableColumn, sort_keys};
+use crate::view::{Page, Tone, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::Node;
+use kavka_cluster_client::admin::transactions::{DescribedTransaction, ListedTransaction, is_unfinished};
+use kavka_collections::stable_sort::StableSort;
 
 struct Row<'a> {
     coordinator: &'a Node,

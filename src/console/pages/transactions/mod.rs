@@ -15,9 +15,9 @@ mod list;
 use maud::Markup;
 
 use super::Route;
-use crate::cluster_client::admin::transactions::{DescribedTransaction, is_unfinished};
-use crate::console::view::Section::Transactions;
-use crate::console::view::{Tone, text, widgets};
+use crate::view::Section::Transactions;
+use crate::view::{Tone, text, widgets};
+use kavka_cluster_client::admin::transactions::{DescribedTransaction, is_unfinished};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::shows("transactions", Transactions, |visit| Box::pin(list::show(visit))),

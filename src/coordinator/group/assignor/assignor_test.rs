@@ -6,7 +6,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::{Assignor, GroupAssignment, GroupSpec, MemberSpec, TopicPartitions, TopicSpec};
-use crate::protocol::StrBytes;
+use kavka_protocol::StrBytes;
 
 fn topic(number: u128) -> Uuid {
     Uuid::from_u128(number)

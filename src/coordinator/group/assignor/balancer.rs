@@ -10,7 +10,7 @@
 //!
 //! A member outside both ranges still has the load that it had at `begin`, so nothing is sorted again.
 
-use crate::stable_sort::StableSort;
+use kavka_collections::stable_sort::StableSort;
 
 #[derive(Default)]
 pub struct Balancer {

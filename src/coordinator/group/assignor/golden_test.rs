@@ -8,7 +8,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::{Assignor, GroupAssignment, GroupSpec, MemberSpec, TopicPartitions, TopicSpec};
-use crate::protocol::StrBytes;
+use kavka_protocol::StrBytes;
 
 struct Case {
     assignor: Assignor,

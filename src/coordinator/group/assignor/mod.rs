@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::protocol::StrBytes;
+use kavka_protocol::StrBytes;
 
 /// Partitions by topic id. A topic without partitions is not in it.
 pub type TopicPartitions = BTreeMap<Uuid, BTreeSet<i32>>;

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::{GroupAssignment, GroupSpec, MemberSpec, TopicPartitions};
-use crate::protocol::StrBytes;
-use crate::stable_sort::StableSort;
+use kavka_collections::stable_sort::StableSort;
+use kavka_protocol::StrBytes;
 
 /// Hands out the partitions of one topic.
 #[derive(Default)]

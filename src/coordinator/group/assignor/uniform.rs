@@ -10,7 +10,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::{GroupAssignment, GroupSpec, TopicPartitions};
-use crate::protocol::StrBytes;
+use kavka_protocol::StrBytes;
 
 pub fn assign(group: &GroupSpec) -> GroupAssignment {
     let Some(first) = group.members.values().next() else {

@@ -19,8 +19,8 @@ use uuid::Uuid;
 
 use super::balancer::Balancer;
 use super::{GroupAssignment, GroupSpec, MemberSpec, TopicPartitions, compare_topic_ids};
-use crate::protocol::StrBytes;
-use crate::stable_sort::StableSort;
+use kavka_collections::stable_sort::StableSort;
+use kavka_protocol::StrBytes;
 
 /// Limits the passes over all topics. Two are enough unless subscriptions overlap in unusual ways.
 const PASSES_MAX: usize = 16;

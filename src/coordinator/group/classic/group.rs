@@ -21,14 +21,14 @@ use bytes::Bytes;
 use indexmap::IndexMap;
 
 use self::ClassicGroupState::{CompletingRebalance, Empty, PreparingRebalance, Stable};
-use crate::coordinator::group::assignor::TopicPartitions;
-use crate::coordinator::group::migration::embedded_protocol as embedded;
-use crate::coordinator::group::shard::groups::MemberClaim;
-use crate::coordinator::group::{NameCounts, count_names, most_voted, owned, owned_bytes};
-use crate::coordinator::runtime::Token;
-use crate::protocol::messages::join_group_response::JoinGroupResponseMember;
-use crate::protocol::records::group::GroupMetadataValue;
-use crate::protocol::{ErrorCode, StrBytes};
+use crate::group::assignor::TopicPartitions;
+use crate::group::migration::embedded_protocol as embedded;
+use crate::group::shard::groups::MemberClaim;
+use crate::group::{NameCounts, count_names, most_voted, owned, owned_bytes};
+use crate::runtime::Token;
+use kavka_protocol::messages::join_group_response::JoinGroupResponseMember;
+use kavka_protocol::records::group::GroupMetadataValue;
+use kavka_protocol::{ErrorCode, StrBytes};
 
 pub const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 

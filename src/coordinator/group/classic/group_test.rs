@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use crate::coordinator::group::classic::group::ClassicGroupState::{
+use crate::group::classic::group::ClassicGroupState::{
     CompletingRebalance, Empty, PreparingRebalance, Stable,
 };
-use crate::coordinator::group::classic::group::{ClassicGroup, ClassicGroupMember, MemberProtocol};
-use crate::protocol::{ErrorCode, StrBytes};
+use crate::group::classic::group::{ClassicGroup, ClassicGroupMember, MemberProtocol};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 fn text(value: &str) -> StrBytes {
     StrBytes::from_string(value.to_string())

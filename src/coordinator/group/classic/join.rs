@@ -11,15 +11,16 @@ use uuid::Uuid;
 use super::group::ClassicGroupState::{CompletingRebalance, Empty, PreparingRebalance, Stable};
 use super::group::{ClassicGroupMember, MemberProtocol};
 use super::{ClassicOperation, join_error, sync_error};
-use crate::coordinator::group::owned;
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::groups::Group;
-use crate::coordinator::group::shard::timers::ClassicTimer;
-use crate::coordinator::group::shard::{GroupOutcome, GroupReply, GroupShard};
-use crate::coordinator::runtime::{Effect, OperationContext, Token};
-use crate::protocol::messages::{JoinGroupRequest, JoinGroupResponse};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
-use crate::security::acl::Requester;
+use crate::group::owned;
+use crate::group::records::GroupRecord;
+use crate::group::shard::groups::Group;
+use crate::group::shard::timers::ClassicTimer;
+use crate::group::shard::{GroupOutcome, GroupReply, GroupShard};
+use crate::runtime::{Effect, OperationContext, Token};
+use kavka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_security::acl::Requester;
+use kavka_telemetry::info;
 
 /// A new member cannot send heartbeats before its first JoinGroup is answered, so its first session is long.
 pub const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1000;
@@ -232,7 +233,7 @@ impl ClassicOperation<'_> {
     /// unless its protocol would change.
     fn replace_static_member(&mut self, join: ParkedJoin, old: ClassicGroupMember, new: ClassicGroupMember) {
         let (group, new_id) = (self.group.group_id(), new.member_id.clone());
-        tracing::info!(%group, old = %old.member_id, new = %new_id, "a static member has a new member id");
+        info!(%group, old = %old.member_id, new = %new_id, "a static member has a new member id");
         if let Some(token) = old.awaiting_join {
             self.reply(token, join_error(&old.member_id, ErrorCode::FencedInstanceId));
         }

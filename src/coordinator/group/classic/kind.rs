@@ -6,13 +6,13 @@ use super::group::ClassicGroup;
 use super::group::ClassicGroupState::{Empty, Stable};
 use super::rebalance::{cancel_rebalance_timers, restart_timers};
 use super::{ClassicOperation, fail_parked_requests};
-use crate::coordinator::group::config::GroupConfig;
-use crate::coordinator::group::kind::{Committer, GroupKind, PartitionCheck};
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::GroupEffect;
-use crate::coordinator::runtime::OperationContext;
-use crate::metadata::MetadataImage;
-use crate::protocol::{ErrorCode, StrBytes};
+use crate::group::config::GroupConfig;
+use crate::group::kind::{Committer, GroupKind, PartitionCheck};
+use crate::group::records::GroupRecord;
+use crate::group::shard::GroupEffect;
+use crate::runtime::OperationContext;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::{ErrorCode, StrBytes};
 
 impl GroupKind for ClassicGroup {
     fn type_name(&self) -> &'static str {

@@ -24,9 +24,9 @@ use super::records::GroupRecord;
 use super::shard::groups::Group;
 use super::shard::timers::ClassicTimer;
 use super::shard::{GroupEffect, GroupOutcome, GroupReply, GroupShard};
-use crate::coordinator::runtime::{Effect, OperationContext, TimerEvent, Token, coordinator_error};
-use crate::protocol::messages::{JoinGroupResponse, SyncGroupResponse};
-use crate::protocol::{ErrorCode, StrBytes};
+use crate::runtime::{Effect, OperationContext, TimerEvent, Token, coordinator_error};
+use kavka_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 /// One request or timer at work on a classic group. It changes the group directly, and collects the records,
 /// timers and replies that follow from the change.

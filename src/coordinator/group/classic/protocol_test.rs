@@ -2,16 +2,16 @@
 
 use bytes::Bytes;
 
-use crate::coordinator::group::config::GroupConfig;
-use crate::coordinator::group::fixture_test::*;
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::GroupReply;
-use crate::coordinator::runtime::coordinator_error;
-use crate::coordinator::runtime::{CoordinatorShard, Effect};
-use crate::protocol::messages::leave_group_request::MemberIdentity;
-use crate::protocol::messages::{GroupId, JoinGroupResponse};
-use crate::protocol::records::group::{GroupMetadataValue, GroupRecordValue};
-use crate::protocol::{ErrorCode, StrBytes};
+use crate::group::config::GroupConfig;
+use crate::group::fixture_test::*;
+use crate::group::records::GroupRecord;
+use crate::group::shard::GroupReply;
+use crate::runtime::coordinator_error;
+use crate::runtime::{CoordinatorShard, Effect};
+use kavka_protocol::messages::leave_group_request::MemberIdentity;
+use kavka_protocol::messages::{GroupId, JoinGroupResponse};
+use kavka_protocol::records::group::{GroupMetadataValue, GroupRecordValue};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 fn config() -> GroupConfig {
     GroupConfig {
@@ -636,7 +636,7 @@ mod staying {
 mod leaving_a_group {
     use super::*;
 
-    fn codes(responses: &crate::protocol::messages::LeaveGroupResponse) -> Vec<ErrorCode> {
+    fn codes(responses: &kavka_protocol::messages::LeaveGroupResponse) -> Vec<ErrorCode> {
         let members = responses.members.iter();
         members
             .map(|member| ErrorCode::from_code(member.error_code))

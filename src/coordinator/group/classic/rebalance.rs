@@ -5,11 +5,12 @@ use std::collections::HashMap;
 use super::ClassicOperation;
 use super::group::ClassicGroup;
 use super::group::ClassicGroupState::{CompletingRebalance, Empty, PreparingRebalance};
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::timers::ClassicTimer;
-use crate::coordinator::group::shard::{GroupEffect, GroupReply};
-use crate::coordinator::runtime::TimerEvent;
-use crate::protocol::ErrorCode;
+use crate::group::records::GroupRecord;
+use crate::group::shard::timers::ClassicTimer;
+use crate::group::shard::{GroupEffect, GroupReply};
+use crate::runtime::TimerEvent;
+use kavka_protocol::ErrorCode;
+use kavka_telemetry::info;
 
 impl ClassicOperation<'_> {
     /// Starts a rebalance, or completes the running one if no member is missing any more.
@@ -35,7 +36,7 @@ impl ClassicOperation<'_> {
         self.group.pending_sync_members.clear();
         self.cancel(ClassicTimer::PendingSync(generation));
         self.group.transition_to(PreparingRebalance, self.now_ms);
-        tracing::info!(group = %self.group.group_id(), generation, reason, "preparing to rebalance");
+        info!(group = %self.group.group_id(), generation, reason, "preparing to rebalance");
         if self.is_initial_rebalance() {
             let delay_ms = self.config.group_initial_rebalance_delay_ms;
             self.wait_for_more_members(delay_ms, timeout_ms - delay_ms);
@@ -81,7 +82,7 @@ impl ClassicOperation<'_> {
         }
         self.group.init_next_generation(self.now_ms);
         let (generation, members) = (self.group.generation_id(), self.group.len());
-        tracing::info!(group = %self.group.group_id(), generation, members, "the group has a new generation");
+        info!(group = %self.group.group_id(), generation, members, "the group has a new generation");
         // A group without members has nobody to answer and no SyncGroup to wait for, so it is stored now.
         if self.group.is_in(Empty) {
             let no_assignments = HashMap::new();

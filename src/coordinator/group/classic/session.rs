@@ -5,16 +5,17 @@
 
 use super::group::ClassicGroupState::{CompletingRebalance, Empty, PreparingRebalance, Stable};
 use super::{ClassicOperation, join_error};
-use crate::coordinator::group::migration::classic_members::classic_heartbeat;
-use crate::coordinator::group::owned;
-use crate::coordinator::group::shard::groups::{Group, MemberClaim};
-use crate::coordinator::group::shard::timers::ClassicTimer;
-use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
-use crate::coordinator::runtime::OperationContext;
-use crate::protocol::messages::LeaveGroupResponse;
-use crate::protocol::messages::leave_group_request::MemberIdentity;
-use crate::protocol::messages::leave_group_response::MemberResponse;
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::group::migration::classic_members::classic_heartbeat;
+use crate::group::owned;
+use crate::group::shard::groups::{Group, MemberClaim};
+use crate::group::shard::timers::ClassicTimer;
+use crate::group::shard::{GroupOutcome, GroupShard};
+use crate::runtime::OperationContext;
+use kavka_protocol::messages::LeaveGroupResponse;
+use kavka_protocol::messages::leave_group_request::MemberIdentity;
+use kavka_protocol::messages::leave_group_response::MemberResponse;
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_telemetry::info;
 
 impl GroupShard {
     pub fn heartbeat(
@@ -120,7 +121,7 @@ impl ClassicOperation<'_> {
     pub(super) fn remove_member(&mut self, member_id: &StrBytes, reason: &str) {
         self.cancel(ClassicTimer::Session(member_id.clone()));
         if let Some(member) = self.group.remove(member_id) {
-            tracing::info!(group = %self.group.group_id(), member = %member_id, reason, "removed a member");
+            info!(group = %self.group.group_id(), member = %member_id, reason, "removed a member");
             if let Some(token) = member.awaiting_join {
                 self.reply(token, join_error(&StrBytes::new(), ErrorCode::UnknownMemberId));
             }

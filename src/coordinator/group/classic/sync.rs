@@ -6,14 +6,14 @@ use bytes::Bytes;
 
 use super::group::ClassicGroupState::{CompletingRebalance, PreparingRebalance, Stable};
 use super::{ClassicOperation, sync_error};
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::groups::MemberClaim;
-use crate::coordinator::group::shard::timers::ClassicTimer;
-use crate::coordinator::group::shard::{GroupOutcome, GroupReply, GroupShard};
-use crate::coordinator::group::{owned, owned_bytes};
-use crate::coordinator::runtime::{Effect, OperationContext, Token};
-use crate::protocol::messages::{SyncGroupRequest, SyncGroupResponse};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::group::records::GroupRecord;
+use crate::group::shard::groups::MemberClaim;
+use crate::group::shard::timers::ClassicTimer;
+use crate::group::shard::{GroupOutcome, GroupReply, GroupShard};
+use crate::group::{owned, owned_bytes};
+use crate::runtime::{Effect, OperationContext, Token};
+use kavka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 impl GroupShard {
     /// The reply is not returned. It is sent under `token`, at once or when the leader's assignment is

@@ -19,9 +19,9 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::member::{ConsumerMember, MemberState, PartitionEpochs};
-use crate::coordinator::group::assignor::TopicPartitions;
-use crate::protocol::{ApiError, ErrorCode};
-use crate::stable_sort::CollectByInsert;
+use crate::group::assignor::TopicPartitions;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_protocol::{ApiError, ErrorCode};
 
 /// The inputs of one step.
 pub struct Reconciliation<'a> {

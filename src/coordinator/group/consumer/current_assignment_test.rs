@@ -4,13 +4,13 @@ use std::sync::Arc;
 use MemberState::{Stable, Unknown, UnreleasedPartitions, UnrevokedPartitions};
 use uuid::Uuid;
 
-use crate::coordinator::group::assignor::TopicPartitions;
-use crate::coordinator::group::consumer::current_assignment::Reconciliation;
-use crate::coordinator::group::consumer::member::{ConsumerMember, MemberState, PartitionEpochs};
-use crate::coordinator::group::consumer_fixture_test::topic_id;
-use crate::coordinator::group::fixture_test::text;
-use crate::coordinator::group::membership::GroupMember;
-use crate::protocol::{ApiError, ErrorCode};
+use crate::group::assignor::TopicPartitions;
+use crate::group::consumer::current_assignment::Reconciliation;
+use crate::group::consumer::member::{ConsumerMember, MemberState, PartitionEpochs};
+use crate::group::consumer_fixture_test::topic_id;
+use crate::group::fixture_test::text;
+use crate::group::membership::GroupMember;
+use kavka_protocol::{ApiError, ErrorCode};
 
 /// Partitions of topic 1, with their epochs.
 fn having(partitions: &[(i32, i32)]) -> PartitionEpochs {

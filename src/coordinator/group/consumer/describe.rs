@@ -2,14 +2,14 @@
 
 use super::group::ConsumerGroup;
 use super::member::ConsumerMember;
-use crate::coordinator::group::assignor::TopicPartitions;
-use crate::coordinator::group::shard::GroupShard;
-use crate::metadata::MetadataImage;
-use crate::protocol::StrBytes;
-use crate::protocol::messages::consumer_group_describe_response::{
+use crate::group::assignor::TopicPartitions;
+use crate::group::shard::GroupShard;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::StrBytes;
+use kavka_protocol::messages::consumer_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions as DescribedTopic,
 };
-use crate::protocol::messages::{GroupId, TopicName};
+use kavka_protocol::messages::{GroupId, TopicName};
 
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;

@@ -1,7 +1,7 @@
 use super::*;
-use crate::coordinator::group::consumer_fixture_test::*;
-use crate::coordinator::group::fixture_test::*;
-use crate::protocol::ErrorCode;
+use crate::group::consumer_fixture_test::*;
+use crate::group::fixture_test::*;
+use kavka_protocol::ErrorCode;
 
 #[test]
 fn members_have_what_they_have_and_what_they_shall_have() {

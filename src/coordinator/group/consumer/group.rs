@@ -11,12 +11,13 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::member::{ConsumerMember, MemberState, PartitionEpochs};
-use crate::coordinator::group::classic::group::{CONSUMER_PROTOCOL_TYPE, MemberProtocol};
-use crate::coordinator::group::membership::{
+use crate::group::classic::group::{CONSUMER_PROTOCOL_TYPE, MemberProtocol};
+use crate::group::membership::{
     GroupMember, LEAVE_GROUP_MEMBER_EPOCH, Membership, MembershipChange, swap_entry,
 };
-use crate::coordinator::group::{NameCounts, count_names, most_voted};
-use crate::protocol::StrBytes;
+use crate::group::{NameCounts, count_names, most_voted};
+use kavka_protocol::StrBytes;
+use kavka_telemetry::error;
 
 /// The values of `add`, the last argument of the functions that count: one more, or one less.
 const COUNT_IN: bool = true;
@@ -305,7 +306,7 @@ impl ConsumerGroup {
         if let Some(current) = self.partition_epochs.get(&key).copied()
             && current >= epoch
         {
-            tracing::error!(
+            error!(
                 group = %self.group_id(), %topic_id, partition, epoch, current,
                 "a partition is given to a member while another has it"
             );

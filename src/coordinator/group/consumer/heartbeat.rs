@@ -18,19 +18,18 @@ use super::group::is_homogeneous;
 use super::member::{ConsumerMember, PartitionEpochs};
 use super::target_assignment::subscribed_topic_ids;
 use super::{ConsumerOperation, records};
-use crate::coordinator::group::assignor::{Assignor, TopicPartitions};
-use crate::coordinator::group::membership::{
-    GroupMember, JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH,
-};
-use crate::coordinator::group::owned;
-use crate::coordinator::group::shard::groups::MemberClaim;
-use crate::protocol::messages::consumer_group_heartbeat_response::{
+use crate::group::assignor::{Assignor, TopicPartitions};
+use crate::group::membership::{GroupMember, JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
+use crate::group::owned;
+use crate::group::shard::groups::MemberClaim;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_protocol::messages::consumer_group_heartbeat_response::{
     Assignment, TopicPartitions as ResponseTopic,
 };
-use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
-use crate::security::acl::Requester;
-use crate::stable_sort::CollectByInsert;
+use kavka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_security::acl::Requester;
+use kavka_telemetry::info;
 
 /// The rebalance timeout of a request that leaves the field out.
 const TIMEOUT_LEFT_OUT: i32 = -1;
@@ -291,7 +290,7 @@ impl ConsumerOperation<'_> {
             change.group_epoch += 1;
             let record = records::group_epoch(self.group.group_id(), change.group_epoch, hash);
             self.records.push(record);
-            tracing::info!(
+            info!(
                 group = %self.group.group_id(), epoch = change.group_epoch, hash, "the group is in a new epoch"
             );
         }

@@ -1,14 +1,14 @@
 //! Heartbeats: what they are answered with, what they write, and every way in which they are refused.
 
-use crate::coordinator::group::config::{GroupConfig, MigrationPolicy};
-use crate::coordinator::group::consumer::member::MemberState;
-use crate::coordinator::group::consumer_fixture_test::*;
-use crate::coordinator::group::fixture_test::*;
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::GroupOutcome;
-use crate::coordinator::runtime::timer::TimerQueue;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use crate::group::config::{GroupConfig, MigrationPolicy};
+use crate::group::consumer::member::MemberState;
+use crate::group::consumer_fixture_test::*;
+use crate::group::fixture_test::*;
+use crate::group::records::GroupRecord;
+use crate::group::shard::GroupOutcome;
+use crate::runtime::timer::TimerQueue;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 
 /// A group with members of topic 1 that have reached the newest target.
 fn stable(members: &[&str], partitions: i32) -> Fixture {
@@ -611,7 +611,7 @@ fn loaded_members_have_a_session_to_show_up() {
 
 #[test]
 fn record_of_kafka_4_0_is_removed_with_the_next_look_at_the_topics() {
-    use crate::protocol::records::group::{
+    use kavka_protocol::records::group::{
         ConsumerGroupPartitionMetadataKey, ConsumerGroupPartitionMetadataValue,
     };
     let mut fixture = stable(&["a"], 1);

@@ -5,16 +5,16 @@ use std::collections::HashSet;
 
 use super::group::{ConsumerGroup, GroupChange};
 use super::records;
-use crate::coordinator::group::classic::group::CONSUMER_PROTOCOL_TYPE;
-use crate::coordinator::group::config::GroupConfig;
-use crate::coordinator::group::kind::{Committer, GroupKind, PartitionCheck, ReplayedKind};
-use crate::coordinator::group::membership::Membership;
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::{GroupEffect, GroupOutcome, GroupShard};
-use crate::coordinator::runtime::OperationContext;
-use crate::metadata::MetadataImage;
-use crate::protocol::records::group::{GroupRecordKey, GroupRecordValue};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::group::classic::group::CONSUMER_PROTOCOL_TYPE;
+use crate::group::config::GroupConfig;
+use crate::group::kind::{Committer, GroupKind, PartitionCheck, ReplayedKind};
+use crate::group::membership::Membership;
+use crate::group::records::GroupRecord;
+use crate::group::shard::{GroupEffect, GroupOutcome, GroupShard};
+use crate::runtime::OperationContext;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::records::group::{GroupRecordKey, GroupRecordValue};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 impl GroupKind for ConsumerGroup {
     fn type_name(&self) -> &'static str {

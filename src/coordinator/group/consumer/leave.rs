@@ -5,15 +5,16 @@ use std::sync::Arc;
 
 use super::member::{ConsumerMember, with_epoch, without_epochs};
 use super::{ConsumerOperation, records};
-use crate::coordinator::group::count_names;
-use crate::coordinator::group::membership::LEAVE_GROUP_STATIC_MEMBER_EPOCH;
-use crate::coordinator::group::membership::deadlines::cancel_deadlines;
-use crate::coordinator::group::migration::downgrade::may_downgrade_without;
-use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
-use crate::coordinator::runtime::OperationContext;
-use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
-use crate::protocol::{ApiError, StrBytes};
-use crate::stable_sort::CollectByInsert;
+use crate::group::count_names;
+use crate::group::membership::LEAVE_GROUP_STATIC_MEMBER_EPOCH;
+use crate::group::membership::deadlines::cancel_deadlines;
+use crate::group::migration::downgrade::may_downgrade_without;
+use crate::group::shard::{GroupOutcome, GroupShard};
+use crate::runtime::OperationContext;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use kavka_protocol::{ApiError, StrBytes};
+use kavka_telemetry::info;
 
 /// Makes `count_names` count one member less.
 const COUNT_OUT: bool = false;
@@ -44,7 +45,7 @@ impl GroupShard {
             let record = records::current_assignment(group_id, &absent);
             return Ok(GroupOutcome::with_records(vec![record], response));
         }
-        tracing::info!(group = %group_id, member = %member.member_id, "a member has left");
+        info!(group = %group_id, member = %member.member_id, "a member has left");
         let outcome = self.fence_consumer_members(context, group_id, &[member])?;
         Ok(outcome.map(|()| response))
     }

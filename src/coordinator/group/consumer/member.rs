@@ -12,16 +12,16 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::coordinator::group::assignor::TopicPartitions;
-use crate::coordinator::group::classic::group::{ClassicGroupMember, MemberProtocol};
-use crate::coordinator::group::membership::{GroupMember, LEAVE_GROUP_MEMBER_EPOCH};
-use crate::coordinator::group::owned;
-use crate::protocol::records::consumer_protocol::ConsumerProtocolSubscription;
-use crate::protocol::records::group::consumer_group_current_member_assignment_value::TopicPartitions as AssignedTopic;
-use crate::protocol::records::group::{
+use crate::group::assignor::TopicPartitions;
+use crate::group::classic::group::{ClassicGroupMember, MemberProtocol};
+use crate::group::membership::{GroupMember, LEAVE_GROUP_MEMBER_EPOCH};
+use crate::group::owned;
+use kavka_protocol::records::consumer_protocol::ConsumerProtocolSubscription;
+use kavka_protocol::records::group::consumer_group_current_member_assignment_value::TopicPartitions as AssignedTopic;
+use kavka_protocol::records::group::{
     ConsumerGroupCurrentMemberAssignmentValue, ConsumerGroupMemberMetadataValue,
 };
-use crate::protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 /// Partitions with the epoch in which the member got each, by topic id.
 pub type PartitionEpochs = BTreeMap<Uuid, BTreeMap<i32, i32>>;

@@ -30,10 +30,10 @@ use super::owned;
 use super::records::GroupRecord;
 use super::shard::groups::{Group, wrong_kind};
 use super::shard::{GroupEffect, GroupOutcome, GroupShard};
-use crate::coordinator::runtime::OperationContext;
-use crate::metadata::MetadataImage;
-use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::runtime::OperationContext;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 /// One request or timer at work on a consumer group. It only reads the group and collects records and timers.
 /// The group changes afterwards, when the runtime replays those records.

@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use super::group::{ConsumerGroup, GroupChange, ResolvedRegex};
 use super::member::{ConsumerMember, to_record};
-use crate::coordinator::group::assignor::TopicPartitions;
-use crate::coordinator::group::membership::MembershipChange;
-use crate::coordinator::group::owned;
-use crate::coordinator::group::records::GroupRecord;
-use crate::protocol::StrBytes;
-use crate::protocol::records::group::consumer_group_member_metadata_value::{
+use crate::group::assignor::TopicPartitions;
+use crate::group::membership::MembershipChange;
+use crate::group::owned;
+use crate::group::records::GroupRecord;
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::group::consumer_group_member_metadata_value::{
     ClassicMemberMetadata, ClassicProtocol,
 };
-use crate::protocol::records::group::consumer_group_target_assignment_member_value::TopicPartition;
-use crate::protocol::records::group::{
+use kavka_protocol::records::group::consumer_group_target_assignment_member_value::TopicPartition;
+use kavka_protocol::records::group::{
     ConsumerGroupCurrentMemberAssignmentKey, ConsumerGroupCurrentMemberAssignmentValue,
     ConsumerGroupMemberMetadataKey, ConsumerGroupMemberMetadataValue, ConsumerGroupMetadataKey,
     ConsumerGroupMetadataValue, ConsumerGroupPartitionMetadataKey, ConsumerGroupRegularExpressionKey,

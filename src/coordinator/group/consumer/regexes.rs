@@ -11,13 +11,14 @@ use std::sync::Arc;
 use super::group::{ResolvedRegex, subscribe_by_regex};
 use super::member::ConsumerMember;
 use super::{ConsumerOperation, records};
-use crate::coordinator::group::shard::timers::GroupTimer;
-use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
-use crate::coordinator::group::subscription_regex::SubscriptionRegex;
-use crate::coordinator::runtime::{OperationContext, TimerEvent};
-use crate::metadata::MetadataImage;
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
-use crate::security::acl::Requester;
+use crate::group::shard::timers::GroupTimer;
+use crate::group::shard::{GroupOutcome, GroupShard};
+use crate::group::subscription_regex::SubscriptionRegex;
+use crate::runtime::{OperationContext, TimerEvent};
+use kavka_metadata::MetadataImage;
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_security::acl::Requester;
+use kavka_telemetry::error;
 
 /// Kafka's `REGEX_BATCH_REFRESH_MIN_INTERVAL_MS`.
 const REFRESH_INTERVAL_MIN_MS: i64 = 10_000;
@@ -128,7 +129,7 @@ fn resolve(
             matching.map(|name| StrBytes::from(name.to_string())).collect()
         }
         Err(error) => {
-            tracing::error!(%regex, %error, "an invalid pattern matches no topic");
+            error!(%regex, %error, "an invalid pattern matches no topic");
             BTreeSet::new()
         }
     };

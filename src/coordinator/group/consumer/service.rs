@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use super::heartbeat::{HeartbeatClient, heartbeat_error};
-use crate::common::ids::uuid_text;
-use crate::coordinator::group::assignor::Assignor;
-use crate::coordinator::group::config::GroupConfig;
-use crate::coordinator::group::membership::{
+use crate::group::assignor::Assignor;
+use crate::group::config::GroupConfig;
+use crate::group::membership::{
     JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH,
 };
-use crate::coordinator::group::service::{GroupCoordinatorService, random_uuid};
-use crate::coordinator::group::shard::GroupShard;
-use crate::coordinator::runtime::coordinator_error;
-use crate::protocol::messages::consumer_group_describe_response::DescribedGroup;
-use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, GroupId};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
-use crate::security::acl::Requester;
+use crate::group::service::{GroupCoordinatorService, random_uuid};
+use crate::group::shard::GroupShard;
+use crate::runtime::coordinator_error;
+use kavka_concepts::ids::uuid_text;
+use kavka_protocol::messages::consumer_group_describe_response::DescribedGroup;
+use kavka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, GroupId};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_security::acl::Requester;
 
 /// The rebalance timeout of a request that leaves the field out.
 const TIMEOUT_LEFT_OUT: i32 = -1;

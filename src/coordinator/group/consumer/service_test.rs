@@ -1,9 +1,9 @@
 use super::*;
-use crate::coordinator::group::config::GroupConfig;
-use crate::coordinator::group::consumer_fixture_test::*;
-use crate::coordinator::group::fixture_test::text;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, GroupId};
+use crate::group::config::GroupConfig;
+use crate::group::consumer_fixture_test::*;
+use crate::group::fixture_test::text;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::{ConsumerGroupHeartbeatRequest, GroupId};
 
 fn judged(request: &ConsumerGroupHeartbeatRequest, version: i16) -> (ErrorCode, String) {
     match validate_heartbeat(request, version >= 1, &GroupConfig::default()) {

@@ -9,13 +9,11 @@ use super::group::{ConsumerGroup, ResolvedRegex};
 use super::heartbeat::SubscriptionChange;
 use super::member::ConsumerMember;
 use super::{ConsumerOperation, records};
-use crate::coordinator::group::assignor::{
-    Assignor, GroupAssignment, GroupSpec, MemberSpec, TopicPartitions, TopicSpec,
-};
-use crate::coordinator::group::membership::assignor_slot::AssignorInput;
-use crate::metadata::MetadataImage;
-use crate::protocol::{ApiError, StrBytes};
-use crate::stable_sort::CollectByInsert;
+use crate::group::assignor::{Assignor, GroupAssignment, GroupSpec, MemberSpec, TopicPartitions, TopicSpec};
+use crate::group::membership::assignor_slot::AssignorInput;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::{ApiError, StrBytes};
 
 /// Ids of the topics that a member subscribes to and that exist.
 pub fn subscribed_topic_ids(

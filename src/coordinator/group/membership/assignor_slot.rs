@@ -8,7 +8,7 @@
 
 use std::any::Any;
 
-use crate::protocol::{ApiError, ErrorCode};
+use kavka_protocol::{ApiError, ErrorCode};
 
 /// Up to this size, an assignment costs less than repeating its operation.
 pub const INLINE_SIZE_MAX: usize = 1000;

@@ -1,13 +1,14 @@
 //! The deadlines of members, and the removal of a member that misses one. Pure.
 
 use super::{GroupMember, Membership};
-use crate::coordinator::group::config::GroupSettings;
-use crate::coordinator::group::kind::ReplayedKind;
-use crate::coordinator::group::shard::groups::GroupVariant;
-use crate::coordinator::group::shard::timers::MemberDeadline;
-use crate::coordinator::group::shard::{GroupEffect, GroupOutcome, GroupShard};
-use crate::coordinator::runtime::{OperationContext, TimerEvent};
-use crate::protocol::StrBytes;
+use crate::group::config::GroupSettings;
+use crate::group::kind::ReplayedKind;
+use crate::group::shard::groups::GroupVariant;
+use crate::group::shard::timers::MemberDeadline;
+use crate::group::shard::{GroupEffect, GroupOutcome, GroupShard};
+use crate::runtime::{OperationContext, TimerEvent};
+use kavka_protocol::StrBytes;
+use kavka_telemetry::{info, warn};
 
 /// If a member cannot be removed, its deadline fires again after this long.
 const DEADLINE_RETRY_MS: i32 = 500;
@@ -63,7 +64,7 @@ impl GroupShard {
         if matches!(deadline, MemberDeadline::Revocation(epoch) if epoch != member_epoch) {
             return None;
         }
-        tracing::info!(group = %group_id, member = %member_id, ?deadline, "removing a member that timed out");
+        info!(group = %group_id, member = %member_id, ?deadline, "removing a member that timed out");
         let retry = deadline
             .of(group_id, member_id)
             .after_if_absent(DEADLINE_RETRY_MS);
@@ -78,7 +79,7 @@ impl GroupShard {
                 outcome
             }
             Err(error) => {
-                tracing::warn!(group = %group_id, member = %member_id, %error, "cannot remove the member");
+                warn!(group = %group_id, member = %member_id, %error, "cannot remove the member");
                 GroupOutcome::of(()).with_effects([retry])
             }
         })

@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, HashMap};
 use twox_hash::XxHash3_64;
 use uuid::Uuid;
 
-use crate::metadata::MetadataImage;
-use crate::metadata::topics::TopicImage;
-use crate::protocol::StrBytes;
+use kavka_metadata::MetadataImage;
+use kavka_metadata::topics::TopicImage;
+use kavka_protocol::StrBytes;
 
 const TOPIC_HASH_MAGIC: u8 = 0;
 

@@ -2,13 +2,11 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::coordinator::group::consumer::group::{SubscribedTopics, SubscriptionCount};
-use crate::coordinator::group::fixture_test::text;
-use crate::coordinator::group::membership::metadata_hash::TopicHashes;
-use crate::metadata::{MetadataDelta, MetadataImage, MetadataProvenance};
-use crate::protocol::records::metadata::{
-    MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
-};
+use crate::group::consumer::group::{SubscribedTopics, SubscriptionCount};
+use crate::group::fixture_test::text;
+use crate::group::membership::metadata_hash::TopicHashes;
+use kavka_metadata::{MetadataDelta, MetadataImage, MetadataProvenance};
+use kavka_protocol::records::metadata::{MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord};
 
 fn topic(name: &str, topic_id: Uuid, partitions: i32, replicas: &[i32]) -> Vec<MetadataRecord> {
     let record = TopicRecord {

@@ -24,7 +24,7 @@ use std::mem::swap;
 use std::sync::Arc;
 
 use super::owned;
-use crate::protocol::StrBytes;
+use kavka_protocol::StrBytes;
 
 pub const JOIN_GROUP_MEMBER_EPOCH: i32 = 0;
 pub const LEAVE_GROUP_MEMBER_EPOCH: i32 = -1;

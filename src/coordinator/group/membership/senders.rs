@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{GroupMember, Membership};
-use crate::coordinator::group::kind::Committer;
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::group::kind::Committer;
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 /// The epoch in a commit whose sender is no member.
 const NO_MEMBER_EPOCH: i32 = -1;

@@ -8,24 +8,22 @@ use indexmap::IndexMap;
 
 use super::downgrade::may_downgrade_with_replaced;
 use super::embedded_protocol as embedded;
-use crate::common::ids::uuid_text;
-use crate::coordinator::group::classic::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroupMember, MemberProtocol};
-use crate::coordinator::group::classic::join::ParkedJoin;
-use crate::coordinator::group::classic::session::leave_each;
-use crate::coordinator::group::classic::sync_error;
-use crate::coordinator::group::consumer::ConsumerOperation;
-use crate::coordinator::group::consumer::group::ConsumerGroup;
-use crate::coordinator::group::consumer::member::{
-    ClassicMemberMetadata, ConsumerMember, MemberState, without_epochs,
-};
-use crate::coordinator::group::owned;
-use crate::coordinator::group::shard::groups::MemberClaim;
-use crate::coordinator::group::shard::timers::MemberDeadline;
-use crate::coordinator::group::shard::{GroupEffect, GroupOutcome, GroupReply, GroupShard};
-use crate::coordinator::runtime::{Effect, OperationContext, TimerEvent, Token};
-use crate::protocol::messages::leave_group_request::MemberIdentity;
-use crate::protocol::messages::{JoinGroupResponse, LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::group::classic::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroupMember, MemberProtocol};
+use crate::group::classic::join::ParkedJoin;
+use crate::group::classic::session::leave_each;
+use crate::group::classic::sync_error;
+use crate::group::consumer::ConsumerOperation;
+use crate::group::consumer::group::ConsumerGroup;
+use crate::group::consumer::member::{ClassicMemberMetadata, ConsumerMember, MemberState, without_epochs};
+use crate::group::owned;
+use crate::group::shard::groups::MemberClaim;
+use crate::group::shard::timers::MemberDeadline;
+use crate::group::shard::{GroupEffect, GroupOutcome, GroupReply, GroupShard};
+use crate::runtime::{Effect, OperationContext, TimerEvent, Token};
+use kavka_concepts::ids::uuid_text;
+use kavka_protocol::messages::leave_group_request::MemberIdentity;
+use kavka_protocol::messages::{JoinGroupResponse, LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 impl GroupShard {
     /// The response is an effect for `join.token`, and a successful one waits for the commit. A new member's

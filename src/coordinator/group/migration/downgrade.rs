@@ -6,19 +6,20 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::embedded_protocol as embedded;
-use crate::coordinator::group::classic::ClassicOperation;
-use crate::coordinator::group::classic::group::{ClassicGroup, ClassicGroupMember};
-use crate::coordinator::group::config::GroupConfig;
-use crate::coordinator::group::consumer::group::ConsumerGroup;
-use crate::coordinator::group::consumer::member::ConsumerMember;
-use crate::coordinator::group::consumer::records;
-use crate::coordinator::group::membership::deadlines::cancel_deadlines;
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::groups::Group;
-use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
-use crate::coordinator::runtime::OperationContext;
-use crate::metadata::MetadataImage;
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::group::classic::ClassicOperation;
+use crate::group::classic::group::{ClassicGroup, ClassicGroupMember};
+use crate::group::config::GroupConfig;
+use crate::group::consumer::group::ConsumerGroup;
+use crate::group::consumer::member::ConsumerMember;
+use crate::group::consumer::records;
+use crate::group::membership::deadlines::cancel_deadlines;
+use crate::group::records::GroupRecord;
+use crate::group::shard::groups::Group;
+use crate::group::shard::{GroupOutcome, GroupShard};
+use crate::runtime::OperationContext;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_telemetry::info;
 
 /// True if the group should be downgraded when the members in `leaving` are removed.
 pub fn may_downgrade_without(
@@ -51,7 +52,7 @@ fn may_downgrade(group: &ConsumerGroup, members: usize, config: &GroupConfig) ->
     } else {
         return true;
     };
-    tracing::info!(group = %group.group_id(), why_not, "a consumer group cannot become a classic group");
+    info!(group = %group.group_id(), why_not, "a consumer group cannot become a classic group");
     false
 }
 
@@ -99,7 +100,7 @@ impl GroupShard {
         outcome.effects.extend(started);
         outcome.replay = false;
         self.set_group(context.next_offset, group_id, Some(Group::Classic(classic)));
-        tracing::info!(group = %group_id, "converted a consumer group to a classic group");
+        info!(group = %group_id, "converted a consumer group to a classic group");
         Ok(outcome)
     }
 }

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::coordinator::group::assignor::TopicPartitions;
-use crate::metadata::MetadataImage;
-use crate::protocol::records::consumer_protocol::consumer_protocol_assignment::TopicPartition;
-use crate::protocol::records::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
-use crate::protocol::{Encodable, StrBytes};
-use crate::stable_sort::CollectByInsert;
+use crate::group::assignor::TopicPartitions;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::records::consumer_protocol::consumer_protocol_assignment::TopicPartition;
+use kavka_protocol::records::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
+use kavka_protocol::{Encodable, StrBytes};
 
-pub use crate::common::embedded_protocol::{
+pub use kavka_concepts::embedded_protocol::{
     MalformedProtocol, assignment, subscribed_topics, subscription, version,
 };
 

@@ -2,21 +2,21 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::coordinator::group::config::{GroupConfig, MigrationPolicy};
-use crate::coordinator::group::consumer_fixture_test::*;
-use crate::coordinator::group::fixture_test::*;
-use crate::coordinator::group::membership::assignor_slot::{AssignorSlot, INLINE_SIZE_MAX};
-use crate::coordinator::group::migration::embedded_protocol as embedded;
-use crate::coordinator::group::shard::GroupOutcome;
-use crate::coordinator::group::shard::groups::Group;
-use crate::coordinator::group::shard::timers::{GroupTimer, MemberDeadline};
-use crate::coordinator::runtime::{CoordinatorShard, TimerEvent};
-use crate::protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use crate::protocol::messages::sync_group_request::SyncGroupRequestAssignment;
-use crate::protocol::messages::{JoinGroupRequest, JoinGroupResponse, SyncGroupRequest};
-use crate::protocol::records::consumer_protocol::ConsumerProtocolSubscription;
-use crate::protocol::records::consumer_protocol::consumer_protocol_subscription::TopicPartition;
-use crate::protocol::{Encodable, ErrorCode, StrBytes};
+use crate::group::config::{GroupConfig, MigrationPolicy};
+use crate::group::consumer_fixture_test::*;
+use crate::group::fixture_test::*;
+use crate::group::membership::assignor_slot::{AssignorSlot, INLINE_SIZE_MAX};
+use crate::group::migration::embedded_protocol as embedded;
+use crate::group::shard::GroupOutcome;
+use crate::group::shard::groups::Group;
+use crate::group::shard::timers::{GroupTimer, MemberDeadline};
+use crate::runtime::{CoordinatorShard, TimerEvent};
+use kavka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kavka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kavka_protocol::messages::{JoinGroupRequest, JoinGroupResponse, SyncGroupRequest};
+use kavka_protocol::records::consumer_protocol::ConsumerProtocolSubscription;
+use kavka_protocol::records::consumer_protocol::consumer_protocol_subscription::TopicPartition;
+use kavka_protocol::{Encodable, ErrorCode, StrBytes};
 
 pub fn subscription(topics: &[&str], owned: &[(&str, &[i32])]) -> Bytes {
     let subscription = ConsumerProtocolSubscription {

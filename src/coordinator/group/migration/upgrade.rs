@@ -8,24 +8,25 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::embedded_protocol as embedded;
-use crate::coordinator::group::assignor::TopicPartitions;
-use crate::coordinator::group::classic::group::ClassicGroupState::Empty;
-use crate::coordinator::group::classic::group::{ClassicGroup, ClassicGroupMember};
-use crate::coordinator::group::classic::rebalance::cancel_rebalance_timers;
-use crate::coordinator::group::config::GroupConfig;
-use crate::coordinator::group::consumer::group::ConsumerGroup;
-use crate::coordinator::group::consumer::member::{ConsumerMember, MemberState, with_epoch};
-use crate::coordinator::group::consumer::records;
-use crate::coordinator::group::kind::ReplayedKind;
-use crate::coordinator::group::membership::metadata_hash::TopicHashes;
-use crate::coordinator::group::membership::{GroupMember, MembershipChange};
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::GroupOutcome;
-use crate::coordinator::group::shard::timers::MemberDeadline;
-use crate::coordinator::runtime::TimerEvent;
-use crate::metadata::MetadataImage;
-use crate::protocol::records::consumer_protocol::ConsumerProtocolSubscription;
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::group::assignor::TopicPartitions;
+use crate::group::classic::group::ClassicGroupState::Empty;
+use crate::group::classic::group::{ClassicGroup, ClassicGroupMember};
+use crate::group::classic::rebalance::cancel_rebalance_timers;
+use crate::group::config::GroupConfig;
+use crate::group::consumer::group::ConsumerGroup;
+use crate::group::consumer::member::{ConsumerMember, MemberState, with_epoch};
+use crate::group::consumer::records;
+use crate::group::kind::ReplayedKind;
+use crate::group::membership::metadata_hash::TopicHashes;
+use crate::group::membership::{GroupMember, MembershipChange};
+use crate::group::records::GroupRecord;
+use crate::group::shard::GroupOutcome;
+use crate::group::shard::timers::MemberDeadline;
+use crate::runtime::TimerEvent;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::records::consumer_protocol::ConsumerProtocolSubscription;
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_telemetry::{info, warn};
 
 type TopicIdAndPartition = (Uuid, i32);
 
@@ -34,7 +35,7 @@ const STALE_METADATA_HASH: i64 = 0;
 
 fn cannot_upgrade(group: &ClassicGroup, why: &str) -> ApiError {
     let group_id = group.group_id();
-    tracing::info!(group = %group_id, why, "a classic group cannot become a consumer group");
+    info!(group = %group_id, why, "a classic group cannot become a consumer group");
     let message = format!("Cannot upgrade classic group {group_id} to consumer group because {why}.");
     ApiError::new(ErrorCode::GroupIdNotFound, message)
 }
@@ -74,7 +75,7 @@ pub fn upgrade(
         // The assignment epoch equals the group epoch. The 0 is the timestamp of the assignment.
         group.apply(MembershipChange::TargetMetadata(epoch, 0).into());
         written.extend(records::whole_group(&group));
-        tracing::info!(group = %group_id, "converted a classic group to a consumer group");
+        info!(group = %group_id, "converted a classic group to a consumer group");
     }
     let sessions = classic.members().map(|member| {
         let session = MemberDeadline::Session.of(group_id, &member.member_id);
@@ -102,7 +103,7 @@ fn add_members(
             let other_owner = owners.insert(partition, &old.member_id);
             if other_owner.is_some() {
                 // A client's assignor did this, and both members would keep it. Kafka fails here too.
-                tracing::warn!(group = %classic.group_id(), "cannot upgrade: a partition is assigned twice");
+                warn!(group = %classic.group_id(), "cannot upgrade: a partition is assigned twice");
                 return Err(ErrorCode::UnknownServerError.into());
             }
         }

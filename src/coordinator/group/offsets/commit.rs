@@ -5,24 +5,24 @@
 //! filled in both the name and the id of each topic.
 
 use super::OffsetKey;
-use crate::coordinator::group::kind::{Committer, PartitionCheck};
-use crate::coordinator::group::owned;
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::groups::MemberClaim;
-use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
-use crate::coordinator::runtime::{OperationContext, ProducerIdAndEpoch, TransactionalAppend};
-use crate::log::VerificationGuard;
-use crate::protocol::messages::offset_commit_response::{
+use crate::group::kind::{Committer, PartitionCheck};
+use crate::group::owned;
+use crate::group::records::GroupRecord;
+use crate::group::shard::groups::MemberClaim;
+use crate::group::shard::{GroupOutcome, GroupShard};
+use crate::runtime::{OperationContext, ProducerIdAndEpoch, TransactionalAppend};
+use kavka_log::VerificationGuard;
+use kavka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
-use crate::protocol::messages::txn_offset_commit_response::{
+use kavka_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use crate::protocol::messages::{
+use kavka_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
-use crate::protocol::records::group::OffsetCommitValue;
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_protocol::records::group::OffsetCommitValue;
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 /// As a retention time or as an expire timestamp, this says that the broker's own retention applies.
 const BROKER_RETENTION: i64 = -1;

@@ -1,10 +1,10 @@
-use crate::coordinator::group::fixture_test::*;
-use crate::coordinator::runtime::{CoordinatorShard, ProducerIdAndEpoch, TransactionalAppend};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::txn_offset_commit_request::{
+use crate::group::fixture_test::*;
+use crate::runtime::{CoordinatorShard, ProducerIdAndEpoch, TransactionalAppend};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use crate::protocol::messages::{GroupId, ProducerId, TopicName, TxnOffsetCommitRequest};
+use kavka_protocol::messages::{GroupId, ProducerId, TopicName, TxnOffsetCommitRequest};
 
 const PRODUCER: ProducerIdAndEpoch = ProducerIdAndEpoch {
     producer_id: 7,

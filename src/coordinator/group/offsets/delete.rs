@@ -1,13 +1,13 @@
 //! Removes offsets for OffsetDelete, and when their topic is deleted. Pure.
 
 use super::{DeletedTopic, OffsetKey};
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::offset_delete_response::{
+use crate::group::records::GroupRecord;
+use crate::group::shard::{GroupOutcome, GroupShard};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
-use crate::protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
+use kavka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
 impl GroupShard {
     /// Deletes offsets of topics that the group does not consume. The handler has checked that the topics

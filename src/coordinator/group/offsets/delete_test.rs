@@ -1,17 +1,17 @@
 //! Answers and tombstones for each kind and state of group, as Apache Kafka 4.4 gives them.
 
-use crate::coordinator::group::fixture_test::*;
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::runtime::CoordinatorShard;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::offset_commit_request::{
+use crate::group::fixture_test::*;
+use crate::group::records::GroupRecord;
+use crate::runtime::CoordinatorShard;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use crate::protocol::messages::offset_delete_request::{
+use kavka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use crate::protocol::messages::{GroupId, OffsetCommitRequest, OffsetDeleteRequest, TopicName};
-use crate::protocol::records::group::{
+use kavka_protocol::messages::{GroupId, OffsetCommitRequest, OffsetDeleteRequest, TopicName};
+use kavka_protocol::records::group::{
     ConsumerGroupMemberMetadataKey, ConsumerGroupMemberMetadataValue, ConsumerGroupMetadataKey,
     ConsumerGroupMetadataValue, ShareGroupMetadataKey, ShareGroupMetadataValue,
 };

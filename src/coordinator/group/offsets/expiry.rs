@@ -6,13 +6,14 @@
 //! Each kind of group says when the retention of an offset starts: `GroupKind::retention_start_ms`.
 
 use super::{OffsetAndMetadata, OffsetKey};
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::groups::Group;
-use crate::coordinator::group::shard::timers::GroupTimer;
-use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
-use crate::coordinator::runtime::TimerEvent;
-use crate::coordinator::runtime::shard::EXPIRY_SLICE;
-use crate::protocol::StrBytes;
+use crate::group::records::GroupRecord;
+use crate::group::shard::groups::Group;
+use crate::group::shard::timers::GroupTimer;
+use crate::group::shard::{GroupOutcome, GroupShard};
+use crate::runtime::TimerEvent;
+use crate::runtime::shard::EXPIRY_SLICE;
+use kavka_protocol::StrBytes;
+use kavka_telemetry::info;
 
 #[derive(Debug, Default)]
 pub struct ExpiryRound {
@@ -45,7 +46,7 @@ impl GroupShard {
         self.forget_unused_topic_names();
         let tombstones = std::mem::take(&mut self.expiry.tombstones);
         if tombstones > 0 {
-            tracing::info!(tombstones, "expired offsets and groups");
+            info!(tombstones, "expired offsets and groups");
         }
         outcome
     }

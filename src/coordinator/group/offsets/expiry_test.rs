@@ -1,5 +1,5 @@
 use super::*;
-use crate::coordinator::group::fixture_test::*;
+use crate::group::fixture_test::*;
 
 fn commit_many(fixture: &mut Fixture, group: &str, partitions: std::ops::Range<i32>) {
     for partition in partitions {
@@ -51,7 +51,7 @@ fn group_stays_for_an_offset_that_is_committed_behind_the_round() {
 fn slice_that_is_not_written_keeps_its_group_until_the_next_round() {
     let mut fixture = with_expired_offsets();
     let interval_ms = fixture.shard.config.offsets_retention_check_interval_ms;
-    fixture.fail = Some(crate::protocol::ErrorCode::NotEnoughReplicas);
+    fixture.fail = Some(kavka_protocol::ErrorCode::NotEnoughReplicas);
     fixture.sleep(1);
     fixture.fail = None;
     fixture.sleep(interval_ms);

@@ -7,13 +7,13 @@
 use uuid::Uuid;
 
 use super::{OffsetAndMetadata, OffsetKey};
-use crate::coordinator::group::shard::GroupShard;
-use crate::protocol::messages::TopicName;
-use crate::protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-use crate::protocol::messages::offset_fetch_response::{
+use crate::group::shard::GroupShard;
+use kavka_protocol::messages::TopicName;
+use kavka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use kavka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OffsetView {

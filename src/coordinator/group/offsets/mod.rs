@@ -17,10 +17,10 @@ use uuid::Uuid;
 
 pub use self::expiry::ExpiryRound;
 use super::records::GroupRecord;
-use crate::protocol::StrBytes;
-use crate::record::NO_PRODUCER_ID;
-use crate::stable_sort::CollectByInsert;
-use crate::timeline::TimelineMap;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_collections::timeline::TimelineMap;
+use kavka_protocol::StrBytes;
+use kavka_record::NO_PRODUCER_ID;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct OffsetKey {

@@ -2,16 +2,16 @@
 
 use uuid::Uuid;
 
-use crate::coordinator::group::config::GroupConfig;
-use crate::coordinator::group::fixture_test::*;
-use crate::coordinator::group::offsets::{DeletedTopic, OffsetAndMetadata, OffsetKey, OffsetStore};
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::runtime::CoordinatorShard;
-use crate::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use crate::protocol::messages::{GroupId, TopicName};
-use crate::protocol::records::group::OffsetCommitValue;
-use crate::protocol::records::group::{GroupRecordKey, GroupRecordValue};
-use crate::protocol::{ErrorCode, StrBytes};
+use crate::group::config::GroupConfig;
+use crate::group::fixture_test::*;
+use crate::group::offsets::{DeletedTopic, OffsetAndMetadata, OffsetKey, OffsetStore};
+use crate::group::records::GroupRecord;
+use crate::runtime::CoordinatorShard;
+use kavka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use kavka_protocol::messages::{GroupId, TopicName};
+use kavka_protocol::records::group::OffsetCommitValue;
+use kavka_protocol::records::group::{GroupRecordKey, GroupRecordValue};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 fn key(group: &str, topic: &str, partition: i32) -> OffsetKey {
     OffsetKey {
@@ -220,7 +220,7 @@ fn offset_of_a_topic_of_the_same_name_but_another_id_is_not_given() {
     request.topics[0].topic_id = Uuid::from_u128(1);
     fixture.commit_offsets(&request, true).unwrap();
     let committed = |id: u128| {
-        let topic = crate::protocol::messages::offset_fetch_request::OffsetFetchRequestTopics::default()
+        let topic = kavka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopics::default()
             .with_name(TopicName(text("topic")))
             .with_topic_id(Uuid::from_u128(id))
             .with_partition_indexes(vec![0]);

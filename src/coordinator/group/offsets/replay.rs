@@ -6,8 +6,8 @@
 use uuid::Uuid;
 
 use super::{OffsetAndMetadata, OffsetKey};
-use crate::coordinator::group::shard::GroupShard;
-use crate::protocol::StrBytes;
+use crate::group::shard::GroupShard;
+use kavka_protocol::StrBytes;
 
 /// The record type with which the key of an offset commit begins.
 const OFFSET_COMMIT_KEY: i16 = 1;

@@ -4,11 +4,11 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::parse;
-use crate::coordinator::group::offsets::{OffsetAndMetadata, OffsetKey};
-use crate::coordinator::group::shard::GroupShard;
-use crate::coordinator::runtime::CoordinatorShard;
-use crate::protocol::StrBytes;
-use crate::protocol::records::group::{
+use crate::group::offsets::{OffsetAndMetadata, OffsetKey};
+use crate::group::shard::GroupShard;
+use crate::runtime::CoordinatorShard;
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::group::{
     GroupMetadataKey, GroupRecordKey, GroupRecordValue, OffsetCommitKey, OffsetCommitValue,
 };
 

@@ -6,13 +6,13 @@ use std::collections::HashSet;
 
 use super::groups::Group;
 use super::{GroupOutcome, GroupShard};
-use crate::coordinator::group::classic::group::ClassicGroup;
-use crate::coordinator::group::classic::group::ClassicGroupState::Stable;
-use crate::protocol::messages::GroupId;
-use crate::protocol::messages::delete_groups_response::DeletableGroupResult;
-use crate::protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
-use crate::protocol::messages::list_groups_response::ListedGroup;
-use crate::protocol::{ErrorCode, StrBytes};
+use crate::group::classic::group::ClassicGroup;
+use crate::group::classic::group::ClassicGroupState::Stable;
+use kavka_protocol::messages::GroupId;
+use kavka_protocol::messages::delete_groups_response::DeletableGroupResult;
+use kavka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use kavka_protocol::messages::list_groups_response::ListedGroup;
+use kavka_protocol::{ErrorCode, StrBytes};
 
 impl GroupShard {
     /// An empty filter matches every group. Filters ignore case.

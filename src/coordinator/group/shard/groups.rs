@@ -5,14 +5,14 @@ use std::ops::{Deref, DerefMut};
 
 use super::timers::MemberDeadline;
 use super::{GroupEffect, GroupOutcome, GroupShard};
-use crate::coordinator::group::classic::group::ClassicGroup;
-use crate::coordinator::group::consumer::group::ConsumerGroup;
-use crate::coordinator::group::kind::GroupKind;
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::share::ShareGroup;
-use crate::coordinator::group::streams::group::StreamsGroup;
-use crate::coordinator::runtime::OperationContext;
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::group::classic::group::ClassicGroup;
+use crate::group::consumer::group::ConsumerGroup;
+use crate::group::kind::GroupKind;
+use crate::group::records::GroupRecord;
+use crate::group::share::ShareGroup;
+use crate::group::streams::group::StreamsGroup;
+use crate::runtime::OperationContext;
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 /// The type in one variant of [`Group`].
 pub trait GroupVariant: Into<Group> {

@@ -24,14 +24,12 @@ use super::membership::assignor_slot::AssignorSlot;
 use super::membership::metadata_hash::TopicHashes;
 use super::offsets::{ExpiryRound, OffsetStore};
 use super::records::{GroupRecord, had_early_access};
-use crate::coordinator::runtime::{
-    CoordinatorShard, Effect, OperationContext, Outcome, TimerEvent, TopicChanges,
-};
-use crate::metadata::MetadataImage;
-use crate::protocol::messages::{JoinGroupResponse, SyncGroupResponse};
-use crate::protocol::records::group::{GroupRecordKey, GroupRecordValue};
-use crate::protocol::{ErrorCode, StrBytes, WireError};
-use crate::timeline::UndoLog;
+use crate::runtime::{CoordinatorShard, Effect, OperationContext, Outcome, TimerEvent, TopicChanges};
+use kavka_collections::timeline::UndoLog;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
+use kavka_protocol::records::group::{GroupRecordKey, GroupRecordValue};
+use kavka_protocol::{ErrorCode, StrBytes, WireError};
 
 pub type GroupOutcome<T> = Outcome<GroupShard, T>;
 pub type GroupEffect = Effect<GroupTimer, GroupReply>;

@@ -14,8 +14,8 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 
 use super::GroupShard;
-use crate::common::node_report::TroubleKind;
-use crate::protocol::StrBytes;
+use kavka_concepts::node_report::TroubleKind;
+use kavka_protocol::StrBytes;
 
 /// A group is reported if it has had `REBALANCES_MIN` that count within `WINDOW_MS`, until it has had no
 /// rebalance for `CALM_MS`.
@@ -121,7 +121,7 @@ impl RecentRebalances {
 
 impl GroupShard {
     /// Returns the groups with members that keep rebalancing, each with the time since when.
-    pub(in crate::coordinator::group) fn restless_groups(&self, now_ms: i64) -> Vec<(i64, TroubleKind)> {
+    pub(in crate::group) fn restless_groups(&self, now_ms: i64) -> Vec<(i64, TroubleKind)> {
         let restless = self.rebalances.groups.iter().filter_map(|(group_id, history)| {
             let (since_ms, count) = history.trouble(now_ms)?;
             let kind = TroubleKind::GroupRebalances {

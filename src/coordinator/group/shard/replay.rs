@@ -5,12 +5,12 @@
 
 use super::GroupShard;
 use super::groups::{GroupUndo, GroupVariant};
-use crate::coordinator::group::classic::group::ClassicGroup;
-use crate::coordinator::group::kind::ReplayedKind;
-use crate::coordinator::group::offsets::OffsetAndMetadata;
-use crate::coordinator::group::owned;
-use crate::coordinator::group::records::GroupRecord;
-use crate::protocol::records::group::{GroupRecordKey, GroupRecordValue};
+use crate::group::classic::group::ClassicGroup;
+use crate::group::kind::ReplayedKind;
+use crate::group::offsets::OffsetAndMetadata;
+use crate::group::owned;
+use crate::group::records::GroupRecord;
+use kavka_protocol::records::group::{GroupRecordKey, GroupRecordValue};
 
 impl GroupShard {
     pub(super) fn replay_record(&mut self, offset: i64, producer_id: i64, record: GroupRecord) {

@@ -1,24 +1,23 @@
 //! Listing, describing, deleting; and the logs that Apache Kafka left behind.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use base64::Engine;
 use bytes::Bytes;
 use serde_json::Value;
 
-use crate::coordinator::group::consumer::group::ConsumerGroup;
-use crate::coordinator::group::consumer::records as consumer_records;
-use crate::coordinator::group::fixture_test::*;
-use crate::coordinator::group::kind::ReplayedKind;
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::GroupShard;
-use crate::coordinator::group::shard::timers::{ClassicTimer, GroupTimer};
-use crate::coordinator::group::share::ShareGroup;
-use crate::coordinator::group::streams::group::StreamsGroup;
-use crate::coordinator::runtime::{CoordinatorShard, OperationContext, TimerEvent};
-use crate::metadata::MetadataImage;
-use crate::protocol::ErrorCode;
+use crate::group::consumer::group::ConsumerGroup;
+use crate::group::consumer::records as consumer_records;
+use crate::group::fixture_test::*;
+use crate::group::kind::ReplayedKind;
+use crate::group::records::GroupRecord;
+use crate::group::shard::GroupShard;
+use crate::group::shard::timers::{ClassicTimer, GroupTimer};
+use crate::group::share::ShareGroup;
+use crate::group::streams::group::StreamsGroup;
+use crate::runtime::{CoordinatorShard, OperationContext, TimerEvent};
+use kavka_metadata::MetadataImage;
+use kavka_protocol::ErrorCode;
 
 fn listed(fixture: &Fixture, states: &[&str], types: &[&str]) -> Vec<(String, String, String, String)> {
     let owned = |names: &[&str]| names.iter().map(|name| text(name)).collect::<Vec<_>>();
@@ -167,9 +166,7 @@ fn deletion_that_cannot_be_written_is_taken_back() {
 /// A partition of `__consumer_offsets` as Apache Kafka left it, batch by batch: (offset, producer of a
 /// transaction or -1, record).
 fn load_golden(fixture: &mut Fixture, folder: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("tests/golden")
-        .join(folder);
+    let path = kavka_test_support::repository().join("tests/golden").join(folder);
     let golden: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
     let bytes = |value: &Value| {
         let text = value.as_str()?;
@@ -225,7 +222,7 @@ fn golden() -> Fixture {
 
 /// What the broker itself said of its groups before it stopped.
 fn golden_answers() -> Value {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/single/known");
+    let path = kavka_test_support::repository().join("tests/golden/single/known");
     let answers = std::fs::read_dir(&path)
         .unwrap()
         .map(|entry| entry.unwrap().path())

@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
-use crate::coordinator::group::classic::group::ClassicGroup;
-use crate::coordinator::runtime::TimerEvent;
-use crate::protocol::StrBytes;
-use crate::security::acl::Requester;
+use crate::group::classic::group::ClassicGroup;
+use crate::runtime::TimerEvent;
+use kavka_protocol::StrBytes;
+use kavka_security::acl::Requester;
 
 /// Every variant that concerns a group begins with the group id.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::coordinator::group::assignor::{GroupAssignment, MemberSpec, TopicPartitions};
-use crate::coordinator::group::membership::assignor_slot::AssignorInput;
-use crate::protocol::StrBytes;
-use crate::stable_sort::StableSort;
+use crate::group::assignor::{GroupAssignment, MemberSpec, TopicPartitions};
+use crate::group::membership::assignor_slot::AssignorInput;
+use kavka_collections::stable_sort::StableSort;
+use kavka_protocol::StrBytes;
 
 pub const ASSIGNOR_NAME: &str = "simple";
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::coordinator::group::fixture_test::text;
+use crate::group::fixture_test::text;
 
 fn topic(number: u128) -> Uuid {
     Uuid::from_u128(number)

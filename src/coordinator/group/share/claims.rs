@@ -9,8 +9,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::coordinator::group::owned;
-use crate::protocol::StrBytes;
+use crate::group::owned;
+use kavka_protocol::StrBytes;
 
 /// Has an entry for each group whose claim is held. Its channel closes when the claim is dropped.
 #[derive(Default, Clone)]

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::config::KafkaConfig;
-use crate::coordinator::group::config::{BoundedSetting, DynamicSetting, GroupSettings, configs_of_group};
-use crate::metadata::MetadataImage;
+use crate::group::config::{BoundedSetting, DynamicSetting, GroupSettings, configs_of_group};
+use kavka_config::KafkaConfig;
+use kavka_metadata::MetadataImage;
 
 #[derive(Debug, Clone)]
 pub struct ShareGroupConfig {

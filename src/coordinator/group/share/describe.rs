@@ -2,14 +2,14 @@
 
 use super::assignor::ASSIGNOR_NAME;
 use super::group::{ShareGroup, ShareMember};
-use crate::coordinator::group::kind::GroupKind;
-use crate::coordinator::group::shard::GroupShard;
-use crate::metadata::MetadataImage;
-use crate::protocol::StrBytes;
-use crate::protocol::messages::share_group_describe_response::{
+use crate::group::kind::GroupKind;
+use crate::group::shard::GroupShard;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::StrBytes;
+use kavka_protocol::messages::share_group_describe_response::{
     Assignment, DescribedGroup, Member, TopicPartitions,
 };
-use crate::protocol::messages::{GroupId, TopicName};
+use kavka_protocol::messages::{GroupId, TopicName};
 
 impl GroupShard {
     pub(super) fn describe_share_group(&self, group_id: &StrBytes) -> DescribedGroup {

@@ -4,11 +4,11 @@ use super::group::ShareGroup;
 use super::heartbeat::{Heartbeat, HeartbeatResult};
 use super::service::validate_heartbeat;
 use super::state_steps::Initialization;
-use crate::coordinator::group::consumer_fixture_test::{names, topic_id};
-use crate::coordinator::group::fixture_test::{Fixture, text};
-use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
-use crate::protocol::messages::{GroupId, ShareGroupHeartbeatRequest};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::group::consumer_fixture_test::{names, topic_id};
+use crate::group::fixture_test::{Fixture, text};
+use crate::group::shard::{GroupOutcome, GroupShard};
+use kavka_protocol::messages::{GroupId, ShareGroupHeartbeatRequest};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 pub fn request(member_id: &str, member_epoch: i32) -> ShareGroupHeartbeatRequest {
     ShareGroupHeartbeatRequest::default()

@@ -10,17 +10,17 @@ use uuid::Uuid;
 
 use super::records;
 use super::state_partitions::StatePartitions;
-use crate::coordinator::group::assignor::TopicPartitions;
-use crate::coordinator::group::config::GroupConfig;
-use crate::coordinator::group::kind::{Committer, GroupKind, PartitionCheck, ReplayedKind};
-use crate::coordinator::group::membership::{GroupMember, Membership, MembershipChange};
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::{GroupEffect, GroupOutcome, GroupShard};
-use crate::coordinator::group::{NameCounts, count_names};
-use crate::coordinator::runtime::OperationContext;
-use crate::metadata::MetadataImage;
-use crate::protocol::records::group::{GroupRecordKey, GroupRecordValue};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::group::assignor::TopicPartitions;
+use crate::group::config::GroupConfig;
+use crate::group::kind::{Committer, GroupKind, PartitionCheck, ReplayedKind};
+use crate::group::membership::{GroupMember, Membership, MembershipChange};
+use crate::group::records::GroupRecord;
+use crate::group::shard::{GroupEffect, GroupOutcome, GroupShard};
+use crate::group::{NameCounts, count_names};
+use crate::runtime::OperationContext;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::records::group::{GroupRecordKey, GroupRecordValue};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 /// The values of `add` in `ShareGroup::count`: one more, or one less.
 const COUNT_IN: bool = true;

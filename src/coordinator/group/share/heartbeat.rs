@@ -12,24 +12,24 @@ use uuid::Uuid;
 use super::assignor::ShareGroupSpec;
 use super::group::{ShareGroup, ShareMember};
 use super::records;
-use crate::coordinator::group::assignor::{MemberSpec, TopicPartitions};
-use crate::coordinator::group::config::GroupSettings;
-use crate::coordinator::group::kind::ReplayedKind;
-use crate::coordinator::group::membership::assignor_slot::AssignorSlot;
-use crate::coordinator::group::membership::metadata_hash::TopicHashes;
-use crate::coordinator::group::membership::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_MEMBER_EPOCH};
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::groups::{GroupVariant, wrong_kind};
-use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
-use crate::coordinator::group::{NameCounts, count_names, owned};
-use crate::coordinator::runtime::OperationContext;
-use crate::metadata::MetadataImage;
-use crate::protocol::messages::share_group_heartbeat_response::{
+use crate::group::assignor::{MemberSpec, TopicPartitions};
+use crate::group::config::GroupSettings;
+use crate::group::kind::ReplayedKind;
+use crate::group::membership::assignor_slot::AssignorSlot;
+use crate::group::membership::metadata_hash::TopicHashes;
+use crate::group::membership::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_MEMBER_EPOCH};
+use crate::group::records::GroupRecord;
+use crate::group::shard::groups::{GroupVariant, wrong_kind};
+use crate::group::shard::{GroupOutcome, GroupShard};
+use crate::group::{NameCounts, count_names, owned};
+use crate::runtime::OperationContext;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::messages::share_group_heartbeat_response::{
     Assignment, TopicPartitions as AssignedTopic,
 };
-use crate::protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
-use crate::stable_sort::CollectByInsert;
+use kavka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 /// A member that waits for partitions is told to come back early, but not earlier than this.
 const SHORT_INTERVAL_MS: i64 = 100;

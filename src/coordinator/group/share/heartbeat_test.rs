@@ -1,7 +1,7 @@
 use super::*;
-use crate::coordinator::group::GroupConfig;
-use crate::coordinator::group::fixture_test::{Fixture, commit, join, text};
-use crate::coordinator::group::share::fixture_test::{request, subscribing};
+use crate::group::GroupConfig;
+use crate::group::fixture_test::{Fixture, commit, join, text};
+use crate::group::share::fixture_test::{request, subscribing};
 
 fn refusal(fixture: &mut Fixture, request: ShareGroupHeartbeatRequest) -> ErrorCode {
     fixture.try_share_beat(request).unwrap_err().code

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use super::fixture_test::{request, subscribing};
 use super::group::ShareGroup;
-use crate::coordinator::group::fixture_test::{Fixture, text};
-use crate::coordinator::group::shard::GroupShard;
-use crate::protocol::ErrorCode;
+use crate::group::fixture_test::{Fixture, text};
+use crate::group::shard::GroupShard;
+use kavka_protocol::ErrorCode;
 
 const TOPICS: [&str; 3] = ["t0", "t1", "t2"];
 
@@ -97,7 +97,7 @@ fn assert_settles(fixture: &mut Fixture, seed: u64) {
 
 #[test]
 fn replay_equals_the_live_group_and_the_group_settles() {
-    crate::sim::seeds::run_seeds(60, |seed| {
+    kavka_test_support::seeds::run_seeds(60, |seed| {
         let (mut fixture, mut random) = (Fixture::new(), fastrand::Rng::with_seed(seed));
         for step in 0..100 {
             fixture.fail = (random.u8(..8) == 0).then_some(ErrorCode::KafkaStorageError);

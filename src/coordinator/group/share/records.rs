@@ -8,17 +8,17 @@ use uuid::Uuid;
 
 use super::group::{ShareGroup, ShareGroupChange, ShareMember};
 use super::state_partitions::{StatePartitions, StateTopic, StateTopics};
-use crate::coordinator::group::assignor::TopicPartitions;
-use crate::coordinator::group::membership::{LEAVE_GROUP_MEMBER_EPOCH, MembershipChange};
-use crate::coordinator::group::owned;
-use crate::coordinator::group::records::GroupRecord;
-use crate::protocol::StrBytes;
-use crate::protocol::records::group::share_group_current_member_assignment_value::TopicPartitions as AssignedTopic;
-use crate::protocol::records::group::share_group_state_partition_metadata_value::{
+use crate::group::assignor::TopicPartitions;
+use crate::group::membership::{LEAVE_GROUP_MEMBER_EPOCH, MembershipChange};
+use crate::group::owned;
+use crate::group::records::GroupRecord;
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::group::share_group_current_member_assignment_value::TopicPartitions as AssignedTopic;
+use kavka_protocol::records::group::share_group_state_partition_metadata_value::{
     TopicInfo, TopicPartitionsInfo,
 };
-use crate::protocol::records::group::share_group_target_assignment_member_value::TopicPartition as TargetTopic;
-use crate::protocol::records::group::{
+use kavka_protocol::records::group::share_group_target_assignment_member_value::TopicPartition as TargetTopic;
+use kavka_protocol::records::group::{
     GroupRecordKey, GroupRecordValue, ShareGroupCurrentMemberAssignmentKey,
     ShareGroupCurrentMemberAssignmentValue, ShareGroupMemberMetadataKey, ShareGroupMemberMetadataValue,
     ShareGroupMetadataKey, ShareGroupMetadataValue, ShareGroupStatePartitionMetadataKey,

@@ -1,22 +1,20 @@
-use std::path::Path;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::Value;
 
 use super::*;
-use crate::coordinator::group::fixture_test::{Fixture, text};
-use crate::coordinator::group::kind::ReplayedKind;
-use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
-use crate::coordinator::runtime::CoordinatorShard;
+use crate::group::fixture_test::{Fixture, text};
+use crate::group::kind::ReplayedKind;
+use crate::group::shard::{GroupOutcome, GroupShard};
+use crate::runtime::CoordinatorShard;
 
 fn share_records_of_apache_kafka() -> Vec<GroupRecord> {
     let bytes = |value: &Value| Some(Bytes::from(STANDARD.decode(value.as_str()?).unwrap()));
     let mut records = Vec::new();
     for partition in 0..3 {
         let path = format!("tests/golden/single/expected/__consumer_offsets-{partition}.json");
-        let golden = std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap();
+        let golden = std::fs::read(kavka_test_support::repository().join(path)).unwrap();
         let golden: Value = serde_json::from_slice(&golden).unwrap();
         for record in golden["records"].as_array().unwrap() {
             if record["control"].as_str().is_none() {

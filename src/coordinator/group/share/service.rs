@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use super::claims::StateClaims;
 use super::heartbeat::{Heartbeat, HeartbeatResult};
-use crate::coordinator::group::membership::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_MEMBER_EPOCH};
-use crate::coordinator::group::service::GroupCoordinatorService;
-use crate::coordinator::group::shard::GroupShard;
-use crate::coordinator::runtime::coordinator_error;
-use crate::coordinator::share::SharePersister;
-use crate::protocol::messages::share_group_describe_response::DescribedGroup;
-use crate::protocol::messages::{GroupId, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::group::membership::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_MEMBER_EPOCH};
+use crate::group::service::GroupCoordinatorService;
+use crate::group::shard::GroupShard;
+use crate::runtime::coordinator_error;
+use crate::share::SharePersister;
+use kavka_protocol::messages::share_group_describe_response::DescribedGroup;
+use kavka_protocol::messages::{GroupId, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 /// A heartbeat waits this long for the state of new partitions, so that its response can assign them.
 const STATE_WAIT: Duration = Duration::from_millis(500);
@@ -25,7 +25,7 @@ const STATE_WAIT: Duration = Duration::from_millis(500);
 pub struct ShareGroupWork {
     /// Only one change of a group's state runs at a time, and it holds the group's claim until it ends.
     pub(super) claims: StateClaims,
-    pub(in crate::coordinator::group) rebalances: AtomicU64,
+    pub(in crate::group) rebalances: AtomicU64,
 }
 
 /// The checks are in Kafka's order, so that a request with several faults gets the same message.
@@ -59,11 +59,11 @@ pub(super) fn for_client(error: ApiError) -> ApiError {
 
 impl GroupCoordinatorService {
     /// `group.share.assignment.interval.ms`, for groups that have none of their own.
-    pub(crate) fn set_share_assignment_interval_ms(&self, interval_ms: i32) {
+    pub fn set_share_assignment_interval_ms(&self, interval_ms: i32) {
         self.config.share.assignment_interval.set(interval_ms);
     }
 
-    pub(crate) async fn share_group_heartbeat(
+    pub async fn share_group_heartbeat(
         self: &Arc<Self>,
         persister: &SharePersister,
         client_id: StrBytes,
@@ -115,7 +115,7 @@ impl GroupCoordinatorService {
         Ok(result)
     }
 
-    pub(crate) async fn describe_share_groups(&self, group_ids: Vec<GroupId>) -> Vec<DescribedGroup> {
+    pub async fn describe_share_groups(&self, group_ids: Vec<GroupId>) -> Vec<DescribedGroup> {
         let failed = |id, code| DescribedGroup::default().with_group_id(id).with_error_code(code);
         let (named, nameless): (Vec<_>, Vec<_>) = group_ids.into_iter().partition(|id| !id.is_empty());
         let invalid = |id| failed(id, ErrorCode::InvalidGroupId.code());

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
-use crate::protocol::StrBytes;
+use kavka_protocol::StrBytes;
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct StateTopic {

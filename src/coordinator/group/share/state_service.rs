@@ -13,14 +13,15 @@ use uuid::Uuid;
 
 use super::service::for_client;
 use super::state_steps::{Initialization, PartitionId};
-use crate::coordinator::futures::join_all;
-use crate::coordinator::group::assignor::TopicPartitions;
-use crate::coordinator::group::service::GroupCoordinatorService;
-use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
-use crate::coordinator::share::{SharePartitionKey, SharePersister, StateAnswer, StateOperation};
-use crate::protocol::messages::GroupId;
-use crate::protocol::messages::delete_groups_response::DeletableGroupResult;
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::futures::join_all;
+use crate::group::assignor::TopicPartitions;
+use crate::group::service::GroupCoordinatorService;
+use crate::group::shard::{GroupOutcome, GroupShard};
+use crate::share::{SharePartitionKey, SharePersister, StateAnswer, StateOperation};
+use kavka_protocol::messages::GroupId;
+use kavka_protocol::messages::delete_groups_response::DeletableGroupResult;
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_telemetry::warn;
 
 /// After a failed initialization the claim is kept this long, so that heartbeats do not repeat it at once.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
@@ -253,7 +254,7 @@ impl GroupCoordinatorService {
         let change = self.state_change(persister, group_id);
         self.executor.spawn(async move {
             if let Err(error) = change.initialize_subscribed().await {
-                tracing::warn!(group = %change.group_id, %error, "the state of a share group could not be initialized; it is tried again");
+                warn!(group = %change.group_id, %error, "the state of a share group could not be initialized; it is tried again");
                 tokio::time::sleep(FAILURE_PAUSE).await;
             }
             drop(claim);
@@ -280,7 +281,7 @@ impl GroupCoordinatorService {
 
     /// Sets start offsets, which are given by topic name and partition. Partitions that do not exist have no
     /// result.
-    pub(crate) async fn alter_share_group_offsets(
+    pub async fn alter_share_group_offsets(
         self: &Arc<Self>,
         persister: &SharePersister,
         group_id: &StrBytes,
@@ -290,7 +291,7 @@ impl GroupCoordinatorService {
         self.with_claim(group_id, change.alter(topics)).await
     }
 
-    pub(crate) async fn delete_share_group_offsets(
+    pub async fn delete_share_group_offsets(
         self: &Arc<Self>,
         persister: &SharePersister,
         group_id: &StrBytes,
@@ -302,7 +303,7 @@ impl GroupCoordinatorService {
     }
 
     /// Like `delete_groups`, and deletes a share group's state before the group.
-    pub(crate) async fn delete_groups_with_state(
+    pub async fn delete_groups_with_state(
         self: &Arc<Self>,
         persister: &SharePersister,
         group_ids: Vec<GroupId>,
@@ -324,7 +325,7 @@ impl GroupCoordinatorService {
         results
     }
 
-    pub(crate) async fn initialized_share_partitions(
+    pub async fn initialized_share_partitions(
         &self,
         group_id: &StrBytes,
     ) -> Result<TopicPartitions, ApiError> {

@@ -12,13 +12,13 @@ use uuid::Uuid;
 use super::group::ShareGroup;
 use super::records;
 use super::state_partitions::StatePartitions;
-use crate::coordinator::group::assignor::TopicPartitions;
-use crate::coordinator::group::offsets::DeletedTopic;
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::groups::GroupVariant;
-use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
-use crate::coordinator::share::NO_OFFSET;
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::group::assignor::TopicPartitions;
+use crate::group::offsets::DeletedTopic;
+use crate::group::records::GroupRecord;
+use crate::group::shard::groups::GroupVariant;
+use crate::group::shard::{GroupOutcome, GroupShard};
+use crate::share::NO_OFFSET;
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 /// The epoch of a group without a record of its epoch.
 const FIRST_GROUP_EPOCH: i32 = 1;
@@ -238,10 +238,7 @@ impl GroupShard {
     }
 
     /// The records that take deleted topics out of the lists of all share groups.
-    pub(in crate::coordinator::group) fn share_groups_without(
-        &self,
-        topics: &[DeletedTopic],
-    ) -> Vec<GroupRecord> {
+    pub(in crate::group) fn share_groups_without(&self, topics: &[DeletedTopic]) -> Vec<GroupRecord> {
         let mut records = Vec::new();
         for group in self.groups.values().filter_map(ShareGroup::of) {
             let mut lists = group.state_partitions().clone();

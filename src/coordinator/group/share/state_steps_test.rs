@@ -1,7 +1,7 @@
 use super::*;
-use crate::coordinator::group::consumer_fixture_test::topic_id;
-use crate::coordinator::group::fixture_test::{Fixture, text};
-use crate::coordinator::group::share::fixture_test::{request, subscribing};
+use crate::group::consumer_fixture_test::topic_id;
+use crate::group::fixture_test::{Fixture, text};
+use crate::group::share::fixture_test::{request, subscribing};
 
 /// Each start offset comes with its topic number and partition.
 fn initialization(state_epoch: i32, start_offsets: &[(u128, i32, i64)]) -> Initialization {

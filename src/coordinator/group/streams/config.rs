@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::KafkaConfig;
-use crate::config::value::split_list;
-use crate::coordinator::group::config::{BoundedSetting, DynamicSetting, GroupSettings, configs_of_group};
-use crate::metadata::MetadataImage;
-use crate::protocol::StrBytes;
+use crate::group::config::{BoundedSetting, DynamicSetting, GroupSettings, configs_of_group};
+use kavka_config::KafkaConfig;
+use kavka_config::value::split_list;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::StrBytes;
 
 /// The node's settings. A group's own value is kept within the limits of a `BoundedSetting`. The node's value
 /// of a `DynamicSetting` can also change while it runs.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use super::member::{StreamsMember, StreamsMemberState};
 use super::tasks::TaskRole::{self, Active};
 use super::tasks::{Task, TaskEpochs, TaskId, Tasks};
-use crate::protocol::{ApiError, ErrorCode};
+use kavka_protocol::{ApiError, ErrorCode};
 
 /// The epoch that is stored with every copy. An active task has the epoch in which its member got it.
 const COPY_EPOCH: i32 = 0;

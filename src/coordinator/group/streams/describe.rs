@@ -6,15 +6,15 @@ use super::partition_counts::ConfiguredTopology;
 use super::sticky::ASSIGNOR_NAME;
 use super::tasks::{Task, TaskOffsets, TaskRole, by_subtopology};
 use super::topology::{InternalTopic, StreamsTopology};
-use crate::config::java_order::sort_as_java_hash_map;
-use crate::coordinator::group::shard::GroupShard;
-use crate::protocol::StrBytes;
-use crate::protocol::messages::streams_group_describe_response::{
+use crate::group::shard::GroupShard;
+use kavka_collections::stable_sort::StableSort;
+use kavka_config::java_order::sort_as_java_hash_map;
+use kavka_protocol::StrBytes;
+use kavka_protocol::messages::streams_group_describe_response::{
     Assignment, DescribedGroup, Endpoint, KeyValue, Member, Subtopology, TaskIds, TaskOffset, TopicInfo,
     Topology,
 };
-use crate::protocol::messages::{GroupId, TopicName};
-use crate::stable_sort::StableSort;
+use kavka_protocol::messages::{GroupId, TopicName};
 
 /// The values of `topology_description_status`. A topology's description lists its processors and stores,
 /// and a member pushes it to the coordinator (KIP-1331).

@@ -8,15 +8,15 @@ use indexmap::IndexSet;
 
 use super::group::StreamsGroup;
 use super::records;
-use crate::coordinator::group::owned;
-use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
-use crate::protocol::messages::streams_group_describe_response::{
+use crate::group::owned;
+use crate::group::shard::{GroupOutcome, GroupShard};
+use kavka_protocol::messages::streams_group_describe_response::{
     TopologyDescription, TopologyDescriptionGlobalStore, TopologyDescriptionNode,
     TopologyDescriptionSubtopology,
 };
-use crate::protocol::messages::streams_group_topology_description_update_request as pushed;
-use crate::protocol::messages::{StreamsGroupTopologyDescriptionUpdateRequest, TopicName};
-use crate::protocol::{ApiError, Encodable, ErrorCode, StrBytes};
+use kavka_protocol::messages::streams_group_topology_description_update_request as pushed;
+use kavka_protocol::messages::{StreamsGroupTopologyDescriptionUpdateRequest, TopicName};
+use kavka_protocol::{ApiError, Encodable, ErrorCode, StrBytes};
 
 /// The bound on the request that brings a description.
 pub const DESCRIPTION_BYTES_MAX: usize = 1024 * 1024;

@@ -5,12 +5,12 @@ use super::heartbeat::StreamsClient;
 use super::response::HeartbeatResult;
 use super::service::validate_heartbeat;
 use super::tasks::{TaskId, TaskRole, Tasks, by_subtopology, tasks_of};
-pub use crate::coordinator::group::fixture_test::{Fixture, commit, text};
-use crate::protocol::messages::streams_group_heartbeat_request::{Subtopology, TaskIds, TopicInfo, Topology};
-use crate::protocol::messages::{
+pub use crate::group::fixture_test::{Fixture, commit, text};
+use kavka_protocol::messages::streams_group_heartbeat_request::{Subtopology, TaskIds, TopicInfo, Topology};
+use kavka_protocol::messages::{
     GroupId, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, TopicName,
 };
-use crate::protocol::{ApiError, ErrorCode};
+use kavka_protocol::{ApiError, ErrorCode};
 
 pub fn internal(name: &str, partitions: i32) -> TopicInfo {
     TopicInfo::default()

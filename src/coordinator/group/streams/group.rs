@@ -14,9 +14,9 @@ use super::member::StreamsMember;
 use super::partition_counts::ConfiguredTopology;
 use super::tasks::{Task, TaskId, TaskOffsets, TaskRole};
 use super::topology::StreamsTopology;
-use crate::coordinator::group::membership::{Membership, MembershipChange};
-use crate::protocol::StrBytes;
-use crate::stable_sort::StableSort;
+use crate::group::membership::{Membership, MembershipChange};
+use kavka_collections::stable_sort::StableSort;
+use kavka_protocol::StrBytes;
 
 /// What the record of the group epoch has beside that epoch and the metadata hash.
 #[derive(Debug, Clone, PartialEq)]

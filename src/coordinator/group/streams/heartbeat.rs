@@ -25,21 +25,20 @@ use super::records;
 use super::response::{HeartbeatResult, MemberStep};
 use super::tasks::{TaskId, TaskOffsets, TaskRole, Tasks, tasks_of};
 use super::topology::{StreamsTopology, record_value_of};
-use crate::coordinator::group::kind::ReplayedKind;
-use crate::coordinator::group::membership::assignor_slot::AssignorSlot;
-use crate::coordinator::group::membership::metadata_hash::TopicHashes;
-use crate::coordinator::group::membership::{
-    GroupMember, JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH,
-};
-use crate::coordinator::group::owned;
-use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::groups::{Group, wrong_kind};
-use crate::coordinator::group::shard::{GroupEffect, GroupOutcome, GroupShard};
-use crate::coordinator::runtime::OperationContext;
-use crate::metadata::MetadataImage;
-use crate::protocol::messages::StreamsGroupHeartbeatRequest;
-use crate::protocol::messages::streams_group_heartbeat_request::{TaskIds, TaskOffset};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::group::kind::ReplayedKind;
+use crate::group::membership::assignor_slot::AssignorSlot;
+use crate::group::membership::metadata_hash::TopicHashes;
+use crate::group::membership::{GroupMember, JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
+use crate::group::owned;
+use crate::group::records::GroupRecord;
+use crate::group::shard::groups::{Group, wrong_kind};
+use crate::group::shard::{GroupEffect, GroupOutcome, GroupShard};
+use crate::runtime::OperationContext;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::messages::StreamsGroupHeartbeatRequest;
+use kavka_protocol::messages::streams_group_heartbeat_request::{TaskIds, TaskOffset};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_telemetry::info;
 
 /// The rebalance timeout of a request that leaves the field out.
 const TIMEOUT_LEFT_OUT: i32 = -1;
@@ -387,7 +386,7 @@ impl StreamsOperation<'_> {
         let epoch = group.group_epoch() + 1;
         self.records
             .push(records::group_epoch(group.group_id(), epoch, hash, &details));
-        tracing::info!(group = %group.group_id(), epoch, hash, "the group is in a new epoch");
+        info!(group = %group.group_id(), epoch, hash, "the group is in a new epoch");
         epoch
     }
 

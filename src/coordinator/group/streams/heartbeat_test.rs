@@ -2,12 +2,12 @@
 
 use super::super::description::DESCRIPTION_BYTES_MAX;
 use super::super::fixture_test::*;
-use crate::coordinator::group::config::GroupConfig;
-use crate::coordinator::group::fixture_test::join;
-use crate::protocol::ErrorCode::{self, StaleMemberEpoch};
-use crate::protocol::messages::streams_group_heartbeat_request::{Endpoint, TaskOffset};
-use crate::protocol::messages::streams_group_topology_description_update_request::TopologyDescriptionSubtopology;
-use crate::protocol::messages::{
+use crate::group::config::GroupConfig;
+use crate::group::fixture_test::join;
+use kavka_protocol::ErrorCode::{self, StaleMemberEpoch};
+use kavka_protocol::messages::streams_group_heartbeat_request::{Endpoint, TaskOffset};
+use kavka_protocol::messages::streams_group_topology_description_update_request::TopologyDescriptionSubtopology;
+use kavka_protocol::messages::{
     GroupId, StreamsGroupHeartbeatRequest, StreamsGroupTopologyDescriptionUpdateRequest,
 };
 

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use super::group::StreamsGroup;
 use super::records;
-use crate::coordinator::group::membership::LEAVE_GROUP_STATIC_MEMBER_EPOCH;
-use crate::coordinator::group::membership::deadlines::cancel_deadlines;
-use crate::coordinator::group::owned;
-use crate::coordinator::group::shard::GroupOutcome;
-use crate::protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
-use crate::protocol::{ApiError, StrBytes};
+use crate::group::membership::LEAVE_GROUP_STATIC_MEMBER_EPOCH;
+use crate::group::membership::deadlines::cancel_deadlines;
+use crate::group::owned;
+use crate::group::shard::GroupOutcome;
+use kavka_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
+use kavka_protocol::{ApiError, StrBytes};
+use kavka_telemetry::info;
 
 pub fn leave(
     group: &StreamsGroup,
@@ -37,7 +38,7 @@ pub fn leave(
         let record = records::current_assignment(group.group_id(), &absent);
         return Ok(GroupOutcome::with_records(vec![record], response));
     }
-    tracing::info!(group = %group.group_id(), member = %member.member_id, "a member has left");
+    info!(group = %group.group_id(), member = %member.member_id, "a member has left");
     Ok(remove_member(group, &member.member_id).map(|()| response))
 }
 

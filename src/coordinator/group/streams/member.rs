@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::tasks::{Task, TaskEpochs, TaskId, TaskRole, Tasks};
-use crate::coordinator::group::membership::GroupMember;
-use crate::protocol::StrBytes;
+use crate::group::membership::GroupMember;
+use kavka_protocol::StrBytes;
 
 /// The numbers are those in the log. They differ from the numbers of consumer groups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

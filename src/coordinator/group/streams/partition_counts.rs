@@ -14,10 +14,10 @@ use indexmap::IndexMap;
 
 use super::response::StreamsStatus;
 use super::topology::{InternalTopic, StreamsTopology, Subtopology};
-use crate::config::java_order::sort_as_java_hash_map;
-use crate::metadata::MetadataImage;
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
-use crate::stable_sort::CollectByInsert;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_config::java_order::sort_as_java_hash_map;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 /// The target assignment of more tasks would not fit into a batch of the default size.
 pub const TASKS_MAX: usize = 250_000;

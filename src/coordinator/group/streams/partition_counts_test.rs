@@ -3,7 +3,7 @@
 use super::super::fixture_test::*;
 use super::super::topology::record_value_of;
 use super::*;
-use crate::protocol::messages::streams_group_heartbeat_request as request;
+use kavka_protocol::messages::streams_group_heartbeat_request as request;
 
 fn configure(subtopologies: Vec<request::Subtopology>) -> Result<ConfiguredTopology, ErrorCode> {
     let mut fixture = Fixture::new();

@@ -10,15 +10,15 @@ use super::group::{EpochDetails, StreamsChange, StreamsGroup};
 use super::member::{StreamsMember, StreamsMemberState};
 use super::tasks::{TaskEpochs, TaskRole, Tasks, by_subtopology, tasks_of};
 use super::topology::StreamsTopology;
-use crate::coordinator::group::membership::{LEAVE_GROUP_MEMBER_EPOCH, MembershipChange};
-use crate::coordinator::group::owned;
-use crate::coordinator::group::records::GroupRecord;
-use crate::protocol::StrBytes;
-use crate::protocol::records::group::streams_group_current_member_assignment_value::TaskIds as HeldTaskIds;
-use crate::protocol::records::group::streams_group_member_metadata_value::{Endpoint, KeyValue};
-use crate::protocol::records::group::streams_group_metadata_value::LastAssignmentConfig;
-use crate::protocol::records::group::streams_group_target_assignment_member_value::TaskIds as TargetTaskIds;
-use crate::protocol::records::group::{
+use crate::group::membership::{LEAVE_GROUP_MEMBER_EPOCH, MembershipChange};
+use crate::group::owned;
+use crate::group::records::GroupRecord;
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::group::streams_group_current_member_assignment_value::TaskIds as HeldTaskIds;
+use kavka_protocol::records::group::streams_group_member_metadata_value::{Endpoint, KeyValue};
+use kavka_protocol::records::group::streams_group_metadata_value::LastAssignmentConfig;
+use kavka_protocol::records::group::streams_group_target_assignment_member_value::TaskIds as TargetTaskIds;
+use kavka_protocol::records::group::{
     GroupRecordKey, GroupRecordValue, StreamsGroupCurrentMemberAssignmentKey,
     StreamsGroupCurrentMemberAssignmentValue, StreamsGroupMemberMetadataKey, StreamsGroupMemberMetadataValue,
     StreamsGroupMetadataKey, StreamsGroupMetadataValue, StreamsGroupTargetAssignmentMemberKey,

@@ -1,7 +1,5 @@
 //! The records of a streams group against those that Apache Kafka 4.4 wrote for the same heartbeats.
 
-use std::path::Path;
-
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
@@ -10,11 +8,11 @@ use serde_json::Value;
 use super::super::fixture_test::*;
 use super::super::heartbeat::StreamsClient;
 use super::*;
-use crate::coordinator::group::consumer_fixture_test::topic_id;
-use crate::coordinator::group::kind::ReplayedKind;
-use crate::coordinator::group::shard::GroupShard;
-use crate::coordinator::runtime::CoordinatorShard;
-use crate::protocol::messages::GroupId;
+use crate::group::consumer_fixture_test::topic_id;
+use crate::group::kind::ReplayedKind;
+use crate::group::shard::GroupShard;
+use crate::runtime::CoordinatorShard;
+use kavka_protocol::messages::GroupId;
 
 const MEMBER: &str = "k2h9JDUCRH6y5WU17MAQxQ";
 const PROCESS: &str = "0716ac9d-d36d-4f42-a9be-ee254d478b2a";
@@ -22,7 +20,7 @@ const PROCESS: &str = "0716ac9d-d36d-4f42-a9be-ee254d478b2a";
 /// The records of `g-streams`, and a fixture with the topic that it reads.
 fn golden() -> (Vec<(Bytes, Option<Bytes>)>, Fixture) {
     let path =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/single/expected/__consumer_offsets-0.json");
+        kavka_test_support::repository().join("tests/golden/single/expected/__consumer_offsets-0.json");
     let golden: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
     let bytes = |value: &Value| Some(Bytes::from(STANDARD.decode(value.as_str()?).unwrap()));
     let records = golden["records"].as_array().unwrap().iter();

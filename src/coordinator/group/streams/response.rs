@@ -13,12 +13,12 @@ use super::partition_counts::ConfiguredTopology;
 use super::target_assignment::AssignmentDelay;
 use super::tasks::{TaskRole, Tasks, by_subtopology};
 use super::topology::{InternalTopic, StreamsTopology};
-use crate::coordinator::group::membership::JOIN_GROUP_MEMBER_EPOCH;
-use crate::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use crate::protocol::messages::streams_group_heartbeat_response::{
+use crate::group::membership::JOIN_GROUP_MEMBER_EPOCH;
+use kavka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kavka_protocol::messages::streams_group_heartbeat_response::{
     Endpoint, EndpointToPartitions, Status, TaskIds, TopicPartition,
 };
-use crate::protocol::messages::{StreamsGroupHeartbeatResponse, TopicName};
+use kavka_protocol::messages::{StreamsGroupHeartbeatResponse, TopicName};
 
 /// A member that waits for topics or for tasks is told to ask again after this long. Kafka lets it wait a
 /// whole heartbeat interval for each step.

@@ -6,17 +6,17 @@ use std::sync::atomic::Ordering::Relaxed;
 pub use super::heartbeat::StreamsClient;
 use super::partition_counts::TASKS_MAX;
 pub use super::response::HeartbeatResult;
-use crate::coordinator::group::membership::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
-use crate::coordinator::group::service::GroupCoordinatorService;
-use crate::coordinator::group::shard::GroupShard;
-use crate::coordinator::runtime::coordinator_error;
-use crate::protocol::messages::streams_group_describe_response::DescribedGroup;
-use crate::protocol::messages::streams_group_heartbeat_request::{Subtopology, TaskIds, Topology};
-use crate::protocol::messages::{
+use crate::group::membership::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
+use crate::group::service::GroupCoordinatorService;
+use crate::group::shard::GroupShard;
+use crate::runtime::coordinator_error;
+use kavka_protocol::messages::streams_group_describe_response::DescribedGroup;
+use kavka_protocol::messages::streams_group_heartbeat_request::{Subtopology, TaskIds, Topology};
+use kavka_protocol::messages::{
     GroupId, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
     StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
 };
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
 /// The bound on a topology's subtopologies, topics, topic configs and copartitioned topics together. It keeps
 /// a heartbeat's work short, during which the other groups of its shard wait.
@@ -189,16 +189,16 @@ fn code_and_message(error: &ApiError) -> (i16, Option<StrBytes>) {
 }
 
 impl GroupCoordinatorService {
-    pub(crate) fn serves_streams_protocol(&self) -> bool {
+    pub fn serves_streams_protocol(&self) -> bool {
         self.metadata.image().features.level("streams.version") >= 1 && self.config.streams.is_served
     }
 
     /// `group.streams.assignment.interval.ms`, for groups that have none of their own.
-    pub(crate) fn set_streams_assignment_interval_ms(&self, interval_ms: i32) {
+    pub fn set_streams_assignment_interval_ms(&self, interval_ms: i32) {
         self.config.streams.assignment_interval.set(interval_ms);
     }
 
-    pub(crate) async fn streams_group_heartbeat(
+    pub async fn streams_group_heartbeat(
         &self,
         client: StreamsClient,
         request: StreamsGroupHeartbeatRequest,
@@ -223,7 +223,7 @@ impl GroupCoordinatorService {
         result
     }
 
-    pub(crate) async fn describe_streams_groups(
+    pub async fn describe_streams_groups(
         &self,
         group_ids: Vec<GroupId>,
         wants_description: bool,
@@ -247,7 +247,7 @@ impl GroupCoordinatorService {
         described
     }
 
-    pub(crate) async fn update_topology_description(
+    pub async fn update_topology_description(
         &self,
         request: StreamsGroupTopologyDescriptionUpdateRequest,
     ) -> StreamsGroupTopologyDescriptionUpdateResponse {

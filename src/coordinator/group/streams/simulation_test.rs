@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, HashSet};
 
 use super::fixture_test::*;
 use super::tasks::{TaskRole, Tasks};
-use crate::protocol::ErrorCode;
-use crate::sim::seeds::run_seeds;
+use kavka_protocol::ErrorCode;
+use kavka_test_support::seeds::run_seeds;
 
 const PROCESSES: [&str; 3] = ["a", "b", "c"];
 

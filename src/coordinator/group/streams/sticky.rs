@@ -16,9 +16,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::tasks::{TaskEpochs, TaskId, TaskOffsets, TaskRole, Tasks};
-use crate::coordinator::group::membership::assignor_slot::AssignorInput;
-use crate::protocol::StrBytes;
-use crate::stable_sort::StableSort;
+use crate::group::membership::assignor_slot::AssignorInput;
+use kavka_collections::stable_sort::StableSort;
+use kavka_protocol::StrBytes;
 
 pub const ASSIGNOR_NAME: &str = "sticky";
 

@@ -2,7 +2,7 @@
 
 use super::super::fixture_test::{tasks, text};
 use super::*;
-use crate::sim::seeds::run_seeds;
+use kavka_test_support::seeds::run_seeds;
 
 fn member(process: usize) -> AssigneeSpec {
     AssigneeSpec {

@@ -11,7 +11,7 @@ use super::records;
 use super::sticky::{AssignedSubtopology, AssigneeSpec, TaskSpec};
 use super::tasks::Tasks;
 use super::topology::StreamsTopology;
-use crate::protocol::ApiError;
+use kavka_protocol::ApiError;
 
 /// A new target assignment is held back.
 #[derive(Debug, Clone, Copy)]

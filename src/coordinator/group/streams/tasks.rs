@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::coordinator::group::owned;
-use crate::protocol::StrBytes;
+use crate::group::owned;
+use kavka_protocol::StrBytes;
 
 /// A task processes one partition number of all topics that its subtopology reads.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]

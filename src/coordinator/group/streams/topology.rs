@@ -4,11 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::coordinator::group::owned;
-use crate::protocol::StrBytes;
-use crate::protocol::messages::streams_group_heartbeat_request as request;
-use crate::protocol::records::group::{StreamsGroupTopologyValue, streams_group_topology_value as stored};
-use crate::stable_sort::CollectByInsert;
+use crate::group::owned;
+use kavka_collections::stable_sort::CollectByInsert;
+use kavka_protocol::StrBytes;
+use kavka_protocol::messages::streams_group_heartbeat_request as request;
+use kavka_protocol::records::group::{StreamsGroupTopologyValue, streams_group_topology_value as stored};
 
 /// A repartition topic or a changelog. If it is missing, the coordinator asks for its creation.
 #[derive(Debug, Clone, PartialEq)]

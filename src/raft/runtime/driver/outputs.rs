@@ -19,14 +19,15 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use super::RaftDriver;
-use crate::protocol::ErrorCode;
-use crate::raft::RaftError;
-use crate::raft::files::control::ControlRecord;
-use crate::raft::files::metadata_log::response_limit;
-use crate::raft::files::records::{self, MAX_BATCH_SIZE_BYTES};
-use crate::raft::files::snapshot::PartialSnapshot;
-use crate::raft::machine::node::{Input, LogView, Now, Output, ResponseToken};
-use crate::raft::machine::rpc::{FetchContent, RaftRequest, RaftResponse, SnapshotSlice};
+use crate::RaftError;
+use crate::files::control::ControlRecord;
+use crate::files::metadata_log::response_limit;
+use crate::files::records::{self, MAX_BATCH_SIZE_BYTES};
+use crate::files::snapshot::PartialSnapshot;
+use crate::machine::node::{Input, LogView, Now, Output, ResponseToken};
+use crate::machine::rpc::{FetchContent, RaftRequest, RaftResponse, SnapshotSlice};
+use kavka_protocol::ErrorCode;
+use kavka_telemetry::{error, info};
 
 const NO_SPACE_RETRY_MS: i64 = 200;
 /// If a full disk keeps a sole voter from electing itself for this long after its start, raft ends with an
@@ -78,7 +79,7 @@ impl RaftDriver {
         };
         let now_ms = self.shared.clock.monotonic_ms();
         if self.blocked_since_ms.is_none() {
-            tracing::error!(%error, "this node takes no part in the quorum until its disk has room");
+            error!(%error, "this node takes no part in the quorum until its disk has room");
         }
         let since_ms = *self.blocked_since_ms.get_or_insert(now_ms);
         let is_starting_alone = self.node.is_only_voter() && self.node.high_watermark.is_none();
@@ -107,7 +108,7 @@ impl RaftDriver {
         let outputs = std::mem::take(&mut self.blocked);
         self.execute_in_order(outputs)?;
         if self.blocked.is_empty() && self.blocked_since_ms.take().is_some() {
-            tracing::info!("the disk has room again, and this node returns to the quorum");
+            info!("the disk has room again, and this node returns to the quorum");
         }
         Ok(())
     }
@@ -180,8 +181,8 @@ impl RaftDriver {
                 epoch_start_offset,
             } => {
                 match leader.leader_id {
-                    Some(id) => tracing::info!(epoch = leader.epoch, "node {id} leads the controller quorum"),
-                    None => tracing::info!(epoch = leader.epoch, "the controller quorum has no known leader"),
+                    Some(id) => info!(epoch = leader.epoch, "node {id} leads the controller quorum"),
+                    None => info!(epoch = leader.epoch, "the controller quorum has no known leader"),
                 }
                 self.download = None;
                 self.delivery.set_leader(leader, epoch_start_offset);
@@ -220,7 +221,7 @@ impl RaftDriver {
                     answer.content = match self.shared.log.read(offset, response_limit(fetch.max_bytes)) {
                         Ok(batches) => FetchContent::Records(batches),
                         Err(error) => {
-                            tracing::error!(%error, offset, "the metadata log cannot be read for a fetch");
+                            error!(%error, offset, "the metadata log cannot be read for a fetch");
                             answer.error = ErrorCode::UnknownServerError;
                             answer.high_watermark = -1;
                             FetchContent::Nothing
@@ -290,7 +291,7 @@ impl RaftDriver {
             .map_err(|error| RaftError::InvalidFetchedData(error.to_string()))?;
         download.publish()?;
         log.note_snapshot(id)?;
-        tracing::info!(
+        info!(
             offset = id.offset,
             bytes = slice.size,
             "the leader's snapshot replaces the metadata log"
@@ -304,7 +305,7 @@ impl RaftDriver {
             Err(error) if error.is_no_space() || matches!(error, RaftError::InvalidFetchedData(_)) => {
                 if self.replication_failing_since_ms.is_none() {
                     self.replication_failing_since_ms = Some(self.node.now.monotonic_ms);
-                    tracing::error!(%error, "fetched metadata was not stored and will be fetched again");
+                    error!(%error, "fetched metadata was not stored and will be fetched again");
                 }
                 self.step(Input::ReplicationFailed)
             }
@@ -344,14 +345,14 @@ impl RaftDriver {
                 Err(error) if !error.is_no_space() => return Err(error),
                 Err(error) if self.node.is_only_voter() => {
                     if self.retry_ms.is_none() {
-                        tracing::error!(%error, "changes of the metadata wait for room");
+                        error!(%error, "changes of the metadata wait for room");
                     }
                     self.retry_ms = Some(self.node.now.monotonic_ms + NO_SPACE_RETRY_MS);
                     self.unwritten.push_front((batches, end_offset));
                     break;
                 }
                 Err(error) => {
-                    tracing::error!(%error, "this node resigns as the quorum's leader, because its disk is full");
+                    error!(%error, "this node resigns as the quorum's leader, because its disk is full");
                     // Resigning closes the epoch, which empties `unwritten` and so ends this loop.
                     self.step(Input::Resign {
                         epoch: self.node.epoch,

@@ -21,6 +21,7 @@ use object_store::{Error, GetOptions, GetResult, ObjectStore, ObjectStoreExt, Pu
 use tokio::time::timeout;
 
 use super::routes::AnswerCopy;
+use kavka_telemetry::info;
 
 /// The requests that try out a style must not use up the time of the whole call.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -102,9 +103,7 @@ impl Address {
             return Err(in_doubt(error));
         }
         if open.chosen.set(open.by_host.clone()).is_ok() {
-            tracing::info!(
-                "The remote store is addressed in the host style, because it refuses the path style."
-            );
+            info!("The remote store is addressed in the host style, because it refuses the path style.");
         }
         request(open.by_host.clone()).await
     }

@@ -10,7 +10,8 @@ use object_store::{Attributes, StaticCredentialProvider};
 use super::address::Address;
 use super::clients::{Client, Recipe, flag_of, header_text, is_endpoint, retries, unusable};
 use super::connector::Connector;
-use crate::config::ConfigError;
+use kavka_config::ConfigError;
+use kavka_telemetry::warn;
 
 /// Azure's own libraries log in with these. `object_store` cannot.
 const UNUSABLE_VARIABLES: [&str; 3] = ["AZURE_CLIENT_CERTIFICATE_PATH", "AZURE_PASSWORD", SERVICE_FABRIC];
@@ -101,7 +102,7 @@ fn of_environment(recipe: &Recipe) -> MicrosoftAzureBuilder {
         .iter()
         .filter(|name| recipe.variable(name).is_some())
     {
-        tracing::warn!("kavka cannot use the credentials of {name} for the remote store.");
+        warn!("kavka cannot use the credentials of {name} for the remote store.");
     }
     builder
 }
@@ -145,7 +146,7 @@ fn key_of_command_line<'a>(
     let owner = recipe.variable("AZURE_STORAGE_ACCOUNT").or(account);
     let is_for_this_account = account.is_some() && owner == account;
     if has_others || is_in_settings || !is_for_this_account {
-        tracing::warn!(
+        warn!(
             "AZURE_STORAGE_KEY is not used, because the remote store's account or credentials are set elsewhere."
         );
         return None;

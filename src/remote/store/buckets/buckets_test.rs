@@ -9,8 +9,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::clients::{Client, Recipe};
 use super::*;
-use crate::remote::store::StoreError;
-use crate::remote::store::test_support::config_with;
+use crate::store::StoreError;
+use crate::store::test_support::config_with;
 
 type Heads = Arc<Mutex<Vec<String>>>;
 

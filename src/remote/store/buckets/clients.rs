@@ -9,8 +9,8 @@ use object_store::{Attributes, BackoffConfig, ClientConfigKey, RetryConfig};
 
 use super::address::Address;
 use super::secrets::Secrets;
-use crate::config::ConfigError;
-use crate::config::store_settings::StoreSettings;
+use kavka_config::ConfigError;
+use kavka_config::store_settings::StoreSettings;
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(120);
 

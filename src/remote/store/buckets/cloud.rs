@@ -16,9 +16,10 @@ use tokio::time::Instant;
 use super::address::has_code;
 use super::clients::{Client, CredentialsFile, Recipe};
 use super::multipart::Multipart;
-use crate::config::ConfigError;
-use crate::remote::store::objects::too_large;
-use crate::remote::store::{Bucket, StoreError, StoreResult, Upload, blocking, damaged};
+use crate::store::objects::too_large;
+use crate::store::{Bucket, StoreError, StoreResult, Upload, blocking, damaged};
+use kavka_config::ConfigError;
+use kavka_telemetry::{info, warn};
 
 pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -82,7 +83,7 @@ impl Cloud {
         });
         match rebuilt.await {
             Ok(Some(rebuilt)) if rebuilt.credentials_file.is_some() => {
-                tracing::info!("The remote store is used with new credentials from their file.");
+                info!("The remote store is used with new credentials from their file.");
                 let rebuilt = Arc::new(rebuilt);
                 let (current_client, _) = &mut *self.current.lock();
                 *current_client = rebuilt.clone();
@@ -90,7 +91,7 @@ impl Cloud {
             }
             // The file is unchanged, or the new client has fallen back on credentials from elsewhere.
             Ok(_) => {}
-            Err(error) => tracing::warn!("The former credentials of the remote store stay in use: {error}"),
+            Err(error) => warn!("The former credentials of the remote store stay in use: {error}"),
         }
         client
     }

@@ -17,7 +17,8 @@ use rustls::ClientConfig;
 
 use super::clients::{Recipe, flag_of};
 use super::routes::{RouteRules, Routes};
-use crate::security::tls::HttpsTrust;
+use kavka_security::tls::HttpsTrust;
+use kavka_telemetry::warn;
 
 const USER_AGENT: &str = concat!("kavka/", env!("CARGO_PKG_VERSION"));
 
@@ -34,9 +35,7 @@ impl Connector {
     pub(super) fn new(recipe: &Recipe, endpoint: Option<&str>) -> Self {
         let trust = HttpsTrust::load();
         if trust.is_empty() && endpoint.is_none_or(|endpoint| endpoint.starts_with("https://")) {
-            tracing::warn!(
-                "This machine has no root certificates to check the remote store with; set SSL_CERT_FILE."
-            );
+            warn!("This machine has no root certificates to check the remote store with; set SSL_CERT_FILE.");
         }
         Self {
             trust: Arc::new(trust),

@@ -16,9 +16,10 @@ use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-use crate::remote::store::format::keys::is_plain_key;
-use crate::remote::store::objects::too_large;
-use crate::remote::store::{Bucket, StoreError, StoreResult, Upload, blocking, damaged, interrupted};
+use crate::store::format::keys::is_plain_key;
+use crate::store::objects::too_large;
+use crate::store::{Bucket, StoreError, StoreResult, Upload, blocking, damaged, interrupted};
+use kavka_telemetry::warn;
 
 /// A stalled volume holds at most this many threads of the blocking pool for reads, and as many for writes.
 const THREADS_MAX: usize = 16;
@@ -67,7 +68,7 @@ impl Directory {
         };
         directory.in_background(|directory| {
             if let Err(error) = directory.check_root() {
-                tracing::warn!("Nothing can be tiered yet: {error}.");
+                warn!("Nothing can be tiered yet: {error}.");
             }
         });
         directory

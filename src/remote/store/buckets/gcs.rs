@@ -11,7 +11,7 @@ use super::address::Address;
 use super::clients::{Client, CredentialsFile, Recipe, header_text, retries};
 use super::connector::Connector;
 use super::secrets::Secrets;
-use crate::config::ConfigError;
+use kavka_config::ConfigError;
 
 const JSON: &str = "storage.gcs.credentials.json";
 const PATH: &str = "storage.gcs.credentials.path";

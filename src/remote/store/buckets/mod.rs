@@ -31,10 +31,10 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 
 use super::Bucket;
-use crate::config::ConfigError;
-use crate::config::java::jvm_options::system_property;
-use crate::config::store_settings::{Backend, StoreSettings};
-use crate::config::tiering::STORAGE_URL;
+use kavka_config::ConfigError;
+use kavka_config::java::jvm_options::system_property;
+use kavka_config::store_settings::{Backend, StoreSettings};
+use kavka_config::tiering::STORAGE_URL;
 
 pub(super) fn open(settings: &StoreSettings, runtime: &Handle) -> Result<Arc<dyn Bucket>, ConfigError> {
     let Some(location) = &settings.location else {

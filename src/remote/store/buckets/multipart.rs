@@ -10,7 +10,8 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use super::clients::Client;
-use crate::remote::store::{StoreError, StoreResult, Upload, interrupted};
+use crate::store::{StoreError, StoreResult, Upload, interrupted};
+use kavka_telemetry::warn;
 
 /// The parts that are being sent have at most this many bytes, unless one alone has more.
 const SENDING_BYTES_MAX: usize = 32 << 20;
@@ -159,7 +160,7 @@ impl Drop for Multipart {
             sending.shutdown().await;
             if upload.abort().await.is_err() {
                 // The error is left out, because it names the object's key, whose prefix may be a secret.
-                tracing::warn!(
+                warn!(
                     "An upload could not be aborted. Its parts stay until a rule of the bucket removes them."
                 );
             }

@@ -24,7 +24,8 @@ use parking_lot::Mutex;
 use reqwest::{NoProxy, Proxy};
 
 use super::clients::Recipe;
-use crate::config::java::jvm_proxy;
+use kavka_config::java::jvm_proxy;
+use kavka_telemetry::{info, warn};
 
 /// Each of these has the URL or the host of a metadata address.
 const METADATA_VARIABLES: [&str; 9] = [
@@ -116,7 +117,7 @@ fn jvm_proxy_of(recipe: &Recipe, scheme: &str) -> Option<Proxy> {
         return None;
     }
     let Ok(mut proxy) = Proxy::all(url) else {
-        tracing::warn!(
+        warn!(
             "The remote store is asked directly, because -D{scheme}.proxyHost and -D{scheme}.proxyPort do not \
              name a host and a port."
         );
@@ -217,9 +218,7 @@ impl Routes {
         let was_swapped = self.is_swapped.swap(!is_swapped, Ordering::Relaxed);
         // Of several requests that change the order at the same time, only the first logs it.
         if was_swapped == is_swapped {
-            tracing::info!(
-                "The remote store is asked {second_name} the JVM's proxy, because the other route failed."
-            );
+            info!("The remote store is asked {second_name} the JVM's proxy, because the other route failed.");
         }
         self.has_succeeded.store(true, Ordering::Relaxed);
         Ok(response)

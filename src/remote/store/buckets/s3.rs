@@ -11,7 +11,8 @@ use super::address::Address;
 use super::clients::{Client, Recipe, flag_of, header_text, retries, unusable};
 use super::connector::Connector;
 use super::s3_identity::{Source, source_of};
-use crate::config::ConfigError;
+use kavka_config::ConfigError;
+use kavka_telemetry::warn;
 
 const REGION: &str = "storage.s3.region";
 const ASSUMED_REGION: &str = "us-east-1";
@@ -87,7 +88,7 @@ fn setting_or_variable<'a>(recipe: &'a Recipe, key: &str, variables: &[&str]) ->
 
 fn region_of(recipe: &Recipe) -> Result<&str, ConfigError> {
     let Some(region) = setting_or_variable(recipe, REGION, &["AWS_REGION", "AWS_DEFAULT_REGION"]) else {
-        tracing::warn!(
+        warn!(
             "The remote store has no region, so {ASSUMED_REGION} is assumed. A bucket in another region needs \
              AWS_REGION."
         );

@@ -20,7 +20,8 @@ use object_store::StaticCredentialProvider;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential};
 
 use super::clients::{CredentialsFile, Recipe, flag_of, header_text, is_endpoint};
-use crate::config::{ConfigError, properties};
+use kavka_config::{ConfigError, properties};
+use kavka_telemetry::warn;
 
 const PROVIDER_CLASS: &str = "storage.aws.credentials.provider.class";
 const CREDENTIAL_KEYS: [&str; 3] = ["aws.access.key.id", "aws.secret.access.key", "aws.session.token"];
@@ -187,7 +188,7 @@ fn first_source(recipe: &Recipe) -> Result<Source, ConfigError> {
     let profile = profile.with_properties(recipe);
     if let Some(source) = before_profile {
         if let Some(key) = profile.unusable_key() {
-            tracing::warn!(
+            warn!(
                 "kavka cannot use the {key} of the AWS profile {:?}. The remote store has credentials that come \
                  before it.",
                 profile.name
@@ -212,7 +213,7 @@ fn warn_of_unused_properties(recipe: &Recipe) {
     .filter(|property| recipe.property(property).is_some())
     .collect();
     if !unused.is_empty() {
-        tracing::warn!(
+        warn!(
             "The remote store does not use -D{}, because the credentials of the AWS_ variables or of their \
              profile come first.",
             unused.join(" and -D")
@@ -232,7 +233,7 @@ fn of_properties(recipe: &Recipe) -> Option<Source> {
     match credential_of(texts.each_ref().map(Option::as_deref)) {
         Ok(credential) => Some(Source::Keys(credential?, None)),
         Err(error) => {
-            tracing::warn!("-Daws.accessKeyId and -Daws.secretAccessKey are not used: {error}");
+            warn!("-Daws.accessKeyId and -Daws.secretAccessKey are not used: {error}");
             None
         }
     }
@@ -253,7 +254,7 @@ fn of_web_identity(recipe: &Recipe) -> Option<Source> {
     let [has_token, has_role, _] =
         WEB_IDENTITY.map(|(property, variable, _)| setting(recipe, property, variable).is_some());
     if has_token != has_role {
-        tracing::warn!(
+        warn!(
             "The remote store uses a web identity only with both AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN."
         );
     }
@@ -380,9 +381,7 @@ impl Profile {
             return Err(ConfigError::rule("The profile of AWS_PROFILE has no access key."));
         }
         if self.name != "default" {
-            tracing::warn!(
-                "The remote store does not use -Daws.profile, because that profile has no access key."
-            );
+            warn!("The remote store does not use -Daws.profile, because that profile has no access key.");
         }
         Ok(None)
     }

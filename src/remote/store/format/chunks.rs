@@ -8,8 +8,8 @@ use zstd::bulk::{Compressor, Decompressor};
 use zstd::zstd_safe::compress_bound;
 
 use super::cipher::{Cipher, OVERHEAD_BYTES};
-use crate::config::store_settings::CHUNK_BYTES_MAX;
-use crate::remote::store::{StoreError, StoreResult, damaged};
+use crate::store::{StoreError, StoreResult, damaged};
+use kavka_config::store_settings::CHUNK_BYTES_MAX;
 
 pub(crate) const BLOCK_BYTES: u64 = 1 << 20;
 /// The number of chunks of the largest segment, if it is cut into the smallest chunks that kavka writes.

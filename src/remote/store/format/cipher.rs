@@ -14,9 +14,9 @@ use rsa::pkcs8::{DecodePrivateKey, DecodePublicKey};
 use rsa::rand_core::{TryCryptoRng, TryRng};
 use sha3::Sha3_512;
 
-use crate::config::ConfigError;
-use crate::config::store_settings::KeyPairFiles;
-use crate::remote::store::{StoreError, StoreResult, damaged};
+use crate::store::{StoreError, StoreResult, damaged};
+use kavka_config::ConfigError;
+use kavka_config::store_settings::KeyPairFiles;
 
 const KEY_BYTES: usize = 32;
 const TAG_BYTES: usize = 16;

@@ -5,10 +5,10 @@ use super::chunks::{ChunkIndex, decode_ends, encode_sizes};
 use super::indexes::Indexes;
 use super::keys::{Object, ObjectKeys};
 use super::manifest::Manifest;
-use crate::config::store_settings::CustomFields;
-use crate::log::TopicPartition;
-use crate::remote::RemoteSegment;
-use crate::remote::store::test_support::Sample;
+use crate::RemoteSegment;
+use crate::store::test_support::Sample;
+use kavka_config::store_settings::CustomFields;
+use kavka_log::TopicPartition;
 
 fn segment() -> RemoteSegment {
     RemoteSegment::clone(&Sample::new(0..9, 0..9, 1).segment)

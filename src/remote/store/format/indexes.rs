@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::Buf;
 
-use crate::log::AbortedTxn;
-use crate::remote::RemoteSegment;
-use crate::remote::store::{StoreResult, damaged};
+use crate::RemoteSegment;
+use crate::store::{StoreResult, damaged};
+use kavka_log::AbortedTxn;
 
 /// A longer index is thinned out. In a segment of a GiB, that leaves an entry for each 128 KiB.
 const ENTRIES_MAX: usize = 8192;

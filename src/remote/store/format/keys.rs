@@ -5,11 +5,11 @@
 
 use bytes::Bytes;
 
-use crate::common::ids::uuid_text;
-use crate::config::store_settings::CustomFields;
-use crate::record::varint::put_varlong;
-use crate::remote::RemoteSegment;
-use crate::remote::store::{StoreError, StoreResult, damaged};
+use crate::RemoteSegment;
+use crate::store::{StoreError, StoreResult, damaged};
+use kavka_concepts::ids::uuid_text;
+use kavka_config::store_settings::CustomFields;
+use kavka_record::varint::put_varlong;
 
 const SIZE_TAG: usize = 0;
 const PREFIX_TAG: usize = 1;

@@ -12,9 +12,9 @@ use serde_json::Value;
 
 use super::chunks::{ChunkIndex, decode_ends, encode_sizes};
 use super::cipher::WrappedKey;
-use crate::common::ids::uuid_text;
-use crate::remote::RemoteSegment;
-use crate::remote::store::{StoreResult, damaged};
+use crate::RemoteSegment;
+use crate::store::{StoreResult, damaged};
+use kavka_concepts::ids::uuid_text;
 
 /// The most bytes of an indexes object.
 const INDEXES_BYTES_MAX: u64 = 256 << 20;

@@ -9,8 +9,9 @@ use tokio::time::Instant;
 
 use super::flight::Flight;
 use super::{FAILURE_TIME, Reader, SegmentKey};
-use crate::remote::RemoteSegment;
-use crate::remote::store::{StoreError, interrupted};
+use crate::RemoteSegment;
+use crate::store::{StoreError, interrupted};
+use kavka_telemetry::warn;
 
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -125,7 +126,7 @@ impl Reader {
         };
         drop(jobs);
         let (partition, start) = (segment.partition.to_string(), segment.offsets.start);
-        tracing::warn!(
+        warn!(
             "The remote segment {start} of {} cannot be read: {error}{others}.",
             partition.escape_debug()
         );

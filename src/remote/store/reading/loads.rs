@@ -14,16 +14,16 @@ use futures_util::future::join;
 use super::pool::{Claim, Held, Key, Pool, Ticket};
 use super::span::Block;
 use super::{Reader, SegmentKey};
-use crate::log::checkpoint::parse_epochs;
-use crate::log::leader_epoch_cache::EpochEntry;
-use crate::log::producer_state::snapshot::decode_snapshot;
-use crate::remote::RemoteSegment;
-use crate::remote::store::format::chunks::ChunkIndex;
-use crate::remote::store::format::cipher::Cipher;
-use crate::remote::store::format::indexes::Indexes;
-use crate::remote::store::format::keys::Object;
-use crate::remote::store::format::manifest::{Manifest, Part};
-use crate::remote::store::{StoreError, StoreResult, blocking, damaged, interrupted};
+use crate::RemoteSegment;
+use crate::store::format::chunks::ChunkIndex;
+use crate::store::format::cipher::Cipher;
+use crate::store::format::indexes::Indexes;
+use crate::store::format::keys::Object;
+use crate::store::format::manifest::{Manifest, Part};
+use crate::store::{StoreError, StoreResult, blocking, damaged, interrupted};
+use kavka_log::checkpoint::parse_epochs;
+use kavka_log::leader_epoch_cache::EpochEntry;
+use kavka_log::producer_state::snapshot::decode_snapshot;
 
 /// The size of a manifest is not known before it is got, so the limit is raised in steps, one request each.
 const USUAL_MANIFEST_BYTES: usize = 16 << 10;

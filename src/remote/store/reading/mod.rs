@@ -45,7 +45,7 @@ use self::pool::{Held, Pool};
 use self::span::Block;
 use super::format::indexes::Indexes;
 use super::objects::Objects;
-use crate::remote::RemoteSegment;
+use crate::RemoteSegment;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// What nobody has used for this long is dropped.

@@ -20,9 +20,9 @@ use super::pool::Held;
 use super::span::Span;
 use super::walk::{Place, Stop, Walk};
 use super::{Reader, SegmentKey};
-use crate::remote::RemoteSegment;
-use crate::remote::store::format::indexes::Indexes;
-use crate::remote::store::{ReadRequest, RemoteRead, StoreError, StoreResult, damaged};
+use crate::RemoteSegment;
+use crate::store::format::indexes::Indexes;
+use crate::store::{ReadRequest, RemoteRead, StoreError, StoreResult, damaged};
 
 /// What was loaded stays in the cache this long for its reader. The time doubles whenever the reader has come
 /// too late.

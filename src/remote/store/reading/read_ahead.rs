@@ -14,8 +14,8 @@ use super::jobs::Need;
 use super::polls::PATIENCE;
 use super::walk::Place;
 use super::{Reader, SegmentKey};
-use crate::remote::RemoteSegment;
-use crate::remote::store::ReadRequest;
+use crate::RemoteSegment;
+use crate::store::ReadRequest;
 
 /// If the store takes 50 ms to answer, reading so far ahead lets a reader get about a GB each second.
 const WINDOW_BYTES_MAX: u64 = 64 << 20;

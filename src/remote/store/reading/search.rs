@@ -5,12 +5,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::Reader;
-use crate::io::disk::FileSlice;
-use crate::log::{TimestampAndOffset, search_batch};
-use crate::record::effort::Allowance;
-use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError};
-use crate::remote::RemoteSegment;
-use crate::remote::store::{ReadRequest, RemoteRead, StoreResult, blocking, damaged};
+use crate::RemoteSegment;
+use crate::store::{ReadRequest, RemoteRead, StoreResult, blocking, damaged};
+use kavka_io::disk::FileSlice;
+use kavka_log::{TimestampAndOffset, search_batch};
+use kavka_record::effort::Allowance;
+use kavka_record::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError};
 
 /// The first read is small, because the record is usually near. Each further one is twice as large.
 const FIRST_READ_BYTES: usize = 16 << 10;

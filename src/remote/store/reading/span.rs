@@ -9,7 +9,7 @@ use std::{fmt, io};
 use bytes::Bytes;
 
 use super::pool::Held;
-use crate::io::disk::{DiskFile, FileSlice, TruncationGuard};
+use kavka_io::disk::{DiskFile, FileSlice, TruncationGuard};
 
 pub(super) struct Block {
     pub(super) start: u64,

@@ -14,11 +14,11 @@ use std::sync::Arc;
 
 use super::pool::Held;
 use super::span::{Block, Span};
-use crate::record::record_batch::ATTRIBUTES_OFFSET;
-use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, crc_is_valid};
-use crate::remote::RemoteSegment;
-use crate::remote::store::ReadRequest;
-use crate::remote::store::format::indexes::{Indexes, OffsetEntry};
+use crate::RemoteSegment;
+use crate::store::ReadRequest;
+use crate::store::format::indexes::{Indexes, OffsetEntry};
+use kavka_record::record_batch::ATTRIBUTES_OFFSET;
+use kavka_record::{BatchHeader, RECORD_BATCH_OVERHEAD, crc_is_valid};
 
 /// One walk checks about this many bytes at most, because it runs on a thread for requests.
 const WALK_BYTES_MAX: u64 = 8 << 20;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::credentials::KerberosLogin;
 use super::library::{CredentialUsage, GssContext, GssCredential, GssError, GssName};
 use super::{NO_SECURITY_LAYER, check_security_layers, invalid};
-use crate::config::{ConfigError, ListenerSettings};
-use crate::security::sasl::mechanism::{ClientExchange, ClientMechanism, LoginModule, SaslError};
+use crate::sasl::mechanism::{ClientExchange, ClientMechanism, LoginModule, SaslError};
+use kavka_config::{ConfigError, ListenerSettings};
 
 /// The security layer that the client chooses, and a buffer size of zero (RFC 4752).
 const CHOICE: [u8; 4] = [NO_SECURITY_LAYER, 0, 0, 0];

@@ -14,11 +14,11 @@ use parking_lot::Mutex;
 
 use super::library::{CredentialUsage, Gss, GssCredential, GssError};
 use super::{invalid, krb5_conf};
-use crate::config::{ConfigError, ListenerSettings};
-use crate::io::platform;
-use crate::security::sasl::jaas::KERBEROS_MODULE;
-use crate::security::sasl::mechanism::{LoginModule, SaslError};
-use crate::security::sasl::module_options::{ModuleOptions, built_in_class, non_blank, path_of_file_url};
+use crate::sasl::jaas::KERBEROS_MODULE;
+use crate::sasl::mechanism::{LoginModule, SaslError};
+use crate::sasl::module_options::{ModuleOptions, built_in_class, non_blank, path_of_file_url};
+use kavka_config::{ConfigError, ListenerSettings};
+use kavka_io::platform;
 
 const SERVICE_NAME: &str = "sasl.kerberos.service.name";
 const DEFAULT_KEYTAB: &str = "/etc/krb5.keytab";

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use super::short_names::ShortNamer;
 use super::*;
-use crate::config::{KafkaConfig, ListenerSettings};
-use crate::security::sasl::jaas::KERBEROS_MODULE;
-use crate::security::sasl::mechanism::{LoginModule, ServerMechanism};
+use crate::sasl::jaas::KERBEROS_MODULE;
+use crate::sasl::mechanism::{LoginModule, ServerMechanism};
+use kavka_config::{KafkaConfig, ListenerSettings};
 
 /// Builds a server whose keytab has a random key of `kafka@A.TEST`.
 fn with_server<T>(

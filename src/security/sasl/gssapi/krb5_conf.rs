@@ -4,8 +4,8 @@ use std::env;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use crate::config::ConfigError;
-use crate::config::java::jvm_options::system_property;
+use kavka_config::ConfigError;
+use kavka_config::java::jvm_options::system_property;
 
 const PROPERTY: &str = "java.security.krb5.conf";
 const VARIABLE: &str = "KRB5_CONFIG";

@@ -159,7 +159,7 @@ pub enum CredentialUsage {
 impl Gss {
     pub fn load() -> Result<&'static Self, GssError> {
         static LOADED: LazyLock<Result<Gss, libloading::Error>> = LazyLock::new(|| open(LIBRARY_NAME));
-        if !crate::io::platform::is_linux() {
+        if !kavka_io::platform::is_linux() {
             return Err(GssError::NotLinux);
         }
         LOADED

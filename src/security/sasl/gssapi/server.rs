@@ -9,9 +9,9 @@ use super::credentials::{KerberosLogin, cannot_start, replay_cache};
 use super::library::{CredentialUsage, GssContext};
 use super::short_names::ShortNamer;
 use super::{NO_SECURITY_LAYER, check_security_layers, invalid};
-use crate::config::{ConfigError, ListenerSettings};
-use crate::security::Principal;
-use crate::security::sasl::mechanism::{LoginModule, SaslError, ServerExchange, ServerMechanism, ServerStep};
+use crate::Principal;
+use crate::sasl::mechanism::{LoginModule, SaslError, ServerExchange, ServerMechanism, ServerStep};
+use kavka_config::{ConfigError, ListenerSettings};
 
 const RULES: &str = "sasl.kerberos.principal.to.local.rules";
 /// One byte for the security layers, and three for the size of a buffer: `1, 0, 0` is 64 KiB, big-endian.

@@ -1,7 +1,7 @@
 //! Applies `sasl.kerberos.principal.to.local.rules` (`KerberosShortNamer`). Pure.
 
-use crate::config::ConfigError;
-use crate::security::java_regex::{JavaRegex, case_change};
+use crate::java_regex::{JavaRegex, case_change};
+use kavka_config::ConfigError;
 
 const SYNTAX: &str = "a rule is DEFAULT or RULE:[n:format](pattern)s/pattern/replacement/g/L, of which all \
     behind the bracket is optional; the format may use $0 to $n, and a pattern has no look-around or \

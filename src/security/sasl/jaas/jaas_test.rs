@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use super::of_node;
-use crate::config::{KafkaConfig, ListenerSettings};
+use kavka_config::{KafkaConfig, ListenerSettings};
 
 #[test]
 fn refusal_of_a_dynamic_line_does_not_quote_what_a_provider_put_into_it() {

@@ -6,8 +6,8 @@ mod tokenizer;
 pub use parser::{JaasError, parse_file, parse_line};
 
 use super::mechanism::LoginModule;
-use crate::config::java::jvm_options::{file_of_property, system_property};
-use crate::config::{ConfigError, ListenerSettings};
+use kavka_config::java::jvm_options::{file_of_property, system_property};
+use kavka_config::{ConfigError, ListenerSettings};
 
 const JAAS_KEY: &str = "sasl.jaas.config";
 const FILE_PROPERTY: &str = "java.security.auth.login.config";

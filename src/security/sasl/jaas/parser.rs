@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use super::tokenizer::JaasToken::{Symbol, Text};
 use super::tokenizer::{JaasToken, JaasTokenizer};
-use crate::config::java::jvm_options::expand_properties;
-use crate::security::sasl::mechanism::LoginModule;
+use crate::sasl::mechanism::LoginModule;
+use kavka_config::java::jvm_options::expand_properties;
 
 const CONTROL_FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 

@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 
 use super::endpoint::{ProviderError, file_setting, missing, read_file};
 use super::jwt;
-use crate::config::{ConfigError, ListenerSettings};
-use crate::security::sasl::module_options::non_blank;
-use crate::security::signing_key;
-use crate::security::tls::pem_private_key;
-use crate::security::tls::store::StoreError;
+use crate::sasl::module_options::non_blank;
+use crate::signing_key;
+use crate::tls::pem_private_key;
+use crate::tls::store::StoreError;
+use kavka_config::{ConfigError, ListenerSettings};
 
 const ASSERTION_FILE: &str = "sasl.oauthbearer.assertion.file";
 const KEY_FILE: &str = "sasl.oauthbearer.assertion.private.key.file";

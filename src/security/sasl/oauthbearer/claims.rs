@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::jwt::{Bearer, Jwt, TokenError};
-use crate::config::{ConfigError, ListenerSettings};
-use crate::security::sasl::module_options::non_blank;
+use crate::sasl::module_options::non_blank;
+use kavka_config::{ConfigError, ListenerSettings};
 
 pub struct ClaimRules {
     /// An empty list admits any audience.

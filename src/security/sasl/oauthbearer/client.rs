@@ -9,9 +9,9 @@ use super::message::{self, SEPARATOR};
 use super::token_cache::TokenCache;
 use super::token_request::TokenRequest;
 use super::unsecured::UnsecuredLogin;
-use crate::config::{ConfigError, ListenerSettings};
-use crate::security::sasl::mechanism::{ClientExchange, ClientMechanism, LoginModule, SaslError};
-use crate::security::sasl::module_options::{ModuleOptions, non_blank};
+use crate::sasl::mechanism::{ClientExchange, ClientMechanism, LoginModule, SaslError};
+use crate::sasl::module_options::{ModuleOptions, non_blank};
+use kavka_config::{ConfigError, ListenerSettings};
 
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 

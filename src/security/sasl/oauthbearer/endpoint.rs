@@ -13,9 +13,9 @@ use ureq::{Agent, Body};
 
 use super::https;
 use super::jwt::TokenError;
-use crate::config::java::jvm_options::{system_property, variable_of};
-use crate::config::{ConfigError, ListenerSettings};
-use crate::security::sasl::module_options::{ModuleOptions, non_blank, path_of_file_url};
+use crate::sasl::module_options::{ModuleOptions, non_blank, path_of_file_url};
+use kavka_config::java::jvm_options::{system_property, variable_of};
+use kavka_config::{ConfigError, ListenerSettings};
 
 const DOCUMENT_BYTES_MAX: u64 = 1024 * 1024;
 /// A provider's error code is cut to this length before it goes into a message.

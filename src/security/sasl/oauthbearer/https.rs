@@ -6,11 +6,11 @@ use ureq::config::Config;
 use ureq::http::Uri;
 use ureq::{Agent, Proxy};
 
-use crate::config::ConfigError;
-use crate::config::java::jvm_options::system_property;
-use crate::config::java::jvm_proxy;
-use crate::security::https_client;
-use crate::security::sasl::module_options::ModuleOptions;
+use crate::https_client;
+use crate::sasl::module_options::ModuleOptions;
+use kavka_config::ConfigError;
+use kavka_config::java::jvm_options::system_property;
+use kavka_config::java::jvm_proxy;
 
 /// Java's default trust store, which applies if the login module names none.
 const TRUST_PROPERTIES: [(&str, &str); 2] = [

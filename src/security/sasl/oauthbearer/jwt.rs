@@ -5,7 +5,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
 
 use super::json::{self, RepeatedNames};
-use crate::protocol::java_text;
+use kavka_protocol::java_text;
 
 /// Parsed JSON takes many times the memory of its text, and the sender has not logged in yet.
 const TOKEN_BYTES_MAX: usize = 128 * 1024;

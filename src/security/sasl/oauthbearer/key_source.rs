@@ -9,13 +9,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use tracing::{info, warn};
 
 use super::endpoint::{HttpEndpoint, ProviderEndpoint, ProviderError, RetryPauses, read_file};
 use super::jwks::Jwks;
 use super::jwt::{Jwt, TokenError};
-use crate::config::{ConfigError, ListenerSettings};
-use crate::security::sasl::module_options::ModuleOptions;
+use crate::sasl::module_options::ModuleOptions;
+use kavka_config::{ConfigError, ListenerSettings};
+use kavka_telemetry::{info, warn};
 
 pub const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 /// Anybody can send an unknown key id, so this limits what strangers can make the node ask of the provider.

@@ -22,13 +22,12 @@ mod token_request;
 mod unsecured;
 
 pub use client::client;
-pub(crate) use server::check_claim_rules;
-pub use server::server;
+pub use server::{check_claim_rules, server};
 
 use super::mechanism::LoginModule;
 use super::module_options::{ModuleOptions, built_in_class};
-use crate::config::{ConfigError, ListenerSettings};
-use crate::security::sasl::jaas::OAUTHBEARER_MODULE;
+use crate::sasl::jaas::OAUTHBEARER_MODULE;
+use kavka_config::{ConfigError, ListenerSettings};
 
 const SIGNATURE_VALIDATOR: &str = "oauthbearer.OAuthBearerValidatorCallbackHandler";
 const TOKEN_ENDPOINT_LOGIN: &str = "oauthbearer.OAuthBearerLoginCallbackHandler";

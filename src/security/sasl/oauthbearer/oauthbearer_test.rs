@@ -16,9 +16,9 @@ use super::jwt::Jwt;
 use super::key_source::JWKS_URL;
 use super::token_cache::TokenCache;
 use super::*;
-use crate::config::KafkaConfig;
-use crate::security::sasl::jaas::OAUTHBEARER_MODULE;
-use crate::security::sasl::mechanism::{ClientMechanism, ServerMechanism, ServerStep};
+use crate::sasl::jaas::OAUTHBEARER_MODULE;
+use crate::sasl::mechanism::{ClientMechanism, ServerMechanism, ServerStep};
+use kavka_config::KafkaConfig;
 
 const NOW_MS: i64 = 1_700_000_000_000;
 const PATIENCE: Duration = Duration::from_secs(60);

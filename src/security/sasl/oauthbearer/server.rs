@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use serde_json::json;
-use tracing::{info, warn};
 
 use super::claims::ClaimRules;
 use super::json::RepeatedNames;
@@ -12,9 +11,10 @@ use super::jwt::{Bearer, Jwt, TokenError};
 use super::key_source::{JWKS_URL, KeySource};
 use super::message::{FirstMessage, SEPARATOR};
 use super::unsecured::UnsecuredValidator;
-use crate::config::{ConfigError, ListenerSettings};
-use crate::security::Principal;
-use crate::security::sasl::mechanism::{LoginModule, SaslError, ServerExchange, ServerMechanism, ServerStep};
+use crate::Principal;
+use crate::sasl::mechanism::{LoginModule, SaslError, ServerExchange, ServerMechanism, ServerStep};
+use kavka_config::{ConfigError, ListenerSettings};
+use kavka_telemetry::{info, warn};
 
 /// Blocks until the JWKS has been loaded for the first time.
 pub fn server(
@@ -44,7 +44,7 @@ pub fn server(
 }
 
 /// The part of the checks of [`server`] that needs no network, for a listener that has a JWKS.
-pub(crate) fn check_claim_rules(listener: &ListenerSettings) -> Result<(), ConfigError> {
+pub fn check_claim_rules(listener: &ListenerSettings) -> Result<(), ConfigError> {
     let settings = listener.for_mechanism("OAUTHBEARER");
     let mechanisms: Vec<String> = listener.get("sasl.enabled.mechanisms")?;
     if mechanisms.iter().any(|name| name == "OAUTHBEARER") && settings.text(JWKS_URL).is_some() {

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use tracing::warn;
 
 use super::endpoint::{ProviderError, RetryPauses};
 use super::jwt::{Jwt, TokenError};
-use crate::config::{ConfigError, ListenerSettings};
+use kavka_config::{ConfigError, ListenerSettings};
+use kavka_telemetry::warn;
 
 pub struct TokenCache {
     window_factor: f64,

@@ -6,8 +6,8 @@ use serde_json::Value;
 
 use super::assertion::Assertion;
 use super::endpoint::{HttpEndpoint, ProviderError, missing};
-use crate::config::{ConfigError, ListenerSettings};
-use crate::security::sasl::module_options::{ModuleOptions, non_blank};
+use crate::sasl::module_options::{ModuleOptions, non_blank};
+use kavka_config::{ConfigError, ListenerSettings};
 
 const CLIENT_ID: &str = "sasl.oauthbearer.client.credentials.client.id";
 const CLIENT_SECRET: &str = "sasl.oauthbearer.client.credentials.client.secret";

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::jwt::{self, Bearer, Jwt, TokenError};
-use crate::config::ConfigError;
-use crate::security::sasl::module_options::ModuleOptions;
+use crate::sasl::module_options::ModuleOptions;
+use kavka_config::ConfigError;
 
 /// Kafka's `OAuthBearerUnsecuredValidatorCallbackHandler`.
 pub struct UnsecuredValidator {

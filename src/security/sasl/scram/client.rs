@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 
 use super::messages::{ServerFirst, escape, parse_server_final};
 use super::{MAX_ITERATIONS, MIN_ITERATIONS, NonceSource, ScramMechanism, invalid};
-use crate::security::sasl::mechanism::{ClientExchange, ClientMechanism, SaslError};
-use crate::security::sasl::password::{PasswordLogin, secrets_are_equal};
+use crate::sasl::mechanism::{ClientExchange, ClientMechanism, SaslError};
+use crate::sasl::password::{PasswordLogin, secrets_are_equal};
 
 /// The client uses neither channel binding nor an authorization id.
 const GS2_HEADER: &str = "n,,";
@@ -41,7 +41,7 @@ enum ScramClientState {
 }
 
 impl ScramClient {
-    pub(in crate::security::sasl) fn new(
+    pub(in crate::sasl) fn new(
         mechanism: ScramMechanism,
         login: PasswordLogin,
         new_nonce: NonceSource,

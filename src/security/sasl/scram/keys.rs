@@ -5,9 +5,9 @@ use std::num::NonZeroU32;
 use aws_lc_rs::{digest, hmac, pbkdf2};
 use bytes::Bytes;
 
-use crate::protocol::StrBytes;
-use crate::protocol::records::metadata::UserScramCredentialRecord;
-use crate::security::sasl::password::secrets_are_equal;
+use crate::sasl::password::secrets_are_equal;
+use kavka_protocol::StrBytes;
+use kavka_protocol::records::metadata::UserScramCredentialRecord;
 
 pub const MIN_ITERATIONS: i32 = 4096;
 pub const MAX_ITERATIONS: i32 = 16384;

@@ -1,9 +1,9 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::security::Principal;
-use crate::security::sasl::mechanism::{ClientMechanism, ServerMechanism, ServerStep};
-use crate::security::sasl::password::PasswordLogin;
+use crate::Principal;
+use crate::sasl::mechanism::{ClientMechanism, ServerMechanism, ServerStep};
+use crate::sasl::password::PasswordLogin;
 
 const NAME: &str = "writer=2C,1";
 

@@ -7,9 +7,9 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::messages::{ClientFinal, ClientFirst};
 use super::{MIN_ITERATIONS, NonceSource, ScramCredential, ScramMechanism, invalid};
-use crate::security::Principal;
-use crate::security::sasl::mechanism::{SaslError, ServerExchange, ServerMechanism, ServerStep};
-use crate::security::sasl::password::check_authorization_id;
+use crate::Principal;
+use crate::sasl::mechanism::{SaslError, ServerExchange, ServerMechanism, ServerStep};
+use crate::sasl::password::check_authorization_id;
 
 /// A credential, and who a client is that proves to know its password.
 #[derive(Clone)]

@@ -9,7 +9,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{KeyIdentifier, ParsedExtension};
 
 use super::{StoreAccess, StoreEntry, StoreError, der};
-use crate::security::tls::distinguished_name::canonical;
+use crate::tls::distinguished_name::canonical;
 
 pub(super) fn parse(bytes: &[u8], access: &StoreAccess) -> Result<Vec<StoreEntry>, StoreError> {
     let archive = match &access.store_password {

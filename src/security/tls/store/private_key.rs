@@ -11,8 +11,8 @@ use rustls::sign::{CertifiedKey, SigningKey};
 
 use super::pss_key::PssKey;
 use super::{StoreError, der};
-use crate::security::signing_key;
-use crate::security::tls::signature::{AWS_LC_RSA_BITS_MIN, KeyType, SubjectKey};
+use crate::signing_key;
+use crate::tls::signature::{AWS_LC_RSA_BITS_MIN, KeyType, SubjectKey};
 
 /// 1.2.840.113549.1.12.1.3, which `openssl pkcs8 -v1 PBE-SHA1-3DES` writes.
 const PBE_SHA1_3DES: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x0c, 0x01, 0x03];

@@ -9,8 +9,8 @@ use rustls::sign::{Signer, SigningKey};
 use rustls::{Error, SignatureAlgorithm, SignatureScheme};
 
 use super::der;
-use crate::security::tls::scheme::SCHEMES;
-use crate::security::tls::signature::{HashFunction, KeyType, SignatureMethod, SubjectKey};
+use crate::tls::scheme::SCHEMES;
+use crate::tls::signature::{HashFunction, KeyType, SignatureMethod, SubjectKey};
 
 #[derive(Debug)]
 pub(super) struct PssKey(Vec<PssSigner>);

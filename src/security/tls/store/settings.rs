@@ -7,22 +7,22 @@ use std::{fs, io};
 use rustls::sign::CertifiedKey;
 
 use super::{StoreAccess, StoreEntry, StoreError, der, private_key};
-use crate::config::java::jvm_options::system_property;
-use crate::config::{ConfigError, ListenerSettings};
-use crate::security::tls::distinguished_name::rfc2253;
-use crate::security::tls::signature::{KeyType, SUPPORTED_KEYS, SubjectKey};
-use crate::security::tls::trust::TrustAnchors;
-use crate::stable_sort::StableSort;
+use crate::tls::distinguished_name::rfc2253;
+use crate::tls::signature::{KeyType, SUPPORTED_KEYS, SubjectKey};
+use crate::tls::trust::TrustAnchors;
+use kavka_collections::stable_sort::StableSort;
+use kavka_config::java::jvm_options::system_property;
+use kavka_config::{ConfigError, ListenerSettings};
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// The stamps of the key store's file and of the trust store's, which are compared to notice a changed file.
 /// A stamp has the device, the inode, the size, and the change time in seconds and nanoseconds. It is `None`
 /// if the store has no file. Symbolic links are followed.
-pub(in crate::security::tls) type FileStamps = [Option<(u64, u64, u64, i64, i64)>; 2];
+pub(in crate::tls) type FileStamps = [Option<(u64, u64, u64, i64, i64)>; 2];
 
 #[derive(Default)]
-pub(in crate::security::tls) struct Stores {
+pub(in crate::tls) struct Stores {
     pub keys: Vec<Arc<CertifiedKey>>,
     /// The alias and the certificate of each entry, which a replacement is compared with.
     pub key_store_entries: Vec<(String, Vec<u8>)>,
@@ -316,7 +316,7 @@ fn read_file(path: &str) -> io::Result<Vec<u8>> {
 }
 
 #[derive(PartialEq, Eq)]
-pub(in crate::security::tls) struct StoreSettings {
+pub(in crate::tls) struct StoreSettings {
     key_store: Option<StoreSource>,
     trust_store: Option<StoreSource>,
 }

@@ -1,8 +1,8 @@
 //! The files that keytool and openssl write are tested in `compat-tests/security/stores.py`.
 
 use super::*;
-use crate::config::{KafkaConfig, ListenerSettings};
-use crate::security::tls::certificates_test::{as_authority, issue};
+use crate::tls::test_certificates::{as_authority, issue};
+use kavka_config::{KafkaConfig, ListenerSettings};
 
 fn access(is_pem: bool) -> StoreAccess {
     StoreAccess {

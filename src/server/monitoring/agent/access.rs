@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::AgentError;
 use super::file::Setting;
 use super::login::Login;
-use crate::security::tls::HttpsServerTls;
+use kavka_security::tls::HttpsServerTls;
 
 /// Returns the value of a variable of the environment, or of a system property.
 pub(super) type LookUp<'a> = &'a dyn Fn(&str) -> Option<String>;

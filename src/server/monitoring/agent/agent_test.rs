@@ -13,7 +13,7 @@ use super::options::AgentVersion::{BeforeOne, SinceOne};
 use super::rule_pattern::RulePattern;
 use super::rules::Rules;
 use super::*;
-use crate::metrics::{MeterHistory, Registry};
+use kavka_metrics::{MeterHistory, Registry};
 
 fn rules(text: &str) -> Result<Rules, AgentError> {
     Rules::read(&Setting::root(&file::parse(text, &mut Vec::new())?))

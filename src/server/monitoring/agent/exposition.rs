@@ -14,8 +14,8 @@ use super::object_name::ObjectName;
 use super::options::AgentVersion;
 use super::rule_pattern::GaveUp;
 use super::rules::{Rules, Series, bean_text};
-use crate::metrics::text::{push_head, push_label, push_metric};
-use crate::metrics::{Attribute, AttributeValue, Beans};
+use kavka_metrics::text::{push_head, push_label, push_metric};
+use kavka_metrics::{Attribute, AttributeValue, Beans};
 
 /// The outcome is remembered for at most this many attributes. For the rest, the rules run on each page.
 const REMEMBERED_MAX: usize = 1_000_000;

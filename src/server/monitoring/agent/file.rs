@@ -5,14 +5,15 @@ use std::path::Path;
 use yaml_rust2::Yaml;
 
 use super::{AgentError, repeated_keys};
-use crate::config::java::jvm_options;
+use kavka_config::java::jvm_options;
+use kavka_telemetry::warn;
 
 pub(super) fn read(path: &Path) -> Result<Yaml, AgentError> {
     let text = jvm_options::read_file(path).map_err(AgentError::Unreadable)?;
     let mut repeated = Vec::new();
     let document = parse(&text, &mut repeated)?;
     for key in repeated {
-        tracing::warn!(file = %path.display(), "in the file of -javaagent, {key} is repeated, and the last one counts");
+        warn!(file = %path.display(), "in the file of -javaagent, {key} is repeated, and the last one counts");
     }
     Ok(document)
 }

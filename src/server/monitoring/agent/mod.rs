@@ -22,7 +22,7 @@ mod repeated_keys;
 mod rule_pattern;
 mod rules;
 
-pub(in crate::server) use options::{AgentOption, agents_of_process};
+pub(crate) use options::{AgentOption, agents_of_process};
 
 /// Why the agent's port stays closed. No message quotes a password.
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +34,7 @@ enum AgentError {
     #[error("{setting} {problem}")]
     Setting { setting: String, problem: String },
     #[error("httpServer.ssl cannot be used: {0}")]
-    Tls(#[from] crate::config::ConfigError),
+    Tls(#[from] kavka_config::ConfigError),
     #[error("a listener of this node has that port")]
     PortOfListener,
     #[error("it cannot be bound: {0}")]

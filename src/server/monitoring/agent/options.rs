@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use crate::config::java::jvm_options;
+use kavka_config::java::jvm_options;
+use kavka_telemetry::warn;
 
 const PORT_VARIABLES: [&str; 2] = ["JMX_PORT", "KAFKA_JMX_PORT"];
 const PORT_PROPERTY: &str = "com.sun.management.jmxremote.port";
@@ -17,7 +18,7 @@ pub(super) enum AgentVersion {
 
 /// `-javaagent:jmx_prometheus_javaagent.jar=[host:]port:file`
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::server) struct AgentOption {
+pub(crate) struct AgentOption {
     /// Empty for every interface.
     pub(super) host: String,
     pub(super) port: u16,
@@ -29,13 +30,13 @@ pub(in crate::server) struct AgentOption {
 ///
 /// Only a node that runs as its own process may call this. One that is embedded in another program must not
 /// open the ports that the environment means for that program.
-pub(in crate::server) fn agents_of_process() -> Vec<AgentOption> {
+pub(crate) fn agents_of_process() -> Vec<AgentOption> {
     let is_set = |variable: &&str| std::env::var_os(variable).is_some_and(|port| !port.is_empty());
     let by_property =
         jvm_options::variable_of(PORT_PROPERTY).map(|name| format!("-D{PORT_PROPERTY} in {name}"));
     let by_variables = PORT_VARIABLES.into_iter().filter(is_set).map(str::to_owned);
     for source in by_variables.chain(by_property) {
-        tracing::warn!("{source} opens no port, because JMX needs a JVM. {ADVICE}.");
+        warn!("{source} opens no port, because JMX needs a JVM. {ADVICE}.");
     }
     let mut agents = Vec::new();
     for (variable, option) in jvm_options::java_agents() {
@@ -44,7 +45,7 @@ pub(in crate::server) fn agents_of_process() -> Vec<AgentOption> {
             // The warning names only the jar, because an agent's arguments may hold a password.
             Err(reason) => {
                 let jar = option.split('=').next().unwrap_or_default();
-                tracing::warn!("-javaagent:{jar} in {variable} has no effect: {reason}. {ADVICE}.");
+                warn!("-javaagent:{jar} in {variable} has no effect: {reason}. {ADVICE}.");
             }
         }
     }

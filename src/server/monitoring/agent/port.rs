@@ -24,17 +24,18 @@ use super::login::Login;
 use super::options::AgentVersion;
 use super::rules::Rules;
 use super::{AgentError, AgentOption};
-use crate::config::KafkaConfig;
-use crate::config::java::jvm_options::system_property;
-use crate::io::http::HttpServer;
-use crate::metrics::text::push_metric;
-use crate::metrics::{self, MeterHistory, PAGES_MAX, QuietThreads, Registry};
-use crate::security::tls::HttpsServerTls;
+use kavka_config::KafkaConfig;
+use kavka_config::java::jvm_options::system_property;
+use kavka_io::http::HttpServer;
+use kavka_metrics::text::push_metric;
+use kavka_metrics::{MeterHistory, PAGES_MAX, QuietThreads, Registry};
+use kavka_security::tls::HttpsServerTls;
+use kavka_telemetry::{info, warn};
 
 const HEALTH_PATH: &str = "/-/healthy";
 
 /// A port that is bound, but not served yet.
-pub(in crate::server) struct AgentPort {
+pub(crate) struct AgentPort {
     listener: TcpListener,
     access: Access,
     pages: AgentPages,
@@ -42,18 +43,18 @@ pub(in crate::server) struct AgentPort {
 
 impl AgentOption {
     /// Warns, and returns `None`, if the port must stay closed.
-    pub(in crate::server) fn open(&self, config: &KafkaConfig) -> Option<AgentPort> {
+    pub(crate) fn open(&self, config: &KafkaConfig) -> Option<AgentPort> {
         let (address, file) = (format!("{}:{}", self.host, self.port), self.file.display());
         let port = self.try_open(&address, config);
         match &port {
-            Ok(AgentPort { access, .. }) => tracing::info!(
+            Ok(AgentPort { access, .. }) => info!(
                 address,
                 %file,
                 login = access.login.is_some(),
                 tls = access.tls.is_some(),
                 "serving metrics in the place of the Prometheus JMX agent"
             ),
-            Err(error) => tracing::warn!(address, %file, "the port of -javaagent stays closed: {error}"),
+            Err(error) => warn!(address, %file, "the port of -javaagent stays closed: {error}"),
         }
         port.ok()
     }
@@ -77,17 +78,13 @@ impl AgentOption {
                 reloads: 0,
                 failed_reloads: 0,
             },
-            listener: metrics::bind(address).map_err(AgentError::Bind)?,
+            listener: kavka_metrics::bind(address).map_err(AgentError::Bind)?,
         })
     }
 }
 
 impl AgentPort {
-    pub(in crate::server) fn serve(
-        self,
-        registry: Arc<Registry>,
-        runtime: &Handle,
-    ) -> io::Result<HttpServer> {
+    pub(crate) fn serve(self, registry: Arc<Registry>, runtime: &Handle) -> io::Result<HttpServer> {
         let routes = Arc::new(AgentRoutes {
             metrics_path: self.access.metrics_path,
             has_one_path: self.pages.version == AgentVersion::SinceOne,
@@ -155,7 +152,7 @@ impl AgentRoutes {
             return is_right;
         }
         let check = move || {
-            metrics::lower_priority();
+            kavka_metrics::lower_priority();
             login.check(&credentials)
         };
         // `run` returns `None` if no thread can be started, or if the check panics.
@@ -239,7 +236,7 @@ impl AgentPages {
                 self.reloads = self.reloads.saturating_add(1);
             }
             Err(error) => {
-                tracing::warn!(file = %self.file.display(), "the port of -javaagent keeps its rules: {error}");
+                warn!(file = %self.file.display(), "the port of -javaagent keeps its rules: {error}");
                 self.failed_reloads = self.failed_reloads.saturating_add(1);
             }
         }
@@ -255,7 +252,7 @@ fn change_time(file: &Path) -> Option<SystemTime> {
 fn read_rules(file: &Path, root: &Setting<'_>) -> Result<Rules, AgentError> {
     let rules = Rules::read(root)?;
     for warning in &rules.warnings {
-        tracing::warn!(file = %file.display(), "in the file of -javaagent, {warning}");
+        warn!(file = %file.display(), "in the file of -javaagent, {warning}");
     }
     Ok(rules)
 }

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use regex::bytes::Regex;
 
-use crate::config::java::java_pattern;
+use kavka_config::java::java_pattern;
 
 /// A pattern with look-around gives up after this many steps back.
 const BACKTRACKING_MAX: usize = 200_000;

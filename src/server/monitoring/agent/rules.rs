@@ -11,7 +11,7 @@ use super::AgentError;
 use super::file::Setting;
 use super::object_name::{NamePattern, ObjectName};
 use super::rule_pattern::{GaveUp, Groups, RulePattern, Template};
-use crate::metrics::Attribute;
+use kavka_metrics::Attribute;
 
 /// What a rule has made of an attribute.
 #[derive(Debug)]

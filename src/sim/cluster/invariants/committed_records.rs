@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::super::log_files::StoredBatch;
-use crate::log::{TopicPartition, UnifiedLog};
-use crate::record::records_of;
-use crate::sim::isolation::note;
+use crate::isolation::note;
+use kavka_log::{TopicPartition, UnifiedLog};
+use kavka_record::records_of;
 
 pub struct CommittedBatch {
     pub batch: StoredBatch,

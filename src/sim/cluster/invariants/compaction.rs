@@ -7,9 +7,9 @@ use bytes::Bytes;
 
 use super::super::log_files::StoredBatch;
 use super::committed_records::CommittedRecords;
-use crate::log::TopicPartition;
-use crate::record::control_record::{ControlRecordType, control_type_of};
-use crate::record::{Record, records_of};
+use kavka_log::TopicPartition;
+use kavka_record::control_record::{ControlRecordType, control_type_of};
+use kavka_record::{Record, records_of};
 
 /// What a consumer with `read_committed` knows after it has read a whole log.
 #[derive(Default)]

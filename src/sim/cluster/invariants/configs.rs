@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 use super::super::world::World;
 use super::PartitionInvariants;
-use crate::log::{LogConfig, UnifiedLog};
-use crate::metadata::{ConfigResource, MetadataImage};
-use crate::protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
-use crate::sim::isolation::note;
+use crate::isolation::note;
+use kavka_log::{LogConfig, UnifiedLog};
+use kavka_metadata::{ConfigResource, MetadataImage};
+use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
 
 /// Retention also counts the records that are not committed yet, so the check allows for that many bytes.
 const UNCOMMITTED_BYTES_MAX: usize = 1000;

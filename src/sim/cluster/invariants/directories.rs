@@ -6,9 +6,9 @@ use std::path::Path;
 use super::super::log_files;
 use super::super::world::World;
 use super::registration;
-use crate::io::disk::Disk;
-use crate::log::FolderKind;
-use crate::log::meta_properties::{CLUSTER_METADATA_DIR_NAME, META_PROPERTIES_NAME, MetaProperties};
+use kavka_io::disk::Disk;
+use kavka_log::FolderKind;
+use kavka_log::meta_properties::{CLUSTER_METADATA_DIR_NAME, META_PROPERTIES_NAME, MetaProperties};
 
 /// Describes a folder that should not be where it is.
 pub(super) fn disorder(world: &World) -> Option<String> {

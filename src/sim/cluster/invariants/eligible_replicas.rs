@@ -4,7 +4,7 @@
 //! A broker is unfenced only after it has loaded its logs, so the metadata already reflects what they lack.
 
 use super::PartitionInvariants;
-use crate::metadata::{LeaderRecoveryState, MetadataImage};
+use kavka_metadata::{LeaderRecoveryState, MetadataImage};
 
 pub(super) fn check(partition: &PartitionInvariants, image: &MetadataImage) {
     // `promised_end` leaves out the committed records that a fault was allowed to destroy.

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::committed_records::CommittedRecords;
-use crate::log::TopicPartition;
+use kavka_log::TopicPartition;
 
 pub fn check(name: &TopicPartition, committed: &CommittedRecords, deleted_below: i64) {
     // The group coordinator writes the offsets of all transactions with sequence 0, so internal topics are
     // not checked.
-    if crate::protocol::internal_topics::is_internal(&name.topic) {
+    if kavka_protocol::internal_topics::is_internal(&name.topic) {
         return;
     }
     let mut last_sequences = BTreeMap::new();

@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::super::log_files::{self, StoredBatch};
 use super::super::machine::Machine;
 use super::committed_records::CommittedRecords;
-use crate::log::{FetchIsolation, TopicPartition, UnifiedLog};
+use kavka_log::{FetchIsolation, TopicPartition, UnifiedLog};
 
 #[derive(Default)]
 pub struct Holders {

@@ -1,6 +1,6 @@
 //! The latest offset that ListOffsets gives to consumers never goes back, not even under a new leader.
 
-use crate::replica::{FetchIsolation, OffsetSpec, Partition};
+use kavka_replica::{FetchIsolation, OffsetSpec, Partition};
 
 #[derive(Default)]
 pub struct LatestOffset {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::metadata::MetadataImage;
+use kavka_metadata::MetadataImage;
 
 #[derive(Default)]
 pub struct MetadataAgreement(BTreeMap<i64, Arc<MetadataImage>>);

@@ -25,12 +25,12 @@ use super::log_files::{self, SegmentFile, StoredBatch};
 use super::machine::Machine;
 use super::setup::Setup;
 use super::workloads::recreated_topic;
-use crate::api::Broker;
-use crate::io::sim_disk::SimDisk;
-use crate::log::{FetchIsolation, TopicPartition, UnifiedLog};
-use crate::metadata::{MetadataImage, PartitionRegistration};
-use crate::replica::Partition;
-use crate::sim::isolation::{note, now_ms};
+use crate::isolation::{note, now_ms};
+use kavka_api::Broker;
+use kavka_io::sim_disk::SimDisk;
+use kavka_log::{FetchIsolation, TopicPartition, UnifiedLog};
+use kavka_metadata::{MetadataImage, PartitionRegistration};
+use kavka_replica::Partition;
 
 use committed_records::CommittedRecords;
 

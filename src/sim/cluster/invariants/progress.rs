@@ -4,9 +4,9 @@
 use super::super::log_files::{self, StoredBatch};
 use super::super::world::World;
 use super::{PartitionInvariants, compaction, configs, directories, exactly_once, registration};
-use crate::api::cluster::troubles;
-use crate::common::node_report::{StoreRequest, TroubleKind};
-use crate::sim::isolation::note;
+use crate::isolation::note;
+use kavka_api::cluster::troubles;
+use kavka_concepts::node_report::{StoreRequest, TroubleKind};
 
 pub fn is_fully_replicated(world: &World) -> bool {
     let image = world.metadata();

@@ -10,13 +10,13 @@ use super::super::setup::TIERED_RETENTION_BYTES;
 use super::super::workloads::producers::PLAIN;
 use super::super::world::World;
 use super::{Invariants, PartitionInvariants};
-use crate::common::ids::uuid_text;
-use crate::log::UnifiedLog;
-use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
-use crate::record::records_of;
-use crate::remote::SegmentState;
-use crate::remote::catalog::Catalog;
-use crate::remote::events::Event;
+use kavka_concepts::ids::uuid_text;
+use kavka_log::UnifiedLog;
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use kavka_record::records_of;
+use kavka_remote::SegmentState;
+use kavka_remote::catalog::Catalog;
+use kavka_remote::events::Event;
 
 /// The check of the retention allows for this error. A broker also counts the records that are not committed
 /// yet, and estimates the size of a part of a segment from its offsets.

@@ -3,9 +3,9 @@
 use super::super::setup::pick;
 use super::super::world::World;
 use super::instances::Instances;
-use crate::io::sim_network::{Delays, HostId};
-use crate::sim::isolation::{note, now_ms};
-use crate::sim::scheduler::Scheduler;
+use crate::isolation::{note, now_ms};
+use crate::scheduler::Scheduler;
+use kavka_io::sim_network::{Delays, HostId};
 
 const FAULT_PHASE_MS: i64 = 4000;
 /// A fault that is aimed between the making of a batch and its sending waits so long for a batch.

@@ -14,15 +14,15 @@ use super::super::process::Process;
 use super::super::setup::BROKER_PORT;
 use super::super::workloads::client::pause;
 use super::super::world::World;
-use crate::client::{Address, Connector};
-use crate::cluster_client::ClientSettings;
-use crate::io::clock::Clock;
-use crate::io::sim_network::{HostId, SimHost, SimStream};
-use crate::registry::{
+use crate::isolation::note;
+use kavka_client::{Address, Connector};
+use kavka_cluster_client::ClientSettings;
+use kavka_io::clock::Clock;
+use kavka_io::sim_network::{HostId, SimHost, SimStream};
+use kavka_registry::{
     ApiRequest, ApiResponse, ForwardFailure, Forwarder, Identity, Permissions, Registry, RegistrySettings,
 };
-use crate::security::acl::AclOperation;
-use crate::sim::isolation::note;
+use kavka_security::acl::AclOperation;
 
 const PORT: u16 = 8081;
 const SESSION_TIMEOUT: Duration = Duration::from_secs(1);

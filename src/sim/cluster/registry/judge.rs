@@ -15,8 +15,8 @@ use super::super::invariants::{Invariants, registration};
 use super::super::log_files::{self, StoredBatch};
 use super::super::world::World;
 use super::SCHEMAS;
-use crate::record::{Record, records_of};
-use crate::sim::isolation::note;
+use crate::isolation::note;
+use kavka_record::{Record, records_of};
 
 pub const TWO_SCHEMAS: &str = "names two schemas";
 pub const EXPIRED_TOMBSTONE: &str = "a tombstone has expired";

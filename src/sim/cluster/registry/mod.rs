@@ -21,14 +21,14 @@ use super::setup::{Setup, pick, shuffled};
 use super::workloads::Activities;
 use super::workloads::admin::Topic;
 use super::world::World;
-use crate::io::sim_network::HostId;
-use crate::io::switches::{Rule, switch_off};
-use crate::metadata::ConfigResource;
-use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
-use crate::sim::isolation::{Isolated, now_ms};
-use crate::sim::seeds::run_seeds;
+use crate::isolation::{Isolated, now_ms};
 use instances::Instances;
 use judge::{EXPIRED_TOMBSTONE, Judge, TWO_SCHEMAS};
+use kavka_io::sim_network::HostId;
+use kavka_io::switches::{Rule, switch_off};
+use kavka_metadata::ConfigResource;
+use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
+use kavka_test_support::seeds::run_seeds;
 use users::User;
 
 const SCHEMAS: Topic = Topic {

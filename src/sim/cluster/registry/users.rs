@@ -18,9 +18,9 @@ use super::super::workloads::Activity;
 use super::super::workloads::client::pause;
 use super::instances::exchange;
 use super::judge::{Change, Fact, Id, Judge, id_in, may_be_deleted, schema_in, text_of, version_in};
-use crate::io::sim_network::{HostId, SimHost};
-use crate::registry::ApiRequest;
-use crate::sim::isolation::now_ms;
+use crate::isolation::now_ms;
+use kavka_io::sim_network::{HostId, SimHost};
+use kavka_registry::ApiRequest;
 
 /// A user gives up sooner than an instance does, so a request can take effect long after that.
 const PATIENCE: Duration = Duration::from_millis(500);

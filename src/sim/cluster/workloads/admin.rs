@@ -6,21 +6,19 @@
 use super::super::setup::{Setup, TIERED_RETENTION_BYTES, pick, shuffled};
 use super::client::{Client, NO_RESPONSE, pause, text, topic_of};
 use super::producers::PLAIN;
-use crate::controller::test_support::{broker_ids, create_request, reassignment, topic, with_config};
-use crate::log::TopicPartition;
-use crate::metadata::ConfigResource;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::alter_replica_log_dirs_request::{
-    AlterReplicaLogDir, AlterReplicaLogDirTopic,
-};
-use crate::protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
-use crate::protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use crate::protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use crate::protocol::messages::{
+use crate::isolation::note;
+use kavka_controller::test_support::{broker_ids, create_request, reassignment, topic, with_config};
+use kavka_log::TopicPartition;
+use kavka_metadata::ConfigResource;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+use kavka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
+use kavka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kavka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kavka_protocol::messages::{
     AlterReplicaLogDirsRequest, DeleteRecordsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest,
     TopicName,
 };
-use crate::sim::isolation::note;
 
 const NO_ERROR: i16 = 0;
 const COMPACTED_SEGMENT_BYTES: i32 = 1000;

@@ -6,7 +6,7 @@ use super::admin::Topic;
 use super::client::{Client, pause};
 use super::producers::{keep_producing, keyed_record};
 use super::{Activities, Activity, Workload};
-use crate::metadata::ConfigResource;
+use kavka_metadata::ConfigResource;
 
 const CHANGING: Topic = Topic {
     name: "changing",

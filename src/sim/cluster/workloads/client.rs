@@ -12,11 +12,11 @@ use tokio::time::timeout;
 
 use super::super::invariants::{Invariants, registration};
 use super::super::setup::{BROKER_PORT, Setup, pick};
-use crate::client::{Address, Connector, Peer, decode_response, encode_request};
-use crate::io::sim_network::{SimHost, SimStream};
-use crate::log::TopicPartition;
-use crate::protocol::messages::TopicName;
-use crate::protocol::{ErrorCode, Request, StrBytes};
+use kavka_client::{Address, Connector, Peer, decode_response, encode_request};
+use kavka_io::sim_network::{SimHost, SimStream};
+use kavka_log::TopicPartition;
+use kavka_protocol::messages::TopicName;
+use kavka_protocol::{ErrorCode, Request, StrBytes};
 
 /// A client gives up sooner than the brokers do, so a request can still take effect after its retry.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(600);

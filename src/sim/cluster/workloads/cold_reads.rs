@@ -13,12 +13,12 @@ use super::changing_tiers::keep_switching;
 use super::client::{Client, pause, topic_of};
 use super::producers::{BATCH_RECORDS_MAX, PLAIN, Plain};
 use super::{Activities, Activity, Workload};
-use crate::log::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::protocol::messages::{BrokerId, ListOffsetsRequest, ListOffsetsResponse};
-use crate::record::records_of;
-use crate::sim::isolation::now_ms;
+use crate::isolation::now_ms;
+use kavka_log::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kavka_protocol::messages::{BrokerId, ListOffsetsRequest, ListOffsetsResponse};
+use kavka_record::records_of;
 
 pub struct ColdReads;
 

@@ -16,10 +16,10 @@ use super::cold_reads::committed_values;
 use super::producers::{PLAIN, Plain};
 use super::reading::Fetched;
 use super::{Activities, Activity, Workload};
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::FetchRequest;
-use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
-use crate::protocol::messages::fetch_response::PartitionData;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::FetchRequest;
+use kavka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
+use kavka_protocol::messages::fetch_response::PartitionData;
 
 /// Records may arrive between a response and its check, and a follower's high watermark may fall again.
 const SILENCES_MAX: u8 = 3;

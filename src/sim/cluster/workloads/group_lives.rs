@@ -7,8 +7,8 @@
 use super::super::invariants::Invariants;
 use super::group_protocols::{GROUP, Protocol};
 use super::offsets::OFFSETS;
-use crate::protocol::records::group::{GroupRecordKey, GroupRecordValue};
-use crate::record::records_of;
+use kavka_protocol::records::group::{GroupRecordKey, GroupRecordValue};
+use kavka_record::records_of;
 
 /// The number of lives that had ended before the last committed record with this member's assignment.
 pub fn life_of(member_id: &str, invariants: &Invariants) -> usize {

@@ -19,9 +19,9 @@ use super::group_protocols::{ASSIGNED, GROUP, Membership, Protocol};
 use super::offsets::OFFSETS;
 use super::producers::new_value;
 use super::{Activities, Activity, Workload};
-use crate::metadata::ConfigResource;
-use crate::protocol::StrBytes;
-use crate::sim::isolation::note;
+use crate::isolation::note;
+use kavka_metadata::ConfigResource;
+use kavka_protocol::StrBytes;
 
 const MEMBERS: usize = 3;
 

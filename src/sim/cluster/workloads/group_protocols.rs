@@ -10,22 +10,22 @@ use super::admin::Topic;
 use super::client::{Client, text};
 use super::offsets::OFFSETS;
 use super::producers::new_value;
-use crate::coordinator::group::migration::embedded_protocol;
-use crate::protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
-use crate::protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use crate::protocol::messages::join_group_response::JoinGroupResponseMember;
-use crate::protocol::messages::leave_group_request::MemberIdentity;
-use crate::protocol::messages::offset_commit_request::{
+use kavka_coordinator::group::migration::embedded_protocol;
+use kavka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use kavka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kavka_protocol::messages::join_group_response::JoinGroupResponseMember;
+use kavka_protocol::messages::leave_group_request::MemberIdentity;
+use kavka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use crate::protocol::messages::sync_group_request::SyncGroupRequestAssignment;
-use crate::protocol::messages::{
+use kavka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kavka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
     OffsetCommitRequest, SyncGroupRequest, TopicName,
 };
-use crate::protocol::records::consumer_protocol::consumer_protocol_assignment::TopicPartition;
-use crate::protocol::records::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
-use crate::protocol::{Encodable, ErrorCode, Request, StrBytes};
+use kavka_protocol::records::consumer_protocol::consumer_protocol_assignment::TopicPartition;
+use kavka_protocol::records::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
+use kavka_protocol::{Encodable, ErrorCode, Request, StrBytes};
 
 pub const GROUP: &str = "members";
 pub const ASSIGNED: Topic = Topic {

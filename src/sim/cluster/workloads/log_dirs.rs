@@ -4,8 +4,8 @@
 use super::super::setup::{DATA_DIR, shuffled};
 use super::super::world::World;
 use super::admin::Topic;
-use crate::metadata::ConfigResource;
-use crate::sim::isolation::note;
+use crate::isolation::note;
+use kavka_metadata::ConfigResource;
 
 /// A directory with more than 64 logs puts off some writes of its checkpoints. This topic exercises that.
 const IDLE: Topic = Topic {

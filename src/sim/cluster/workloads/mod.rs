@@ -128,7 +128,7 @@ impl Activities {
             world.run_until(&format!("{} has ended", activity.name), |_| {
                 activity.has_ended.get()
             });
-            crate::sim::isolation::note(format_args!(
+            crate::isolation::note(format_args!(
                 "{}: {} successes",
                 activity.name,
                 activity.successes.get()

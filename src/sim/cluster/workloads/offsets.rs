@@ -7,14 +7,14 @@ use super::admin::Topic;
 use super::client::{Client, pause, text, topic_of};
 use super::producers::PLAIN;
 use super::{Activities, Activity, Workload};
-use crate::log::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
-use crate::protocol::messages::offset_commit_request::{
+use kavka_log::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
+use kavka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use crate::protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
-use crate::protocol::messages::{
+use kavka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use kavka_protocol::messages::{
     GroupId, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
 

@@ -13,13 +13,13 @@ use super::super::world::World;
 use super::admin::Topic;
 use super::client::{Client, OpenConnection, pause, text, topic_of};
 use super::{Activities, Activity, Workload};
-use crate::log::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::internal_topics::TRANSACTION_STATE_TOPIC;
-use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use crate::protocol::messages::{InitProducerIdRequest, ProduceRequest, ProduceResponse, TransactionalId};
-use crate::record::{BatchBuilder, BatchOptions};
-use crate::sim::isolation::{note, now_ms};
+use crate::isolation::{note, now_ms};
+use kavka_log::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::internal_topics::TRANSACTION_STATE_TOPIC;
+use kavka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kavka_protocol::messages::{InitProducerIdRequest, ProduceRequest, ProduceResponse, TransactionalId};
+use kavka_record::{BatchBuilder, BatchOptions};
 
 pub const PLAIN: Topic = Topic {
     name: "plain",

@@ -6,12 +6,12 @@ use kavka_history::history::Isolation;
 
 use super::super::log_files::StoredBatch;
 use super::client::{Client, topic_of};
-use crate::log::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::protocol::messages::fetch_response::PartitionData;
-use crate::protocol::messages::{FetchRequest, FetchResponse};
-use crate::record::records_of;
+use kavka_log::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kavka_protocol::messages::fetch_response::PartitionData;
+use kavka_protocol::messages::{FetchRequest, FetchResponse};
+use kavka_record::records_of;
 
 pub struct Fetched {
     /// The offsets with their values.

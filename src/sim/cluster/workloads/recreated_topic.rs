@@ -16,14 +16,14 @@ use super::admin::Topic;
 use super::client::{Client, pause};
 use super::producers::new_value;
 use super::{Activities, Activity, Workload};
-use crate::log::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::messages::delete_topics_request::DeleteTopicState;
-use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use crate::protocol::messages::{DeleteTopicsRequest, FetchRequest, ProduceRequest};
-use crate::record::{BatchBuilder, BatchOptions, records_of};
-use crate::sim::isolation::{note, now_ms};
+use crate::isolation::{note, now_ms};
+use kavka_log::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::delete_topics_request::DeleteTopicState;
+use kavka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kavka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kavka_protocol::messages::{DeleteTopicsRequest, FetchRequest, ProduceRequest};
+use kavka_record::{BatchBuilder, BatchOptions, records_of};
 
 const RECREATED: Topic = Topic {
     name: "recreated",

@@ -21,16 +21,16 @@ use super::offsets::OFFSETS;
 use super::producers::{PLAIN, keep_producing, new_value};
 use super::workers::{SentRecords, live_and_die};
 use super::{Activities, Activity, Workload};
-use crate::metadata::{ConfigResource, ConfigResourceType};
-use crate::protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
-use crate::protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use crate::protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
-use crate::protocol::messages::share_fetch_response::PartitionData;
-use crate::protocol::messages::{
+use kavka_metadata::{ConfigResource, ConfigResourceType};
+use kavka_protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
+use kavka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kavka_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
+use kavka_protocol::messages::share_fetch_response::PartitionData;
+use kavka_protocol::messages::{
     GroupId, IncrementalAlterConfigsRequest, ShareFetchRequest, ShareGroupHeartbeatRequest,
     ShareGroupHeartbeatResponse, TopicName,
 };
-use crate::record::records_of;
+use kavka_record::records_of;
 
 const STATE: Topic = Topic {
     name: SHARE_GROUP_STATE_TOPIC,
@@ -148,7 +148,7 @@ fn dead_letters(invariants: &mut Invariants) -> BTreeMap<RecordId, i16> {
         .values();
     let letters =
         batches.flat_map(|committed| records_of(&committed.batch.bytes).unwrap().map(Result::unwrap));
-    let entry_of = |letter: crate::record::Record| {
+    let entry_of = |letter: kavka_record::Record| {
         let number_in_header = |index: usize| {
             let (_, value) = &letter.headers[index];
             str::from_utf8(value.as_ref().unwrap())

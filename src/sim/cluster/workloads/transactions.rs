@@ -28,18 +28,18 @@ use super::client::{Client, NO_RESPONSE, pause, text, topic_of};
 use super::offsets::OFFSETS;
 use super::producers::{COMPACTED, NewRecord, Sequence, keyed_record, new_value};
 use super::{Activities, Activity, Workload};
-use crate::log::TopicPartition;
-use crate::protocol::ErrorCode;
-use crate::protocol::internal_topics::TRANSACTION_STATE_TOPIC;
-use crate::protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use crate::protocol::messages::txn_offset_commit_request::{
+use crate::isolation::note;
+use kavka_log::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::internal_topics::TRANSACTION_STATE_TOPIC;
+use kavka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use kavka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use crate::protocol::messages::{
+use kavka_protocol::messages::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, EndTxnRequest, GroupId,
     InitProducerIdRequest, ProducerId, TransactionalId, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
-use crate::sim::isolation::note;
 
 const INPUT: Topic = Topic {
     name: "input",

@@ -16,11 +16,11 @@ use super::client::{Client, OpenConnection, pause};
 use super::producers::PLAIN;
 use super::share_groups::{RecordId, ShareGroup, fetch_request};
 use super::{Activities, Workload};
-use crate::client::decode_response;
-use crate::io::switches::{Rule, switch_off};
-use crate::protocol::ApiKey;
-use crate::protocol::messages::ShareFetchRequest;
-use crate::sim::isolation::Isolated;
+use crate::isolation::Isolated;
+use kavka_client::decode_response;
+use kavka_io::switches::{Rule, switch_off};
+use kavka_protocol::ApiKey;
+use kavka_protocol::messages::ShareFetchRequest;
 
 /// One more than the default of `group.share.delivery.count.limit`. So if the fetches of dead consumers
 /// counted as deliveries, one death could use up all deliveries of a record.

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::raft::OffsetAndEpoch;
-use crate::sim::raft::replica::AppliedState;
+use crate::raft::replica::AppliedState;
+use kavka_raft::OffsetAndEpoch;
 
 /// The states that listeners have reached, by their end offsets.
 #[derive(Default)]

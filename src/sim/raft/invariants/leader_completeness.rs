@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::raft::{OffsetAndEpoch, ReplicaKey, VoterSet};
-use crate::sim::raft::replica::RaftProcess;
+use crate::raft::replica::RaftProcess;
+use kavka_raft::{OffsetAndEpoch, ReplicaKey, VoterSet};
 
 /// A node's log after its last turn, which is one round of work of its raft driver.
 struct LogOutline {

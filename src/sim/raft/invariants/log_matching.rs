@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::log::UnifiedLog;
+use kavka_log::UnifiedLog;
 
 /// For each epoch, the epoch before it and its own start offset, as the first log with it had them.
 #[derive(Default)]

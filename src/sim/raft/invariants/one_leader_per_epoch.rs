@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::raft::LeaderAndEpoch;
+use kavka_raft::LeaderAndEpoch;
 
 #[derive(Default)]
 pub struct OneLeaderPerEpoch(BTreeMap<i32, i32>);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::raft::ReplicaKey;
+use kavka_raft::ReplicaKey;
 
 /// Maps a voter and an epoch to the id of the candidate that got the vote.
 #[derive(Default)]

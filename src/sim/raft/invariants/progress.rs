@@ -1,7 +1,7 @@
 //! When the faults end, the quorum commits a new record, and every voter and observer applies it.
 
-use crate::sim::network::LinkFaults;
-use crate::sim::raft::quorum::{QuorumEvent, SimQuorum};
+use crate::network::LinkFaults;
+use crate::raft::quorum::{QuorumEvent, SimQuorum};
 
 const ATTEMPTS: usize = 30;
 const ATTEMPT_MS: i64 = 300;

@@ -3,7 +3,7 @@
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{name, span};
-use crate::common::node_report::TroubleKind;
+use kavka_concepts::node_report::TroubleKind;
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let findings = case.reported().filter_map(|reported| {

@@ -6,15 +6,15 @@ use std::process::Command;
 use super::finding::Kind;
 use super::wording::flag;
 use super::*;
-use crate::client::Address;
-use crate::cluster_client::Node;
-use crate::cluster_client::admin::log_dirs::{LogDir, StoredReplica};
-use crate::cluster_client::admin::replica_sets::ReplicaSet;
-use crate::common::TopicPartition;
-use crate::common::node_report::{NodeReport, NodeTrouble, StoreRequest};
-use crate::tools::health::overview::{
+use crate::health::overview::{
     Broker, BrokerState, OpenTransaction, Partitions, Retention, TransactionOwner, Trouble, Voter,
 };
+use kavka_client::Address;
+use kavka_cluster_client::Node;
+use kavka_cluster_client::admin::log_dirs::{LogDir, StoredReplica};
+use kavka_cluster_client::admin::replica_sets::ReplicaSet;
+use kavka_concepts::TopicPartition;
+use kavka_concepts::node_report::{NodeReport, NodeTrouble, StoreRequest};
 
 fn diagnosis_of(overview: &Overview) -> Vec<Finding> {
     of(

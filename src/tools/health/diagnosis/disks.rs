@@ -3,15 +3,15 @@
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed, name};
 use super::{Case, Reported};
-use crate::cluster_client::admin::log_dirs::LogDir;
-use crate::common::TopicPartition;
-use crate::common::node_report::TroubleKind;
-use crate::tools::health::large_topics;
-use crate::tools::health::overview::{Broker, stored_bytes};
-use crate::tools::shell::units::bytes;
+use crate::health::large_topics;
+use crate::health::overview::{Broker, stored_bytes};
+use crate::shell::units::bytes;
+use kavka_cluster_client::admin::log_dirs::LogDir;
+use kavka_concepts::TopicPartition;
+use kavka_concepts::node_report::TroubleKind;
 
 /// A disk counts as nearly full when this share of it is used. The balancer keeps disks below it too.
-pub(crate) const DISK_SHARE_MAX: f64 = 0.85;
+pub const DISK_SHARE_MAX: f64 = 0.85;
 /// A disk of which less than this share is used has room for the replicas of a full one.
 const ROOMY_SHARE_MAX: f64 = 0.7;
 /// If a broker calls a disk full although this much is free, the cause is a setting or a quota.

@@ -7,27 +7,27 @@ use super::wording::{one_line, span};
 
 /// The fields are keys of the JSON of `kavka status`.
 #[derive(Debug, Serialize)]
-pub(crate) struct Finding {
+pub struct Finding {
     pub(super) kind: Kind,
-    pub(crate) level: Level,
-    pub(crate) title: String,
+    pub level: Level,
+    pub title: String,
     pub(super) since_ms_ago: Option<i64>,
     /// What it does to clients.
     pub(super) effect: String,
     /// Each step is one way out, and the best comes first.
-    pub(crate) advice: Vec<Step>,
+    pub advice: Vec<Step>,
 }
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Step {
-    pub(crate) text: String,
-    pub(crate) commands: Vec<String>,
+pub struct Step {
+    pub text: String,
+    pub commands: Vec<String>,
 }
 
 /// The worst comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Level {
+pub enum Level {
     /// A node or a replica is missing, or clients fail or are blocked now.
     Trouble,
     /// A request has failed, so there may be trouble.
@@ -86,7 +86,7 @@ pub(super) enum Kind {
 }
 
 impl Level {
-    pub(crate) fn label(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             Self::Trouble => "Trouble",
             Self::Unread => "Unread",
@@ -131,12 +131,12 @@ impl Finding {
         self
     }
 
-    pub(crate) fn is_about_disk_space(&self) -> bool {
+    pub fn is_about_disk_space(&self) -> bool {
         matches!(self.kind, Kind::DiskFull | Kind::DiskNearlyFull)
     }
 
     /// Since when it is so, and what it does to clients.
-    pub(crate) fn explanation(&self) -> String {
+    pub fn explanation(&self) -> String {
         match self.since_ms_ago {
             Some(age_ms) => format!("It began {} ago. {}", span(age_ms), self.effect),
             None => self.effect.clone(),

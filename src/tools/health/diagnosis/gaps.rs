@@ -3,7 +3,7 @@
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::named;
-use crate::common::node_report::TroubleKind;
+use kavka_concepts::node_report::TroubleKind;
 
 const REASONS_MAX: usize = 5;
 

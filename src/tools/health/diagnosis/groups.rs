@@ -3,10 +3,10 @@
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed, name};
-use crate::cluster_client::admin::lag::{GroupLag, Position};
-use crate::cluster_client::by_topic;
-use crate::common::node_report::TroubleKind;
-use crate::tools::shell::units::{self, counted};
+use crate::shell::units::{self, counted};
+use kavka_cluster_client::admin::lag::{GroupLag, Position};
+use kavka_cluster_client::by_topic;
+use kavka_concepts::node_report::TroubleKind;
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed};
-use crate::common::node_report::TroubleKind;
-use crate::protocol::internal_topics::{
+use crate::shell::units::counted;
+use kavka_concepts::node_report::TroubleKind;
+use kavka_protocol::internal_topics::{
     GROUP_METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
 };
-use crate::tools::shell::units::counted;
 
 /// Kafka's default for these topics. A cluster with fewer brokers is taken to have chosen its risk.
 const SAFE_REPLICAS: usize = 3;

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{name, partitions_are};
-use crate::cluster_client::Partition;
-use crate::cluster_client::admin::log_dirs::LogDir;
-use crate::tools::health::overview::{Broker, BrokerState, Overview, Part, stored_bytes};
-use crate::tools::shell::units::bytes;
+use crate::health::overview::{Broker, BrokerState, Overview, Part, stored_bytes};
+use crate::shell::units::bytes;
+use kavka_cluster_client::Partition;
+use kavka_cluster_client::admin::log_dirs::LogDir;
 
 /// A difference of this many partitions is not worth a word, however small the cluster.
 const COUNT_MARGIN: usize = 4;

@@ -26,28 +26,28 @@ mod store;
 mod transactions;
 mod wording;
 
-pub(crate) use disks::DISK_SHARE_MAX;
-pub(crate) use finding::{Finding, Level};
+pub use disks::DISK_SHARE_MAX;
+pub use finding::{Finding, Level};
 
 use super::overview::Overview;
-use crate::common::TopicPartition;
-use crate::common::node_report::TroubleKind;
-use crate::stable_sort::StableSort;
-use crate::tools::shell::quoting::shell_word;
+use crate::shell::quoting::shell_word;
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::TopicPartition;
+use kavka_concepts::node_report::TroubleKind;
 
 /// The default of [`Circumstances::patience_ms`].
-pub(crate) const PATIENCE_MS: i64 = 300_000;
-pub(crate) const FINDINGS_OF_A_KIND_SHOWN_MAX: usize = 5;
+pub const PATIENCE_MS: i64 = 300_000;
+pub const FINDINGS_OF_A_KIND_SHOWN_MAX: usize = 5;
 
-pub(crate) struct Circumstances {
+pub struct Circumstances {
     /// The flags that lead a tool to this cluster, as a shell takes them.
-    pub(crate) connection: Vec<String>,
+    pub connection: Vec<String>,
     /// How long a transaction, a move or a copy to the store may take before it is a finding.
-    pub(crate) patience_ms: i64,
+    pub patience_ms: i64,
 }
 
 /// All findings, in the order of their kinds, in which a cause comes before what may follow from it.
-pub(crate) fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
+pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
     let case = Case {
         overview,
         circumstances,
@@ -71,14 +71,14 @@ pub(crate) fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Find
     findings
 }
 
-pub(crate) fn worst_level(findings: &[Finding]) -> Option<Level> {
+pub fn worst_level(findings: &[Finding]) -> Option<Level> {
     // The worst level sorts first.
     findings.iter().map(|finding| finding.level).min()
 }
 
 /// For each kind, the findings to show and the number of those that are left out. `findings` must be sorted
 /// by kind, as [`of`] returns them.
-pub(crate) fn by_kind(findings: &[Finding], shown_max: usize) -> impl Iterator<Item = (&[Finding], usize)> {
+pub fn by_kind(findings: &[Finding], shown_max: usize) -> impl Iterator<Item = (&[Finding], usize)> {
     findings
         .chunk_by(|one, next| one.kind == next.kind)
         .map(move |all| {

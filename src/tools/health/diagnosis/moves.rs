@@ -7,9 +7,9 @@ use serde_json::json;
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed, name, named, partitions_are};
-use crate::cluster_client::admin::reassignments::Reassignment;
-use crate::common::TopicPartition;
-use crate::common::node_report::TroubleKind;
+use kavka_cluster_client::admin::reassignments::Reassignment;
+use kavka_concepts::TopicPartition;
+use kavka_concepts::node_report::TroubleKind;
 
 /// A command cancels at most this many moves, so that it fits on a screen.
 const CANCELLED_MAX: usize = 10;

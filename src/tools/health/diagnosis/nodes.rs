@@ -7,10 +7,10 @@ use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::moves::cancellation;
 use super::wording::{flag, listed};
-use crate::common::ids::uuid_text;
-use crate::common::node_report::TroubleKind;
-use crate::tools::health::overview::{Broker, BrokerState, Part, Voter};
-use crate::tools::shell::units::counted;
+use crate::health::overview::{Broker, BrokerState, Part, Voter};
+use crate::shell::units::counted;
+use kavka_concepts::ids::uuid_text;
+use kavka_concepts::node_report::TroubleKind;
 
 /// A broker that has fetched the metadata log less than this long ago is taken to be alive.
 const RECENT_FETCH_MS: i64 = 1000;

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed, named, partitions_are};
-use crate::cluster_client::admin::replica_sets::{MIN_ISR, ReplicaSet};
-use crate::common::TopicPartition;
-use crate::common::node_report::TroubleKind;
-use crate::tools::health::overview::Trouble;
+use crate::health::overview::Trouble;
+use kavka_cluster_client::admin::replica_sets::{MIN_ISR, ReplicaSet};
+use kavka_concepts::TopicPartition;
+use kavka_concepts::node_report::TroubleKind;
 
 /// A step has a command for at most this many topics or partitions. The next diagnosis has the next ones.
 const COMMANDS_MAX: usize = 5;

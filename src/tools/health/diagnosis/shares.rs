@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, name};
-use crate::common::node_report::{DeadLetterObstacle, TroubleKind};
-use crate::tools::shell::units::counted;
+use crate::shell::units::counted;
+use kavka_concepts::node_report::{DeadLetterObstacle, TroubleKind};
 
 const TOPIC_KEY: &str = "errors.deadletterqueue.topic.name";
 /// Without this, a letter has only headers.

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed};
-use crate::common::TopicPartition;
-use crate::common::node_report::{StoreRequest, TroubleKind};
-use crate::tools::shell::units::bytes;
+use crate::shell::units::bytes;
+use kavka_concepts::TopicPartition;
+use kavka_concepts::node_report::{StoreRequest, TroubleKind};
 
 const COPY_RATE_KEY: &str = "remote.log.manager.copy.max.bytes.per.second";
 

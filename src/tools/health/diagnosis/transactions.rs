@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed, name, named, span};
-use crate::cluster_client::admin::lag::GroupLag;
-use crate::common::TopicPartition;
-use crate::tools::health::overview::{OpenTransaction, TransactionOwner};
+use crate::health::overview::{OpenTransaction, TransactionOwner};
+use kavka_cluster_client::admin::lag::GroupLag;
+use kavka_concepts::TopicPartition;
 
 /// The groups that have an offset in a partition, with that offset.
 type Readers<'a> = HashMap<&'a TopicPartition, Vec<(&'a GroupLag, i64)>>;

@@ -3,9 +3,9 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-pub(super) use crate::tools::shell::quoting::flag;
-use crate::tools::shell::quoting::is_plain;
-use crate::tools::shell::units::{counted, duration};
+pub(super) use crate::shell::quoting::flag;
+use crate::shell::quoting::is_plain;
+use crate::shell::units::{counted, duration};
 
 const NAMES_LISTED_MAX: usize = 5;
 const DAY_MS: i64 = 86_400_000;

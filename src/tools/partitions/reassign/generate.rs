@@ -7,14 +7,14 @@ use serde_json::json;
 
 use super::placement;
 use super::plan::{self, Assignment, LogDirs};
-use crate::cluster_client::admin::reassignments::Reassignment;
-use crate::cluster_client::{Cluster, Node};
-use crate::common::TopicPartition;
-use crate::common::placement::{UsableBroker, place};
-use crate::tools::partitions::broker_list;
-use crate::tools::partitions::json_file::{JsonFile, duplicates};
-use crate::tools::shell::java_style::{list, sort_by_partition_hash};
-use crate::tools::shell::{Call, ToolError, ToolResult};
+use crate::partitions::broker_list;
+use crate::partitions::json_file::{JsonFile, duplicates};
+use crate::shell::java_style::{list, sort_by_partition_hash};
+use crate::shell::{Call, ToolError, ToolResult};
+use kavka_cluster_client::admin::reassignments::Reassignment;
+use kavka_cluster_client::{Cluster, Node};
+use kavka_concepts::TopicPartition;
+use kavka_concepts::placement::{UsableBroker, place};
 
 const MOVES_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -144,7 +144,7 @@ fn propose(
 #[cfg(test)]
 mod generate_test {
     use super::*;
-    use crate::client::Address;
+    use kavka_client::Address;
 
     fn nodes() -> Vec<Node> {
         let racks = [Some("a"), Some("a"), Some("b"), Some("b"), None];

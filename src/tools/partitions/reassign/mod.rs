@@ -18,9 +18,9 @@ mod throttles;
 
 use clap::Command;
 
-use crate::tools::shell::connection::{broker_flags, controller_flag};
-use crate::tools::shell::flags::{file, switch, value};
-use crate::tools::shell::{Call, Flags, Syntax, Tool, ToolError, ToolResult};
+use crate::shell::connection::{broker_flags, controller_flag};
+use crate::shell::flags::{file, switch, value};
+use crate::shell::{Call, Flags, Syntax, Tool, ToolError, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
     name: "reassign-partitions",

@@ -5,10 +5,10 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
-use crate::common::TopicPartition;
-use crate::tools::partitions::json_file::{JsonFile, Place, duplicates};
-use crate::tools::shell::java_style::joined;
-use crate::tools::shell::{Output, ToolResult};
+use crate::partitions::json_file::{JsonFile, Place, duplicates};
+use crate::shell::java_style::joined;
+use crate::shell::{Output, ToolResult};
+use kavka_concepts::TopicPartition;
 
 /// In `log_dirs`, this leaves the choice to the broker.
 const ANY_LOG_DIR: &str = "any";

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::{Assignment, Plan};
 use super::plural;
-use crate::cluster_client::admin::configs::{
+use crate::partitions::as_java_set;
+use crate::shell::java_style::{distinct, joined, sort_as_java_hash_map};
+use crate::shell::{Call, ToolResult};
+use kavka_cluster_client::admin::configs::{
     ConfigChange, FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, LOG_DIR_RATE,
 };
-use crate::cluster_client::admin::reassignments::Reassignment;
-use crate::cluster_client::{Cluster, ClusterResult};
-use crate::common::{ConfigResource, TopicPartition};
-use crate::tools::partitions::as_java_set;
-use crate::tools::shell::java_style::{distinct, joined, sort_as_java_hash_map};
-use crate::tools::shell::{Call, ToolResult};
+use kavka_cluster_client::admin::reassignments::Reassignment;
+use kavka_cluster_client::{Cluster, ClusterResult};
+use kavka_concepts::{ConfigResource, TopicPartition};
 
 /// The replicas that send and receive copies, each as `PARTITION:BROKER`, as in a topic's configs.
 #[derive(Debug, Default)]

@@ -12,10 +12,10 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::{checksum_of, key_checksum_of};
-use crate::record::NO_TIMESTAMP;
-use crate::registry::SchemaId;
-use crate::tools::records::json_text::tokens;
-use crate::tools::records::{Catalog, Draft, EncodeError, Encoding, Format, Part};
+use crate::records::json_text::tokens;
+use crate::records::{Catalog, Draft, EncodeError, Encoding, Format, Part};
+use kavka_record::NO_TIMESTAMP;
+use kavka_registry::SchemaId;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LineError {

@@ -6,10 +6,10 @@ use std::io::{self, Write};
 use base64::prelude::{BASE64_STANDARD, Engine};
 
 use super::{checksum_of, key_checksum_of};
-use crate::cluster_client::consumer::ConsumerRecord;
-use crate::registry::SchemaId;
-use crate::tools::records::json_text::{on_one_line, tokens};
-use crate::tools::records::{Decoded, Decoder, Form, Format, Part, hex};
+use crate::records::json_text::{on_one_line, tokens};
+use crate::records::{Decoded, Decoder, Form, Format, Part, hex};
+use kavka_cluster_client::consumer::ConsumerRecord;
+use kavka_registry::SchemaId;
 
 /// A program that keeps numbers as doubles rounds a whole number beyond this.
 const EXACT_MAX: u128 = 1 << 53;

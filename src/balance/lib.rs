@@ -1,0 +1,37 @@
+//! `kavka balance` and `kavka drain`, which Apache Kafka has no tools for.
+//!
+//! ```text
+//! flags, command  the command line, and the course of a run
+//! report          a plan as text and as JSON
+//! planner/        decides where replicas should be
+//! executor/       takes them there, and leaves no throttle behind
+//! real_site       the executor's door to the cluster and the user
+//! state_file      keeps the executor's journal
+//! cordon          keeps new replicas off what is drained
+//! emptiness       decides whether a drain is complete
+//! survey, layout  ask where the replicas are, and hold the answer
+//! ```
+//!
+//! A *look* reads the `Layout` of the whole cluster. A *move* takes replicas of a partition to other brokers,
+//! as a reassignment, or to other disks. The *journal*, in the state file, lists the throttles, cordons and
+//! moves that are ours, so that the next run can undo them if this one is killed.
+
+mod command;
+mod cordon;
+mod emptiness;
+mod executor;
+mod flags;
+pub mod layout;
+pub mod planner;
+mod real_site;
+pub mod report;
+mod state_file;
+pub mod survey;
+#[cfg(test)]
+mod test_support;
+
+use kavka_tools::shell::Tool;
+
+pub use flags::MIN_DIFFERENCE_BYTES;
+
+pub const TOOLS: &[Tool] = &[flags::BALANCE, flags::DRAIN];

@@ -1,0 +1,51 @@
+//! The Kafka client that raft, replica fetchers and coordinators use.
+//!
+//! ```text
+//! controller_channel   the one door to the active controller, in this process or elsewhere
+//! peer                 one other node: connects when needed, with one request in flight
+//! pipeline             one connection with several requests in flight
+//! connection           one socket and the API versions of the node at its other end
+//! dial, names          the addresses of a host name, and which of them to connect to
+//! probe                finds out whether anybody listens at an address
+//! sasl                 the login of a new connection
+//! traffic              counts what passes the connections of a connector
+//! codec                requests and responses as bytes
+//! ```
+//!
+//! This layer never sends a request twice. Only the caller knows whether a retry is safe.
+
+mod address;
+mod backoff;
+mod codec;
+mod connection;
+mod controller_channel;
+mod dial;
+mod error;
+mod missing_permission;
+mod names;
+mod peer;
+mod pipeline;
+mod probe;
+mod sasl;
+mod stream;
+mod traffic;
+
+pub use address::Address;
+pub use backoff::Backoff;
+#[doc(hidden)]
+pub use codec::api_versions_request;
+pub use codec::{decode_response, encode_request};
+pub use controller_channel::{ControllerChannel, ControllerNode, LocalController, LocalResponse};
+pub use error::ClientError;
+#[doc(hidden)]
+pub use error::{LoginFailure, PeerError};
+pub use missing_permission::{MISSING_PERMISSION_ADVICE, warn_if_denied};
+#[doc(hidden)]
+pub use names::look_up_ahead;
+pub use peer::{Connector, Peer};
+#[doc(hidden)]
+pub use pipeline::{InFlight, Pipeline};
+#[doc(hidden)]
+pub use probe::Probe;
+#[doc(hidden)]
+pub use traffic::Traffic;

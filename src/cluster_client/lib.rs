@@ -1,0 +1,43 @@
+//! A client of a whole cluster, for the tools. It works with kavka, and with Apache Kafka from 3.9 on.
+//!
+//! ```text
+//! admin/               typed calls that return values
+//! producer/            batches, partitioning and idempotence
+//! consumer/            the fetcher, and the members of groups
+//! leaders, settle      requests to the leaders of partitions; the wait until all brokers show a change
+//! coordinators         requests to the coordinators of many groups
+//! cluster, retry       routes a request to its node, and repeats it until a deadline
+//! delays               tells the user why a client has been retrying for a while
+//! nodes                what is known about the nodes, and the idle connections to them
+//! metadata             brokers, topics and partitions as values
+//! settings, error      a client's properties; why a call failed, in the words of Kafka's Java client
+//! test_support         a fake node for tests
+//! ```
+//!
+//! Nothing here prints, and nothing reads the command line.
+
+pub mod admin;
+mod cluster;
+pub mod consumer;
+mod coordinators;
+mod delays;
+mod error;
+mod leaders;
+mod metadata;
+mod nodes;
+pub mod producer;
+mod retry;
+mod settings;
+mod settle;
+#[cfg(test)]
+mod test_support;
+
+pub use cluster::{Cluster, CoordinatorKind, Route};
+pub use coordinators::{ByGroup, take_group};
+pub use delays::{DelayReporter, NO_QUORUM_ADVICE};
+pub use error::{ClusterError, ClusterResult, check, completed};
+pub use leaders::{ByPartition, by_topic};
+pub(crate) use metadata::broker_ids;
+pub use metadata::{Metadata, Node, Partition, Topic, text, topic_name};
+pub(crate) use retry::Retry;
+pub use settings::{ClientSettings, Properties};

@@ -1,0 +1,32 @@
+//! The names and rules that both nodes and tools need, such as partitions, ids, features and quotas.
+//!
+//! They are here because the tools may not import the inside of a node. Most of them are also re-exported by
+//! the layer that uses them most, and programs that use this crate import them from there.
+
+pub mod client_quotas;
+mod config_resource;
+mod delegation_token;
+pub mod embedded_protocol;
+pub mod failed_creation;
+pub mod feature_table;
+mod health_question;
+pub mod ids;
+pub mod in_flight;
+pub mod meta_properties;
+pub mod metadata_version;
+pub mod node_report;
+pub mod node_view;
+pub mod placement;
+mod random;
+pub mod subscription_regex;
+pub mod topic_name;
+mod topic_partition;
+pub mod trouble_list;
+pub mod web_port;
+
+pub use config_resource::{ConfigResource, ConfigResourceType};
+pub use delegation_token::DelegationToken;
+pub use health_question::HealthQuestion;
+pub use metadata_version::MetadataVersion;
+pub use random::ControllerRandom;
+pub use topic_partition::TopicPartition;

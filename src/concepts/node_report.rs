@@ -1,0 +1,214 @@
+//! What only a node knows of its own troubles, as it travels to `kavka status` and the console. Pure.
+//!
+//! A client asks with an empty tagged field in a request, which Apache Kafka ignores, and the report comes
+//! under the same tag in the response. A broker answers in DescribeCluster, and the active controller in
+//! DescribeQuorum. Both answer only a user who may describe the cluster. The report is JSON, so that a tool
+//! can read the report of a newer node.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::TopicPartition;
+use kavka_protocol::private_tags::REPORT_TAG;
+
+/// A report has at most this many troubles of one kind. The oldest are kept.
+pub const TROUBLES_OF_A_KIND_MAX: usize = 1000;
+
+type TaggedFields = BTreeMap<i32, Bytes>;
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeReport {
+    pub node_id: i32,
+    /// The node's own clock, by which all times in the report are given.
+    pub now_ms: i64,
+    pub troubles: Vec<NodeTrouble>,
+    /// Whether the user who asks may describe transactional ids. If not, coordinators hide all transactions
+    /// from the user. A tool must then not conclude that an `OpenTransaction` which no coordinator lists is
+    /// hanging.
+    pub may_describe_transactions: bool,
+    /// How many partitions `__transaction_state` has.
+    pub transaction_partitions: usize,
+    /// The partitions of `__transaction_state` whose transactions this node lists. ListTransactions leaves
+    /// out a partition that could not be loaded, without an error. So only this field shows whether the lists
+    /// of all nodes are complete.
+    pub loaded_transaction_partitions: Vec<i32>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NodeTrouble {
+    pub since_ms: Option<i64>,
+    pub kind: TroubleKind,
+}
+
+/// A `path` is a log directory as DescribeLogDirs names it. A `cause` is a phrase without a full stop, and
+/// never holds a secret.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TroubleKind {
+    /// The node is in contact with no active controller. `voters` has the id and the address of each.
+    NoQuorum {
+        voters: Vec<(i32, String)>,
+    },
+    /// Appends are refused.
+    DiskFull {
+        path: String,
+    },
+    DiskStalled {
+        path: String,
+    },
+    DiskFailed {
+        path: String,
+        cause: String,
+    },
+    /// The node's replica cannot serve the offsets from `first_offset` up to, but without, `end_offset`.
+    DamagedRange {
+        partition: Partition,
+        first_offset: i64,
+        end_offset: i64,
+        /// True if the offsets are missing between two segments, so that fetches skip them.
+        is_gap: bool,
+    },
+    /// The controller elects no leader, because one of `brokers` may have the last copy of some records.
+    AwaitsReplicas {
+        partition: Partition,
+        brokers: Vec<i32>,
+    },
+    /// The latest request of this sort to the store of tiered storage has failed.
+    StoreFails {
+        request: StoreRequest,
+        cause: String,
+    },
+    /// Closed segments wait to be copied to the store.
+    StoreLags {
+        partition: Partition,
+        bytes: u64,
+    },
+    /// An object of the segment that ends before `end_offset` is missing or unreadable.
+    LostObject {
+        partition: Partition,
+        first_offset: i64,
+        end_offset: i64,
+        cause: String,
+    },
+    /// The oldest open transaction of a partition that the node leads. `since_ms` is the timestamp of the
+    /// producer's last batch, which the producer chose, so it proves nothing by itself.
+    OpenTransaction {
+        partition: Partition,
+        producer_id: i64,
+        first_offset: i64,
+    },
+    /// The group keeps rebalancing. `rebalances` is the count of the last five minutes.
+    GroupRebalances {
+        group: String,
+        rebalances: u32,
+    },
+    /// Records have reached the delivery limit, and the group has no dead-letter topic.
+    ShareGivesUp {
+        group: String,
+        topic: String,
+        records: u64,
+    },
+    /// The dead letters of a share group cannot be written to its dead-letter topic.
+    DeadLettersWait {
+        group: String,
+        topic: String,
+        obstacle: DeadLetterObstacle,
+    },
+    /// The group's dead-letter topic could not take dead letters, whether or not the group has any yet.
+    DeadLetterTopicUnfit {
+        group: String,
+        topic: String,
+        obstacle: DeadLetterObstacle,
+    },
+    /// Clients need this internal topic, but it cannot be created. `settings` are the keys that ask for more
+    /// replicas than there are brokers, with their values. It is empty if the cause is another.
+    InternalTopicMissing {
+        topic: String,
+        settings: Vec<(String, i32)>,
+        cause: String,
+    },
+    /// A reassignment adds `broker` to a partition that the node leads, and that replica has not caught up.
+    Move {
+        partition: Partition,
+        broker: i32,
+        records_behind: Option<i64>,
+    },
+    /// The broker's dynamic configs limit replication. `is_default` is true if they are those of all brokers.
+    Throttle {
+        keys: Vec<String>,
+        is_default: bool,
+    },
+    /// `cordoned.log.dirs` names a directory that `log.dirs` lacks, so no config of the broker can change.
+    StaleCordon {
+        path: String,
+    },
+    /// A certificate that the listener presents ends within 30 days. `file` is its key store, which the
+    /// node reads again when it changes. It is `None` if the configs hold the certificate as text.
+    CertificateExpires {
+        listener: String,
+        expires_ms: i64,
+        file: Option<String>,
+    },
+    /// A trouble that only a newer node knows.
+    #[serde(untagged)]
+    Unknown(serde_json::Value),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StoreRequest {
+    Copy,
+    Read,
+    Delete,
+}
+
+/// Why dead letters cannot be written to a dead-letter topic.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DeadLetterObstacle {
+    TopicMissing,
+    TopicNotEnabled,
+    Other(String),
+}
+
+/// A topic's name and a partition's index.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Partition(pub String, pub i32);
+
+impl From<&TopicPartition> for Partition {
+    fn from(partition: &TopicPartition) -> Self {
+        Self(partition.topic.to_string(), partition.partition)
+    }
+}
+
+impl From<&Partition> for TopicPartition {
+    fn from(Partition(topic, index): &Partition) -> Self {
+        Self::new(topic.as_str(), *index)
+    }
+}
+
+impl NodeReport {
+    /// The tagged fields of a request that asks for a report.
+    pub fn question() -> TaggedFields {
+        let mut fields = TaggedFields::new();
+        fields.insert(REPORT_TAG, Bytes::new());
+        fields
+    }
+
+    pub fn is_asked_in(request: &TaggedFields) -> bool {
+        request.contains_key(&REPORT_TAG)
+    }
+
+    pub fn add_to(&self, response: &mut TaggedFields) {
+        // Serializing would fail only for a map whose keys are not strings, and these types have none.
+        response.insert(REPORT_TAG, serde_json::to_vec(self).unwrap_or_default().into());
+    }
+
+    /// Returns `None` if the node does not know the question, or does not answer this user.
+    pub fn in_response(response: &TaggedFields) -> Option<serde_json::Result<Self>> {
+        Some(serde_json::from_slice(response.get(&REPORT_TAG)?))
+    }
+}

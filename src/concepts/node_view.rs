@@ -1,0 +1,45 @@
+//! What the console and the schema registry may read directly from the node that serves them, without sending
+//! it a request.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use kavka_config::Endpoint;
+use kavka_metrics::Distribution;
+use kavka_security::acl::{AccessControlEntry, AclFilter, AclOperation, ClientIdentity, ResourceType};
+
+pub trait NodeView: Send + Sync {
+    fn node_id(&self) -> i32;
+
+    /// The listeners, with the ports that were bound.
+    fn advertised(&self) -> &[Endpoint];
+
+    fn totals(&self) -> ClientTotals;
+
+    /// True if the broker might refuse every connection from this address. With `None`, true if it might do
+    /// so for some address.
+    fn may_shut_out(&self, address: Option<IpAddr>) -> bool;
+
+    /// True if `is_wanted` holds for one of the ACLs that match the filter.
+    fn has_acl(&self, filter: AclFilter<'_>, is_wanted: &dyn Fn(&AccessControlEntry) -> bool) -> bool;
+
+    /// The decision of the node's authorizer. Without one, all is allowed.
+    fn allows(
+        &self,
+        client: ClientIdentity<'_>,
+        operation: AclOperation,
+        kind: ResourceType,
+        name: &str,
+    ) -> bool;
+}
+
+/// The node calls it once the broker serves its listeners.
+pub type Observer = Box<dyn FnOnce(Arc<dyn NodeView>) + Send>;
+
+/// What clients have done on this broker since it started.
+#[derive(Debug, Clone, Default)]
+pub struct ClientTotals {
+    pub bytes_in: f64,
+    pub bytes_out: f64,
+    pub produce_times: Distribution,
+}

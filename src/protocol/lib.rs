@@ -1,0 +1,58 @@
+//! Requests, responses, records, API keys and error codes. This layer does no I/O.
+//!
+//! Types come from the kafka-protocol crate where it has Kafka 4.4's versions. `build.rs` generates the rest
+//! from `schemas/`, with the same `Encodable` and `Decodable` traits.
+//!
+//! Bytes from outside must pass [`layout::Layout::check`] first. The crate's decoders reserve whatever an
+//! array length says, so five bytes could ask for gigabytes. The readers of `by_hand` check as they read.
+
+pub mod api_error;
+pub mod api_key;
+#[doc(hidden)]
+pub mod by_hand;
+pub mod error_code;
+pub mod internal_topics;
+pub mod java_text;
+pub mod layout;
+pub mod messages;
+#[doc(hidden)]
+pub mod murmur2;
+#[doc(hidden)]
+pub mod private_tags;
+pub mod records;
+/// The build script's parser. It panics on a bad schema, which would have failed the build already.
+#[doc(hidden)]
+#[path = "codegen/schema.rs"]
+pub mod schema;
+#[doc(hidden)]
+pub mod special_timestamps;
+mod wire;
+
+pub use api_error::ApiError;
+pub use api_key::ApiKey;
+pub use error_code::ErrorCode;
+pub use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
+pub use kafka_protocol::protocol::{
+    Decodable, Encodable, HeaderVersion, Message, Request, StrBytes, VersionRange,
+};
+pub use wire::WireError;
+
+#[doc(hidden)]
+pub static RECORDS_SCHEMA: &str = include_str!("schemas/records.schema");
+
+/// The imports of the generated code.
+mod prelude {
+    pub(super) use super::records::UnknownRecord;
+    pub(super) use super::wire::*;
+    pub(super) use bytes::{Buf, Bytes};
+    pub(super) use kafka_protocol::messages::{BrokerId, GroupId, ProducerId, TopicName, TransactionalId};
+    pub(super) use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
+    pub(super) use kafka_protocol::protocol::{Decodable, Encodable, Message, StrBytes, VersionRange};
+    pub(super) use std::collections::BTreeMap;
+    pub(super) use uuid::Uuid;
+}
+
+#[cfg(test)]
+mod protocol_test;
+#[cfg(any(test, feature = "testing"))]
+pub mod test_messages;

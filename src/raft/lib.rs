@@ -1,0 +1,52 @@
+//! KRaft (KIP-595, KIP-630, KIP-853, KIP-996), as a state machine and a driver that runs it.
+//!
+//! ```text
+//! runtime/          the raft thread, and the handle that the rest of the node holds
+//! machine/          the state machine, without I/O, clock or threads
+//! network/          requests to other nodes
+//! files/            the metadata log, snapshots and the quorum's state on disk
+//! founding          whether a controller with a new disk founds a quorum
+//! listener          what the controller and the metadata loader are told
+//! config, types     settings, and the values that all parts share
+//! ```
+//!
+//! - A vote and an epoch are on disk before another node hears of them.
+//! - A record counts for a commit only where it is synced, on the leader too.
+//! - A listener sees every committed batch once, in order, and nothing else.
+//! - A disk error ends the raft thread, and every listener is told.
+
+mod config;
+mod error;
+mod files;
+pub mod founding;
+mod listener;
+mod machine;
+mod network;
+mod runtime;
+#[cfg(any(test, feature = "testing"))]
+pub mod test_support;
+mod types;
+
+// Other code reaches these modules as `raft::storage` and `raft::rpc`.
+pub use files::storage;
+pub use machine::rpc;
+// `raft::Endpoint` is a second public name of `RaftEndpoint`.
+pub use types::RaftEndpoint as Endpoint;
+
+#[cfg(any(test, feature = "testing"))]
+pub use config::PlantedBug;
+pub use config::{RaftConfig, metadata_log_config};
+pub use error::RaftError;
+pub use files::quorum_state_file::QUORUM_STATE_FILE_NAME;
+pub use listener::{CommittedBatch, RaftListener, SnapshotContents};
+pub use machine::voters::{ReplicaKey, VoterNode, VoterSet};
+pub use network::wire::metadata_topic_name;
+pub use runtime::client::RaftClient;
+pub use runtime::driver::RaftDriver;
+pub use runtime::status::QuorumContact;
+pub use types::{
+    BOOTSTRAP_SNAPSHOT_ID, CLUSTER_METADATA_TOPIC_ID, CLUSTER_METADATA_TOPIC_NAME, LeaderAndEpoch,
+    MAX_KRAFT_VERSION, MIN_KRAFT_VERSION, OffsetAndEpoch, RaftEndpoint, VersionedRecord,
+};
+
+pub use kavka_protocol::records::metadata::MetadataRecord;

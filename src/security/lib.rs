@@ -1,0 +1,15 @@
+//! SECURITY: who a client is, what it may do, and how the bytes between two sockets are encrypted.
+
+pub mod acl;
+pub mod https_client;
+pub mod java_regex;
+pub mod kubernetes;
+pub mod pattern_warnings;
+mod principal;
+pub mod sasl;
+mod signing_key;
+mod socket;
+pub mod tls;
+
+pub use principal::Principal;
+pub use socket::Socket;

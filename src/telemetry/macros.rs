@@ -1,0 +1,66 @@
+//! The macros with which all crates log. They are tracing's, but keep the targets that filters know.
+//!
+//! tracing's own macros would give a line of `src/raft/types.rs` the target `kavka_raft::types`. These give
+//! it `kavka::raft::types`, which is the module's path in the library.
+
+/// Turns `kavka_raft::types` into `kavka::raft::types`, which is one byte longer.
+#[doc(hidden)]
+pub const fn library_path<const LENGTH: usize>(module: &str) -> [u8; LENGTH] {
+    let (_, rest) = module.as_bytes().split_at("kavka_".len());
+    let mut path = [0; LENGTH];
+    let (head, tail) = path.split_at_mut("kavka::".len());
+    head.copy_from_slice(b"kavka::");
+    tail.copy_from_slice(rest);
+    path
+}
+
+#[doc(hidden)]
+#[macro_export]
+macro_rules! target {
+    () => {{
+        const PATH: [u8; module_path!().len() + 1] = $crate::library_path(module_path!());
+        const TARGET: &str = match std::str::from_utf8(&PATH) {
+            Ok(path) => path,
+            Err(_) => module_path!(),
+        };
+        TARGET
+    }};
+}
+
+#[macro_export]
+macro_rules! error {
+    ($($line:tt)*) => { $crate::tracing::event!(target: $crate::target!(), $crate::Level::ERROR, $($line)*) };
+}
+
+#[macro_export]
+macro_rules! warn {
+    ($($line:tt)*) => { $crate::tracing::event!(target: $crate::target!(), $crate::Level::WARN, $($line)*) };
+}
+
+#[macro_export]
+macro_rules! info {
+    ($($line:tt)*) => { $crate::tracing::event!(target: $crate::target!(), $crate::Level::INFO, $($line)*) };
+}
+
+#[macro_export]
+macro_rules! debug {
+    ($($line:tt)*) => { $crate::tracing::event!(target: $crate::target!(), $crate::Level::DEBUG, $($line)*) };
+}
+
+#[macro_export]
+macro_rules! trace {
+    ($($line:tt)*) => { $crate::tracing::event!(target: $crate::target!(), $crate::Level::TRACE, $($line)*) };
+}
+
+#[macro_export]
+macro_rules! enabled {
+    ($level:expr) => { $crate::tracing::enabled!(target: $crate::target!(), $level) };
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn target_is_the_path_in_the_library() {
+        assert_eq!(target!(), "kavka::telemetry::macros::tests");
+    }
+}
