@@ -15,7 +15,7 @@
 //! possible depends only on the present placement, so planning again after a plan finds nothing to do. The
 //! steps taken so far matter only for the choice among the possible steps: they decide which copies least.
 //!
-//! Partitions, topics, brokers, disks and racks are named by their positions in the `Layout`. A disk is
+//! Partitions, brokers and disks are named by their positions in the `Layout`. A disk is
 //! *open* if it may receive replicas: it is online, and neither cordoned nor being drained. A broker is open
 //! if one of its disks is. A *hold* is the reason why a partition has to stay as it is.
 

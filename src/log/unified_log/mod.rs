@@ -18,6 +18,10 @@
 //! | log_end_offset | appends |
 //! | recovery_point | `flush` |
 //!
+//! A log is *tiered*, and has a `TierPolicy`, while its topic keeps old segments in remote storage. An
+//! *outline* is a snapshot of its offsets, segments and epochs, from which `replica/tiering/` decides without
+//! a lock. A *moment* is not a time, but a number that `replica/tiering/` counts up.
+//!
 //! The first segment of a tiered log may begin above the log start offset; see `tiered`.
 //!
 //! A thread that needs several of the log's locks takes them in this order:
@@ -29,10 +33,6 @@
 //! | 3 `reading` | reads (shared), truncation (exclusive) | no read sees half of a truncation |
 //! | 4 `writer` | every change of offsets, segments, producers or epochs | one change at a time |
 //! | 5 `marking` | roll, cleaner's swap | the gap mark stays as it was read |
-//!
-//! A log is *tiered*, and has a `TierPolicy`, while its topic keeps old segments in remote storage. An
-//! *outline* is a snapshot of its offsets, segments and epochs, from which `replica/tiering/` decides without
-//! a lock. A *moment* is not a time, but a number that `replica/tiering/` counts up.
 //!
 //! The log directory's checkpoint locks come after these. `epochs` and the `Published` values are locked only
 //! for a moment, never during I/O. Reads therefore wait for truncations only, and may see a log that is one

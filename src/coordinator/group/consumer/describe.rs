@@ -28,8 +28,6 @@ impl GroupShard {
         let default = StrBytes::from_static_str(self.config.default_assignor().name());
         let members = group.members().values();
         let members = members.map(|member| describe(group, member, &self.image));
-        // The call can take a change of members into account. There is none here, so it returns the assignor
-        // that most of the present members ask for.
         let assignor = group.preferred_server_assignor().unwrap_or(default);
         described
             .with_group_state(StrBytes::from_static_str(group.state()))

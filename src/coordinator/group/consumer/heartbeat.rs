@@ -260,7 +260,6 @@ impl ConsumerOperation<'_> {
 
     fn is_assignor_changed(&self, member: &ConsumerMember, updated: &ConsumerMember) -> bool {
         let default = || StrBytes::from_static_str(self.config.default_assignor().name());
-        // The arguments are the member that leaves and the one that comes in its place.
         let current = self.group.preferred_server_assignor();
         let next = self.group.server_assignor_with(member, updated);
         current.unwrap_or_else(default) != next.unwrap_or_else(default)
