@@ -83,7 +83,7 @@ impl Client {
             .as_ref()
             .map_or(NO_RESPONSE, |response| ErrorCode::from_code(error_of(response)));
         if error.is_error() {
-            tracing::debug!(%partition, id, key = R::KEY, %error, "a request of a client failed");
+            kavka_telemetry::debug!(%partition, id, key = R::KEY, %error, "a request of a client failed");
             assert_ne!(
                 error,
                 ErrorCode::UnknownServerError,
