@@ -10,17 +10,13 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::files::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
-use crate::machine::rpc::{FetchContent, MetadataFetch};
-use crate::machine::rpc::{RaftRequest, RaftResponse};
+use crate::machine::rpc::{FetchContent, MetadataFetch, RaftRequest, RaftResponse};
 use crate::*;
-use crate::{CommittedBatch, RaftEndpoint, SnapshotContents};
 use kavka_client::Connector;
-use kavka_io::clock::Clock;
-use kavka_io::clock::SystemClock;
+use kavka_io::clock::{Clock, SystemClock};
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::SimDisk;
-use kavka_log::UnifiedLog;
-use kavka_log::{LogConfig, LogManager, LogManagerConfig};
+use kavka_log::{LogConfig, LogManager, LogManagerConfig, UnifiedLog};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, NoOpRecord};
 
