@@ -55,6 +55,8 @@ pub enum TroubleKind {
     /// Appends are refused.
     DiskFull {
         path: String,
+        #[serde(default)]
+        shortage: Shortage,
     },
     DiskStalled {
         path: String,
@@ -70,6 +72,9 @@ pub enum TroubleKind {
         end_offset: i64,
         /// True if the offsets are missing between two segments, so that fetches skip them.
         is_gap: bool,
+        /// Whether fetches of the whole range are served from tiered storage. An older node does not say.
+        #[serde(default)]
+        is_in_store: Option<bool>,
     },
     /// The controller elects no leader, because one of `brokers` may have the last copy of some records.
     AwaitsReplicas {
@@ -152,9 +157,27 @@ pub enum TroubleKind {
         expires_ms: i64,
         file: Option<String>,
     },
+    /// The broker's dynamic configs name a Java class that would restrict access, which kavka cannot run.
+    /// `is_default` is true if they are those of all brokers.
+    SecurityClassIgnored {
+        key: String,
+        is_default: bool,
+    },
     /// A trouble that only a newer node knows.
     #[serde(untagged)]
     Unknown(serde_json::Value),
+}
+
+/// What a full disk has run out of.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Shortage {
+    /// Fewer bytes are free than `kavka.log.min.free.bytes`, or none.
+    #[default]
+    Bytes,
+    Inodes,
+    /// The file system has free bytes and inodes, but refuses to give them.
+    Quota,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use kavka_collections::stable_sort::StableSort;
 use kavka_io::clock::Clock;
 
 /// The names that the metrics always show. The partitions that wait for replicas have a metric of their own.
-const MEASURED_KINDS: [&str; 18] = [
+const MEASURED_KINDS: [&str; 19] = [
     "no_quorum",
     "disk_full",
     "disk_stalled",
@@ -26,6 +26,7 @@ const MEASURED_KINDS: [&str; 18] = [
     "throttle",
     "stale_cordon",
     "certificate_expires",
+    "security_class_ignored",
 ];
 
 fn name_of(kind: &TroubleKind) -> &'static str {
@@ -49,6 +50,7 @@ fn name_of(kind: &TroubleKind) -> &'static str {
         TroubleKind::Throttle { .. } => "throttle",
         TroubleKind::StaleCordon { .. } => "stale_cordon",
         TroubleKind::CertificateExpires { .. } => "certificate_expires",
+        TroubleKind::SecurityClassIgnored { .. } => "security_class_ignored",
         TroubleKind::Unknown(_) => "unknown",
     }
 }
@@ -124,7 +126,8 @@ mod trouble_list_test {
             found: Vec::new(),
         };
         for since_ms in (0..1500).rev() {
-            list.add(Some(since_ms), TroubleKind::DiskFull { path: "/a".into() });
+            let (path, shortage) = ("/a".into(), Default::default());
+            list.add(Some(since_ms), TroubleKind::DiskFull { path, shortage });
         }
         list.add(Some(4000), TroubleKind::DiskStalled { path: "/b".into() });
         assert!(list.measures().contains(&("disk_full", [1500.0, 5.0])));

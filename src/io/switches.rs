@@ -25,6 +25,12 @@ pub enum Rule {
     RetireSegments,
     /// The schema registry numbers its batches, so that a broker refuses one that rests on an old state.
     RefuseLateSchemas,
+    /// A damaged range that tiered storage has is served from there, and no advice gives it up.
+    ServeDamageFromStore,
+    /// A transaction that has lost its commit marker is committed, and no advice aborts it.
+    CommitWithProof,
+    /// A broker names the directories of its replicas only when the controller can judge them.
+    AssignDirectoriesWhenKnown,
 }
 
 #[cfg(any(test, feature = "testing"))]
