@@ -1,5 +1,11 @@
 use super::*;
+use crate::group::consumer_fixture_test::{joining, request};
 use crate::group::fixture_test::*;
+use crate::runtime::CoordinatorShard;
+use crate::runtime::driver::driver_test::MemoryLog;
+use crate::runtime::loader::load;
+use kavka_log::TopicPartition;
+use kavka_record::{BatchBuilder, BatchOptions};
 
 fn commit_many(fixture: &mut Fixture, group: &str, partitions: std::ops::Range<i32>) {
     for partition in partitions {
@@ -58,4 +64,77 @@ fn slice_that_is_not_written_keeps_its_group_until_the_next_round() {
     assert!(fixture.shard.groups.keys().eq([&text("large")]));
     fixture.sleep(interval_ms);
     assert!(fixture.shard.groups.is_empty());
+}
+
+/// A consumer group whose only member stays for a whole retention after its commit, and has just left. The
+/// second value has the time of each record in the log.
+fn with_quiet_group_that_has_left() -> (Fixture, Vec<i64>) {
+    let mut fixture = Fixture::new();
+    fixture.topic("t", 1, 1);
+    commit_many(&mut fixture, "group", 0..1);
+    fixture.shard.set_time(fixture.now_ms);
+    fixture.beat(&joining("a", &["t"]));
+    let mut times_ms = vec![fixture.now_ms; fixture.log.len()];
+    fixture.now_ms += fixture.shard.config.offsets_retention_ms;
+    fixture.shard.set_time(fixture.now_ms);
+    fixture.beat(&request("a", -1));
+    times_ms.resize(fixture.log.len(), fixture.now_ms);
+    (fixture, times_ms)
+}
+
+#[track_caller]
+fn assert_retention_starts(shard: &GroupShard, start_ms: i64) {
+    let end_ms = start_ms + shard.config.offsets_retention_ms;
+    assert_eq!(shard.expire(end_ms - 1), []);
+    assert_eq!(shard.expire(end_ms)[0].key.name(), "OffsetCommitKey");
+}
+
+#[test]
+fn retention_of_a_consumer_group_starts_at_the_later_of_its_end_and_the_commit() {
+    let (mut fixture, _) = with_quiet_group_that_has_left();
+    assert_retention_starts(&fixture.shard, fixture.now_ms);
+    fixture.now_ms += 5000;
+    commit_many(&mut fixture, "group", 0..1);
+    assert_retention_starts(&fixture.shard, fixture.now_ms);
+}
+
+#[test]
+fn load_of_a_compacted_log_finds_when_a_consumer_group_became_empty() {
+    let (fixture, times_ms) = with_quiet_group_that_has_left();
+    let log = MemoryLog::new(true);
+    for (index, record) in fixture.log.iter().enumerate() {
+        let is_replaced = fixture.log[index + 1..]
+            .iter()
+            .any(|later| later.key == record.key);
+        if is_replaced || record.value.is_none() {
+            continue;
+        }
+        let (key, value) = GroupShard::encode(record).unwrap();
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.append(times_ms[index], Some(&key[..]), value.as_deref(), &[]);
+        log.push(builder.build().unwrap());
+    }
+    let mut shard = GroupShard::new(fixture.shard.config.clone());
+    let partition = TopicPartition::new("offsets", 0);
+    load(&mut shard, &*log, &partition, 1 << 20, &|| false).unwrap();
+    shard.set_time(fixture.now_ms + 60_000);
+    assert_retention_starts(&shard, fixture.now_ms);
+}
+
+#[test]
+fn offsets_stay_while_a_classic_member_is_about_to_take_an_empty_group_over() {
+    let (mut fixture, _) = with_quiet_group_that_has_left();
+    fixture.requires_known_member_id = true;
+    fixture.join(join("group"));
+    assert!(fixture.shard.classic_group("group").is_some());
+    assert_retention_starts(&fixture.shard, fixture.now_ms);
+    assert_retention_starts(&fixture.reloaded().shard, fixture.now_ms);
+}
+
+#[test]
+fn offsets_stay_while_the_topics_of_a_pattern_are_unknown() {
+    let (mut fixture, _) = with_quiet_group_that_has_left();
+    fixture.beat(&joining("b", &[]).with_subscribed_topic_regex(Some(text("t.*"))));
+    assert!(fixture.group().regexes().is_empty());
+    assert_eq!(fixture.shard.expire(fixture.now_ms), []);
 }

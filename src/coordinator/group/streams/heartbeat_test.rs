@@ -4,6 +4,7 @@ use super::super::description::DESCRIPTION_BYTES_MAX;
 use super::super::fixture_test::*;
 use crate::group::config::GroupConfig;
 use crate::group::fixture_test::join;
+use crate::runtime::CoordinatorShard;
 use kavka_protocol::ErrorCode::{self, StaleMemberEpoch};
 use kavka_protocol::messages::streams_group_heartbeat_request::{Endpoint, TaskOffset};
 use kavka_protocol::messages::streams_group_topology_description_update_request::TopologyDescriptionSubtopology;
@@ -222,6 +223,19 @@ fn only_an_empty_classic_group_becomes_a_streams_group_and_keeps_its_offsets() {
     fixture.join(join("group"));
     assert!(fixture.reloaded().shard.classic_group("group").is_some());
     assert_eq!(fixture.fetch("group", "lines", 0), 7);
+}
+
+#[test]
+fn retention_of_offsets_starts_when_the_group_becomes_empty() {
+    let mut fixture = Fixture::for_streams(2, "0");
+    let retention_ms = fixture.shard.config.offsets_retention_ms;
+    let (epoch, _) = fixture.step(&joining("a"));
+    fixture.commit_task("a", epoch, "lines", 0).unwrap();
+    fixture.now_ms += retention_ms;
+    fixture.shard.set_time(fixture.now_ms);
+    fixture.step(&request("a", -1));
+    assert_eq!(fixture.shard.expire(fixture.now_ms + retention_ms - 1), []);
+    assert_ne!(fixture.shard.expire(fixture.now_ms + retention_ms), []);
 }
 
 #[test]
