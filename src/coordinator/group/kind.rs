@@ -130,6 +130,9 @@ pub trait ReplayedKind: GroupKind + Sized {
     /// Applies a change and returns the change that undoes it.
     fn apply(&mut self, change: Self::Change) -> Self::Change;
 
+    /// The record of the group epoch has been replayed. It was written at this time.
+    fn on_epoch_written(&self, _time_ms: i64) {}
+
     /// Returns `None` if there is no such member.
     fn member_epoch(&self, member_id: &StrBytes) -> Option<i32>;
 

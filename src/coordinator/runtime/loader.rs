@@ -77,6 +77,7 @@ pub fn load<S: CoordinatorShard>(
             if header.is_control() {
                 replay_control_batch(shard, &header, &batch)?;
             } else {
+                shard.set_batch_time(header.max_timestamp);
                 loaded.records += replay_data_batch(shard, &header, &batch)?;
             }
             loaded.end_offset = header.next_offset();

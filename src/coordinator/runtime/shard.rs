@@ -190,6 +190,8 @@ pub trait CoordinatorShard: Send + Sized + 'static {
     /// Returns `None` for a record of an unknown type, which is skipped.
     fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Self::Record>, WireError>;
 
+    /// Called during a load before the records of each batch, with the time at which it was written.
+    fn set_batch_time(&mut self, _time_ms: i64) {}
     /// A fast path for loading that applies a record without `decode`. Returns false if it cannot.
     fn replay_raw(&mut self, _offset: i64, _producer_id: i64, _key: &[u8], _value: Option<&[u8]>) -> bool {
         false

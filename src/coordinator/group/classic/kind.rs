@@ -61,8 +61,9 @@ impl GroupKind for ClassicGroup {
     fn retention_start_ms(&self, commit_timestamp_ms: i64) -> Option<i64> {
         let committed_ms = Some(commit_timestamp_ms);
         if ClassicGroup::protocol_type(self).is_none() {
-            // The group has never had a member, and only stores offsets.
-            return committed_ms;
+            // The group has never had a member. Its offsets are older than itself only if it has replaced an
+            // empty group of another kind, whose retention may have begun just before.
+            return committed_ms.max(self.current_state_timestamp_ms());
         }
         match self.state() {
             Empty => self.current_state_timestamp_ms().or(committed_ms),

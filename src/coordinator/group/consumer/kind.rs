@@ -78,6 +78,13 @@ impl GroupKind for ConsumerGroup {
         }
     }
 
+    fn retention_start_ms(&self, commit_timestamp_ms: i64) -> Option<i64> {
+        // Until a pattern is resolved, any topic may be subscribed to.
+        let mut patterns = self.subscribed_regexes().keys();
+        let knows_topics = patterns.all(|pattern| self.regexes().contains_key(pattern));
+        knows_topics.then(|| self.idle_since_ms(commit_timestamp_ms))
+    }
+
     fn on_loaded(
         &mut self,
         _: &OperationContext,
@@ -125,6 +132,10 @@ impl ReplayedKind for ConsumerGroup {
     /// Returns the change that undoes this one.
     fn apply(&mut self, change: GroupChange) -> GroupChange {
         self.swap(change)
+    }
+
+    fn on_epoch_written(&self, time_ms: i64) {
+        self.set_epoch_time(time_ms);
     }
 
     fn member_epoch(&self, member_id: &StrBytes) -> Option<i32> {

@@ -79,7 +79,7 @@ struct MetadataRefresh {
     group_epoch: i32,
 }
 
-/// The epochs, members and targets of a group. Apart from `refresh`, it changes only through
+/// The epochs, members and targets of a group. Apart from its two cells, it changes only through
 /// [`Membership::swap`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct Membership<M: GroupMember> {
@@ -95,6 +95,9 @@ pub struct Membership<M: GroupMember> {
     static_members: HashMap<StrBytes, StrBytes>,
     /// This is not in the log. It is a `Cell` so that operations, which only read the group, can set it.
     refresh: Cell<MetadataRefresh>,
+    /// When the record of the group epoch was last written. A failed write does not set this back, which can
+    /// only make offsets stay longer.
+    epoch_time_ms: Cell<i64>,
 }
 
 impl<M: GroupMember> Membership<M> {
@@ -109,6 +112,7 @@ impl<M: GroupMember> Membership<M> {
             targets: BTreeMap::new(),
             static_members: HashMap::new(),
             refresh: Cell::default(),
+            epoch_time_ms: Cell::default(),
         }
     }
 
@@ -158,6 +162,20 @@ impl<M: GroupMember> Membership<M> {
 
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
+    }
+
+    pub fn set_epoch_time(&self, time_ms: i64) {
+        self.epoch_time_ms.set(time_ms);
+    }
+
+    /// The later of a commit and, if the group is empty, the time at which it became so. No record has a
+    /// field for that time. But the last member's removal raises the group epoch, and compaction keeps that
+    /// record with its timestamp, so every coordinator finds the time again.
+    pub fn idle_since_ms(&self, commit_timestamp_ms: i64) -> i64 {
+        match self.is_empty() {
+            true => commit_timestamp_ms.max(self.epoch_time_ms.get()),
+            false => commit_timestamp_ms,
+        }
     }
 
     /// True if the sender fits into a group of at most `max` members. A sender that is a member already, or

@@ -58,6 +58,8 @@ pub struct GroupShard {
     /// Through this the present operation runs an assignor, or asks for it to be run on another thread.
     pub(super) assignor_slot: AssignorSlot,
     pub(super) rebalances: RecentRebalances,
+    /// When the records that are being replayed were written: the time of the operation, or of their batch.
+    record_time_ms: i64,
     /// The metadata offset of the latest topic creation or change of ACLs, or of the load. If a regular
     /// expression of a subscription was resolved at a lower offset, the topics found for it are stale.
     pub(super) new_topics_version: i64,
@@ -77,6 +79,7 @@ impl GroupShard {
             topic_hashes: TopicHashes::default(),
             assignor_slot: AssignorSlot::default(),
             rebalances: RecentRebalances::default(),
+            record_time_ms: 0,
             new_topics_version: -1,
             topics: HashSet::new(),
         }
@@ -152,7 +155,12 @@ impl CoordinatorShard for GroupShard {
         self.revert_groups(offset)
     }
 
+    fn set_batch_time(&mut self, time_ms: i64) {
+        self.record_time_ms = time_ms;
+    }
+
     fn set_time(&mut self, now_ms: i64) {
+        self.record_time_ms = now_ms;
         self.rebalances.now_ms = Some(now_ms);
     }
 

@@ -86,6 +86,10 @@ impl GroupKind for StreamsGroup {
         }
     }
 
+    fn retention_start_ms(&self, commit_timestamp_ms: i64) -> Option<i64> {
+        Some(self.idle_since_ms(commit_timestamp_ms))
+    }
+
     fn on_loaded(
         &mut self,
         _: &OperationContext,
@@ -132,6 +136,10 @@ impl ReplayedKind for StreamsGroup {
     /// Returns the change that undoes this one.
     fn apply(&mut self, change: StreamsChange) -> StreamsChange {
         self.swap(change)
+    }
+
+    fn on_epoch_written(&self, time_ms: i64) {
+        self.set_epoch_time(time_ms);
     }
 
     fn member_epoch(&self, member_id: &StrBytes) -> Option<i32> {
