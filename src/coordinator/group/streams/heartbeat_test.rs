@@ -250,6 +250,27 @@ fn request_to_shut_down_lasts_until_the_group_is_empty() {
 }
 
 #[test]
+fn request_to_shut_down_ends_when_all_static_members_are_away() {
+    let mut fixture = Fixture::for_streams(2, "0");
+    let is_told = |fixture: &mut Fixture, request: StreamsGroupHeartbeatRequest| {
+        let instance_id = text(&request.member_id[..1]);
+        let response = fixture.streams_beat(&request.with_instance_id(Some(instance_id)));
+        statuses(&response).iter().any(|(code, _)| *code == 4)
+    };
+    is_told(&mut fixture, joining("a1"));
+    is_told(&mut fixture, joining("b1"));
+    is_told(&mut fixture, request("a1", -2).with_shutdown_application(true));
+    assert!(is_told(&mut fixture, joining("a2")), "b1 still runs");
+    is_told(&mut fixture, request("a2", -2));
+    is_told(&mut fixture, request("b1", -2));
+    // A request that comes late, from a member that has been replaced, finds nobody to shut down.
+    let late = request("a1", -1).with_shutdown_application(true);
+    assert!(fixture.try_streams_beat(&late).is_err());
+    assert!(!is_told(&mut fixture, joining("a3")));
+    assert!(!is_told(&mut fixture, joining("b2")));
+}
+
+#[test]
 fn endpoints_are_sent_to_members_whose_epoch_of_them_differs() {
     let mut fixture = Fixture::for_streams(2, "0");
     let at = |port| Some(Endpoint::default().with_host(text("host")).with_port(port));
