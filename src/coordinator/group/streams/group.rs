@@ -14,7 +14,7 @@ use super::member::StreamsMember;
 use super::partition_counts::ConfiguredTopology;
 use super::tasks::{Task, TaskId, TaskOffsets, TaskRole};
 use super::topology::StreamsTopology;
-use crate::group::membership::{Membership, MembershipChange};
+use crate::group::membership::{LEAVE_GROUP_STATIC_MEMBER_EPOCH, Membership, MembershipChange};
 use kavka_collections::stable_sort::StableSort;
 use kavka_protocol::StrBytes;
 
@@ -56,7 +56,7 @@ pub struct GroupMemory {
     pub initial_delay_ms: Range<i64>,
     /// By member id.
     pub reported: HashMap<StrBytes, ReportedOffsets>,
-    /// The first member that asked all to shut down. The request lasts until the group is empty.
+    /// The first member that asked all to shut down. The request lasts until no member is present.
     pub shutdown_requester: Option<StrBytes>,
     /// Rises when the endpoint or the tasks of a member with an endpoint change.
     pub endpoint_epoch: i32,
@@ -81,6 +81,10 @@ pub struct StreamsGroup {
     holders: HashMap<TaskId, Vec<TaskHolder>>,
     /// This is a `RefCell` so that operations, which only read the group, can change it.
     pub(super) memory: RefCell<GroupMemory>,
+}
+
+fn is_present(member: &StreamsMember) -> bool {
+    member.member_epoch != LEAVE_GROUP_STATIC_MEMBER_EPOCH
 }
 
 impl Deref for StreamsGroup {
@@ -126,6 +130,14 @@ impl StreamsGroup {
         }
     }
 
+    /// The ids of the members, without the static ones that have left and may return.
+    pub(super) fn present_members(&self) -> impl Iterator<Item = &StrBytes> {
+        let members = self.members().values();
+        members
+            .filter(|member| is_present(member))
+            .map(|member| &member.member_id)
+    }
+
     /// True if this member cannot have the task yet, because another member holds it. A task may be active at
     /// only one member of the group, and in any role at only one member of a process.
     pub(super) fn is_blocked(
@@ -165,6 +177,9 @@ impl StreamsGroup {
     /// Keeps `holders` and the memory in step with a member that is about to be replaced, or with `None`
     /// removed.
     fn on_member_change(&mut self, member_id: &StrBytes, member: Option<&StreamsMember>) {
+        if !member.is_some_and(is_present) && self.present_members().all(|id| id == member_id) {
+            self.memory.get_mut().shutdown_requester = None;
+        }
         self.remove_holder(member_id);
         match member {
             Some(member) => self.add_holder(member_id, member),
@@ -205,7 +220,6 @@ impl StreamsGroup {
         memory.reported.remove(member_id);
         let becomes_empty = self.membership.members().keys().all(|id| id == member_id);
         if becomes_empty {
-            memory.shutdown_requester = None;
             memory.reported.shrink_to_fit();
             self.holders.shrink_to_fit();
         }

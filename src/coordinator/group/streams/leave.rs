@@ -18,7 +18,7 @@ pub fn leave(
 ) -> Result<GroupOutcome<StreamsGroupHeartbeatResponse>, ApiError> {
     // The wish to shut the application down is noted before the sender is looked up. So, as in Kafka, it also
     // counts if the member is no longer in the group.
-    if request.shutdown_application && !group.is_empty() {
+    if request.shutdown_application && group.present_members().next().is_some() {
         let mut memory = group.memory.borrow_mut();
         memory
             .shutdown_requester
