@@ -361,6 +361,32 @@ fn upgrade_is_refused_where_it_would_lose_something() {
 }
 
 #[test]
+fn user_data_in_an_assignment_prevents_the_upgrade_unless_the_assignor_is_cooperative_sticky() {
+    let upgrade = |protocol: &str| {
+        let mut fixture = Fixture::new();
+        fixture.topic("one", 1, 1);
+        let token = fixture.join(classic_of(protocol, "", &[]));
+        fixture.sleep(3000);
+        let joined = fixture.joined(token).unwrap();
+        // Version 0, partition 0 of the topic "one", and two bytes of user data.
+        let assignment = "\0\0\0\0\0\x01\0\x03one\0\0\0\x01\0\0\0\0\0\0\0\x02ud";
+        assert_eq!(
+            fixture
+                .sync_now(&joined, &[(&joined.member_id, assignment)])
+                .error_code,
+            0
+        );
+        let response = fixture.try_beat(&joining("b", &["one"]));
+        response.map(|response| answered(&response))
+    };
+    // The classic member keeps its partition.
+    assert_eq!(upgrade("cooperative-sticky").unwrap(), (2, Some(vec![])));
+    let error = upgrade("custom").unwrap_err();
+    assert_eq!(error.code, ErrorCode::GroupIdNotFound);
+    assert!(error.message_or_default().contains("unsupported custom assignor"));
+}
+
+#[test]
 fn members_that_wait_for_their_first_rebalance_are_told_though_the_upgrade_is_refused() {
     let mut fixture = Fixture::new();
     fixture.topic("one", 1, 1);
