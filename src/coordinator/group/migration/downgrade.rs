@@ -127,6 +127,8 @@ fn assign_targets(
 }
 
 fn cannot_downgrade(group_id: &StrBytes) -> ApiError {
+    let why_not = "the embedded consumer protocol is malformed";
+    info!(group = %group_id, why_not, "a consumer group cannot become a classic group");
     let text = format!("Cannot downgrade the classic group {group_id}: the consumer protocol is malformed.");
     ApiError::new(ErrorCode::GroupIdNotFound, text)
 }

@@ -230,6 +230,8 @@ fn withhold_partition(member: &mut ConsumerMember, (topic_id, partition): TopicI
 }
 
 const MALFORMED: &str = "the embedded consumer protocol is malformed";
+const CUSTOM_ASSIGNOR: &str = "an unsupported custom assignor is in use. Please refer to the documentation \
+                               or switch to a default assignor before re-attempting the upgrade";
 
 fn assigned_partitions(
     classic: &ClassicGroup,
@@ -241,14 +243,14 @@ fn assigned_partitions(
     }
     let assignment =
         embedded::assignment(&member.assignment).map_err(|_| cannot_upgrade(classic, MALFORMED))?;
-    if assignment.user_data.as_ref().is_some_and(|data| !data.is_empty()) {
-        // A consumer group has no place for the user data.
-        let group_id = classic.group_id();
-        let message = format!(
-            "Cannot upgrade classic group {group_id} to consumer group because an unsupported custom assignor is in \
-             use. Please refer to the documentation or switch to a default assignor before re-attempting the upgrade."
-        );
-        return Err(ApiError::new(ErrorCode::GroupIdNotFound, message));
+    // A consumer group has no place for user data. With `cooperative-sticky` none is lost: librdkafka's
+    // leader only copies it from each member's subscription, and the member does not read it.
+    let has_user_data = assignment.user_data.as_ref().is_some_and(|data| !data.is_empty());
+    let is_copied = classic
+        .protocol_name()
+        .is_some_and(|name| &**name == "cooperative-sticky");
+    if has_user_data && !is_copied {
+        return Err(cannot_upgrade(classic, CUSTOM_ASSIGNOR));
     }
     Ok(embedded::assigned_partitions(&assignment, image))
 }
@@ -258,7 +260,10 @@ fn subscription_of(
     classic_member: &ClassicGroupMember,
 ) -> Result<ConsumerProtocolSubscription, ApiError> {
     // A group has no protocol before its first generation. Kafka fails here too.
-    let protocol = classic.protocol_name().ok_or(ErrorCode::UnknownServerError)?;
+    let Some(protocol) = classic.protocol_name() else {
+        info!(group = %classic.group_id(), "cannot upgrade: the first rebalance has not ended");
+        return Err(ErrorCode::UnknownServerError.into());
+    };
     let metadata = classic_member.metadata(protocol).unwrap_or_default();
     embedded::subscription(&metadata).map_err(|_| cannot_upgrade(classic, MALFORMED))
 }

@@ -92,6 +92,10 @@ impl GroupShard {
                 tombstones_of_classic = classic.tombstones();
                 created.insert(StreamsGroup::new(owned(group_id)))
             }
+            Some(Group::Classic(_)) if is_joining => {
+                info!(group = %group_id, "a classic group cannot become a streams group while it has members");
+                return Err(wrong_kind::<StreamsGroup>(group_id));
+            }
             Some(_) => return Err(wrong_kind::<StreamsGroup>(group_id)),
             None => {
                 let message = format!("Streams group {group_id} not found.");
