@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -246,7 +247,12 @@ func transactionTimeout(ctx context.Context) error {
 		return err
 	}
 	// It has the epoch before: so a commit comes again that never was one.
-	if err := client.EndTransaction(ctx, kgo.TryCommit); !errors.Is(err, kerr.InvalidTxnState) {
+	// kavka gives the answer that Apache Kafka has corrected since 4.4.0 (KAFKA-20785).
+	wanted := kerr.InvalidTxnState
+	if against := os.Getenv("COMPAT_AGAINST"); against == "" || against == "kavka" {
+		wanted = kerr.ProducerFenced
+	}
+	if err := client.EndTransaction(ctx, kgo.TryCommit); !errors.Is(err, wanted) {
 		return fmt.Errorf("the late end: %v", err)
 	}
 	return read(ctx, topic, kgo.ReadCommitted())

@@ -229,7 +229,7 @@ fn end_of_version_2_with_the_current_epoch_in_each_state() {
 fn end_of_version_2_that_comes_again_in_each_state() {
     // The epoch before the current one.
     let end = |commit| each_state(V2, move |m| m.end(producer(7, 4), commit, V2, None, NOW));
-    assert_eq!(end(true), [FENCED, FENCED, CONCURRENT, CONCURRENT, DONE, INVALID]);
+    assert_eq!(end(true), [FENCED, FENCED, CONCURRENT, CONCURRENT, DONE, FENCED]);
     assert_eq!(
         end(false),
         [FENCED, FENCED, CONCURRENT, CONCURRENT, INVALID, DONE]
@@ -242,6 +242,22 @@ fn end_of_version_2_that_comes_again_in_each_state() {
         each_state(V2, |m| m.end(producer(8, 5), true, V2, None, NOW)),
         unless_prepared(MAPPING)
     );
+}
+
+#[test]
+fn commit_after_the_abort_by_a_timeout_is_fenced() {
+    for epoch in [5, i16::MAX - 1] {
+        let mut ongoing = metadata(Ongoing, V2);
+        ongoing.producer_epoch = epoch;
+        let TransactionDecision::Transition(prepared) = ongoing.fence(V2, Some(9), NOW) else {
+            panic!("refused");
+        };
+        let aborted = prepared.complete(NOW).unwrap();
+        assert_eq!(
+            short(aborted.end(producer(7, epoch), true, V2, None, NOW)),
+            FENCED
+        );
+    }
 }
 
 #[test]
