@@ -435,12 +435,13 @@ impl TransactionMetadata {
             return Refused(ErrorCode::InvalidProducerIdMapping);
         }
         if is_retry && matches!(self.state, CompleteCommit | CompleteAbort) {
-            // A retry must ask for the result that the transaction has had.
-            let was_committed = self.state == CompleteCommit;
-            if commit != was_committed {
-                return Refused(ErrorCode::InvalidTxnState);
-            }
-            return Done;
+            return match (self.state, commit) {
+                // This is no retry: the coordinator has aborted the transaction, as it does after a timeout.
+                // Applications recover from being fenced, but not from an invalid state (KAFKA-20785).
+                (CompleteAbort, true) => Refused(ErrorCode::ProducerFenced),
+                (CompleteCommit, false) => Refused(ErrorCode::InvalidTxnState),
+                _ => Done,
+            };
         }
         if producer.producer_epoch != self.producer_epoch {
             return Refused(ErrorCode::ProducerFenced);
