@@ -25,6 +25,7 @@ HERE = Path(__file__).resolve().parent
 CLIENT_METRICS_RESOURCE = 16
 GZIP = 1
 BYTES_MAX = 100_000
+INVALID_RECORD, TELEMETRY_TOO_LARGE = 87, 118
 PROPERTIES = f"telemetry.max.bytes={BYTES_MAX}\n"
 # OpenTelemetry's MetricsData with the gauge `a`, whose value is 0.
 GAUGE = bytes.fromhex("0a14 1212 1210 0a0161 2a0b 0a09 21") + bytes(8)
@@ -127,6 +128,15 @@ def expect_same(kavka: dict[str, Any], apache: dict[str, Any]) -> None:
     expect(different, [], "answers that differ")
 
 
+def expect_same_pushes(kavka: str, apache: str) -> None:
+    """kavka gives the answer that Apache Kafka has corrected since 4.4.0 (KAFKA-21076)."""
+    wanted: dict[str, Any] = dict(pushes(apache))
+    (inflated,) = wanted["inflates too far"]
+    expect(inflated["errorCode"], INVALID_RECORD, "Apache Kafka's error for a push that inflates too far")
+    inflated["errorCode"] = TELEMETRY_TOO_LARGE
+    expect_same(dict(pushes(kavka)), wanted)
+
+
 def appears_and_vanishes(command: Sequence[str], page_port: int, series: str) -> None:
     def page() -> str:
         with urllib.request.urlopen(f"http://127.0.0.1:{page_port}/metrics") as answer:
@@ -163,7 +173,7 @@ def test_kavka() -> None:
                 "telemetry subscriptions",
                 lambda: expect_same(dict(subscriptions(kavka)), dict(subscriptions(apache))),
             )
-            check("raw", "telemetry pushes", lambda: expect_same(dict(pushes(kavka)), dict(pushes(apache))))
+            check("raw", "telemetry pushes", lambda: expect_same_pushes(kavka, apache))
 
 
 def without_kavka() -> None:

@@ -91,7 +91,7 @@ fn pushes_are_on_the_page_until_their_connection_closes() {
     );
     assert_eq!(
         push(&mut client, Compression::Zstd, &large),
-        ErrorCode::InvalidRecord
+        ErrorCode::TelemetryTooLarge
     );
     assert_eq!(shown("kafka_server_client_metrics_plugin_error_count"), Some(1.0));
     assert_eq!(shown("kavka_server_client_metrics_series"), Some(5.0));
