@@ -29,7 +29,7 @@ use kavka_io::clock::Clock;
 use kavka_metadata::MetadataCache;
 use kavka_metrics::Page;
 use kavka_protocol::ErrorCode;
-use kavka_record::{Compression, compression};
+use kavka_record::{RecordError, compression};
 
 const NO_LABELS: &[(&str, &str)] = &[];
 
@@ -73,14 +73,16 @@ impl ClientMetrics {
         if push.payload.is_empty() {
             return Ok(());
         }
-        let points = self.read(push.payload, codec, &terms);
+        let inflated = compression::decompress(codec, push.payload, self.push_bytes_max);
+        if let Err(RecordError::InflatedTooLarge { .. }) = inflated {
+            self.instances.lock().counts.unreadable_pushes += 1;
+            // After INVALID_RECORD, Java's client would never push again (KAFKA-21076).
+            return Err(ErrorCode::TelemetryTooLarge);
+        }
+        let points = inflated
+            .ok()
+            .and_then(|bytes| Points::read(&bytes, |name| terms.requests(name)));
         self.instances.lock().store(&caller.client, points)
-    }
-
-    /// Returns `None` if the payload is malformed or inflates too far.
-    fn read(&self, payload: &[u8], codec: Compression, terms: &Terms) -> Option<Points> {
-        let inflated = compression::decompress(codec, payload, self.push_bytes_max).ok()?;
-        Points::read(&inflated, |name| terms.requests(name))
     }
 
     pub fn collect_metrics(&self, page: &mut Page) {
