@@ -103,6 +103,8 @@ pub trait DiskLock: Send + Sync + Debug {
 pub struct DiskSpace {
     pub total_bytes: u64,
     pub usable_bytes: u64,
+    /// `None` if the file system has no fixed number of inodes.
+    pub usable_inodes: Option<u64>,
 }
 
 /// A file system.
@@ -431,6 +433,7 @@ impl Disk for SystemDisk {
         Ok(DiskSpace {
             total_bytes: found.f_frsize.saturating_mul(found.f_blocks),
             usable_bytes: found.f_frsize.saturating_mul(found.f_bavail),
+            usable_inodes: (found.f_files > 0).then_some(found.f_favail),
         })
     }
 

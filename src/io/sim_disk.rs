@@ -120,6 +120,8 @@ struct SimFileSystem {
     power_losses: u64,
     /// The limit on the total size of all files.
     capacity: Option<u64>,
+    /// The limit on the number of files. Directories do not count.
+    files_max: Option<u64>,
 }
 
 /// The disk. Clones share it.
@@ -185,6 +187,9 @@ impl SimFileSystem {
         if !self.directories.contains(parent) {
             return Err(not_found(parent));
         }
+        if self.usable_inodes() == Some(0) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         let inode = self.next_inode;
         self.next_inode += 1;
         self.files.insert(
@@ -202,6 +207,10 @@ impl SimFileSystem {
         let named: BTreeSet<&Inode> = self.names.values().collect();
         let files = named.iter().filter_map(|inode| self.files.get(inode));
         files.map(|content| content.bytes.len() as u64).sum()
+    }
+
+    fn usable_inodes(&self) -> Option<u64> {
+        Some(self.files_max?.saturating_sub(self.names.len() as u64))
     }
 
     /// How many bytes of this write fit on the disk.
@@ -385,6 +394,12 @@ impl SimDisk {
     /// Limits the total size of all files. `None` removes the limit.
     pub fn set_capacity(&self, capacity: Option<u64>) {
         self.state.lock().capacity = capacity;
+    }
+
+    /// Limits the number of files to those that exist and `more`.
+    pub fn leave_inodes(&self, more: u64) {
+        let mut state = self.state.lock();
+        state.files_max = Some(state.names.len() as u64 + more);
     }
 
     /// The total size of all files, without those that were removed but are still open.
@@ -658,6 +673,7 @@ impl Disk for SimDisk {
         Ok(DiskSpace {
             total_bytes,
             usable_bytes: total_bytes.saturating_sub(state.used()),
+            usable_inodes: state.usable_inodes(),
         })
     }
 

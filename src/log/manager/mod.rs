@@ -597,3 +597,5 @@ impl LogManager {
 
 #[cfg(test)]
 mod many_logs_test;
+#[cfg(test)]
+mod usable_dirs_test;

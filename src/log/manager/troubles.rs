@@ -72,7 +72,8 @@ impl LogManager {
         for dir in self.all_dirs() {
             if dir.dir.is_online() && dir.dir.is_full() && is_in_use(dir.path()) {
                 let (since_ms, path) = (dir.condition.lock().full_since_ms, label_of(dir.path()));
-                list.add(since_ms, TroubleKind::DiskFull { path });
+                let shortage = Default::default();
+                list.add(since_ms, TroubleKind::DiskFull { path, shortage });
             }
         }
     }
@@ -105,6 +106,7 @@ impl LogManager {
                         end_offset: range.offsets.end,
                         // The records are missing, and have left no damaged bytes behind.
                         is_gap: range.bytes.is_empty(),
+                        is_in_store: Some(false),
                     };
                     list.add(None, kind);
                 }
