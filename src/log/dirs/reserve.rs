@@ -40,9 +40,12 @@ impl Reserve {
         !self.disk.exists(&self.path)
     }
 
+    pub(crate) fn dir(&self) -> &Path {
+        self.path.parent().unwrap_or(&self.path)
+    }
+
     fn usable_bytes(&self) -> io::Result<u64> {
-        let dir = self.path.parent().unwrap_or(&self.path);
-        Ok(self.disk.space(dir)?.usable_bytes)
+        Ok(self.disk.space(self.dir())?.usable_bytes)
     }
 
     /// Frees the reserve if a start would otherwise lack the space for its writes.

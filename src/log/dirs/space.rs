@@ -2,15 +2,21 @@
 //!
 //! A full directory stays online. It serves reads and deletions, refuses appends without trying to write,
 //! and accepts them again once space is free. Apache Kafka takes such a directory offline.
+//!
+//! Free bytes do not show a lack of inodes or an exceeded quota, so a directory reopens only after a trial
+//! has written some files there.
 
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
+use parking_lot::Mutex;
+
 use super::LogDir;
 use crate::{LogError, Reserve};
+use kavka_concepts::node_report::Shortage;
 use kavka_io::clock::Clock;
-use kavka_io::disk::is_no_space;
+use kavka_io::disk::{DiskSpace, OpenMode, is_no_space};
 use kavka_telemetry::{error, info};
 
 /// A full directory needs this much free space to reopen. It is more than the removal of a partly written
@@ -22,16 +28,37 @@ const PLENTY_BYTES: u64 = 1024 * 1024 * 1024;
 
 /// How often refused appends make a full directory measure its free space.
 const PROBE_INTERVAL_MS: i64 = 100;
+/// The same for a shortage that each probe needs a trial to see.
+const TRIAL_INTERVAL_MS: i64 = 1000;
+
+/// A trial takes more files than a roll or a new log, and more bytes than a batch of the default maximum
+/// size. So what a failed write gives back does not reopen the directory.
+const TRIAL_FILES: u64 = 8;
+const TRIAL_BYTES: u64 = 2 * 1024 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct SpaceGate {
     is_full: AtomicBool,
+    /// Why the directory is full. This lock is never held during file work.
+    shortage: Mutex<Shortage>,
+    /// Held during a probe of a full directory, because two trials would use the same files.
+    probing: Mutex<()>,
     next_probe_ms: AtomicI64,
     /// `kavka.log.min.free.bytes`: with less free space the directory counts as full.
     min_free_bytes: AtomicU64,
     /// The size of the `Reserve`: a file that is deleted on a full disk, so that the metadata log can still
     /// grow.
     reserve_bytes: AtomicU64,
+}
+
+/// The shortage that the file system's own figures show, if any.
+fn evident_shortage(space: Option<DiskSpace>) -> Option<Shortage> {
+    let space = space?;
+    // Bytes come first, because some file systems make their inodes of free bytes.
+    if space.usable_bytes < REOPEN_BYTES {
+        return Some(Shortage::Bytes);
+    }
+    (space.usable_inodes? < TRIAL_FILES).then_some(Shortage::Inodes)
 }
 
 impl LogDir {
@@ -42,7 +69,18 @@ impl LogDir {
         if !is_no_space(&source) {
             return self.fail(path, operation, source);
         }
-        self.mark_full(&format!("no space left while {operation} {}", path.display()));
+        if !self.is_full() {
+            let shortage = evident_shortage(self.measure()).unwrap_or(match source.kind() {
+                io::ErrorKind::QuotaExceeded => Shortage::Quota,
+                _ => Shortage::Bytes,
+            });
+            let lack = match shortage {
+                Shortage::Bytes => "no space left",
+                Shortage::Inodes => "no inodes left",
+                Shortage::Quota => "the quota was exceeded",
+            };
+            self.mark_full(shortage, &format!("{lack} while {operation} {}", path.display()));
+        }
         self.no_space(path, operation)
     }
 
@@ -51,7 +89,8 @@ impl LogDir {
         LogError::NoSpace { dir, path, operation }
     }
 
-    fn mark_full(&self, reason: &str) {
+    fn mark_full(&self, shortage: Shortage, reason: &str) {
+        *self.space.shortage.lock() = shortage;
         if !self.space.is_full.swap(true, Ordering::AcqRel) {
             error!(
                 "{} is full, so appends are refused: {reason}",
@@ -64,15 +103,33 @@ impl LogDir {
         self.space.is_full.load(Ordering::Acquire)
     }
 
+    /// What the directory lacks, if it is full.
+    pub(crate) fn shortage(&self) -> Option<Shortage> {
+        self.is_full().then(|| *self.space.shortage.lock())
+    }
+
+    /// True if the directory is full, although it has free bytes.
+    pub(crate) fn is_full_despite_free_bytes(&self) -> bool {
+        matches!(self.shortage(), Some(Shortage::Inodes | Shortage::Quota))
+    }
+
+    fn measure(&self) -> Option<DiskSpace> {
+        self.disk.space(&self.path).ok()
+    }
+
     fn free_bytes(&self) -> Option<u64> {
-        self.disk.space(&self.path).ok().map(|space| space.usable_bytes)
+        self.measure().map(|space| space.usable_bytes)
     }
 
     /// Fails while the directory is full.
     pub fn check_space(&self, clock: &dyn Clock) -> Result<(), LogError> {
         let next_probe_ms = &self.space.next_probe_ms;
         if self.is_full() && clock.monotonic_ms() >= next_probe_ms.load(Ordering::Relaxed) {
-            next_probe_ms.store(clock.monotonic_ms() + PROBE_INTERVAL_MS, Ordering::Relaxed);
+            let interval_ms = match self.is_full_despite_free_bytes() {
+                true => TRIAL_INTERVAL_MS,
+                false => PROBE_INTERVAL_MS,
+            };
+            next_probe_ms.store(clock.monotonic_ms() + interval_ms, Ordering::Relaxed);
             self.probe_space();
         }
         if self.is_full() {
@@ -93,23 +150,70 @@ impl LogDir {
         let needed = reserve.bytes().saturating_mul(2).saturating_add(REOPEN_BYTES);
         let was_given_up = reserve.bytes() > 0 && reserve.is_missing();
         if was_given_up && self.free_bytes().is_some_and(|free| free < needed) {
-            self.mark_full("the remaining space is reserved for the metadata log");
+            self.mark_full(
+                Shortage::Bytes,
+                "the remaining space is reserved for the metadata log",
+            );
         }
     }
 
     /// Measures the free space, and closes or reopens the directory for appends.
     pub fn probe_space(&self) {
         let min_free = self.space.min_free_bytes.load(Ordering::Relaxed);
+        if !self.is_full() {
+            if min_free > 0 && self.free_bytes().is_some_and(|free| free < min_free) {
+                let reason = format!("less than kavka.log.min.free.bytes={min_free} is free");
+                self.mark_full(Shortage::Bytes, &reason);
+            }
+            return;
+        }
+        let Some(_probing) = self.space.probing.try_lock() else {
+            return;
+        };
+        match self.lasting_shortage(min_free) {
+            Some(shortage) => *self.space.shortage.lock() = shortage,
+            None => {
+                self.space.is_full.store(false, Ordering::Release);
+                info!("{} has space: appends are taken again", self.path.display());
+            }
+        }
+    }
+
+    /// What a full directory still lacks. The count of inodes only names the cause of a failed trial, because
+    /// some file systems always report that none is free.
+    fn lasting_shortage(&self, min_free: u64) -> Option<Shortage> {
         let reserve = self.space.reserve_bytes.load(Ordering::Relaxed);
         // The directory reopens only if the reserve would fit too.
         let needed = min_free.saturating_add(reserve).saturating_add(REOPEN_BYTES);
-        // If the file system does not report its space, the next write finds out.
-        if self.is_full() && self.free_bytes().is_none_or(|free| free >= needed) {
-            self.space.is_full.store(false, Ordering::Release);
-            info!("{} has space: appends are taken again", self.path.display());
-        } else if min_free > 0 && self.free_bytes().is_some_and(|free| free < min_free) {
-            self.mark_full(&format!("less than kavka.log.min.free.bytes={min_free} is free"));
+        let space = self.measure();
+        let trial_bytes = match space {
+            Some(space) if space.usable_bytes < needed => return Some(Shortage::Bytes),
+            Some(space) => TRIAL_BYTES.min(space.usable_bytes / 2),
+            None if self.is_full_despite_free_bytes() => TRIAL_BYTES,
+            // If the file system does not report its space, the next write finds out.
+            None => return None,
+        };
+        // Any other error is left to the next write too, which takes the directory offline.
+        let is_refused = self
+            .run_trial(trial_bytes)
+            .is_err_and(|error| is_no_space(&error));
+        is_refused.then(|| evident_shortage(space).unwrap_or(Shortage::Quota))
+    }
+
+    /// Spreads `bytes` over new files, and removes them again. The bytes are random, so that no file system
+    /// can compress them.
+    fn run_trial(&self, bytes: u64) -> io::Result<()> {
+        let paths = (0..TRIAL_FILES).map(|index| self.path.join(format!(".kavka_trial_{index}")));
+        let mut content = vec![0; (bytes / TRIAL_FILES) as usize];
+        fastrand::Rng::with_seed(bytes).fill(&mut content);
+        let written = paths.clone().try_for_each(|path| {
+            let file = self.disk.open(&path, OpenMode::CreateTruncate)?;
+            file.write_all_at(&content, 0)
+        });
+        for path in paths {
+            let _ = self.disk.remove_file(&path);
         }
+        written
     }
 
     /// Fails if the directory would be full after `bytes` more.

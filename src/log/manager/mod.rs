@@ -521,7 +521,12 @@ impl LogManager {
         // This records since when each directory is full or offline.
         self.note_conditions();
         if let Some(reserve) = self.context.reserve.get() {
-            reserve.restore();
+            // The reserve goes by free bytes, so it would take back the inode or the quota that it has freed.
+            let is_short =
+                |dir: &Arc<ManagedDir>| dir.path() == reserve.dir() && dir.dir.is_full_despite_free_bytes();
+            if !self.all_dirs().iter().any(is_short) {
+                reserve.restore();
+            }
         }
     }
 

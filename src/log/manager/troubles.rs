@@ -70,9 +70,11 @@ impl LogManager {
     /// Adds the directories that refuse appends because they are full, if `is_in_use` is true for them.
     pub fn add_full_dirs(&self, list: &mut TroubleList, is_in_use: &dyn Fn(&Path) -> bool) {
         for dir in self.all_dirs() {
-            if dir.dir.is_online() && dir.dir.is_full() && is_in_use(dir.path()) {
+            if let Some(shortage) = dir.dir.shortage()
+                && dir.dir.is_online()
+                && is_in_use(dir.path())
+            {
                 let (since_ms, path) = (dir.condition.lock().full_since_ms, label_of(dir.path()));
-                let shortage = Default::default();
                 list.add(since_ms, TroubleKind::DiskFull { path, shortage });
             }
         }
