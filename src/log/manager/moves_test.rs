@@ -412,6 +412,8 @@ fn log_that_a_full_disk_refuses_leaves_no_folder() {
         let disk = Arc::new(SimDisk::new());
         let manager = open(&disk);
         load(&manager);
+        // Otherwise the log would be created there.
+        manager.set_cordoned_log_dirs(vec!["/b".into()]);
         disk.fail_nth(SimOperation::Write, changes, std::io::ErrorKind::StorageFull);
         if manager
             .get_or_create(&tp(), Some(TOPIC_ID), LogConfig::default())

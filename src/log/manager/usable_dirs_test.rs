@@ -90,3 +90,33 @@ fn directory_that_refuses_its_free_bytes_is_full_until_it_takes_them() {
         append(&log).unwrap();
     }
 }
+
+fn is_in(log: &UnifiedLog, dir: &str) -> bool {
+    *log.parent_dir() == *Path::new(dir)
+}
+
+#[test]
+fn new_and_moved_logs_avoid_a_full_directory() {
+    let (_disk, manager) = open();
+    let full = &manager.dirs[0].dir;
+    full.set_min_free_bytes(u64::MAX);
+    manager.check_room();
+    manager.set_preferred_log_dir(&TopicPartition::new("t", 1), Path::new("/a"));
+    for partition in 0..3 {
+        assert!(is_in(&create(&manager, partition), "/b"), "{partition}");
+    }
+    let moved = manager.create_future(&create(&manager, 0), Path::new("/a"));
+    assert!(moved.is_err_and(|error| error.is_no_space()));
+
+    full.set_min_free_bytes(0);
+    manager.check_room();
+    assert!(is_in(&create(&manager, 3), "/a"));
+}
+
+#[test]
+fn log_that_finds_its_directory_full_is_created_in_another() {
+    let (disk, manager) = open();
+    disk.fail_nth(SimOperation::Write, 0, ErrorKind::StorageFull);
+    assert!(is_in(&create(&manager, 0), "/b"));
+    assert!(!disk.exists(Path::new("/a/t-0")));
+}
