@@ -106,6 +106,8 @@ pub(super) struct ManagedDir {
     previous_broker_epoch: i64,
     /// True once [`LogManager::load_logs`] has published the directory's logs.
     loaded: AtomicBool,
+    /// A write in the directory hangs.
+    is_stalled: AtomicBool,
     /// The number of the manager's `logs` that are in this directory.
     log_count: AtomicUsize,
     /// The logs that were deleted or moved away, and that the checkpoints may still name.
@@ -191,6 +193,7 @@ impl ManagedDir {
                 .as_deref()
                 .map_or(NO_BROKER_EPOCH, checkpoint::parse_clean_shutdown),
             loaded: AtomicBool::new(false),
+            is_stalled: AtomicBool::new(false),
             log_count: AtomicUsize::new(0),
             departures: Mutex::default(),
             expected_truncations: Mutex::default(),
@@ -201,6 +204,15 @@ impl ManagedDir {
 
     pub fn path(&self) -> &Path {
         self.dir.path()
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Ordering::Relaxed)
+    }
+
+    /// False if a new log could take no records here now.
+    fn is_usable(&self) -> bool {
+        self.dir.is_online() && !self.dir.is_full() && !self.is_stalled()
     }
 
     fn holds(&self, log: &UnifiedLog) -> bool {
@@ -281,7 +293,7 @@ impl LogManager {
         self.logs.load().get(topic_partition).cloned()
     }
 
-    /// A new log goes to the directory with the fewest logs.
+    /// A new log goes to the usable directory with the fewest logs.
     pub fn get_or_create(
         &self,
         topic_partition: &TopicPartition,
@@ -292,6 +304,7 @@ impl LogManager {
     }
 
     /// A new log goes to the directory that AlterReplicaLogDirs chose, or else to `log_dir` if that is given.
+    /// If that directory is full or stalled, it goes to a usable one, if there is any.
     pub fn get_or_create_in(
         &self,
         topic_partition: &TopicPartition,
@@ -308,21 +321,41 @@ impl LogManager {
         }
         let preferred = self.preferred_dirs.lock().remove(topic_partition);
         let preferred = preferred.filter(|dir| !self.is_cordoned(dir));
-        let dir = match preferred.as_deref().or(log_dir) {
-            None => self.next_dir()?,
-            Some(wanted) => {
-                let found = self.dirs.iter().find(|dir| dir.path() == wanted);
-                let dir = found.ok_or(LogError::NoLogDirectory)?;
-                dir.dir.check_online()?;
-                Arc::clone(dir)
-            }
-        };
-        // This makes the deletion of an earlier log of this name durable, also in the checkpoints.
-        self.prepare_for_new_log(&dir, topic_partition)?;
         let name = topic_partition.to_string();
-        let log = self.create_log(&dir, &name, topic_partition.clone(), topic_id, config)?;
+        let create_in = |dir: &ManagedDir| {
+            // This makes the deletion of an earlier log of this name durable, also in the checkpoints.
+            self.prepare_for_new_log(dir, topic_partition)?;
+            self.create_log(dir, &name, topic_partition.clone(), topic_id, config.clone())
+        };
+        let first = self.dir_for_new_log(preferred.as_deref().or(log_dir))?;
+        let mut created = create_in(&first);
+        // The attempt may be the first write to find its directory full, which is then no longer usable.
+        for _ in 1..self.dirs.len() {
+            if created.as_ref().is_err_and(LogError::is_no_space)
+                && let Some(other) = self.next_usable_dir()
+            {
+                created = create_in(&other);
+            }
+        }
+        let log = created?;
         self.set_current(topic_partition, Some(&log));
         Ok(log)
+    }
+
+    fn dir_for_new_log(&self, wanted: Option<&Path>) -> Result<Arc<ManagedDir>, LogError> {
+        let Some(wanted) = wanted else {
+            return self.next_dir().ok_or(LogError::NoLogDirectory);
+        };
+        let found = self.dirs.iter().find(|dir| dir.path() == wanted);
+        let dir = found.ok_or(LogError::NoLogDirectory)?;
+        // An offline directory may hold the partition's log, so no other one takes its place.
+        dir.dir.check_online()?;
+        if !dir.is_usable()
+            && let Some(other) = self.next_usable_dir()
+        {
+            return Ok(other);
+        }
+        Ok(Arc::clone(dir))
     }
 
     /// Sets or removes a partition's current log, and returns the previous one. The caller holds `changes`.
@@ -345,11 +378,26 @@ impl LogManager {
 
     /// The online directory with the fewest logs that is not cordoned. On a tie, the first one in `log.dirs`
     /// wins. If all are cordoned the first takes the log, because the controller has assigned it already.
-    fn next_dir(&self) -> Result<Arc<ManagedDir>, LogError> {
-        let uncordoned = self.online_dirs().filter(|dir| !self.is_cordoned(dir.path()));
-        let emptiest = uncordoned.min_by_key(|dir| dir.log_count.load(Ordering::Relaxed));
-        let chosen = emptiest.or_else(|| self.online_dirs().next());
-        chosen.cloned().ok_or(LogError::NoLogDirectory)
+    /// A usable directory goes before a full one, and that before a stalled one, in which the creation hangs.
+    fn next_dir(&self) -> Option<Arc<ManagedDir>> {
+        let best = self.online_dirs().min_by_key(|dir| {
+            let is_cordoned = self.is_cordoned(dir.path());
+            let logs = (!is_cordoned).then(|| dir.log_count.load(Ordering::Relaxed));
+            (is_cordoned, dir.is_stalled(), dir.dir.is_full(), logs)
+        });
+        best.cloned()
+    }
+
+    fn next_usable_dir(&self) -> Option<Arc<ManagedDir>> {
+        self.next_dir().filter(|dir| dir.is_usable())
+    }
+
+    /// Names the directories in which a write hangs, so that new logs avoid them.
+    pub fn set_stalled_log_dirs(&self, stalled: &BTreeSet<Arc<Path>>) {
+        for dir in &self.dirs {
+            dir.is_stalled
+                .store(stalled.contains(dir.path()), Ordering::Relaxed);
+        }
     }
 
     pub fn set_cordoned_log_dirs(&self, log_dirs: Vec<PathBuf>) {

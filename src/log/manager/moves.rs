@@ -131,6 +131,16 @@ impl LogManager {
             });
         }
         let dir = self.managed_dir(log_dir)?;
+        if dir.is_stalled() {
+            // The creation would hang with `changes` held, and so hold up new logs in all directories.
+            return Err(LogError::Storage {
+                dir: log_dir.to_path_buf(),
+                path: log_dir.to_path_buf(),
+                operation: "moving a log to",
+                source: Arc::new(std::io::Error::other("the disk does not respond")),
+            });
+        }
+        dir.dir.check_space(&*self.context.clock)?;
         self.prepare_for_new_log(&dir, topic_partition)?;
         let name = Folder::future_name(topic_partition, self.random_id());
         let config = (*current.config()).clone();

@@ -1,5 +1,6 @@
 //! A log directory that is online may still be full or stalled.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -119,4 +120,22 @@ fn log_that_finds_its_directory_full_is_created_in_another() {
     disk.fail_nth(SimOperation::Write, 0, ErrorKind::StorageFull);
     assert!(is_in(&create(&manager, 0), "/b"));
     assert!(!disk.exists(Path::new("/a/t-0")));
+}
+
+#[test]
+fn new_and_moved_logs_avoid_a_stalled_directory() {
+    let (_disk, manager) = open();
+    manager.set_stalled_log_dirs(&BTreeSet::from([Arc::from(Path::new("/a"))]));
+    manager.set_preferred_log_dir(&TopicPartition::new("t", 1), Path::new("/a"));
+    for partition in 0..3 {
+        assert!(is_in(&create(&manager, partition), "/b"), "{partition}");
+    }
+    assert!(
+        manager
+            .create_future(&create(&manager, 0), Path::new("/a"))
+            .is_err()
+    );
+
+    manager.set_stalled_log_dirs(&BTreeSet::new());
+    assert!(is_in(&create(&manager, 3), "/a"));
 }
