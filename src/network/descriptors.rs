@@ -62,5 +62,11 @@ mod descriptors_test {
         assert_eq!(shares(Some(1_024)), (298, 598));
         assert_eq!(shares(Some(1_048_576)), (100_000, 948_448));
         assert_eq!(shares(None), (100_000, usize::MAX - 128 - 100_000));
+        assert_eq!(shares(Some(128)), (21, 43));
+        for limit in 76..300 {
+            let (log_files, connections) = shares(Some(limit));
+            assert!((log_files + connections + 64) as u64 <= limit, "{limit}");
+        }
+        assert_eq!(shares(Some(0)), (4, 8));
     }
 }

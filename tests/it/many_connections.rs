@@ -172,3 +172,32 @@ fn connections_beyond_the_limit_of_open_files_close_the_least_used_ones() {
     assert_eq!(flood[0].read(&mut [0]).unwrap_or(0), 0, "the oldest was closed");
     assert!(!node.output().contains("offline"), "{}", node.output());
 }
+
+#[test]
+fn very_low_limit_of_open_files_gets_a_warning_and_idle_clients_do_not_end_the_node() {
+    let script = "ulimit -n 128 && exec \"$0\" \"$@\"".to_owned();
+    let node = Node::start_through(vec!["sh".to_owned(), "-c".to_owned(), script], &[]);
+    let write_new_topic = |name: &str| {
+        let mut client = Client::connect(node.address());
+        topic::create(&mut client, name, 20, &[]);
+        for partition in 0..20 {
+            produce(&mut client, name, partition, batch(None, &["value".to_owned()])).unwrap();
+        }
+    };
+    write_new_topic("early");
+    let mut idle = Vec::new();
+    for _ in 0..150 {
+        let mut client = Client::connect(node.address());
+        assert_eq!(client.call(0, &ApiVersionsRequest::default()).error_code, 0);
+        idle.push(client);
+    }
+    write_new_topic("late");
+    drop(idle);
+    let output = node.output();
+    assert_eq!(
+        output.matches("the limit of open files is only 128").count(),
+        1,
+        "{output}"
+    );
+    assert!(!output.contains("Too many open files"), "{output}");
+}
