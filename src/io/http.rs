@@ -31,8 +31,6 @@ const HEAD_BYTES_MAX: usize = 8 * 1024;
 /// A browser sends the cookies of all programs on a host, whatever their ports.
 const BROWSER_HEAD_BYTES_MAX: usize = 64 * 1024;
 const PROGRAM_HEAD_BYTES_MAX: usize = 16 * 1024;
-/// This holds for plain ports and ports for browsers.
-const CONNECTIONS_MAX: usize = 64;
 /// Below a port's limit, ended connections are looked for whenever the count is a multiple of this.
 const CONNECTIONS_PER_SEARCH: usize = 64;
 /// The time for the TLS handshake and the head of the first request.
@@ -42,6 +40,13 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(50);
 /// The pause after a failed `accept`, which mostly means that descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// A plain port or a port for browsers takes 64 connections, or a sixteenth of the open files if that is
+/// less. This goes by the hard limit, because a port may open before its node raises the soft one.
+pub fn page_connections_max() -> usize {
+    let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
+    descriptors.map_or(u64::MAX, |all| all / 16).clamp(1, 64) as usize
+}
 
 /// A port for programs takes a quarter of the descriptors that the process may open, and at most 4096.
 /// `None` means that the process has no limit.
@@ -149,7 +154,7 @@ impl PortSettings {
         Self {
             router,
             head_bytes_max,
-            connections_max: CONNECTIONS_MAX,
+            connections_max: page_connections_max(),
             keeps_alive: false,
         }
     }

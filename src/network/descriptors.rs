@@ -31,15 +31,19 @@ pub struct DescriptorBudget {
 impl DescriptorBudget {
     /// Kept for listeners, connections to other nodes, checkpoints, directories and the metadata log.
     const RESERVE: usize = 128;
+    /// Under a low limit the reserve is half of the limit, but at least this.
+    const RESERVE_MIN: usize = 64;
+    /// With fewer, the controller listeners would get no connection.
+    const SHARED_MIN: usize = 12;
     const LOG_FILES_MAX: usize = 100_000;
 
-    /// Connections get at least two thirds of what the reserve leaves. Even under a tiny `limit`, as many
-    /// descriptors are shared out as are reserved.
+    /// Connections get at least two thirds of what the reserve leaves.
     pub fn of(limit: Option<u64>) -> Self {
         let limit = limit
             .and_then(|limit| usize::try_from(limit).ok())
             .unwrap_or(usize::MAX);
-        let free = limit.saturating_sub(Self::RESERVE).max(Self::RESERVE);
+        let reserve = (limit / 2).clamp(Self::RESERVE_MIN, Self::RESERVE);
+        let free = limit.saturating_sub(reserve).max(Self::SHARED_MIN);
         let log_files = (free / 3).min(Self::LOG_FILES_MAX);
         Self {
             log_files,

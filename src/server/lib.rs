@@ -52,6 +52,7 @@ use kavka_network::NetworkError;
 use kavka_network::descriptors::{self, DescriptorBudget};
 use kavka_raft::RaftError;
 use kavka_remote::store::Bucket;
+use kavka_telemetry::warn;
 
 use fatal::Fatal;
 use node::Node;
@@ -200,16 +201,32 @@ pub fn run_embedded(
     })
 }
 
+/// Raises the limit of open files, and shares out what the HTTP ports of this process leave of it.
+fn share_descriptors(config: &KafkaConfig) -> DescriptorBudget {
+    /// The ports of the console, of the metrics and of the agent.
+    const PAGE_PORTS: usize = 3;
+    const LOW_LIMIT: u64 = 1024;
+    let limit = descriptors::raise_soft_limit();
+    let mut of_http = PAGE_PORTS * http::page_connections_max();
+    if config.original("kavka.schema.registry.listener").is_some() {
+        of_http += http::program_connections_max(limit);
+    }
+    let budget = DescriptorBudget::of(limit.map(|all| all.saturating_sub(of_http as u64)));
+    if let Some(limit) = limit.filter(|limit| *limit < LOW_LIMIT) {
+        warn!(
+            "the limit of open files is only {limit}, so the node keeps at most {} connections and {} files \
+             of logs open; raise it with `ulimit -n`, or with LimitNOFILE for systemd",
+            budget.connections, budget.log_files
+        );
+    }
+    budget
+}
+
 fn run_on_own_threads(
     config: KafkaConfig,
     run_node: impl AsyncFnOnce(NodeEnvironment) -> Result<(), ServerError>,
 ) -> Result<(), ServerError> {
-    let mut limit = descriptors::raise_soft_limit();
-    if config.original("kavka.schema.registry.listener").is_some() {
-        // The schema registry runs in this process, so the node leaves it descriptors for its connections.
-        limit = limit.map(|all| all - http::program_connections_max(limit) as u64);
-    }
-    let descriptors = DescriptorBudget::of(limit);
+    let descriptors = share_descriptors(&config);
     let uses_calm_queue = config.get("kavka.calm.queue.enable")?;
     let runtime = |name, threads| build_runtime(name, threads, uses_calm_queue);
     let control = runtime("control", CONTROL_THREADS)?;
