@@ -195,3 +195,23 @@ fn replica_joins_the_isr_only_when_its_directory_is_no_longer_lost() {
         assert_eq!(fixture.set_isr(&[1, 2]), expected.code());
     }
 }
+
+#[test]
+fn assignment_before_the_directories_are_registered_takes_no_leader() {
+    let mut fixture = Fixture::with_features(&[], vec![feature_level("metadata.version", 14)]);
+    fixture.register(&registration(1, 1)).unwrap();
+    fixture.unfence(1);
+    let topic = fixture.create_topic("t", 2, 1);
+    fixture.write(&[feature_level("metadata.version", 21)]);
+    let asked = request(
+        &fixture,
+        1,
+        &[(directory_of(1), topic, &[0]), (directory_id::LOST, topic, &[1])],
+    );
+    fixture
+        .run(|state, _, _| state.assign_replicas_to_dirs(&asked))
+        .unwrap();
+    let (kept, lost) = (fixture.partition("t", 0), fixture.partition("t", 1));
+    assert_eq!((kept.leader, kept.leader_epoch, lost.leader), (1, 0, -1));
+    assert_eq!(kept.directories, [directory_of(1)]);
+}

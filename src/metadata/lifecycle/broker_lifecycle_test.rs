@@ -1,8 +1,12 @@
+use std::sync::Arc;
+
 use uuid::Uuid;
 
 use super::{Action, BrokerLifecycle, BrokerLifecycleConfig, BrokerState};
-use kavka_protocol::ErrorCode;
+use crate::{MetadataDelta, MetadataImage, MetadataProvenance};
 use kavka_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use kavka_protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, RegisterBrokerRecord};
+use kavka_protocol::{ErrorCode, StrBytes};
 
 fn config() -> BrokerLifecycleConfig {
     BrokerLifecycleConfig {
@@ -220,4 +224,31 @@ fn change_of_the_cordoned_directories_is_reported_at_once() {
         heartbeat(lifecycle.next_action(10, 7)).cordoned_log_dirs,
         Some(cordoned)
     );
+}
+
+#[test]
+fn refused_registration_of_the_directories_holds_up_no_heartbeat() {
+    let mut lifecycle = registered();
+    let own = RegisterBrokerRecord {
+        broker_id: 1,
+        broker_epoch: lifecycle.broker_epoch(),
+        ..Default::default()
+    };
+    let level = FeatureLevelRecord {
+        name: StrBytes::from_static_str("metadata.version"),
+        feature_level: 17,
+        ..Default::default()
+    };
+    let mut delta = MetadataDelta::new(Arc::new(MetadataImage::empty()));
+    delta.replay(&MetadataRecord::from(own)).unwrap();
+    delta.replay(&MetadataRecord::from(level)).unwrap();
+    let image = delta.apply(MetadataProvenance::EMPTY);
+    for now_ms in [10_000, 20_000] {
+        lifecycle.on_image(now_ms, &image);
+        assert!(matches!(lifecycle.next_action(now_ms, 0), Action::Register(_)));
+        lifecycle.on_registration_answer(now_ms, Err(ErrorCode::InvalidRegistration.into()));
+        lifecycle.on_image(now_ms, &image);
+        heartbeat(lifecycle.next_action(now_ms + 2000, 0));
+        lifecycle.on_heartbeat_answer(now_ms + 2000, Ok(answer(true, false, false)));
+    }
 }

@@ -1,9 +1,10 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
-use crate::test_support::{Fixture, NODE, id, topic};
+use crate::test_support::{Fixture, NODE, broker, id, topic};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::assign_replicas_to_dirs_response as response;
+use kavka_protocol::records::metadata::RegisterBrokerRecord;
 
 const FIRST: Uuid = Uuid::from_u128(501);
 const SECOND: Uuid = Uuid::from_u128(502);
@@ -103,4 +104,30 @@ async fn partition_that_is_gone_is_not_told_of() {
     let asked = controller.asked.lock();
     assert_eq!(asked[0].directories[0].topics.len(), 1);
     assert_eq!(asked[0].directories[0].topics[0].topic_id, id(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn assignments_wait_until_the_registration_lists_the_directories() {
+    let (fixture, assignments, controller) = started(Vec::new());
+    fixture.publish(&[broker(NODE, 7)]);
+    assignments.assign(id(1), 0, FIRST, None);
+    assignments.assign(id(9), 0, FIRST, None);
+    tokio::spawn(
+        assignments
+            .clone()
+            .run(controller.clone(), fixture.metadata.clone()),
+    );
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    // The assignment of the unknown topic is dropped meanwhile.
+    assert_eq!((controller.asked.lock().len(), assignments.pending()), (0, 1));
+
+    let registration = RegisterBrokerRecord {
+        broker_id: NODE,
+        broker_epoch: 7,
+        log_dirs: vec![FIRST],
+        ..Default::default()
+    };
+    fixture.publish(&[registration.into()]);
+    until(|| assignments.pending() == 0).await;
+    assert_eq!(controller.asked.lock()[0].directories[0].id, FIRST);
 }
