@@ -5,6 +5,7 @@
 
 use crate::partitions::elections::BrokerChange;
 use crate::state::{ControllerResult, ControllerState};
+use kavka_io::switches::{Rule, is_off};
 use kavka_protocol::messages::assign_replicas_to_dirs_response::{DirectoryData, PartitionData, TopicData};
 use kavka_protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
 use kavka_protocol::{ApiError, ErrorCode};
@@ -43,7 +44,12 @@ impl ControllerState {
                 builder.directory(broker.id, directory)
             });
             records.extend(built.map(|(record, version)| (record.into(), version)));
-            if !broker.has_online_directory(directory) {
+            // Right after a raise of `metadata.version`, the registration lists no directories yet.
+            let is_online = match is_off(Rule::AssignDirectoriesWhenKnown) {
+                false => broker.may_serve_from(directory),
+                true => broker.has_online_directory(directory),
+            };
+            if !is_online {
                 offline.push(found);
             } else if !partition.has_leader() {
                 leaderless.push(found);

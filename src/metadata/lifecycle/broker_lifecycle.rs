@@ -96,6 +96,8 @@ pub struct BrokerLifecycle {
     reported_offline_dirs: usize,
     /// The registration lacks the log directories, so it is sent again under the same incarnation id.
     must_register_again: bool,
+    /// A heartbeat follows each such registration, so that the session lasts even if all of them are refused.
+    is_heartbeat_owed: bool,
     /// `next_action` starts over as a new incarnation, as soon as no request is in flight.
     must_register_as_unclean: bool,
     /// The controller has taken all leaderships from this broker, and lets it stop.
@@ -122,6 +124,7 @@ impl BrokerLifecycle {
             sent_offline_dirs: 0,
             reported_offline_dirs: 0,
             must_register_again: false,
+            is_heartbeat_owed: false,
             must_register_as_unclean: false,
             is_shutdown_granted: false,
         }
@@ -176,10 +179,12 @@ impl BrokerLifecycle {
         if !self.is_registered {
             return Action::Register(Box::new(self.registration()));
         }
-        if self.must_register_again {
+        if self.must_register_again && !self.is_heartbeat_owed {
             self.must_register_again = false;
+            self.is_heartbeat_owed = true;
             return Action::Register(Box::new(self.registration()));
         }
+        self.is_heartbeat_owed = false;
         self.sent_offline_dirs = self.offline_log_dirs.len();
         Action::Heartbeat(Box::new(self.heartbeat(published_offset)))
     }

@@ -3,6 +3,9 @@
 //! The controller needs this to elect new leaders for the right partitions when one directory fails. One
 //! request is in flight at a time. An assignment is sent until it is accepted, a newer one replaces it, or
 //! the replica leaves this broker.
+//!
+//! Below `metadata.version` 3.7-IV2 the assignments only wait. They are sent when the level has been raised
+//! and this broker has registered its directories, because the controller judges them by that list.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -17,6 +20,7 @@ use uuid::Uuid;
 
 use crate::isr::replica_state::UNKNOWN_BROKER_EPOCH;
 use kavka_client::{Backoff, ControllerChannel};
+use kavka_io::switches::{Rule, is_off};
 use kavka_log::UnifiedLog;
 use kavka_metadata::{MetadataCache, MetadataImage};
 use kavka_protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
@@ -27,6 +31,8 @@ use kavka_telemetry::{debug, warn};
 /// This is Kafka's limit, `AssignReplicasToDirsRequest.MAX_ASSIGNMENTS_PER_REQUEST`.
 const ASSIGNMENTS_PER_REQUEST_MAX: usize = 2250;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often the metadata is looked at while this broker's registration lists no directories.
+const REGISTRATION_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// This is called once, when the controller has accepted the assignment.
 pub type OnAccepted = Box<dyn FnOnce() + Send>;
@@ -121,6 +127,14 @@ impl DirectoryAssignments {
     pub async fn run(self: Arc<Self>, assigner: Arc<dyn DirectoryAssigner>, metadata: MetadataCache) {
         let mut backoff = Backoff::new(100, 10_000);
         loop {
+            if self.lacks_registered_directories(&metadata.load()) {
+                // A cluster may stay at its level for years, so the assignments must not pile up.
+                self.waiting
+                    .lock()
+                    .retain(|replica, _| self.is_hosted(&metadata.load(), *replica));
+                tokio::time::sleep(REGISTRATION_LOOK_INTERVAL).await;
+                continue;
+            }
             let sent = self.take_batch(&metadata.load());
             if sent.is_empty() {
                 self.changed.notified().await;
@@ -142,16 +156,25 @@ impl DirectoryAssignments {
         }
     }
 
+    fn lacks_registered_directories(&self, image: &MetadataImage) -> bool {
+        let own = image.cluster.broker(self.node_id);
+        own.is_some_and(|own| own.directories.is_empty()) && !is_off(Rule::AssignDirectoriesWhenKnown)
+    }
+
+    fn is_hosted(&self, image: &MetadataImage, (topic_id, partition): Replica) -> bool {
+        let registration = image.topics.partition(topic_id, partition);
+        registration.is_some_and(|registration| registration.replicas.contains(&self.node_id))
+    }
+
     /// Takes the assignments for one request, and drops those of replicas that have left this broker.
     fn take_batch(&self, image: &MetadataImage) -> BTreeMap<Replica, Assignment> {
         let mut waiting = self.waiting.lock();
         let mut batch = BTreeMap::new();
         while batch.len() < ASSIGNMENTS_PER_REQUEST_MAX
-            && let Some(((topic_id, partition), assignment)) = waiting.pop_first()
+            && let Some((replica, assignment)) = waiting.pop_first()
         {
-            let registration = image.topics.partition(topic_id, partition);
-            if registration.is_some_and(|registration| registration.replicas.contains(&self.node_id)) {
-                batch.insert((topic_id, partition), assignment);
+            if self.is_hosted(image, replica) {
+                batch.insert(replica, assignment);
             }
         }
         batch
