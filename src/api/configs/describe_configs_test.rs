@@ -146,3 +146,35 @@ fn repeats_beyond_the_bound_are_refused() {
     let taken = (0..1_000).take_while(|_| repeats.add(each).is_ok()).count();
     assert!((100..1_000).contains(&taken), "{taken}");
 }
+
+#[test]
+fn default_for_unclean_elections_is_not_shown_where_it_has_no_effect() {
+    const KEY: &str = "unclean.leader.election.enable";
+    let config = KafkaConfig::development_with(&[(KEY, "true")]).unwrap();
+    for (name, own, value, source) in [
+        ("t", None, "true", ConfigSource::StaticBrokerConfig),
+        (
+            "__remote_log_metadata",
+            None,
+            "false",
+            ConfigSource::DefaultConfig,
+        ),
+        (
+            "__remote_log_metadata",
+            Some("true"),
+            "true",
+            ConfigSource::TopicConfig,
+        ),
+    ] {
+        let mut records = topic(name, 1, 1, &[1]);
+        records.extend(own.map(|own| topic_config(name, KEY, own)));
+        let resource = DescribeConfigsResource::default()
+            .with_resource_type(2)
+            .with_resource_name(text(name))
+            .with_configuration_keys(None);
+        let configs = describe(&image(records), &config, &resource).unwrap();
+        let shown = configs.iter().find(|config| config.name == KEY).unwrap();
+        assert_eq!((shown.value.as_deref(), shown.source), (Some(value), source));
+        assert_eq!(shown.synonyms[0].source, source);
+    }
+}

@@ -1,4 +1,5 @@
 use crate::test_support::*;
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use kavka_protocol::records::metadata::ConfigRecord;
 
 fn cluster_minimum(fixture: &mut Fixture, value: &str) {
@@ -82,4 +83,36 @@ fn unclean_topic_elects_who_is_alive_in_the_periodic_run() {
     fixture.write(&records);
     let partition = fixture.partition("foo", 0);
     assert_eq!((partition.leader, partition.isr), (follower, vec![follower]));
+}
+
+#[test]
+fn default_for_unclean_elections_spares_the_topic_that_describes_remote_segments() {
+    const KEY: &str = "unclean.leader.election.enable";
+    let mut fixture = Fixture::with_features(&[(KEY, "true")], vec![feature_level("metadata.version", 33)]);
+    for id in 1..=2 {
+        fixture.register(&registration(id, 1)).unwrap();
+        fixture.unfence(id);
+    }
+    let names = ["foo", REMOTE_LOG_METADATA_TOPIC];
+    for name in names {
+        fixture.create_topic(name, 1, 2);
+    }
+    fixture.fence(2);
+    fixture.fence(1);
+    fixture.unfence(2);
+    let leaders_after_periodic_run = |fixture: &mut Fixture| {
+        let records = Vec::from_iter(fixture.state.unclean_elections());
+        fixture.write(&records);
+        names.map(|name| fixture.partition(name, 0).leader)
+    };
+    assert_eq!(leaders_after_periodic_run(&mut fixture), [2, -1]);
+    let own_setting = ConfigRecord {
+        resource_type: 2,
+        resource_name: text(REMOTE_LOG_METADATA_TOPIC),
+        name: text(KEY),
+        value: Some(text("true")),
+        ..ConfigRecord::default()
+    };
+    fixture.write(&[(own_setting.into(), 0)]);
+    assert_eq!(leaders_after_periodic_run(&mut fixture), [2, 2]);
 }
