@@ -9,7 +9,7 @@ use crate::pipeline::repeats::Repeats;
 use crate::{ApiError, ErrorResponse, Reply, RequestContext};
 use kavka_config::describe::{self, ConfigSource, ConfigSynonym, DescribedConfig};
 use kavka_config::{ConfigError, KafkaConfig, client_metrics_config, documentation};
-use kavka_controller::topic_admin::topic_name;
+use kavka_controller::topic_admin::{tier_metadata, topic_name};
 use kavka_metadata::{ConfigResource, ConfigResourceType, MetadataImage};
 use kavka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kavka_protocol::messages::describe_configs_response::{
@@ -97,8 +97,11 @@ fn describe(
             // tool may ask for one key of each topic of the cluster.
             let keys = resource.configuration_keys.as_deref().unwrap_or_default();
             let is_wanted = |name: &str| keys.is_empty() || keys.iter().any(|key| key.as_str() == name);
-            describe::some_topic_configs(config, &image.configs.topic_overrides(name), is_wanted)
-                .map_err(invalid_config)
+            let overrides = image.configs.topic_overrides(name);
+            let mut configs =
+                describe::some_topic_configs(config, &overrides, is_wanted).map_err(invalid_config)?;
+            tier_metadata::hide_ignored_default(name, &mut configs);
+            Ok(configs)
         }
         ConfigResourceType::Broker if name.is_empty() => Ok(describe::default_broker_configs(config)),
         ConfigResourceType::Broker => {

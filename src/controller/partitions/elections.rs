@@ -13,6 +13,7 @@ use uuid::Uuid;
 use super::partition_change::{Election, PartitionChangeBuilder, PartitionChangeContext};
 use crate::state::ControllerState;
 use kavka_metadata::{BrokerRegistration, PartitionRegistration, TopicImage};
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use kavka_protocol::records::metadata::{
     BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord,
 };
@@ -94,6 +95,8 @@ impl ControllerState {
         let overrides = self.image().configs.topic_overrides(&topic.name);
         let is_unclean = match overrides.get("unclean.leader.election.enable") {
             Some(value) => value.trim().eq_ignore_ascii_case("true"),
+            // Other topics would lose their remote records, whatever elections they allow themselves.
+            None if *topic.name == *REMOTE_LOG_METADATA_TOPIC => false,
             None => self.effective_config().unclean_leader_election_enable,
         };
         if is_unclean {

@@ -5,7 +5,7 @@ pub mod placement {
     //! Places the replicas of new partitions.
     pub use kavka_concepts::placement::*;
 }
-mod tier_metadata;
+pub mod tier_metadata;
 pub mod topic_name {
     //! The rules for topic names.
     pub use kavka_concepts::topic_name::*;

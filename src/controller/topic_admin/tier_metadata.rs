@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::state::ControllerState;
+use kavka_config::describe::{ConfigSource, DescribedConfig};
 use kavka_config::tiering::is_tiered;
 use kavka_config::topic_config::LogConfig;
 use kavka_metadata::ConfigResourceType;
@@ -10,6 +11,24 @@ use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use kavka_protocol::{ApiError, ErrorCode};
 
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+
+/// The brokers' default for unclean elections does not apply to `__remote_log_metadata`. This takes it out of
+/// the described configs of that topic, and leaves those of any other topic as they are.
+pub fn hide_ignored_default(topic: &str, configs: &mut [DescribedConfig]) {
+    let is_ignored = |config: &&mut DescribedConfig| config.name == "unclean.leader.election.enable";
+    if topic == REMOTE_LOG_METADATA_TOPIC
+        && let Some(config) = configs.iter_mut().find(is_ignored)
+    {
+        let applying = [ConfigSource::TopicConfig, ConfigSource::DefaultConfig];
+        config
+            .synonyms
+            .retain(|synonym| applying.contains(&synonym.source));
+        if config.source != ConfigSource::TopicConfig {
+            config.value = Some("false".to_owned());
+            config.source = ConfigSource::DefaultConfig;
+        }
+    }
+}
 
 /// Says why the topic `name` may have remote segments, or returns `None` if it has none.
 fn reason_to_keep_metadata(name: &str, overrides: &BTreeMap<String, String>) -> Option<String> {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 use super::placement::{self, ControllerRandom, UsableBroker};
-use super::topic_name;
+use super::{tier_metadata, topic_name};
 use crate::runtime::context::ControllerContext;
 use crate::state::{ControllerResult, ControllerState, Inputs, check_batch_size};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
@@ -138,7 +138,7 @@ impl ControllerState {
         } else {
             self.assigned_partitions(topic)?
         };
-        let described = self.effective_topic_configs(&configs)?;
+        let described = self.effective_topic_configs(topic.name.as_str(), &configs)?;
         context.charge_partitions(partitions.len())?;
         let topic_id = new_topic_id(inputs.random);
         let record = TopicRecord {
@@ -221,10 +221,12 @@ impl ControllerState {
 
     fn effective_topic_configs(
         &self,
+        topic: &str,
         overrides: &BTreeMap<String, String>,
     ) -> Result<Vec<CreatableTopicConfigs>, ApiError> {
         let mut described = describe::topic_configs(self.effective_config(), overrides)
             .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
+        tier_metadata::hide_ignored_default(topic, &mut described);
         described.stable_sort_by(|left, right| left.name.cmp(&right.name));
         let shape = |entry: DescribedConfig| {
             let mut out = CreatableTopicConfigs::default();

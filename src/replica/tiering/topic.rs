@@ -198,6 +198,8 @@ async fn create(tiering: &Tiering, links: &ClusterLinks, image: &MetadataImage) 
         ("retention.ms", given("retention.ms").unwrap_or("-1")),
         // A limit of the broker on the size would delete the only description of live segments.
         ("retention.bytes", "-1"),
+        // A controller of Apache Kafka would apply the brokers' default, and other topics would lose records.
+        ("unclean.leader.election.enable", "false"),
         (
             "min.insync.replicas",
             given("min.isr").unwrap_or(if replicas > 1 { "2" } else { "1" }),
