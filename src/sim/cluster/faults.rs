@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use super::bucket::Mood;
 use super::holes::has_unflushed_roll;
 use super::invariants::registration;
+use super::levels;
 use super::setup::{Setup, pick, shuffled};
 use super::workloads::producers::PLAIN;
 use super::world::{CLIENTS, World};
@@ -58,6 +59,8 @@ enum Fault {
     NewLogDir,
     /// A replica moves to another log directory of its broker.
     Move,
+    /// Some feature levels rise.
+    Raise,
 }
 
 /// Each fault with its weight.
@@ -149,6 +152,9 @@ pub fn inject(world: &mut World) {
         injector.strike(pick(&faults), id, partition);
     }
     injector.heal();
+    if world.setup.first_level.is_some() {
+        levels::raise_all(world);
+    }
 }
 
 /// The faults of one run, with weights. A run leaves out some kinds, so that the others meet more often.
@@ -161,6 +167,9 @@ fn choose_kinds(setup: &Setup) -> Vec<(Fault, usize)> {
     }
     if fastrand::u8(..3) == 0 {
         kinds.push((Fault::ChangedConfig, 6));
+    }
+    if setup.first_level.is_some() {
+        kinds.push((Fault::Raise, 6));
     }
     if setup.log_dir_count > 1 {
         kinds.extend(FAULTS_OF_LOG_DIRS.into_iter().filter(|_| fastrand::u8(..5) > 0));
@@ -253,6 +262,7 @@ impl Injector<'_> {
                 self.world.restart_after(id, duration_ms());
             }
             Fault::Move => self.move_replica(id, partition),
+            Fault::Raise => levels::raise_some(self.world),
         }
     }
 
@@ -271,6 +281,9 @@ impl Injector<'_> {
 
     /// Whether the node's disk may lose data, because what matters in this run has a copy elsewhere.
     fn may_destroy(&self, id: HostId) -> bool {
+        if !levels::has_epochs_in_fetches(self.world) {
+            return false;
+        }
         // Without the records that describe them, remote segments are lost, as in Kafka.
         let matters = |topic: &str| self.is_careful || topic == REMOTE_LOG_METADATA_TOPIC;
         self.world

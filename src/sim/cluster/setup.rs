@@ -23,7 +23,8 @@ pub const METADATA_DIR: &str = "/metadata";
 pub const BROKER_PORT: u16 = 1;
 const CONTROLLER_PORT: u16 = 2;
 const CLUSTER_ID: &str = "c2ltdWxhdGVkLWNsdXN0ZQ";
-/// The `metadata.version` of Apache Kafka 3.9, which has neither ELR nor the new transaction protocol.
+/// The `metadata.version` of Apache Kafka 3.9, which has neither ELR nor the new transaction protocol. It is
+/// the first with a dynamic quorum.
 const OLD_METADATA_VERSION: i16 = 21;
 
 /// Timeouts are short and files are small, so that a run of seconds sees many timeouts and many files.
@@ -134,6 +135,9 @@ pub struct Setup {
     pub syncs_appends: bool,
     pub log_dir_count: usize,
     pub tiers: Option<Tiers>,
+    /// The cluster is formatted at this old `metadata.version`, with all other features off. `levels` raises
+    /// them later. The clients keep to the old transaction protocol.
+    pub first_level: Option<i16>,
 }
 
 impl Setup {
@@ -157,6 +161,29 @@ impl Setup {
             syncs_appends: fastrand::u8(..6) == 0,
             log_dir_count: pick(&[1, 1, 1, 1, 2, 3]),
             tiers: None,
+            first_level: None,
+        }
+    }
+
+    /// One in six begins at an old level: that of Apache Kafka 3.3, 3.5, 3.6, 3.7-IV1, 3.7, 3.9 or 4.0.
+    pub fn random_at_any_level() -> Self {
+        match fastrand::u8(..6) {
+            0 => Self::random_at_level(pick(&[7, 7, 11, 14, 14, 16, 19, 21, 25])),
+            _ => Self::random(),
+        }
+    }
+
+    pub fn random_at_level(level: i16) -> Self {
+        let setup = Self::random();
+        // Apache Kafka allows several log directories only where the metadata can name them.
+        let names_directories = MetadataVersion(level).is_directory_assignment_supported();
+        Self {
+            has_static_voters: setup.has_static_voters || level < OLD_METADATA_VERSION,
+            has_elr: false,
+            has_transactions_v2: false,
+            log_dir_count: if names_directories { setup.log_dir_count } else { 1 },
+            first_level: Some(level),
+            ..setup
         }
     }
 
@@ -284,10 +311,10 @@ impl Setup {
             false => OLD_METADATA_VERSION,
         };
         let levels = [
-            ("metadata.version", metadata_version),
+            ("metadata.version", self.first_level.unwrap_or(metadata_version)),
             ("eligible.leader.replicas.version", self.has_elr.into()),
-            ("group.version", 1),
-            ("share.version", 2),
+            ("group.version", if self.first_level.is_none() { 1 } else { 0 }),
+            ("share.version", if self.first_level.is_none() { 2 } else { 0 }),
             (
                 "transaction.version",
                 if self.has_transactions_v2 { 2 } else { 0 },

@@ -66,6 +66,10 @@ struct Group {
 pub struct GroupMembers;
 
 impl Workload for GroupMembers {
+    fn needed_feature(&self) -> Option<&'static str> {
+        Some("group.version")
+    }
+
     fn topics(&self) -> Vec<Topic> {
         vec![ASSIGNED, OFFSETS]
     }

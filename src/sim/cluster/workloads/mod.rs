@@ -29,6 +29,10 @@ use admin::Topic;
 pub trait Workload {
     /// Several workloads may name the same topic.
     fn topics(&self) -> Vec<Topic>;
+    /// A feature without which the clients are refused.
+    fn needed_feature(&self) -> Option<&'static str> {
+        None
+    }
     /// Starts the clients.
     fn start(&self, world: &World, activities: &mut Activities);
     /// Judges what the clients saw, after they have ended and the cluster has recovered.

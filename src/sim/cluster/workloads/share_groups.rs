@@ -76,6 +76,10 @@ impl Ledger {
 pub struct ShareGroup(Rc<RefCell<Ledger>>);
 
 impl Workload for ShareGroup {
+    fn needed_feature(&self) -> Option<&'static str> {
+        Some("share.version")
+    }
+
     fn topics(&self) -> Vec<Topic> {
         TOPICS.to_vec()
     }
