@@ -24,6 +24,7 @@ use kavka_concepts::ids::uuid_text;
 use kavka_protocol::messages::leave_group_request::MemberIdentity;
 use kavka_protocol::messages::{JoinGroupResponse, LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse};
 use kavka_protocol::{ApiError, ErrorCode, StrBytes};
+use kavka_telemetry::info;
 
 impl GroupShard {
     /// The response is an effect for `join.token`, and a successful one waits for the commit. A new member's
@@ -169,6 +170,7 @@ impl ConsumerOperation<'_> {
     ) -> Result<MemberProtocol, ApiError> {
         if self.config.consumer_group_migration_policy.is_disabled() {
             let group_id = self.group.group_id();
+            info!(group = %group_id, "a classic member cannot join, because the migration is disabled");
             let message = format!(
                 "Cannot join the consumer group {group_id} with the classic protocol because the group \
                  migration is disabled."
