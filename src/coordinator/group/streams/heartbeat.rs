@@ -93,7 +93,7 @@ impl GroupShard {
                 created.insert(StreamsGroup::new(owned(group_id)))
             }
             Some(Group::Classic(_)) if is_joining => {
-                info!(group = %group_id, "a classic group cannot become a streams group while it has members");
+                info!(group = %group_id, "a classic group with members cannot become a streams group");
                 return Err(wrong_kind::<StreamsGroup>(group_id));
             }
             Some(_) => return Err(wrong_kind::<StreamsGroup>(group_id)),
