@@ -1,4 +1,4 @@
-//! `kavka schemas`, and the console's pages about schemas.
+//! `kavka schemas`, logins at a registry, and the console's pages about schemas, exports and losses.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -7,9 +7,11 @@ use std::process::{Child, Stdio};
 use serde_json::{Value, json};
 
 use crate::schema_registry::{Http, node_with_registry};
+use crate::support::client::Client;
 use crate::support::node::{Node, kavka_command, wait_until};
 use crate::support::ports::Port;
 use crate::support::tool::{self, Printed};
+use crate::support::topic;
 
 const ID: &str = r#"{"name":"id","type":"long"}"#;
 const OPTIONAL: &str = r#"{"name":"note","type":"string","default":"</textarea><b>"}"#;
@@ -377,4 +379,124 @@ fn console_at_another_listener_gets_nothing_from_the_registry() {
     let (_node, ports) = node_with_users("OTHER", &[]);
     let mut namesake = Visitor::at(&ports[1]).logged_in("admin", "a");
     namesake.get("schemas").says(403, "a login at the listener USERS");
+}
+
+#[test]
+fn export_ends_when_the_password_of_its_user_is_changed() {
+    let module = "org.apache.kafka.common.security.scram.ScramLoginModule required;";
+    let scram = [
+        (
+            "listener.name.users.sasl.enabled.mechanisms",
+            "PLAIN,SCRAM-SHA-256",
+        ),
+        ("listener.name.users.scram-sha-256.sasl.jaas.config", module),
+    ];
+    let (node, ports) = node_with_users("USERS", &scram);
+    let set_password = |password: &str| {
+        let line = format!("configs --alter --user ada --add-config SCRAM-SHA-256=[password={password}]");
+        assert_eq!(tool::run(node.address(), &line).code, 0);
+    };
+    set_password("old");
+    let mut client = Client::connect(node.address());
+    topic::create(&mut client, "large", 1, &[]);
+    // This is more than the sockets buffer, so the export waits for its reader.
+    let batch = topic::batch(None, &["x".repeat(900_000)]);
+    for _ in 0..20 {
+        wait_until("a record is taken", || {
+            topic::produce(&mut client, "large", 0, batch.clone()).is_ok()
+        });
+    }
+    let mut ada = Visitor::at(&ports[1]);
+    let login = [
+        ("user", "ada"),
+        ("password", "old"),
+        ("mechanism", "SCRAM-SHA-256"),
+    ];
+    wait_until("the user can log in", || {
+        ada.send("POST", "login", &login).status == 303
+    });
+
+    let host = format!("127.0.0.1:{}", ada.port);
+    let request = format!(
+        "GET /records-export?topic=large HTTP/1.1\r\nHost: {host}\r\nCookie: {}\r\nConnection: close\r\n\r\n",
+        ada.cookie
+    );
+    let (mut download, mut status) = (TcpStream::connect(&host).unwrap(), [0; 12]);
+    download.write_all(request.as_bytes()).unwrap();
+    download.read_exact(&mut status).unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
+    set_password("new");
+    wait_until("the export is cut", || {
+        node.output().contains("an export is cut short")
+    });
+
+    let mut file = Vec::new();
+    // The console breaks the connection, which may show as an error.
+    let _ = download.read_to_end(&mut file);
+    let end = String::from_utf8_lossy(&file[file.len() - 200..]);
+    assert!(
+        end.contains(r#"{"incomplete":"The brokers no longer accept your login."}"#),
+        "{end}"
+    );
+    assert!(
+        !end.ends_with("\r\n0\r\n\r\n"),
+        "the download looks complete: {end}"
+    );
+    assert_eq!(ada.get("topics").status, 401);
+}
+
+#[test]
+fn login_of_a_profile_does_not_go_to_the_registry_of_the_variable() {
+    let (node, ports) = node_with_users("USERS", &[]);
+    let login = "basic.auth.user.info=admin:a";
+    save(&node, "order.avsc", &order(&[ID]));
+    save(&node, "admin.properties", login);
+    let line = "register orders-value order.avsc --command-config admin.properties";
+    assert_eq!(schemas(&node, &ports[0], line, "").code, 0);
+    topic::create(&mut Client::connect(node.address()), "orders", 1, &[]);
+    let (home, url) = (
+        tempfile::tempdir().unwrap(),
+        format!("http://127.0.0.1:{}", ports[0]),
+    );
+    std::fs::create_dir(home.path().join("kavka")).unwrap();
+    let is_let_in = |own_url: &str| {
+        let profile = format!("bootstrap.servers={}\n{login}\n{own_url}\n", node.address());
+        std::fs::write(home.path().join("kavka/shop.properties"), profile).unwrap();
+        let mut command = kavka_command(&[]);
+        command.args("console-producer --profile shop --topic orders --value-schema orders-value".split(' '));
+        command
+            .env("XDG_CONFIG_HOME", home.path())
+            .env("SCHEMA_REGISTRY_URL", &url);
+        command.output().unwrap().status.success()
+    };
+    assert!(is_let_in(&format!("schema.registry.url={url}")));
+    assert!(!is_let_in("") && !is_let_in("schema.registry.url="));
+}
+
+#[test]
+fn console_names_what_a_change_gives_up() {
+    let console = Port::free();
+    let address = format!("127.0.0.1:{console}");
+    let (node, port) = node_with_registry(&[("kavka.console.listener", address.as_str())]);
+    save(&node, "order.avsc", &order(&[ID]));
+    assert_eq!(schemas(&node, &port, "register orders order.avsc", "").code, 0);
+    let mut visitor = Visitor::at(&console);
+    for page in [
+        "config-preview?topic=_schemas&key=cleanup.policy",
+        "topic-delete?name=_schemas",
+    ] {
+        visitor.get(page).says(200, "the schemas of the registry");
+    }
+    let harmless = visitor.get("config-preview?topic=_schemas&key=retention.ms&value=1000");
+    assert!(
+        !harmless
+            .says(200, "Afterwards")
+            .html
+            .contains("the schemas of the registry")
+    );
+    let local = visitor.get("config-preview?topic=_schemas&key=local.retention.ms&value=1000");
+    assert!(!local.says(200, "Afterwards").html.contains("does not come back"));
+    visitor
+        .get("config-preview?topic=_schemas&key=remote.storage.enable&value=false")
+        .says(200, "that only tiered storage has");
 }
