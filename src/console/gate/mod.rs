@@ -5,10 +5,12 @@
 //! entrance    logins with a password or a token, and their pages
 //! sessions    who is logged in, behind which cookie, and with which client
 //! addresses   keeps a browser from gaining permissions by the console's address
+//! recheck     notices that a user is no longer let in, while a long response runs
 //! ```
 
 pub(super) mod addresses;
 pub(super) mod entrance;
+pub(super) mod recheck;
 mod sessions;
 mod site;
 

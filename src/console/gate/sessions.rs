@@ -70,8 +70,13 @@ impl Session {
     fn cluster(&self, now_ms: i64) -> Cluster {
         self.drop_old_client(now_ms);
         let mut client = self.client.borrow_mut();
-        let (_made_ms, cluster) = client.get_or_insert_with(|| (now_ms, Cluster::new(self.settings.clone())));
+        let (_made_ms, cluster) = client.get_or_insert_with(|| (now_ms, self.new_client()));
         cluster.clone()
+    }
+
+    /// A client without connections, which has to log in anew.
+    pub(super) fn new_client(&self) -> Cluster {
+        Cluster::new(self.settings.clone())
     }
 
     pub(crate) fn drop_old_client(&self, now_ms: i64) {

@@ -1,25 +1,52 @@
 //! All that a search finds, as a file that is sent while the search runs.
 
 use std::io;
+use std::sync::{Arc, OnceLock};
 
 use axum::body::Body;
 use bytes::Bytes;
 use futures_util::stream::poll_fn;
 use tokio::sync::mpsc;
-use tokio::task::spawn_local;
+use tokio::task::{JoinHandle, spawn_local};
 
 use super::choice::{Choice, Origin};
 use super::reading::{decoder, fetch, problem_of};
+use crate::gate::recheck;
 use crate::pages::topics::subject::NamedTopic;
 use crate::reply::{ConsoleResult, Problem, Reply};
 use crate::visit::Visit;
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_io::http::ConnectionPulse;
 use kavka_protocol::ErrorCode;
+use kavka_telemetry::info;
 use kavka_tools::records::{Layout, Scan, ScanStart};
 
 /// The search waits when this many pieces of the file have not been taken by the HTTP server yet.
 const PIECES_AHEAD_MAX: usize = 2;
+
+/// Why the user may no longer read, once that is so. The scan's blocking thread looks at it too.
+#[derive(Clone, Default)]
+struct Revocation(Arc<OnceLock<String>>);
+
+impl Revocation {
+    /// Starts the task that finds the reason. It runs until then, or until it is aborted.
+    fn watch(&self, visit: &Visit) -> JoinHandle<()> {
+        let (console, session, browser) = (visit.console.clone(), visit.session.clone(), visit.browser);
+        let slot = self.0.clone();
+        spawn_local(async move {
+            let reason = recheck::until_shut_out(&console, &session, browser).await;
+            let (user, reason) = (session.user.as_deref(), slot.get_or_init(|| reason).as_str());
+            info!(user, %browser, reason, "an export is cut short");
+        })
+    }
+
+    fn check(&self) -> io::Result<()> {
+        match self.0.get() {
+            Some(reason) => Err(io::Error::other(reason.clone())),
+            None => Ok(()),
+        }
+    }
+}
 
 pub(super) async fn start(visit: &Visit) -> ConsoleResult {
     let topic = NamedTopic::of(visit, "topic").await?;
@@ -32,11 +59,14 @@ pub(super) async fn start(visit: &Visit) -> ConsoleResult {
     let permit = visit.console.exports.clone().try_acquire_owned().map_err(busy)?;
     let (sender, mut pieces) = mpsc::channel::<io::Result<Bytes>>(PIECES_AHEAD_MAX);
     let (console, session, pulse) = (visit.console.clone(), visit.session.clone(), visit.pulse.clone());
-    let sink = sink_into(sender.clone(), pulse.clone());
+    let revocation = Revocation::default();
+    let watcher = revocation.watch(visit);
+    let sink = sink_into(sender.clone(), pulse.clone(), revocation.clone());
     spawn_local(async move {
         // The scan calls this while it runs, and stops at an error.
         let mut check_still_wanted = |_: &_| {
             keep_connection_open(pulse.as_ref());
+            revocation.check()?;
             // A console without a login has one shared session, which never ends.
             let is_logged_in = console.shared_session.is_some() || console.sessions.holds(&session);
             match is_logged_in && !sender.is_closed() {
@@ -45,6 +75,7 @@ pub(super) async fn start(visit: &Visit) -> ConsoleResult {
             }
         };
         let outcome = scan.run(Box::new(sink), &mut check_still_wanted).await;
+        watcher.abort();
         // If records may be missing, the last line of the file says why.
         let gaps = match &outcome {
             Ok(tally) => tally.gaps().join(" "),
@@ -66,8 +97,11 @@ pub(super) async fn start(visit: &Visit) -> ConsoleResult {
 fn sink_into(
     sender: mpsc::Sender<io::Result<Bytes>>,
     pulse: Option<ConnectionPulse>,
+    revocation: Revocation,
 ) -> impl Fn(Vec<u8>) -> io::Result<()> + Send {
     move |piece: Vec<u8>| {
+        // One fetch can fill many pieces, and a slow browser can take long over them.
+        revocation.check()?;
         keep_connection_open(pulse.as_ref());
         sender
             .blocking_send(Ok(piece.into()))

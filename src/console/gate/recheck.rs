@@ -1,0 +1,52 @@
+//! Notices that a user is no longer let in, while a long response runs.
+//!
+//! A broker checks ACLs with each fetch, but a password or a token only when a connection is made. So a new
+//! client logs in again and again. Searches and live views need none of this: they consist of short requests,
+//! each of which passes the gate.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::{Browser, Session, addresses};
+use crate::reply::{Problem, ProblemKind};
+use crate::server::Console;
+use kavka_client::LoginFailure;
+use kavka_cluster_client::ClusterError;
+
+const INTERVAL: Duration = Duration::from_secs(2);
+/// A login that can be neither confirmed nor refuted is trusted for this long, since a broker may restart.
+const DOUBT_MAX: Duration = Duration::from_secs(30);
+
+/// Returns a sentence with the reason, once the user of `session` would not be let in any more.
+pub(crate) async fn until_shut_out(console: &Console, session: &Rc<Session>, browser: Browser) -> String {
+    let mut confirmed = Instant::now();
+    loop {
+        sleep(INTERVAL).await;
+        // A console without a login has one shared session, which never ends.
+        if console.shared_session.is_none() && !console.sessions.holds(session) {
+            return "The session has ended.".to_owned();
+        }
+        let cluster = session.new_client();
+        let outcome = match cluster.make_first_contact().await {
+            Ok(()) => addresses::check_acls(console, session, &cluster, browser).await,
+            Err(ClusterError::Login(_, LoginFailure::Refused)) => {
+                // As with a page, only a session that has brought its own password ends.
+                if session.user.is_some() {
+                    console.sessions.end(session);
+                }
+                return "The brokers no longer accept your login.".to_owned();
+            }
+            Err(error) => Err(Problem::from(error)),
+        };
+        match outcome {
+            Ok(()) => confirmed = Instant::now(),
+            Err(problem) if problem.kind == ProblemKind::Denied => return problem.message,
+            Err(problem) if confirmed.elapsed() >= DOUBT_MAX => {
+                return format!("Your login could not be checked again: {problem}");
+            }
+            Err(_) => {}
+        }
+    }
+}
