@@ -10,6 +10,7 @@ use super::quoting::flag;
 use super::{
     Call, Flags, Manner, Output, Syntax, ToolError, ToolResult, client_keys, files, output, profiles,
 };
+use crate::schemas;
 use kavka_cluster_client::{ClientSettings, Cluster, DelayReporter, Properties};
 use kavka_config::java::jvm_options;
 use kavka_config::providers::{self, ConfigProviders};
@@ -112,11 +113,13 @@ pub(super) fn has_address(properties: &Properties) -> bool {
 }
 
 /// Removes the profile's keys for a schema registry if the command line has keys for one too (`given`), or if
-/// `--schema-registry` names another `url`. So no login goes to a registry for which it was not meant.
-fn drop_foreign_registry(profile: &mut Properties, given: &Properties, url: Option<&str>) {
+/// the tool would use a registry that the profile does not name: that of the `--schema-registry` flag, or of
+/// the environment. So no login goes to a registry for which it was not meant.
+fn drop_foreign_registry(profile: &mut Properties, given: &Properties, url_flag: Option<&str>) {
     let is_for_registry =
         |key: &String| key.starts_with("schema.registry.") || key.starts_with("basic.auth.");
-    let is_other = url.is_some_and(|url| profile.text("schema.registry.url") != Some(url));
+    let used_url = schemas::url_of(url_flag, profile);
+    let is_other = used_url.is_some_and(|url| profile.text(schemas::URL) != Some(url.as_str()));
     if is_other || given.0.keys().any(is_for_registry) {
         profile.0.retain(|key, _| !is_for_registry(key));
     }
