@@ -400,6 +400,19 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="security_class_ignored"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaSecurityClassIgnored, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaSecurityClassIgnored
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: security_class_ignored, severity: warning}
+            exp_annotations:
+              summary: a runs without a Java class for security that its dynamic configs name.
+
+  - interval: 1m
+    input_series:
       - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="store_fails"}'
         values: 0x19 1x40
     alert_rule_test:

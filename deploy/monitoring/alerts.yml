@@ -186,6 +186,12 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.instance }} ends within 30 days."
 
+      - alert: KavkaSecurityClassIgnored
+        expr: kavka_node_troubles_present{kind="security_class_ignored"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} runs without a Java class for security that its dynamic configs name."
+
       - alert: KavkaTransactionHangs
         # The age goes by the producer's timestamps. So the partition must also show that nothing has ended.
         expr: >-

@@ -181,6 +181,16 @@ fn what_kavka_would_neglect_at_a_cost_is_refused() {
 }
 
 #[test]
+fn new_java_class_for_security_is_refused() {
+    for key in ["principal.builder.class", "ssl.engine.factory.class"] {
+        for name in [key.to_owned(), format!("listener.name.plaintext.{key}")] {
+            let message = one_broker(&[(name.as_str(), "a.B")]).unwrap_err();
+            assert!(message.contains("Java class"), "{message}");
+        }
+    }
+}
+
+#[test]
 fn limit_of_connections_may_change_but_not_to_zero() {
     for key in [
         "listener.name.plaintext.max.connections",

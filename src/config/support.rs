@@ -549,6 +549,14 @@ pub(super) fn refusal_of(name: &str, text: &str) -> Option<&'static RefusedKey> 
     (!is_harmless(refused, base, text)).then_some(refused)
 }
 
+/// True if this setting names a Java class that would restrict clients, and that kavka cannot run. The other
+/// refused settings are those of monitoring.
+#[doc(hidden)]
+pub fn is_security_class(name: &str, text: &str) -> bool {
+    refusal_of(name, text)
+        .is_some_and(|refused| refused.key != DESCRIPTION_PLUGIN && !REPORTER_KEYS.contains(&refused.key))
+}
+
 /// Names the setting, if any, by which the operator lets the node run although this refused key has no
 /// effect.
 #[doc(hidden)]

@@ -11,6 +11,7 @@ use crate::{Broker, RequestContext};
 use kavka_client::Address;
 use kavka_concepts::node_report::{NodeReport, TroubleKind};
 use kavka_concepts::trouble_list::TroubleList;
+use kavka_config::support::is_security_class;
 use kavka_config::value::split_list;
 use kavka_metadata::{ConfigResource, MetadataImage};
 use kavka_protocol::internal_topics::TRANSACTION_STATE_TOPIC;
@@ -92,6 +93,9 @@ pub fn known_at_once(broker: &Broker) -> TroubleList {
         add_uncreated_internal_topics(&mut list, broker, &image);
         add_throttles(&mut list, broker.node_id, &image);
         add_stale_cordons(&mut list, broker, &image);
+        for kind in ignored_security_classes(broker.node_id, &image) {
+            list.add(None, kind);
+        }
     }
     list
 }
@@ -180,5 +184,73 @@ fn add_stale_cordons(list: &mut TroubleList, broker: &Broker, image: &MetadataIm
         if !is_log_dir && !means_all_dirs {
             list.add(None, TroubleKind::StaleCordon { path });
         }
+    }
+}
+
+/// In the file such a class stops the start. One that Apache Kafka has stored must not, because only a
+/// running cluster can delete it.
+fn ignored_security_classes(node_id: i32, image: &MetadataImage) -> Vec<TroubleKind> {
+    let mut kinds = Vec::new();
+    for (resource, is_default) in [
+        (ConfigResource::broker(node_id), false),
+        (ConfigResource::broker_default(), true),
+    ] {
+        let Some(stored) = image.configs.get(&resource) else {
+            continue;
+        };
+        for (key, text) in stored.iter() {
+            if is_security_class(key, text) {
+                let key = key.clone();
+                kinds.push(TroubleKind::SecurityClassIgnored { key, is_default });
+            }
+        }
+    }
+    kinds
+}
+
+#[cfg(test)]
+mod troubles_test {
+    use std::sync::Arc;
+
+    use super::*;
+    use kavka_metadata::{MetadataDelta, MetadataProvenance};
+    use kavka_protocol::StrBytes;
+    use kavka_protocol::records::metadata::ConfigRecord;
+
+    #[test]
+    fn stored_java_class_for_security_is_a_trouble() {
+        const OF_LISTENER: &str = "listener.name.client.principal.builder.class";
+        const ENGINE: &str = "ssl.engine.factory.class";
+        let text = |text: &str| StrBytes::from_string(text.to_owned());
+        let mut delta = MetadataDelta::new(Arc::default());
+        for (broker, key, class) in [
+            ("1", OF_LISTENER, "a.B"),
+            (
+                "1",
+                ENGINE,
+                "org.apache.kafka.common.security.ssl.DefaultSslEngineFactory",
+            ),
+            ("1", "metric.reporters", "a.B"),
+            ("2", "principal.builder.class", "a.B"),
+            ("", ENGINE, "a.B"),
+        ] {
+            let record = ConfigRecord {
+                resource_type: 4,
+                resource_name: text(broker),
+                name: text(key),
+                value: Some(text(class)),
+                ..Default::default()
+            };
+            delta.replay(&record.into()).unwrap();
+        }
+        let image = delta.apply(MetadataProvenance::default());
+        let ignored = |key: &str, is_default| TroubleKind::SecurityClassIgnored {
+            key: key.to_owned(),
+            is_default,
+        };
+        assert_eq!(
+            ignored_security_classes(1, &image),
+            [ignored(OF_LISTENER, false), ignored(ENGINE, true)]
+        );
     }
 }
