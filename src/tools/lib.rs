@@ -42,6 +42,7 @@ pub mod configs;
 pub mod consume;
 pub mod groups;
 pub mod health;
+pub mod internal_retention;
 pub mod partitions;
 pub mod produce;
 pub mod record_json;

@@ -5,6 +5,7 @@
 //! entity            what the flags point at: a topic, a broker, a user with a client, ...
 //! changes           reads what is to be added and deleted
 //! resources         the configs of topics, brokers, loggers, groups and subscriptions to metrics
+//! expiry            warns of a change that lets the records of an internal topic expire
 //! clients           quotas and SCRAM credentials
 //! client_metrics    the tool `client-metrics`
 //! ```
@@ -14,6 +15,7 @@ mod client_metrics;
 mod clients;
 mod command;
 mod entity;
+pub mod expiry;
 mod resources;
 
 use super::shell::Tool;

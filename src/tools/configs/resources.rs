@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::changes::Changes;
 use super::entity::{Entity, EntityType};
+use super::expiry;
 use crate::shell::java_style::{DEFAULT_CAPACITY, joined, sort_as_java_hash_map, sort_by_hash};
 use crate::shell::{Call, Manner, ToolError, ToolResult};
 use kavka_cluster_client::admin::configs::{ConfigChange, ConfigEntry};
@@ -50,9 +51,11 @@ pub(super) async fn alter(
         .added
         .into_iter()
         .map(|(key, value)| ConfigChange::Set(key, value));
-    Ok(cluster
-        .alter_configs_of(&resource, deleted.chain(added).collect())
-        .await?)
+    let changes = Vec::from_iter(deleted.chain(added));
+    for warning in expiry::warnings(cluster, &resource, &changes).await {
+        call.out.warn(&warning);
+    }
+    Ok(cluster.alter_configs_of(&resource, changes).await?)
 }
 
 async fn require_known_loggers(cluster: &Cluster, node: &ConfigResource, changes: &Changes) -> ToolResult {

@@ -13,10 +13,11 @@ use crate::shell::java_style::{
 };
 use crate::shell::{Call, Syntax, Tool, ToolResult};
 use kavka_cluster_client::admin::reassignments::ElectionType;
-use kavka_cluster_client::{ClusterError, ClusterResult};
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 
 pub(super) const TOOL: Tool = Tool {
     name: "leader-election",
@@ -65,6 +66,15 @@ async fn run(call: &Call) -> ToolResult {
     let timeout = properties.milliseconds("default.api.timeout.ms", 30_000)?;
     let cluster = call.cluster_with(&properties)?;
     let cluster = cluster.with_timeouts(timeout, cluster.settings().request_timeout);
+    if election_type == ElectionType::Unclean
+        && may_include_remote_metadata(&cluster, partitions.as_deref()).await
+    {
+        call.out.warn(&format!(
+            "{REMOTE_LOG_METADATA_TOPIC} says which segments are in tiered storage. If an unclean election \
+             gives it a leader that lacks records, other topics, the tiered ones, lose records too: those of \
+             the segments that are then forgotten. If a replica that was in sync comes back first, none is lost."
+        ));
+    }
     let results = cluster
         .elect_leaders_in_order(election_type, partitions.as_deref())
         .await;
@@ -85,6 +95,26 @@ async fn run(call: &Call) -> ToolResult {
     match elections.iter().filter_map(|(_, result)| failure(result)).count() {
         0 => Ok(()),
         failures => fail!("{failures} replica(s) could not be elected"),
+    }
+}
+
+/// Without a list of `partitions`, an unclean election includes all that have no leader.
+async fn may_include_remote_metadata(cluster: &Cluster, partitions: Option<&[TopicPartition]>) -> bool {
+    if let Some(partitions) = partitions {
+        return partitions
+            .iter()
+            .any(|partition| *partition.topic == *REMOTE_LOG_METADATA_TOPIC);
+    }
+    let Ok(metadata) = cluster.metadata(Some(&[REMOTE_LOG_METADATA_TOPIC])).await else {
+        return true;
+    };
+    match metadata.topic(REMOTE_LOG_METADATA_TOPIC) {
+        Ok(topic) => topic
+            .partitions
+            .iter()
+            .any(|partition| partition.leader.is_none()),
+        // The election also covers a topic that the user may not describe.
+        Err(error) => error.code() != ErrorCode::UnknownTopicOrPartition,
     }
 }
 
