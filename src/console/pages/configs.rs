@@ -16,6 +16,7 @@ use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::describe::ConfigSource;
 use kavka_config::dynamic_config::{changeable_for_listener, needs_listener_prefix};
 use kavka_security::acl::AclOperation::{self, AlterConfigs, DescribeConfigs};
+use kavka_tools::configs::expiry;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::prepares("config", Section::None, |visit| Box::pin(form(visit))),
@@ -345,6 +346,11 @@ async fn preview(visit: &Visit) -> ConsoleResult {
         },
         (None, None) => html! { "the default" },
     };
+    let change = match new {
+        Some(new) => ConfigChange::Set(config.key.to_owned(), new.to_owned()),
+        None => ConfigChange::Delete(config.key.to_owned()),
+    };
+    let expiries = expiry::warnings(&visit.cluster, &config.resource, &[change]).await;
     let warning = warning(config.key);
     // The way back leads to the form, which keeps what was typed.
     let back = match new {
@@ -357,6 +363,7 @@ async fn preview(visit: &Visit) -> ConsoleResult {
             Some(new) => { input type="hidden" name="value" value=(new); },
             None => { input type="hidden" name="default" value="true"; },
         }
+        @for sentences in &expiries { (widgets::notice(Tone::Bad, html! { (sentences) })) }
         @match warning {
             Some(warning) => { (widgets::notice(Tone::Warn, html! { (warning) })) (forms::confirm("Change it", &back)) },
             None => (forms::submit("Change it", &back)),
@@ -365,19 +372,37 @@ async fn preview(visit: &Visit) -> ConsoleResult {
 }
 
 fn warning(key: &str) -> Option<&'static str> {
+    // A segment leaves the brokers' disks only once tiered storage has it, so no record is lost.
+    if key.contains("local.retention.") {
+        return None;
+    }
+    if key.ends_with("delete.retention.ms") {
+        return Some(
+            "Compaction removes the tombstones that are older than this. A consumer that has not read one by \
+             then never learns that its key was deleted.",
+        );
+    }
     if key.contains("retention.") {
-        return Some("What lies beyond the new limit is deleted at the next check, and does not come back.");
+        return Some(
+            "Where cleanup.policy has delete, what lies beyond the new limit is deleted at the next check, also \
+             from tiered storage, and does not come back.",
+        );
     }
     if key.ends_with("cleanup.policy") {
         return Some(
             "With compact, only the last record of each key is kept. With delete, all records beyond the retention \
-             go. What is deleted does not come back.",
+             go, also from tiered storage. What is deleted does not come back.",
         );
     }
     match key {
-        "unclean.leader.election.enable" => {
-            Some("With true, a replica that lacks acknowledged records may come to lead.")
-        }
+        "remote.storage.enable" | "remote.log.delete.on.disable" => Some(
+            "Switching tiering off, which needs remote.log.delete.on.disable=true, deletes all records that only \
+             tiered storage has. With remote.log.copy.disable=true instead, copying stops and they stay.",
+        ),
+        "unclean.leader.election.enable" => Some(
+            "With true, a replica that lacks acknowledged records may come to lead, and those are then lost. If \
+             that happens in __remote_log_metadata, other topics, the tiered ones, lose records too.",
+        ),
         "min.insync.replicas" => Some(
             "A lower value acknowledges records that have fewer copies. A higher one refuses producers with \
              acks=all while fewer replicas are in sync.",

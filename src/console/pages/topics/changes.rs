@@ -81,9 +81,10 @@ async fn deletion_page(visit: &Visit, topic: &NamedTopic<'_>) -> Page {
     let all = topic.partitions();
     // The readers are the groups that have committed on the topic. They are searched by ascending id.
     let lowest_group_id = "";
-    let (measures, readers) = tokio::join!(
+    let (measures, readers, further_losses) = tokio::join!(
         Measures::of(visit, &topic.brokers, &all),
-        Readers::of(visit, topic, lowest_group_id, SEARCH_TIME_MAX)
+        Readers::of(visit, topic, lowest_group_id, SEARCH_TIME_MAX),
+        topic.further_losses(visit)
     );
     let fields = html! {
         (topic.id_field())
@@ -97,9 +98,7 @@ async fn deletion_page(visit: &Visit, topic: &NamedTopic<'_>) -> Page {
         (widgets::notice(Tone::Warn, html! {
             strong { "This cannot be undone." }
             " All records go, with the topic's configs and the offsets that groups have committed on it."
-            @if topic.metadata.is_internal {
-                " This is an internal topic, on which the cluster itself depends."
-            }
+            (further_losses)
         }))
         (forms::field("Type the name of the topic to confirm", None, html! {
             input name="confirm" value=[visit.form.exact("confirm")] autocomplete="off" spellcheck="false"

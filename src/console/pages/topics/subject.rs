@@ -8,9 +8,11 @@ use crate::reply::{ConsoleResult, Problem};
 use crate::view::{Page, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::{Node, Partition, Topic};
-use kavka_concepts::TopicPartition;
+use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_protocol::ErrorCode;
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use kavka_security::acl::AclOperation::Describe;
+use kavka_tools::configs::expiry;
 
 const TOPIC_ID: &str = "topic-id";
 /// No topic has a longer name.
@@ -65,6 +67,28 @@ impl<'a> NamedTopic<'a> {
 
     pub(super) fn link(&self, path: &'static str) -> Link {
         Link::to(path).with("name", self.name)
+    }
+
+    /// Says what else goes when records of this topic are deleted. Each sentence begins with a blank.
+    pub(super) async fn further_losses(&self, visit: &Visit) -> Markup {
+        let entries = visit.cluster.configs_of(&ConfigResource::topic(self.name)).await;
+        let is_tiered = entries.ok().map(|entries| {
+            let switch = entries
+                .iter()
+                .find(|entry| entry.name.as_str() == "remote.storage.enable");
+            switch.is_some_and(|entry| entry.value.as_deref() == Some("true"))
+        });
+        html! {
+            @if is_tiered == Some(true) { " The records are deleted from tiered storage too." }
+            @if is_tiered.is_none() { " If the topic is tiered, the records are deleted from tiered storage too." }
+            @if let Some(contents) = expiry::contents_of(self.name) {
+                " This topic holds " (contents) ", which are lost with its records."
+            }
+            @if self.name == REMOTE_LOG_METADATA_TOPIC {
+                " This topic says which segments are in tiered storage. So other topics, the tiered ones, may "
+                "lose the records that only tiered storage has."
+            }
+        }
     }
 
     /// Ties a form to this topic, as opposed to a later one of the same name.

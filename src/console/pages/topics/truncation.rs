@@ -46,7 +46,13 @@ fn form_page(visit: &Visit, topic: &NamedTopic<'_>) -> Page {
 pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let topic = NamedTopic::of(visit, "name").await?;
     let page = match plan(visit, &topic).await {
-        Ok((to_delete, unread)) => topic.form_page(TITLE, confirmation(visit, &topic, &to_delete, unread)),
+        Ok((to_delete, unread)) => {
+            let further_losses = topic.further_losses(visit).await;
+            topic.form_page(
+                TITLE,
+                confirmation(visit, &topic, &to_delete, unread, &further_losses),
+            )
+        }
         Err(problem) => form_page(visit, &topic).failed(problem),
     };
     Ok(page.into())
@@ -95,6 +101,7 @@ fn confirmation(
     topic: &NamedTopic<'_>,
     to_delete: &BTreeMap<TopicPartition, Range<i64>>,
     unread: usize,
+    further_losses: &Markup,
 ) -> Markup {
     let total = Total::from_iter(to_delete.values().map(|span| Some(span.end - span.start)));
     let offsets = Vec::from_iter(
@@ -128,7 +135,7 @@ fn confirmation(
         (widgets::notice(Tone::Warn, html! {
             strong { "This cannot be undone." } " Up to " (text::counted(total.sum, "record")) " in "
             (text::counted(to_delete.len(), "partition")) " will go, whether groups have read them or not. "
-            "Records that arrive from now on stay."
+            "Records that arrive from now on stay." (further_losses)
             @if unread > 0 {
                 p { (text::counted(unread, "partition")) " could not be read, and will be left alone." }
             }

@@ -74,8 +74,9 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         @if transaction.state == "Ongoing" && is_old {
             .card { .padded {
                 p {
-                    "Consumers with read_committed wait for it in each of its partitions. This command fences "
-                    "its producer, and aborts the transaction that is open then:"
+                    "Consumers with read_committed wait for it in each of its partitions. No record is lost "
+                    "if its producer still commits it. This command fences the producer, and aborts the "
+                    "transaction that is open then. Those consumers then never get its records, in any partition:"
                 }
                 pre {
                     "kavka transactions " (flag("bootstrap-server", &coordinator.address.to_string()))

@@ -117,6 +117,7 @@ fn card(visit: &Visit, open: Vec<OpenTransaction>, server: &str) -> Markup {
         true => (Tone::Bad, "hangs"),
         false => (Tone::Warn, "may hang"),
     };
+    let offers_abort = open.iter().any(OpenTransaction::has_no_owner);
     let rows = table.whole(
         open,
         |transaction| {
@@ -153,5 +154,16 @@ fn card(visit: &Visit, open: Vec<OpenTransaction>, server: &str) -> Markup {
         },
     );
     let effect = html! { "Consumers with read_committed cannot pass them until they end." };
-    widgets::card_with("Transactions that hang, or may", effect, rows)
+    let body = html! {
+        @if offers_abort {
+            .padded { (widgets::notice(Tone::Warn, html! {
+                strong { "Run " code { "kavka status" } " before you abort." }
+                " A transaction without a coordinator may have been committed in other partitions. An abort "
+                "hides its records in this partition from consumers with read_committed for good, so they "
+                "would see only a part of it. That command says whether it can be completed instead."
+            })) }
+        }
+        (rows)
+    };
+    widgets::card_with("Transactions that hang, or may", effect, body)
 }
