@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -23,6 +24,7 @@ use kavka_tools::records::{Layout, Scan, ScanStart};
 
 /// The search waits when this many pieces of the file have not been taken by the HTTP server yet.
 const PIECES_AHEAD_MAX: usize = 2;
+const LAST_LINE_TIME: Duration = Duration::from_secs(1);
 
 /// Why the user may no longer read, once that is so. The scan's blocking thread looks at it too.
 #[derive(Clone, Default)]
@@ -119,9 +121,9 @@ fn keep_connection_open(pulse: Option<&ConnectionPulse>) {
 /// Makes the download fail. A proxy that speaks HTTP/1.0 would hide that, so the file's last line tells too.
 async fn break_connection(sender: &mpsc::Sender<io::Result<Bytes>>, reason: String) {
     // The error would discard a line that is not written yet. So this waits until the server has emptied the
-    // channel, and then yields so that the server can write.
+    // channel, and then gives it time to write what it has buffered.
     let _ = sender.reserve_many(PIECES_AHEAD_MAX).await;
-    tokio::task::yield_now().await;
+    tokio::time::sleep(LAST_LINE_TIME).await;
     let _ = sender.send(Err(io::Error::other(reason))).await;
 }
 
