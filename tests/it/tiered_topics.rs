@@ -1,11 +1,14 @@
-//! A broker without tiered storage never holds a replica of a tiered topic.
+//! The store stands in for a damaged local segment, and a broker without tiered storage never holds a replica
+//! of a tiered topic.
 
 use bytes::BytesMut;
+use kafka_protocol::messages::ListOffsetsRequest;
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kavka::protocol::records::metadata::{ConfigRecord, MetadataRecord};
 use kavka::record::{BatchBuilder, BatchOptions, Batches};
 
 use crate::support::cluster::{CONTROLLER_ID, Cluster};
-use crate::support::node::Node;
+use crate::support::node::{Node, wait_until};
 use crate::support::topic;
 
 /// Appends to the metadata log of a stopped controller what Apache Kafka would.
@@ -63,4 +66,63 @@ fn broker_does_not_start_while_a_replica_may_need_records_from_the_store() {
         refusal.contains("may still need records from remote storage"),
         "{refusal}"
     );
+}
+
+/// What broker 1 answers to ListOffsets for the first partition of "archive".
+fn listed_offset(cluster: &Cluster, timestamp: i64) -> i64 {
+    let asked = ListOffsetsTopic::default()
+        .with_name(topic::name("archive"))
+        .with_partitions(vec![ListOffsetsPartition::default().with_timestamp(timestamp)]);
+    let request = ListOffsetsRequest::default()
+        .with_replica_id((-1).into())
+        .with_topics(vec![asked]);
+    cluster.client(1).call(9, &request).topics[0].partitions[0].offset
+}
+
+#[test]
+fn damaged_segment_is_served_from_the_store_to_consumers_searches_and_followers() {
+    const LATEST_TIERED: i64 = -5;
+    const SEGMENT: &str = "archive-0/00000000000000000000.log";
+    let store = tempfile::tempdir().unwrap();
+    let settings = [
+        ("kavka.remote.storage.url", store.path().to_str().unwrap()),
+        ("remote.log.manager.task.interval.ms", "200"),
+        ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
+        ("log.initial.task.delay.ms", "100"),
+        ("kavka.log.scrub.interval.ms", "200"),
+    ];
+    let mut cluster = Cluster::with_own_controller(2, &settings);
+    let configs = [("remote.storage.enable", "true"), ("segment.bytes", "1048576")];
+    cluster.create_topic("archive", &[&[1]], &configs);
+    // Each record gets a segment of its own.
+    let values = ["a", "b"].map(|letter| letter.repeat(600_000));
+    for value in &values {
+        cluster.produce("archive", 0, value);
+    }
+    wait_until("the first segment is copied", || {
+        listed_offset(&cluster, LATEST_TIERED) == 0
+    });
+
+    let path = cluster.node(1).data().join(SEGMENT);
+    let whole = std::fs::read(&path).unwrap();
+    let file = std::fs::File::options().write(true).open(&path).unwrap();
+    std::os::unix::fs::FileExt::write_all_at(&file, b"x", 1000).unwrap();
+    wait_until("the scrub has found the damage", || {
+        cluster.node(1).output().contains("are damaged on disk")
+    });
+
+    assert!(
+        cluster.values("archive", 0) == values,
+        "a consumer gets all records"
+    );
+    assert_eq!(
+        listed_offset(&cluster, 0),
+        0,
+        "a search by time finds the first record"
+    );
+    cluster.reassign("archive", 0, &[1, 2]);
+    let copy = cluster.node(2).data().join(SEGMENT);
+    wait_until("a new replica has the whole segment", || {
+        std::fs::read(&copy).is_ok_and(|bytes| bytes == whole)
+    });
 }
