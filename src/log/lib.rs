@@ -55,6 +55,7 @@ pub use manager::{LogDirFailureListener, LogManager, LogManagerConfig};
 pub use producer_state::verification::{TransactionCheck, VerificationGuard, VerificationRequest};
 pub use recovery::progress::RecoveryProgress;
 pub use segment::batch_scanner::{BatchScanner, HEADER_READ_BYTES, ScanError};
+pub use segment::damage::DamagedRange;
 pub use segment::transaction_index::AbortedTxn;
 pub use types::{
     AbortedTransaction, AppendOrigin, FetchDataInfo, FetchIsolation, LogAppendInfo, LogOffsetMetadata,

@@ -82,14 +82,15 @@ impl SharePartition {
         offset: i64,
         isolation: FetchIsolation,
     ) -> Result<Option<Batches>, ErrorCode> {
-        let mut data = self.read_log(offset, READ_BYTES, isolation)?.data;
+        let PartitionRead {
+            mut data, is_at_end, ..
+        } = self.read_log(offset, READ_BYTES, isolation)?;
         let Some(slice) = data.records.pop() else {
-            // A read below the local log is empty until its download has ended.
-            let is_remote = offset < self.partition.log().local_log_start_offset();
-            return if is_remote {
-                Err(ErrorCode::ReplicaNotAvailable)
-            } else {
+            // A read from remote storage is empty until its download has ended.
+            return if is_at_end {
                 Ok(None)
+            } else {
+                Err(ErrorCode::ReplicaNotAvailable)
             };
         };
         let mut aborted = data.aborted_transactions.unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Finds the damaged ranges of a segment and remembers them, so that fetches of them can be refused.
 //!
 //! A damaged range reaches from a batch that is not sound to the next one that is. The checksum does not
-//! cover the base offset. Nothing here repairs records: the cure for damage is another replica's copy.
+//! cover the base offset. Nothing here repairs records: the cure is a copy on a replica or in the store.
 //!
 //! The ranges are kept in memory only, because Apache Kafka would not know a file of ours. After a restart
 //! the scrub, which reads closed segments in the background, finds them again. Damage to a batch's leader
@@ -197,8 +197,8 @@ impl LogSegment {
         } else {
             error!(
                 "offsets {first} to {last} in {} (bytes {bytes:?}) are damaged on disk, and fetches of them \
-                 get CORRUPT_MESSAGE. Check the disk. If no other replica has these records, consumers must \
-                 seek to offset {}",
+                 get CORRUPT_MESSAGE unless tiered storage has them. Check the disk. If no other copy of \
+                 these records exists, consumers must seek to offset {}",
                 path.display(),
                 offsets.end
             );

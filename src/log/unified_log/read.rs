@@ -96,6 +96,16 @@ impl UnifiedLog {
         }
     }
 
+    /// The offset below which this isolation may read.
+    #[inline]
+    pub fn visible_end(&self, isolation: FetchIsolation) -> i64 {
+        match isolation {
+            FetchIsolation::LogEnd => self.log_end_offset(),
+            FetchIsolation::HighWatermark => self.high_watermark(),
+            FetchIsolation::TxnCommitted => self.last_stable_offset(),
+        }
+    }
+
     /// The offset below which this isolation may read, with its position. A position that has to be looked up
     /// is kept for later reads.
     fn read_limit(&self, isolation: FetchIsolation) -> Result<LogOffsetMetadata, LogError> {

@@ -7,6 +7,7 @@
 //! Holding the log's lock `reading` keeps truncations out.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -42,7 +43,7 @@ impl UnifiedLog {
             .min()
     }
 
-    pub(crate) fn damaged_ranges(&self) -> Vec<DamagedRange> {
+    pub fn damaged_ranges(&self) -> Vec<DamagedRange> {
         if !self.has_seen_damage.load(Ordering::Acquire) {
             return Vec::new();
         }
@@ -50,6 +51,17 @@ impl UnifiedLog {
             .iter()
             .flat_map(|segment| segment.damaged_ranges())
             .collect()
+    }
+
+    /// The first offsets that are missing between two segments and end above `offset`. A read skips them
+    /// without an error. Each fetch asks this, so a log without them answers by one comparison.
+    #[inline]
+    pub fn gap_from(&self, offset: i64) -> Option<Range<i64>> {
+        if offset >= self.gaps_end {
+            return None;
+        }
+        let segments = self.segments();
+        gaps_in(&segments).find(|gap| gap.end > offset)
     }
 
     /// Returns false if the range was known.
@@ -202,6 +214,14 @@ impl UnifiedLog {
         }
         segment.flush_indexes()
     }
+}
+
+/// The offsets of the damaged ranges that have left no bytes, in order.
+pub(super) fn gaps_in(segments: &[Arc<LogSegment>]) -> impl Iterator<Item = Range<i64>> {
+    let ranges = segments.iter().flat_map(|segment| segment.damaged_ranges());
+    ranges
+        .filter(|range| range.bytes.is_empty())
+        .map(|range| range.offsets)
 }
 
 /// Collects the segment's damaged ranges in `damage`, where they stay even if a later read fails.

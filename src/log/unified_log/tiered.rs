@@ -17,8 +17,8 @@ use std::sync::atomic::Ordering;
 
 use crate::dirs::partition_files::FileKind;
 use crate::leader_epoch_cache::{EpochEntry, LeaderEpochCache};
-use crate::segment::LogSegment;
 use crate::segment::transaction_index::collect_aborted;
+use crate::segment::{LogSegment, floor_segment};
 use crate::{AbortedTxn, LogError, UnifiedLog};
 use kavka_config::tiering::TierPolicy;
 
@@ -131,11 +131,16 @@ impl UnifiedLog {
     }
 
     /// The aborted transactions that overlap `offsets` and whose markers are on disk, and the offset from
-    /// which those markers were looked for.
-    pub fn locally_aborted(&self, offsets: Range<i64>) -> Result<(i64, Vec<AbortedTxn>), LogError> {
+    /// which those markers were looked for. The segments that end at or below `markers_from` are left out.
+    pub fn locally_aborted(
+        &self,
+        offsets: Range<i64>,
+        markers_from: i64,
+    ) -> Result<(i64, Vec<AbortedTxn>), LogError> {
         let _reading = self.reading.read();
         let segments = self.segments();
-        let aborted = collect_aborted(&segments, offsets).map_err(Into::into);
+        let segments = &segments[floor_segment(&segments, markers_from).unwrap_or(0)..];
+        let aborted = collect_aborted(segments, offsets).map_err(Into::into);
         Ok((segments[0].base_offset(), self.after_read(&segments[0], aborted)?))
     }
 

@@ -65,7 +65,7 @@ impl Partition {
         let log = self.log.load();
         let read = match params.is_from_follower() {
             true => self.fetch_for_follower(&log, params, request, limits, is_first_read),
-            false => self.fetch_for_consumer(&log, params, request, limits),
+            false => self.fetch_for_consumer(&log, params, request, limits, waker),
         };
         match read {
             // The offset may lie below the local log, and in remote storage.
@@ -82,6 +82,7 @@ impl Partition {
         params: &FetchParams,
         request: &FetchPartition,
         limits: ReadLimits,
+        waker: Option<&Waker>,
     ) -> Result<PartitionRead, ReplicaError> {
         let state = self.checked_state(request.current_leader_epoch, !params.allow_follower)?;
         let preferred = self.preferred_read_replica(&state, params, request);
@@ -100,8 +101,11 @@ impl Partition {
             limits.max_bytes,
             params.isolation,
             limits.min_one_batch,
-        )?;
-        Ok(PartitionRead::of(log, data, found, params.isolation, limits))
+        );
+        if let Some(read) = self.fetch_damaged(log, params, request.fetch_offset, &found, limits, waker) {
+            return Ok(read);
+        }
+        Ok(PartitionRead::of(log, data, found?, params.isolation, limits))
     }
 
     fn preferred_read_replica(
@@ -154,15 +158,17 @@ impl Partition {
             // One byte is enough to cover the batch at this offset.
             self.look_for_damage(log, request.fetch_offset, 1);
         }
-        let found = found?;
-        if is_first_read {
-            let is_stuck = self.record_follower_fetch(params, request, &found, leader_end_offset)?;
+        if is_first_read && let Ok(found) = &found {
+            let is_stuck = self.record_follower_fetch(params, request, found, leader_end_offset)?;
             // A follower that keeps asking for the same records may be refusing them as damaged.
             if is_stuck {
                 self.look_for_damage(log, request.fetch_offset, found.size_in_bytes());
             }
         }
-        let mut read = PartitionRead::of(log, offsets_of(log), found, params.isolation, limits);
+        if let Some(read) = self.fetch_damaged(log, params, request.fetch_offset, &found, limits, None) {
+            return Ok(read);
+        }
+        let mut read = PartitionRead::of(log, offsets_of(log), found?, params.isolation, limits);
         let has_urgent_news = self.record_answer(params.replica_id, &read.data);
         // A follower that is held back gets no records, so older segments are no reason to answer it at once.
         read.is_urgent = has_urgent_news || (read.is_urgent && !is_held_back);
@@ -312,11 +318,7 @@ impl Partition {
             .checked_state(request.current_leader_epoch, needs_leader)
             .is_ok_and(|state| self.preferred_read_replica(&state, params, request).is_none());
         let log = self.log.load();
-        let visible_end = match params.isolation {
-            FetchIsolation::LogEnd => log.log_end_offset(),
-            FetchIsolation::HighWatermark => log.high_watermark(),
-            FetchIsolation::TxnCommitted => log.last_stable_offset(),
-        };
+        let visible_end = log.visible_end(params.isolation);
         if !is_served_here || self.stopped.get().is_some() {
             return true;
         }

@@ -3,16 +3,28 @@
 //!
 //! During a move between log directories, `update_mirror` repeats a change of the log in its future log.
 
+use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Waker;
+use std::task::{Wake, Waker};
 
 use super::Partition;
 use super::read::{PartitionRead, ReadLimits, offsets_of};
 use crate::tiering::RemoteFetch;
+use crate::waiting::purgatory::WaitList;
 use crate::{FetchIsolation, FetchParams, OffsetResult, OffsetSpec, ReplicaError};
-use kavka_log::{LocalBeginning, LogError, UnifiedLog};
+use kavka_log::{FetchDataInfo, LocalBeginning, LogError, UnifiedLog};
 use kavka_metadata::PartitionRegistration;
 use kavka_telemetry::warn;
+
+/// Wakes the fetches of followers when a download has ended. A `WaitList` itself wakes only consumers.
+struct FollowersWaker(Arc<WaitList>);
+
+impl Wake for FollowersWaker {
+    fn wake(self: Arc<Self>) {
+        self.0.wake_followers();
+    }
+}
 
 impl Partition {
     /// Answers a fetch that the log has refused, if only remote storage has its offset.
@@ -28,19 +40,63 @@ impl Partition {
         if !(log.log_start_offset()..log.local_log_start_offset()).contains(&offset) {
             return None;
         }
-        // An urgent read ends the fetch at once, without waiting for `min_bytes`.
-        let mut read = PartitionRead::urgent(offsets_of(log));
         // The handler of Fetch tells a follower where its offset is, and a consumer to try again.
         if params.is_from_follower() {
+            let mut read = PartitionRead::urgent(offsets_of(log));
             read.data.error = Some(self.offset_not_available());
             return Some(read);
         }
         let own_waker = Waker::from(self.waiters.clone());
         let waker = waker.unwrap_or(&own_waker);
-        match tiering.fetch((self.id.key(), log), offset, params.isolation, limits, waker) {
+        let fetched = tiering.fetch((self.id.key(), log), offset, params.isolation, limits, waker);
+        Some(self.read_of_remote(log, params, fetched))
+    }
+
+    /// Answers a fetch from remote storage if damage spoils `found`, which the disk has given for `offset`.
+    /// Returns `None` if `found` stands.
+    #[inline]
+    pub(super) fn fetch_damaged(
+        &self,
+        log: &UnifiedLog,
+        params: &FetchParams,
+        offset: i64,
+        found: &Result<FetchDataInfo, LogError>,
+        limits: ReadLimits,
+        waker: Option<&Waker>,
+    ) -> Option<PartitionRead> {
+        // A gap may have held the marker that aborts earlier records, so it spoils committed reads of those.
+        let spoils = |gap: &Range<i64>| {
+            let is_affected = gap.start <= offset || params.isolation == FetchIsolation::TxnCommitted;
+            is_affected && offset < log.visible_end(params.isolation)
+        };
+        let gap = match found {
+            Ok(_) => Some(log.gap_from(offset).filter(spoils)?),
+            Err(LogError::CorruptRecord { .. }) => None,
+            Err(_) => return None,
+        };
+        let (tiering, part) = (self.context.tiering.get()?, (self.id.key(), log));
+        let own_waker = match params.isolation {
+            FetchIsolation::LogEnd => Waker::from(Arc::new(FollowersWaker(self.waiters.clone()))),
+            _ => Waker::from(self.waiters.clone()),
+        };
+        let waker = waker.unwrap_or(&own_waker);
+        let fetched = tiering.fetch_damaged(part, offset, gap, params.isolation, limits, waker)?;
+        let mut read = self.read_of_remote(log, params, fetched);
+        // A follower would take the error for an order to begin behind the store's records. Without it, the
+        // follower asks again.
+        if params.is_from_follower() {
+            read.data.error = None;
+        }
+        Some(read)
+    }
+
+    fn read_of_remote(&self, log: &UnifiedLog, params: &FetchParams, fetched: RemoteFetch) -> PartitionRead {
+        // An urgent read ends the fetch at once, without waiting for `min_bytes`.
+        let mut read = PartitionRead::urgent(offsets_of(log));
+        match fetched {
             RemoteFetch::Records(slice, aborted) => {
                 (read.data.records, read.data.aborted_transactions) = (vec![slice], aborted);
-                return Some(read);
+                return read;
             }
             RemoteFetch::Nothing => {}
             RemoteFetch::Downloading => read.is_downloading = true,
@@ -49,7 +105,7 @@ impl Partition {
         // Even a failure lets the fetch wait, or a dead store would make its consumers spin.
         read.is_urgent = false;
         read.data.aborted_transactions = (params.isolation == FetchIsolation::TxnCommitted).then(Vec::new);
-        Some(read)
+        read
     }
 
     pub(super) fn offset_not_available(&self) -> ReplicaError {
@@ -187,8 +243,7 @@ impl Partition {
             return Ok(local);
         };
         let log = self.log();
-        let local_timestamp = local.map(|found| found.timestamp);
-        let searched = tiering.search((self.id.key(), &log), spec, local_timestamp).await;
+        let searched = tiering.search((self.id.key(), &log), spec, local).await;
         let earlier_record = searched.ok_or_else(|| self.offset_not_available())?;
         let Some(found) = earlier_record else {
             return Ok(local);

@@ -13,6 +13,7 @@
 //!   restoring      a replica gets back the records that must not stay in the store alone
 //!   leading        a leader whose log may end below the store's records begins after them
 //! reading          Fetch below the local log start, and the offsets and times of remote records
+//! damage           the store stands in for the damaged ranges of local segments
 //! joining          a follower that has to begin where remote storage ends
 //! asking           the questions to other replicas
 //! metrics          Kafka's meters and gauges
@@ -30,6 +31,7 @@
 mod asking;
 mod catalogs;
 mod copying;
+mod damage;
 mod deleting;
 mod joining;
 mod leading;
@@ -121,6 +123,7 @@ enum JobKind {
     Delete,
     /// A follower (`joining`) or a new leader (`leading`) finds where its log begins.
     Join,
+    /// Records come back to the disk (`restoring`), or the copy of a damaged range is tried (`damage`).
     Restore,
 }
 

@@ -13,7 +13,7 @@ use indexmap::IndexMap;
 use super::metrics::TierMeter;
 use super::{NO_CATALOG, TierError, Tiering, warn_of_failure};
 use crate::partition::ReadLimits;
-use crate::{OffsetSpec, PartitionKey};
+use crate::{OffsetResult, OffsetSpec, PartitionKey};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::node_report::StoreRequest;
 use kavka_io::disk::FileSlice;
@@ -131,17 +131,22 @@ impl Tiering {
         Some(last.map(|piece| piece.offsets.end))
     }
 
-    /// Looks for a remote record that comes before the one that a search of the disk has just found, whose
-    /// timestamp is `local`. Returns `Some(None)` if there is no such record, and `None` if the search fails.
+    /// Looks for a remote record that comes before `local`, which a search of the disk has just found.
+    /// Returns `Some(None)` if there is no such record, and `None` if the search fails.
     pub(crate) async fn search(
         &self,
         (key, log): (PartitionKey, &UnifiedLog),
         spec: OffsetSpec,
-        local: Option<i64>,
+        local: Option<OffsetResult>,
     ) -> Option<Option<TimestampAndOffset>> {
         // The local log start is read after the search of the disk, so `offsets` includes the segments that
         // were deleted from the disk during that search.
-        let offsets = log.log_start_offset()..log.local_log_start_offset();
+        let mut offsets = log.log_start_offset()..log.local_log_start_offset();
+        // The search of the disk has passed over damage. That matters unless it has found its time earlier.
+        let local_match = local.filter(|_| matches!(spec, OffsetSpec::Timestamp(_)));
+        let searched_end = local_match.map_or(i64::MAX, |found| found.offset);
+        offsets.end = self.end_of_search((key, log), offsets.end..searched_end)?;
+        let local = local.map(|found| found.timestamp);
         if offsets.is_empty() {
             return Some(None);
         }
@@ -165,11 +170,7 @@ impl RemotePart<'_> {
         waker: &Waker,
     ) -> Poll<Result<RemoteFetch, TierError>> {
         let is_read_committed = isolation == FetchIsolation::TxnCommitted;
-        let visible_end = if is_read_committed {
-            self.log.last_stable_offset()
-        } else {
-            self.log.high_watermark()
-        };
+        let visible_end = self.log.visible_end(isolation);
         while offset < visible_end {
             let Some(piece) = self.remote.piece_at(offset, &self.epochs) else {
                 return Poll::Ready(self.after_gap(offset, isolation, limits));
@@ -278,8 +279,12 @@ impl RemotePart<'_> {
         let begun = searches.lock().shift_remove(&key);
         let (mut found, mut position) = begun.unwrap_or((Vec::new(), offsets.start));
         loop {
-            if position >= self.log.local_log_start_offset() {
-                let (first_local, local) = self.log.locally_aborted(offsets.clone())?;
+            let piece = self.remote.piece_at(position, &self.epochs);
+            // The disk may have lost the markers of damaged records, and has lost those of a gap.
+            let may_lack_markers = position < offsets.end || self.log.gap_from(position).is_some();
+            let prefers_store = may_lack_markers && piece.is_some();
+            if position >= self.log.local_log_start_offset() && !prefers_store {
+                let (first_local, local) = self.log.locally_aborted(offsets.clone(), position)?;
                 // The disk has the markers from `first_local` on. That lies above `position` if retention has
                 // just deleted a local segment, and then the store is asked.
                 if first_local <= position {
@@ -287,10 +292,7 @@ impl RemotePart<'_> {
                     break;
                 }
             }
-            let piece = self
-                .remote
-                .piece_at(position, &self.epochs)
-                .ok_or(TierError::NoSegment)?;
+            let piece = piece.ok_or(TierError::NoSegment)?;
             let polled = self.tiering.parts.store.poll_aborted(&piece.segment, waker);
             let Poll::Ready(all) = polled.map_err(|error| self.note_failure(&piece, error))? else {
                 // The index is being downloaded, so the search is put aside until the next poll.

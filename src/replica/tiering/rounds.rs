@@ -16,8 +16,8 @@ use uuid::Uuid;
 
 use super::metrics::Lags;
 use super::{
-    ClusterLinks, JobKind, TierError, Tiering, copying, deleting, joining, leading, restoring, switching_off,
-    warn_of_failure,
+    ClusterLinks, JobKind, TierError, Tiering, copying, damage, deleting, joining, leading, restoring,
+    switching_off, warn_of_failure,
 };
 use crate::{Partition, PartitionKey, ReplicaError, ReplicaManager};
 use kavka_collections::stable_sort::StableSort;
@@ -286,11 +286,20 @@ impl Rounds<'_> {
             .await;
         }
         self.look_for_missing_records((partition, log), &outline, situation, is_tiered);
+        self.probe_damage(key, log);
         if is_leader && (is_tiered || has_remote_part) {
             self.lead((partition, log.clone()), situation, policy, leader_epoch)
                 .await?;
         }
         Ok(())
+    }
+
+    fn probe_damage(&mut self, key: PartitionKey, log: &Arc<UnifiedLog>) {
+        if log.first_damaged_offset().is_some()
+            && let Some(job) = self.tiering.begin_job(key, JobKind::Restore)
+        {
+            self.jobs.spawn(damage::probe(job, log.clone()));
+        }
     }
 
     /// Starts a job for the records that are not on this replica's disk, if one of these steps is due:

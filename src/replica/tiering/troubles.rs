@@ -120,8 +120,16 @@ impl Tiering {
         }
     }
 
+    /// True if a read has shown that the store cannot give all records at `offsets`.
+    pub(super) fn has_loss(&self, key: PartitionKey, offsets: &Range<i64>) -> bool {
+        let losses = self.troubles.losses.lock();
+        let mut later = losses.range((key, offsets.start.saturating_add(1))..=(key, i64::MAX));
+        later.any(|(_, loss)| loss.failed_offset < offsets.end)
+    }
+
     /// Forgets the troubles of partitions that this broker no longer leads. It also forgets a loss if all its
     /// records are below the log start offset or in the local log, because nobody reads those from the store.
+    /// But any replica keeps a loss of records that are damaged on its disk.
     pub(super) fn forget_past_troubles(&self, manager: &ReplicaManager) {
         let led_log = |key| {
             let partition = manager.partition_by_key(key)?;
@@ -132,9 +140,12 @@ impl Tiering {
             .lock()
             .retain(|key, _| led_log(*key).is_some());
         self.troubles.losses.lock().retain(|(key, end), loss| {
-            led_log(*key).is_some_and(|log| {
+            manager.partition_by_key(*key).is_some_and(|partition| {
+                let log = partition.log();
                 let first_offset = loss.first_offset.max(log.log_start_offset());
-                first_offset < log.local_log_start_offset().min(*end)
+                let is_off_disk = first_offset < log.local_log_start_offset().min(*end);
+                let is_lost = |range: &Range<i64>| range.start.max(first_offset) < range.end.min(*end);
+                (partition.is_leader() && is_off_disk) || self.damage_to_serve(&log).iter().any(is_lost)
             })
         });
     }
