@@ -54,6 +54,7 @@ const SCHEMAS_CONFIGS: [(&str, &str); 2] = [
 const FRESH: HostId = 10;
 const USERS: usize = 3;
 const AGREEMENT_MS_MAX: i64 = 10_000;
+const SHARING_ROUNDS_MAX: u32 = 20;
 
 /// Starts one node, or two brokers with a controller that no fault strikes.
 fn start_cluster() -> World {
@@ -110,7 +111,15 @@ fn simulate(_seed: u64) {
             user.make_it_write().await;
         });
     }
-    share_schema_behind_a_pause(&mut world, &judge);
+    // A broker or an instance may still be on its way back, so one round may go unanswered, but not all.
+    let is_served = (0..SHARING_ROUNDS_MAX).any(|round| {
+        world.run_for(100);
+        share_schema_behind_a_pause(&mut world, &judge, round).is_some()
+    });
+    assert!(
+        is_served,
+        "a schema that is shared behind a pause is never served"
+    );
     for host in all {
         await_agreement(&mut world, &judge, host);
     }
@@ -118,23 +127,29 @@ fn simulate(_seed: u64) {
 
 /// A schema gets more subjects while one instance is paused. When that instance goes on, its open fetch
 /// brings only the first of them, but it must serve a user who may read only the last.
-fn share_schema_behind_a_pause(world: &mut World, judge: &Rc<RefCell<Judge>>) {
-    let register = |world: &mut World, subject: &'static str| {
-        let writer = User::new(judge, FRESH + 1);
+/// Returns `None` if a request gets no answer.
+fn share_schema_behind_a_pause(world: &mut World, judge: &Rc<RefCell<Judge>>, round: u32) -> Option<()> {
+    let schema = format!("shared{round}");
+    let subject = |place: &str| format!("kept-{place}-{round}");
+    let register = |world: &mut World, subject: String| {
+        let (writer, schema) = (User::new(judge, FRESH + 1), schema.clone());
         world.complete("a schema gets a subject", async move |_| {
-            writer.register_here(subject, "shared").await
+            writer.register_here(&subject, &schema).await
         })
     };
-    register(world, "kept-first");
+    register(world, subject("first"))?;
     world.run_for(100);
-    world.guests.get_mut(&FRESH).unwrap().paused_until_ms = now_ms() + 300;
-    register(world, "kept-second");
-    if let Some(id) = register(world, "kept-last") {
-        let reader = User::new(judge, FRESH);
-        world.complete("the schema is read", async move |_| {
-            reader.read_as_user_of("kept-last", id).await
-        });
-    }
+    // However long the writes take, the instance stays paused until the read is under way.
+    let resumes_ms = now_ms() + 300;
+    world.guests.get_mut(&FRESH).unwrap().paused_until_ms = resumes_ms + AGREEMENT_MS_MAX;
+    let id = register(world, subject("second")).and_then(|_| register(world, subject("last")));
+    world.guests.get_mut(&FRESH).unwrap().paused_until_ms = resumes_ms.max(now_ms() + 20);
+    let (reader, last, id) = (User::new(judge, FRESH), subject("last"), id?);
+    let served = world.complete("the schema is read", async move |_| {
+        reader.read_as_user_of(&last, id).await
+    })?;
+    assert_eq!(served, schema);
+    Some(())
 }
 
 /// Waits until the instance serves what the judge expects from the committed records.

@@ -171,10 +171,12 @@ impl User {
         Some(id)
     }
 
-    /// Asks for an id of the subject, as a user who may read nothing else.
-    pub async fn read_as_user_of(&self, subject: &str, id: i64) {
+    /// Asks for an id of the subject, as a user who may read nothing else. Returns its schema, if an answer
+    /// comes.
+    pub async fn read_as_user_of(&self, subject: &str, id: i64) -> Option<String> {
         let target = format!("/schemas/ids/{id}#{subject}");
-        let _ = self.demand(Method::GET, target, Value::Null).await;
+        let answer = self.demand(Method::GET, target, Value::Null).await.ok()?;
+        Some(schema_in(&answer))
     }
 
     /// Deletes one version or all. What other users have done meanwhile may make that fail.
