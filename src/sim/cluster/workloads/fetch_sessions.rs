@@ -1,4 +1,5 @@
-//! Consumers that follow the plain topic through incremental fetch sessions.
+//! Consumers that follow the plain topic, and with `read_committed` the output of `Transactions`, through
+//! incremental fetch sessions.
 //!
 //! Each stays with one broker, whether that leads or follows, so its session lives through changes of the
 //! leader. A broker does not read the idle partitions of a session. If it misses an event of one, the
@@ -8,18 +9,20 @@ use std::collections::BTreeMap;
 
 use kavka_history::history::Isolation;
 
+use super::super::invariants::{PartitionInvariants, registration};
 use super::super::setup::pick;
 use super::super::world::World;
 use super::admin::Topic;
 use super::client::{Client, pause, topic_of};
-use super::cold_reads::committed_values;
-use super::producers::{PLAIN, Plain};
+use super::producers::{BATCH_RECORDS_MAX, PLAIN, Plain};
 use super::reading::Fetched;
+use super::transactions::OUTPUT;
 use super::{Activities, Activity, Workload};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::FetchRequest;
 use kavka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use kavka_protocol::messages::fetch_response::PartitionData;
+use kavka_record::{BatchHeader, records_of};
 
 /// Records may arrive between a response and its check, and a follower's high watermark may fall again.
 const SILENCES_MAX: u8 = 3;
@@ -28,19 +31,29 @@ pub struct FetchSessions;
 
 impl Workload for FetchSessions {
     fn topics(&self) -> Vec<Topic> {
-        vec![PLAIN]
+        vec![PLAIN, OUTPUT]
     }
 
     fn start(&self, world: &World, activities: &mut Activities) {
         Plain.start(world, activities);
         for _ in 0..2 {
-            activities.spawn(world, "a consumer with a session", keep_fetching);
+            activities.spawn(world, "a consumer with a session", async |client, activity| {
+                keep_fetching(client, activity, PLAIN, Isolation::ReadUncommitted).await;
+            });
         }
+        activities.spawn(
+            world,
+            "a session with read_committed",
+            async |client, activity| {
+                keep_fetching(client, activity, OUTPUT, Isolation::ReadCommitted).await;
+            },
+        );
     }
 }
 
-#[derive(Default)]
 struct Session {
+    topic: Topic,
+    isolation: Isolation,
     broker: i32,
     id: i32,
     epoch: i32,
@@ -51,19 +64,33 @@ struct Session {
 }
 
 impl Session {
-    fn new(client: &Client) -> Self {
+    fn new(client: &Client, topic: Topic, isolation: Isolation) -> Self {
         Self {
-            broker: client.guess_leader(&PLAIN.partition(0)),
-            ..Self::default()
+            topic,
+            isolation,
+            broker: client.guess_leader(&topic.partition(0)),
+            id: 0,
+            epoch: 0,
+            offsets: BTreeMap::new(),
+            silences: BTreeMap::new(),
         }
+    }
+
+    /// The partitions that the session's broker leads in the newest metadata, with their leader epochs.
+    fn leaderships(&self, client: &Client) -> Vec<(i32, i32)> {
+        let invariants = client.invariants.borrow();
+        Vec::from_iter((0..self.topic.partitions).filter_map(|index| {
+            let known = registration(&invariants.metadata, &self.topic.partition(index))?;
+            (known.leader == self.broker).then_some((index, known.leader_epoch))
+        }))
     }
 
     /// The request names only what differs between `wanted` and the last request.
     fn request(&mut self, client: &Client, version: i16, wanted: BTreeMap<i32, i64>) -> FetchRequest {
-        let mut topic = FetchTopic::default();
+        let (mut topic, first) = (FetchTopic::default(), self.topic.partition(0));
         match version {
-            ..13 => topic.topic = topic_of(&PLAIN.partition(0)),
-            _ => topic.topic_id = client.invariants.borrow().partitions[&PLAIN.partition(0)].topic_id,
+            ..13 => topic.topic = topic_of(&first),
+            _ => topic.topic_id = client.invariants.borrow().partitions[&first].topic_id,
         }
         for (&index, &offset) in &wanted {
             if self.offsets.remove(&index) != Some(offset) {
@@ -81,6 +108,7 @@ impl Session {
         let mut request = FetchRequest::default()
             .with_session_id(self.id)
             .with_session_epoch(self.epoch)
+            .with_isolation_level((self.isolation == Isolation::ReadCommitted).into())
             .with_min_bytes(1)
             .with_max_wait_ms(pick(&[0, 100, 400]));
         if !topic.partitions.is_empty() {
@@ -98,10 +126,10 @@ impl Session {
             if answers.iter().any(|answer| answer.partition_index == index) {
                 continue;
             }
-            let name = PLAIN.partition(index);
+            let name = self.topic.partition(index);
             client.take_for_leader(&name, self.broker);
-            let fetched = client.fetch(&name, offset, Isolation::ReadUncommitted).await;
-            if fetched.is_ok_and(|fetched| !fetched.records.is_empty()) {
+            let fetched = client.fetch(&name, offset, self.isolation).await;
+            if fetched.is_ok_and(|fetched| fetched.next_offset > offset) {
                 assert!(
                     earlier < SILENCES_MAX,
                     "a session withholds offset {offset} of {name}"
@@ -110,30 +138,69 @@ impl Session {
             }
         }
     }
+
+    /// Judges the answer by the committed records, and returns the offset at which to go on. `has_led` is
+    /// true if the broker was the partition's leader from the request to the response.
+    fn check_answer(&self, client: &Client, offset: i64, answer: &PartitionData, has_led: bool) -> i64 {
+        let name = self.topic.partition(answer.partition_index);
+        let seen = &client.invariants.borrow().partitions[&name];
+        let is_judged = !seen.committed.has_lost && offset >= seen.deleted_below;
+        if answer.error_code == ErrorCode::OffsetOutOfRange.code() {
+            // A follower may lack the offset, and is then asked for it again.
+            let must_exist = is_judged && has_led && offset <= seen.committed.promised_end();
+            assert!(
+                !must_exist,
+                "a session calls offset {offset} of {name} out of range"
+            );
+            return match seen.committed.has_lost {
+                true => seen.committed.end_offset,
+                false => offset.max(seen.deleted_below).min(seen.committed.end_offset),
+            };
+        }
+        // A damaged batch may never be repaired.
+        let Some(fetched) = Fetched::of(answer, offset) else {
+            return seen.committed.end_offset;
+        };
+        if is_judged {
+            let expected = visible_values(seen, offset, fetched.next_offset);
+            assert_eq!(
+                fetched.records, expected,
+                "a session reads {name} from offset {offset}"
+            );
+        }
+        fetched.next_offset
+    }
 }
 
-async fn keep_fetching(mut client: Client, activity: &Activity) {
+async fn keep_fetching(mut client: Client, activity: &Activity, topic: Topic, isolation: Isolation) {
     let version = pick(&[11, 12, 13, 18]);
-    let mut positions = BTreeMap::from_iter((0..PLAIN.partitions).map(|index| (index, 0)));
-    let mut session = Session::new(&client);
+    let mut positions = BTreeMap::from_iter((0..topic.partitions).map(|index| (index, 0)));
+    let mut session = Session::new(&client, topic, isolation);
     while activity.goes_on() {
         pause(1..100).await;
+        if isolation == Isolation::ReadCommitted && may_have_endless_transaction(&client) {
+            activity.count_success();
+        }
         let mut wanted = positions.clone();
         // A consumer leaves out a partition while it is paused, or while its last records are in the buffer.
         if fastrand::u8(..10) == 0 {
-            wanted.remove(&fastrand::i32(0..PLAIN.partitions));
+            wanted.remove(&fastrand::i32(0..topic.partitions));
         }
         let request = session.request(&client, version, wanted);
+        let led_before = session.leaderships(&client);
         let response = client.send_to(session.broker, version, request).await.ok();
         let Some(response) = response.filter(|it| it.error_code == 0 && it.session_id != 0) else {
-            session = Session::new(&client);
+            session = Session::new(&client, topic, isolation);
             continue;
         };
+        let mut led = session.leaderships(&client);
+        led.retain(|leadership| led_before.contains(leadership));
         let answers = Vec::from_iter(response.responses.into_iter().flat_map(|topic| topic.partitions));
         for answer in &answers {
             let offset = session.offsets.get(&answer.partition_index);
             let offset = *offset.expect("a response names only partitions of its session");
-            let next_offset = check_answer(&client, offset, answer);
+            let has_led = led.iter().any(|(index, _)| *index == answer.partition_index);
+            let next_offset = session.check_answer(&client, offset, answer, has_led);
             if session.epoch > 0 && answer.error_code == 0 && next_offset > offset {
                 activity.count_success();
             }
@@ -143,22 +210,53 @@ async fn keep_fetching(mut client: Client, activity: &Activity) {
         (session.id, session.epoch) = (response.session_id, session.epoch + 1);
         // The broker may have no replica any more.
         if answers.iter().any(|answer| answer.error_code != 0) && fastrand::u8(..20) == 0 {
-            session = Session::new(&client);
+            session = Session::new(&client, topic, isolation);
         }
     }
 }
 
-/// Compares the records with the committed ones, and returns the offset at which to go on.
-fn check_answer(client: &Client, offset: i64, answer: &PartitionData) -> i64 {
-    let name = PLAIN.partition(answer.partition_index);
-    let seen = &client.invariants.borrow().partitions[&name];
-    let is_out_of_range = answer.error_code == ErrorCode::OffsetOutOfRange.code();
-    let Some(fetched) = Fetched::of(answer, offset).filter(|_| !is_out_of_range) else {
-        return seen.committed.end_offset;
-    };
-    if !seen.committed.has_lost && offset >= seen.deleted_below {
-        let expected = committed_values(seen, offset, fetched.records.len());
-        assert_eq!(fetched.records, expected, "{name} from offset {offset}");
+/// A lost marker or state can leave a transaction open for good, so the run must not wait for its readers.
+fn may_have_endless_transaction(client: &Client) -> bool {
+    let invariants = client.invariants.borrow();
+    invariants.partitions.values().any(|seen| seen.committed.has_lost)
+}
+
+/// The offsets and values that a consumer gets from `offset` to below `end`, without those of aborted
+/// transactions.
+fn visible_values(seen: &PartitionInvariants, offset: i64, end: i64) -> Vec<(i64, u64)> {
+    let mut values = Vec::new();
+    // The batch that holds the offset may begin before it.
+    for (_, committed) in seen
+        .committed
+        .batches
+        .range(offset - i64::from(BATCH_RECORDS_MAX)..)
+    {
+        let header = &committed.batch.header;
+        if header.base_offset >= end {
+            break;
+        }
+        // A read that has brought nothing may stand within or behind an open transaction.
+        let is_read = header.next_offset() > offset && end > offset && !header.is_control();
+        if !is_read || (header.is_transactional() && !ends_with_commit(seen, header)) {
+            continue;
+        }
+        let records = records_of(&committed.batch.bytes).unwrap().map(Result::unwrap);
+        for record in records.filter(|record| record.offset >= offset) {
+            let value = str::from_utf8(&record.value.unwrap()).unwrap().parse().unwrap();
+            values.push((record.offset, value));
+        }
     }
-    fetched.next_offset
+    values
+}
+
+/// Looks at the next marker of the batch's producer. No consumer may get the batch before that is committed.
+fn ends_with_commit(seen: &PartitionInvariants, header: &BatchHeader) -> bool {
+    let later = seen.committed.batches.range(header.base_offset..);
+    let marker = later
+        .map(|(_, committed)| &committed.batch)
+        .find(|batch| batch.header.is_control() && batch.header.producer_id == header.producer_id)
+        .expect("a session with read_committed gets no record of an open transaction");
+    let record = records_of(&marker.bytes).unwrap().next().unwrap().unwrap();
+    // The key has a version and then the type, in which 1 is a commit.
+    record.key.unwrap()[2..4] == [0, 1]
 }
