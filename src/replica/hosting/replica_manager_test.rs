@@ -6,6 +6,7 @@ use super::*;
 use crate::test_support::*;
 use kavka_io::disk::{Disk, OpenMode};
 use kavka_log::FetchIsolation;
+use kavka_metadata::{MetadataDelta, MetadataProvenance, MetadataPublisher};
 use kavka_protocol::records::metadata::MetadataRecord;
 
 fn latest(fixture: &Fixture, topic: &str) -> Result<Option<OffsetResult>, ReplicaError> {
@@ -87,6 +88,51 @@ fn restart_finds_the_records_and_the_high_watermark_again_and_sets_strays_aside(
     fixture.publish(&records);
     assert_eq!(offset_of(latest(&fixture, "kept")), Some(1));
     assert_eq!(offset_of(latest(&fixture, "gone")), Some(0));
+}
+
+#[test]
+fn running_broker_keeps_the_log_of_a_partition_that_a_snapshot_lacks() {
+    let fixture = Fixture::new();
+    let before_growth = topic("t", id(0), &[NODE], &[NODE]);
+    let mut added = before_growth[1].clone();
+    if let MetadataRecord::Partition(partition) = &mut added {
+        partition.partition_id = 1;
+    }
+    fixture.publish(&before_growth);
+    fixture.publish(&[added]);
+    let entries = vec![(crate::TopicIdPartition::new(id(0), "t", 1), batch(b"value"))];
+    let appended = at_once(
+        fixture
+            .manager
+            .append_records(1_000, 1, false, entries, &Default::default()),
+    );
+    assert!(appended.into_results()[0].1.error.is_none());
+    let segment_in = |folder: &str| {
+        let path = Path::new("/data").join(folder).join("00000000000000000000.log");
+        fixture.disk.read(&path).unwrap()
+    };
+    let records = segment_in("t-1");
+
+    let mut snapshot = MetadataDelta::for_snapshot(fixture.manager.metadata.image());
+    for record in &before_growth {
+        snapshot.replay(record).unwrap();
+    }
+    snapshot.finish_snapshot();
+    let image = Arc::new(snapshot.apply(MetadataProvenance::default()));
+    fixture.manager.metadata.store(image.clone());
+    fixture.manager.on_metadata_update(&snapshot, &image);
+    // The delta does not list the partition. The broker misses it only when it next looks at the whole topic.
+    fixture.publish(&[topic_config("t", "min.insync.replicas", "1")]);
+
+    let folders = fixture.disk.list(Path::new("/data")).unwrap();
+    let names = folders.iter().map(|(name, _)| name.to_string_lossy());
+    let strays = Vec::from_iter(names.filter(|name| name.ends_with("-stray")));
+    assert!(
+        matches!(&strays[..], [only] if only.starts_with("t-1.")),
+        "{folders:?}"
+    );
+    assert_eq!(segment_in(&strays[0]), records);
+    assert_eq!(offset_of(latest(&fixture, "t")), Some(0));
 }
 
 /// Apache Kafka 4.4 does not start when the file is empty or cut off; when it is lost it sets the log aside
