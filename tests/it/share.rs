@@ -904,3 +904,57 @@ fn reset_overcomes_the_state_that_an_earlier_group_has_left() {
     assert!(queue.reset(3));
     queue.wait_for_lag(2);
 }
+
+#[test]
+fn reset_tells_which_partitions_it_has_moved_if_a_member_joins_before_its_second_attempt() {
+    use initialize_share_group_state_request::{InitializeStateData, PartitionData};
+    use kavka::protocol::ErrorCode;
+    let settings = [&SETTINGS[..], &[("offsets.topic.num.partitions", "1")]].concat();
+    let mut cluster = Cluster::with_own_controller(2, &settings);
+    cluster.create_topic(TOPIC, &[&[1], &[1]], &[]);
+    cluster.create_topic("__consumer_offsets", &[&[1]], &[]);
+    cluster.create_topic("__share_group_state", &[&[2]], &[]);
+    let (mut admin, mut member, mut store) = (cluster.client(1), cluster.client(1), cluster.client(2));
+    // An earlier group has left state that fences the first attempt, but only in partition 0.
+    let state = InitializeStateData::default()
+        .with_topic_id(topic::id_of(&mut admin, TOPIC))
+        .with_partitions(vec![PartitionData::default().with_state_epoch(40)]);
+    let earlier = InitializeShareGroupStateRequest::default()
+        .with_group_id(text(GROUP))
+        .with_topics(vec![state]);
+    wait_until("the earlier state is stored", || {
+        store.call(0, &earlier).results[0].partitions[0].error_code == 0
+    });
+    let describe = ShareGroupDescribeRequest::default().with_group_ids(vec![GroupId(text(GROUP))]);
+    wait_until("the group's coordinator has loaded", || {
+        member.call(1, &describe).groups[0].error_code == ErrorCode::GroupIdNotFound.code()
+    });
+
+    // The first attempt creates the group, and then waits for the share coordinator.
+    cluster.node(2).pause();
+    let partition = |index| AlterShareGroupOffsetsRequestPartition::default().with_partition_index(index);
+    let offsets = AlterShareGroupOffsetsRequestTopic::default()
+        .with_topic_name(topic::name(TOPIC))
+        .with_partitions(vec![partition(0), partition(1)]);
+    let reset = AlterShareGroupOffsetsRequest::default()
+        .with_group_id(GroupId(text(GROUP)))
+        .with_topics(vec![offsets]);
+    admin.send(0, &reset);
+    wait_until("the first attempt has begun", || {
+        member.call(1, &describe).groups[0].error_code == 0
+    });
+    let join = ShareGroupHeartbeatRequest::default()
+        .with_group_id(GroupId(text(GROUP)))
+        .with_member_id(text("early"))
+        .with_subscribed_topic_names(Some(vec![topic::name(TOPIC)]));
+    assert_eq!(member.call(1, &join).error_code, 0);
+    cluster.node(2).resume();
+
+    let response = admin.receive::<AlterShareGroupOffsetsRequest>(0);
+    assert_eq!(response.error_code, 0);
+    let partitions = response.responses[0].partitions.iter();
+    assert_eq!(
+        Vec::from_iter(partitions.map(|partition| (partition.partition_index, partition.error_code))),
+        [(0, ErrorCode::FencedStateEpoch.code()), (1, 0)]
+    );
+}
