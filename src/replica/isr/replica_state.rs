@@ -354,11 +354,12 @@ impl PartitionState {
                 && self.is_eligible(follower, cluster)
         };
         let PartitionRegistration { replicas, leader, .. } = &*self.registration;
-        // The loop below sees only `followers`, so each other replica in the ISR must be among them.
+        // The loop below sees only `followers`, so each other replica in the maximal ISR must be among them.
         let is_overlooked = |id: &i32| id != leader && self.follower(*id).is_none() && replicas.contains(id);
+        let proposed = self.proposed_members().iter().map(|(id, _)| id);
         assert!(
-            !self.is_leader() || !self.isr.iter().any(is_overlooked),
-            "the high watermark must wait for every member of the ISR"
+            !self.is_leader() || !self.isr.iter().chain(proposed).any(is_overlooked),
+            "the high watermark must wait for every member of the maximal ISR"
         );
         let mut lowest = log_end;
         for follower in &self.followers {
@@ -428,6 +429,11 @@ impl PartitionState {
     }
 
     fn propose(&mut self, isr: &[i32]) -> IsrProposal {
+        // The controller may have applied a pending proposal, so the high watermark must not forget it.
+        assert!(
+            self.is_leader() && self.pending.is_none(),
+            "only a leader proposes an ISR, and only one at a time"
+        );
         let epoch_of = |id| {
             self.follower(id)
                 .map_or(UNKNOWN_BROKER_EPOCH, |follower| follower.broker_epoch)

@@ -181,6 +181,8 @@ impl Partition {
     }
 
     fn truncate(&self, following: &mut Following, log: &UnifiedLog, offset: i64) -> Result<(), LogError> {
+        // A leader acknowledges by offsets, which other records would get after a truncation.
+        assert!(!self.is_leader(), "a leader never truncates its log");
         // While there is a replacement, that is `log`. Nothing needs to be kept of it, because the old log
         // has all its records.
         if following.replacement.is_some() {

@@ -269,6 +269,10 @@ impl Partition {
 
     /// The caller holds `role` exclusively.
     fn take_role(&self, registration: &Arc<PartitionRegistration>) -> Result<(), LogError> {
+        assert!(
+            self.role.is_locked_exclusive(),
+            "no append may go on while the role changes"
+        );
         // A replica that finds its directory `LOST` when it gets its first role had withdrawn before it was
         // opened, so it has to ask to return.
         let is_first_role = self.leader_epoch() < 0;
