@@ -229,6 +229,10 @@ class Cluster:
         if self._owns_directory and not os.environ.get("KAVKA_COMPAT_KEEP"):
             shutil.rmtree(self.directory, ignore_errors=True)
 
+    def keep_directory(self) -> None:
+        """Leaves the files in place when the cluster is closed."""
+        self._owns_directory = False
+
     def __getitem__(self, node_id: int) -> Node:
         return self.nodes[node_id]
 

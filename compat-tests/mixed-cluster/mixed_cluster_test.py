@@ -2,13 +2,15 @@
 
 Nothing acknowledged may be lost, and the replicas of all topics and of the metadata log must end up equal
 byte for byte. In the names of scenarios, K is a kavka node and A is an Apache Kafka node. MIXED=all runs
-every scenario in full; any other value is a regular expression that selects scenarios by name.
+every scenario in full; any other value is a regular expression that selects scenarios by name. After the
+prefix `short:` it selects among the short scenarios, which run by default. One that fails keeps its folder.
 """
 
 import contextlib
 import functools
 import os
 import re
+import select
 import shutil
 import subprocess
 import sys
@@ -38,7 +40,13 @@ from results import Absent, check, finish
 from secured import SecuredCluster
 
 TESTED = KINDS[os.environ.get("COMPAT_AGAINST", "kavka")]
-SELECTION = os.environ.get("MIXED")
+SELECTION = os.environ.get("MIXED") or "short:"
+IS_SHORT = SELECTION.startswith("short:")
+# A stall is described this early too, because the transaction times out when the load gives up.
+STALL_SECONDS = 60
+# As in Load.java: the transactional id, and the topics that its transactions write to.
+TRANSACTIONAL_ID = "load"
+TRANSACTION_TOPICS = ("load-transactions", "__consumer_offsets")
 OLDER_VERSIONS = ("3.9.1", "4.0.0")
 PROPERTIES = {
     **TEST_PROPERTIES,
@@ -57,18 +65,51 @@ class Trial:
     def __init__(self, cluster: Cluster, network: Network) -> None:
         self.cluster = cluster
         self.network = network
-        command = jvm.command(
-            Path(__file__).with_name("Load.java"), cluster.bootstrap, flags=cluster.client_jvm_flags
-        )
-        self._load = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        source = Path(__file__).with_name("Load.java")
+        # The producers log their retries as warnings.
+        command = jvm.command(source, cluster.bootstrap, flags=cluster.client_jvm_flags, log_level="warn")
+        self._log_path = cluster.directory / "load.log"
+        with self._log_path.open("w") as log:
+            self._load = subprocess.Popen(
+                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True
+            )
 
     def expect(self, command: str) -> None:
         """Runs a command of Load.java."""
         assert self._load.stdin and self._load.stdout
         print(command, file=self._load.stdin, flush=True)
+        if not select.select([self._load.stdout], [], [], STALL_SECONDS)[0]:
+            self.cluster.keep_directory()
+            print(f"REPORT\t`{command}` takes over {STALL_SECONDS} s; see {self.cluster.directory}")
+            self.describe_transactions()
         answer = self._load.stdout.readline()
         self.cluster.check_running()
         assert answer == "ok\n", f"the load failed at `{command}`"
+
+    def log_tail(self, lines: int = 30) -> str:
+        tail = self._log_path.read_text(errors="replace").splitlines()[-lines:]
+        return "\n".join(["--- the load", *(line[:300] for line in tail)])
+
+    def describe_transactions(self) -> None:
+        """Prints what each broker knows of the transactional producer, and adds it to transactions.log."""
+        lines = [f"--- the transactions at {time.strftime('%T')}"]
+        for node in self.cluster.live_brokers():
+            try:
+                for line in self._transactions_at(node):
+                    lines.append(f"node {node.id}: {line}")
+            except (OSError, ValueError) as error:
+                lines.append(f"node {node.id} does not answer: {error!r}")
+        print(*lines, sep="\n", flush=True)
+        with (self.cluster.directory / "transactions.log").open("a") as log:
+            print(*lines, sep="\n", file=log)
+
+    def _transactions_at(self, node: Node) -> Iterator[str]:
+        answer = node.ask("DescribeTransactions", 0, transactionalIds=[TRANSACTIONAL_ID])
+        yield f"DescribeTransactions {answer['transactionStates']}"
+        for name in TRANSACTION_TOPICS:
+            indexes = [each["partitionIndex"] for each in self.cluster.partitions(name, node)]
+            answer = node.ask("DescribeProducers", 0, topics=[{"name": name, "partitionIndexes": indexes}])
+            yield f"DescribeProducers {answer['topics']}"
 
     def survive(self, fault: "Fault", node: Node) -> None:
         """Demands progress during the fault, and that the node leads its partitions again after it."""
@@ -156,7 +197,9 @@ def under_load(
             for node in nodes:
                 assert "panicked" not in node.log(), f"node {node.id} has panicked"
         except Exception:
-            print(f"The cluster in {cluster.directory}:\n{cluster.log_tail()}")
+            cluster.keep_directory()
+            print(f"The cluster in {cluster.directory}:\n{cluster.log_tail()}\n{trial.log_tail()}")
+            trial.describe_transactions()
             raise
 
 
@@ -276,11 +319,11 @@ def main() -> None:
     if "--download" in sys.argv:
         # The test's own network reaches no package registry.
         history_binary()
-        for version in OLDER_VERSIONS if SELECTION else ():
+        for version in () if IS_SHORT else OLDER_VERSIONS:
             jvm.libs(version)
         return
-    for name, scenario in (all_scenarios() if SELECTION else short_scenarios()).items():
-        if not SELECTION or SELECTION == "all" or re.search(SELECTION, name):
+    for name, scenario in (short_scenarios() if IS_SHORT else all_scenarios()).items():
+        if SELECTION == "all" or re.search(SELECTION.removeprefix("short:"), name):
             check("mixed cluster", name, scenario)
     finish()
 
