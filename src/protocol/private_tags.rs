@@ -13,3 +13,5 @@ pub const FOUNDING_TAG: i32 = 27_481;
 pub const REPORT_TAG: i32 = 27_482;
 /// In DescribeShareGroupOffsets: the question for a group's records in flight, and its answer.
 pub const IN_FLIGHT_TAG: i32 = 27_483;
+/// In DescribeTransactions: the question for the `ClientTransactionVersion` of each id, and its answer.
+pub const CLIENT_VERSION_TAG: i32 = 27_484;

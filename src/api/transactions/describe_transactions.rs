@@ -1,4 +1,6 @@
 //! DescribeTransactions (key 65), version 0: returns the state of transactional ids (KIP-664).
+//!
+//! If kavka's tools ask, each state also says by which version of transactions its client has acted.
 
 use std::collections::HashSet;
 
@@ -9,6 +11,7 @@ use kavka_protocol::messages::describe_transactions_response::{TopicData, Transa
 use kavka_protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TopicName, TransactionalId,
 };
+use kavka_protocol::private_tags::CLIENT_VERSION_TAG;
 use kavka_protocol::{ErrorCode, StrBytes};
 use kavka_security::acl::{AclOperation, ResourceType};
 
@@ -19,6 +22,7 @@ pub async fn handle(
     let mut response = DescribeTransactionsResponse::default();
     let mut repeats = Repeats::new();
     let mut seen: HashSet<StrBytes> = HashSet::new();
+    let has_client_version = request.unknown_tagged_fields.contains_key(&CLIENT_VERSION_TAG);
     for transactional_id in request.transactional_ids {
         let coordinator = &context.broker.transaction_coordinator;
         let is_first = seen.insert(transactional_id.0.clone());
@@ -32,7 +36,7 @@ pub async fn handle(
             Err(error) => Err(error.code),
         };
         let mut described = match found {
-            Ok(metadata) => describe(&metadata),
+            Ok(metadata) => describe(&metadata, has_client_version),
             Err(error) => refused(transactional_id, error),
         };
         described.topics.retain(|topic| {
@@ -49,13 +53,16 @@ pub async fn handle(
     Ok(Reply::Value(response))
 }
 
-fn describe(metadata: &TransactionMetadata) -> TransactionState {
+fn describe(metadata: &TransactionMetadata, has_client_version: bool) -> TransactionState {
     let topics = by_topic(&metadata.partitions).map(|(name, partitions)| {
         TopicData::default()
             .with_topic(TopicName(name))
             .with_partitions(partitions)
     });
+    let level = || Vec::from(metadata.client_version.level().to_be_bytes());
+    let client_version = has_client_version.then(|| (CLIENT_VERSION_TAG, level().into()));
     TransactionState::default()
+        .with_unknown_tagged_fields(client_version.into_iter().collect())
         .with_transactional_id(TransactionalId(metadata.transactional_id.clone()))
         .with_transaction_state(StrBytes::from_static_str(metadata.state.name()))
         .with_transaction_timeout_ms(metadata.timeout_ms)

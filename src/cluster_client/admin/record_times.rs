@@ -109,7 +109,7 @@ impl Cluster {
 
     /// Fetches only the batch at `offset`, by asking for one byte. A broker sends the first batch of a
     /// response whole, whatever the limit, so each partition needs a fetch of its own.
-    async fn fetch_batch(
+    pub(super) async fn fetch_batch(
         &self,
         metadata: &Metadata,
         partition: &TopicPartition,

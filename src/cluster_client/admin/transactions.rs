@@ -1,4 +1,4 @@
-//! Lists, describes and aborts transactions, and describes the producers that a partition knows.
+//! Lists, describes and ends transactions, and describes the producers that a partition knows.
 //!
 //! A call has one closure that builds the request for the negotiated version, and one that reads the
 //! response. A client made by `only_at` sends everything to its one broker, whatever the route.
@@ -6,13 +6,15 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use bytes::Bytes;
 use futures_util::future::try_join_all;
 
 use crate::{
-    ByPartition, Cluster, ClusterError, ClusterResult, CoordinatorKind, Route, by_topic, check, text,
-    topic_name,
+    ByPartition, Cluster, ClusterError, ClusterResult, CoordinatorKind, Metadata, Route, by_topic, check,
+    text, topic_name,
 };
 use kavka_concepts::TopicPartition;
+use kavka_io::switches::{Rule, is_off};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::describe_producers_request::TopicRequest;
 pub use kavka_protocol::messages::describe_producers_response::ProducerState;
@@ -23,8 +25,13 @@ use kavka_protocol::messages::{
     DescribeTransactionsResponse, InitProducerIdRequest, InitProducerIdResponse, ListTransactionsRequest,
     ListTransactionsResponse, ProducerId, TransactionalId, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
+use kavka_protocol::private_tags::CLIENT_VERSION_TAG;
+use kavka_record::BatchHeader;
 
 const FIRST_VERSION_WITH_PATTERN: i16 = 2;
+/// In this version of transactions, each end raises the producer's epoch (KIP-890).
+const RAISING_VERSION: i8 = 2;
+const FIRST_VERSION_WITH_TRANSACTION_VERSION: i16 = 2;
 const NO_DURATION_FILTER: i64 = -1;
 const UNFINISHED_STATES: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
 
@@ -57,6 +64,8 @@ pub struct DescribedTransaction {
     pub timeout_ms: i32,
     pub start_time_ms: Option<i64>,
     pub partitions: Vec<TopicPartition>,
+    /// The version of transactions by which the client has last acted. Apache Kafka does not tell it.
+    client_version: Option<i16>,
 }
 
 impl DescribedTransaction {
@@ -65,7 +74,9 @@ impl DescribedTransaction {
             let indexes = topic.partitions.iter();
             indexes.map(|index| TopicPartition::new(topic.topic.as_str(), *index))
         });
+        let client_version = found.unknown_tagged_fields.get(&CLIENT_VERSION_TAG);
         Self {
+            client_version: client_version.and_then(|level| Some(i16::from_be_bytes(*level.first_chunk()?))),
             transactional_id: found.transactional_id.to_string(),
             producer_id: found.producer_id.0,
             producer_epoch: found.producer_epoch,
@@ -75,6 +86,22 @@ impl DescribedTransaction {
             partitions: partitions.collect(),
         }
     }
+
+    /// The epoch of the batches that this record proves to be committed, if there are any.
+    ///
+    /// In version 2 an epoch has one transaction, and its commit raises the epoch by one. The epochs alone
+    /// prove nothing: an older client may abort in epoch 4, start again in epoch 5, and commit there. KIP-890
+    /// has a client take a new epoch when it changes to version 2, so no epoch has transactions of both kinds.
+    fn committed_epoch(&self) -> Option<i16> {
+        let is_proof = self.state == "CompleteCommit" && self.client_version == Some(RAISING_VERSION.into());
+        (is_proof && !is_off(Rule::CommitWithProof)).then(|| self.producer_epoch.saturating_sub(1))
+    }
+}
+
+fn describe_request(ids: &[&str]) -> DescribeTransactionsRequest {
+    DescribeTransactionsRequest::default()
+        .with_transactional_ids(ids.iter().map(|id| TransactionalId(text(id))).collect())
+        .with_unknown_tagged_fields([(CLIENT_VERSION_TAG, Bytes::new())].into())
 }
 
 fn listed_in(response: ListTransactionsResponse) -> ClusterResult<Vec<ListedTransaction>> {
@@ -132,9 +159,7 @@ impl Cluster {
     }
 
     pub async fn describe_transaction(&self, id: &str) -> ClusterResult<DescribedTransaction> {
-        let request = |_| {
-            DescribeTransactionsRequest::default().with_transactional_ids(vec![TransactionalId(text(id))])
-        };
+        let request = |_| describe_request(&[id]);
         let read = |response: DescribeTransactionsResponse| {
             let missing = || ClusterError::left_out(id);
             let found = response.transaction_states.first().ok_or_else(missing)?;
@@ -163,10 +188,7 @@ impl Cluster {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
-        let request = |_| {
-            let ids = ids.iter().map(|id| TransactionalId(text(id)));
-            DescribeTransactionsRequest::default().with_transactional_ids(ids.collect())
-        };
+        let request = |_| describe_request(ids);
         let read = |response: DescribeTransactionsResponse| {
             let described = response.transaction_states.iter();
             let checked = described
@@ -176,10 +198,13 @@ impl Cluster {
         self.call(Route::Any, request, read).await
     }
 
-    /// The transactions that one coordinator has yet to finish. `self` must be bound to it by `only_at`.
-    pub async fn unfinished_transactions(&self) -> ClusterResult<Vec<DescribedTransaction>> {
-        let request =
-            |_| ListTransactionsRequest::default().with_state_filters(UNFINISHED_STATES.map(text).into());
+    /// What one coordinator knows of these producers. `self` must be bound to it by `only_at`.
+    pub async fn own_transactions_of(
+        &self,
+        producer_ids: &[i64],
+    ) -> ClusterResult<Vec<DescribedTransaction>> {
+        let producer_ids = || producer_ids.iter().copied().map(ProducerId).collect();
+        let request = |_| ListTransactionsRequest::default().with_producer_id_filters(producer_ids());
         let listed = self.call(Route::Any, request, listed_in).await?;
         let ids = Vec::from_iter(
             listed
@@ -233,22 +258,70 @@ impl Cluster {
         Ok(producers)
     }
 
+    /// Whether the coordinator's `record` proves that the transaction was committed which is open in
+    /// `partition` from `first_offset` on. It needs the right to read the topic.
+    ///
+    /// The first batch decides, and not the producer's latest epoch there: if an earlier transaction has lost
+    /// its marker too, the partition takes both for one, and a commit would show the records of both.
+    pub async fn is_commit_proven(
+        &self,
+        metadata: &Metadata,
+        record: &DescribedTransaction,
+        partition: &TopicPartition,
+        first_offset: i64,
+    ) -> ClusterResult<bool> {
+        let Some(epoch) = record.committed_epoch() else {
+            return Ok(false);
+        };
+        let batch = match self.fetch_batch(metadata, partition, first_offset).await {
+            Err(error) if error.code() == ErrorCode::OffsetOutOfRange => return Ok(false),
+            batch => batch?,
+        };
+        let first = BatchHeader::parse(&batch).map_err(|error| ClusterError::Invalid(error.to_string()))?;
+        let found = (first.base_offset, first.producer_id, first.producer_epoch);
+        Ok(found == (first_offset, record.producer_id, epoch))
+    }
+
     pub async fn write_abort_marker(
         &self,
         partition: &TopicPartition,
         marker: AbortMarker,
     ) -> ClusterResult<()> {
-        let build = |_, _: &[TopicPartition]| {
+        let marker = WritableTxnMarker::default()
+            .with_producer_id(ProducerId(marker.producer_id))
+            .with_producer_epoch(marker.producer_epoch)
+            .with_coordinator_epoch(marker.coordinator_epoch)
+            .with_transaction_result(false);
+        self.write_marker(partition, marker).await
+    }
+
+    /// Repeats the marker that the coordinator has written for `record`, which `is_commit_proven` has accepted.
+    /// It has the raised epoch, so the leader refuses it if the producer has begun another transaction there.
+    pub async fn repeat_commit_marker(
+        &self,
+        partition: &TopicPartition,
+        record: &DescribedTransaction,
+        coordinator_epoch: i32,
+    ) -> ClusterResult<()> {
+        let marker = WritableTxnMarker::default()
+            .with_producer_id(ProducerId(record.producer_id))
+            .with_producer_epoch(record.producer_epoch)
+            .with_coordinator_epoch(coordinator_epoch)
+            .with_transaction_version(RAISING_VERSION)
+            .with_transaction_result(true);
+        self.write_marker(partition, marker).await
+    }
+
+    async fn write_marker(&self, partition: &TopicPartition, marker: WritableTxnMarker) -> ClusterResult<()> {
+        let build = |version, _: &[TopicPartition]| {
             let topic = WritableTxnMarkerTopic::default()
                 .with_name(topic_name(&partition.topic))
                 .with_partition_indexes(vec![partition.partition]);
-            let marker = WritableTxnMarker::default()
-                .with_producer_id(ProducerId(marker.producer_id))
-                .with_producer_epoch(marker.producer_epoch)
-                .with_coordinator_epoch(marker.coordinator_epoch)
-                .with_transaction_result(false)
-                .with_topics(vec![topic]);
-            WriteTxnMarkersRequest::default().with_markers(vec![marker])
+            // A leader that lacks the field could not refuse a late commit, so it is sent no marker at all.
+            let is_understood =
+                marker.transaction_version == 0 || version >= FIRST_VERSION_WITH_TRANSACTION_VERSION;
+            let marker = is_understood.then(|| marker.clone().with_topics(vec![topic]));
+            WriteTxnMarkersRequest::default().with_markers(marker.into_iter().collect())
         };
         let read = |response: WriteTxnMarkersResponse| {
             let topics = response.markers.iter().flat_map(|marker| &marker.topics);
@@ -258,7 +331,7 @@ impl Cluster {
                 .collect()
         };
         // These errors say that the marker was not written. After any other it may be in the log, and a
-        // second marker could abort the producer's next transaction.
+        // second marker could end the producer's next transaction.
         let may_repeat = |code| {
             matches!(
                 code,

@@ -1,4 +1,4 @@
-//! `kafka-transactions.sh`: lists, describes and aborts transactions.
+//! `kafka-transactions.sh`: lists, describes and aborts transactions. `commit` is kavka's own.
 //!
 //! The protocol has -1 for a number that is missing, and `present` turns that into `None`.
 
@@ -11,7 +11,9 @@ use crate::shell::connection::broker_flags;
 use crate::shell::flags::{switch, value};
 use crate::shell::java_style::{DEFAULT_CAPACITY, joined, partition_hash, sort_by_hash};
 use crate::shell::{Call, Syntax, Tool, ToolError, ToolResult};
-use kavka_cluster_client::admin::transactions::{AbortMarker, ProducerState, TransactionFilter};
+use kavka_cluster_client::admin::transactions::{
+    AbortMarker, DescribedTransaction, ProducerState, TransactionFilter,
+};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, CoordinatorKind};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
@@ -60,7 +62,7 @@ fn flags(command: Command) -> Command {
             .arg(&broker),
         Command::new("abort")
             .about("Aborts a hanging transaction in one partition.")
-            .args(required_place)
+            .args(&required_place)
             .args([
                 value(
                     "start-offset",
@@ -75,6 +77,10 @@ fn flags(command: Command) -> Command {
                 value("producer-epoch", "EPOCH", "The epoch of that producer."),
                 value("coordinator-epoch", "EPOCH", "The epoch of its coordinator."),
             ]),
+        Command::new("commit")
+            .about("Commits a hanging transaction in one partition, if its coordinator proves the commit.")
+            .args(required_place)
+            .arg(value("start-offset", "OFFSET", "Where the transaction begins.").required(true)),
         Command::new("find-hanging")
             .about("Lists open transactions that no coordinator will end. It needs --topic or --broker-id.")
             .args(place)
@@ -100,6 +106,7 @@ async fn run(call: &Call) -> ToolResult {
         "describe" => describe(call, &cluster).await,
         "describe-producers" => describe_producers(call, &cluster).await,
         "abort" => abort(call, &cluster).await,
+        "commit" => commit(call, &cluster).await,
         "find-hanging" => hanging::find(call, &cluster).await,
         _ => {
             let id = call.flags.required("transactionalId")?;
@@ -289,7 +296,44 @@ async fn abort(call: &Call, cluster: &Cluster) -> ToolResult {
     )))
 }
 
-/// A producer has the coordinator epoch -1 until the partition gets its first marker. The abort uses 0 then.
+async fn commit(call: &Call, cluster: &Cluster) -> ToolResult {
+    let (partition, offset) = (named_partition(call)?, required_number(call, "start-offset")?);
+    let open = marker_for(cluster, &partition, offset).await?;
+    let step = format!(
+        "commit transaction of producer {} in {partition}",
+        open.producer_id
+    );
+    let proof = proof_of_commit(cluster, &partition, offset, open.producer_id).await;
+    let Some(record) = proof.map_err(failed_to(&step))? else {
+        fail!("Failed to {step}: no coordinator proves that it was committed. Nothing was written.");
+    };
+    let written = cluster.repeat_commit_marker(&partition, &record, open.coordinator_epoch);
+    written.await.map_err(failed_to(&step))
+}
+
+async fn proof_of_commit(
+    cluster: &Cluster,
+    partition: &TopicPartition,
+    first_offset: i64,
+    producer_id: i64,
+) -> ClusterResult<Option<DescribedTransaction>> {
+    let filter = TransactionFilter {
+        producer_ids: vec![producer_id],
+        ..Default::default()
+    };
+    let lists = cluster.list_transactions(&filter).await?;
+    let Some(listed) = lists.values().flatten().next() else {
+        return Ok(None);
+    };
+    let record = cluster.describe_transaction(&listed.transactional_id).await?;
+    let metadata = cluster.metadata(Some(&[&*partition.topic])).await?;
+    let is_proven = cluster
+        .is_commit_proven(&metadata, &record, partition, first_offset)
+        .await?;
+    Ok((is_proven && record.producer_id == producer_id).then_some(record))
+}
+
+/// A producer has the coordinator epoch -1 until the partition gets its first marker. A marker has 0 then.
 fn epoch_for_marker(coordinator_epoch: i32) -> i32 {
     coordinator_epoch.max(0)
 }

@@ -57,7 +57,7 @@ pub(super) async fn of(visit: &Visit, brokers: &[Node]) -> Hanging {
 /// A transaction whose owner could not be found out is suspected only after it has been idle for long.
 fn may_hang(open: &OpenTransaction) -> bool {
     match open.owner {
-        TransactionOwner::Nobody => true,
+        TransactionOwner::Nobody | TransactionOwner::Committed { .. } => true,
         TransactionOwner::Unknown(_) => idle_ms(open).is_some_and(|idle_ms| idle_ms >= PATIENCE_MS),
         TransactionOwner::Coordinator { .. } => false,
     }
@@ -113,9 +113,10 @@ fn card(visit: &Visit, open: Vec<OpenTransaction>, server: &str) -> Markup {
         .table(columns)
         .named("hanging")
         .already_sorted_by("Partition");
-    let state = |transaction: &OpenTransaction| match transaction.has_no_owner() {
-        true => (Tone::Bad, "hangs"),
-        false => (Tone::Warn, "may hang"),
+    let state = |transaction: &OpenTransaction| match transaction.owner {
+        TransactionOwner::Nobody => (Tone::Bad, "hangs"),
+        TransactionOwner::Committed { .. } => (Tone::Bad, "has lost its commit marker"),
+        _ => (Tone::Warn, "may hang"),
     };
     let offers_abort = open.iter().any(OpenTransaction::has_no_owner);
     let rows = table.whole(
@@ -134,6 +135,7 @@ fn card(visit: &Visit, open: Vec<OpenTransaction>, server: &str) -> Markup {
         |transaction| {
             let (topic, index, offset) = (&transaction.partition.topic, transaction.partition.partition, transaction.first_offset);
             let (tone, label) = state(transaction);
+            let is_committed = matches!(transaction.owner, TransactionOwner::Committed { .. });
             html! {
                 tr {
                     td.nowrap { a href=(Link::topic(topic)) { (text::name(&transaction.partition.to_string())) } }
@@ -142,11 +144,13 @@ fn card(visit: &Visit, open: Vec<OpenTransaction>, server: &str) -> Markup {
                     td.number { (text::or_unknown(idle_ms(transaction).map(text::duration))) }
                     td.number { (transaction.producer_id) }
                     td.command {
-                        @if transaction.has_no_owner() {
+                        @if is_committed || transaction.has_no_owner() {
                             pre {
-                                "kavka transactions " (flag("bootstrap-server", server)) " abort "
+                                "kavka transactions " (flag("bootstrap-server", server))
+                                (if is_committed { " commit " } else { " abort " })
                                 (flag("topic", topic)) " --partition " (index) " --start-offset " (offset)
                             }
+                            @if is_committed { span.muted { "Its last records may have been lost with the marker." } }
                         } @else { span.muted { "Do not abort it before that is certain." } }
                     }
                 }
@@ -157,10 +161,10 @@ fn card(visit: &Visit, open: Vec<OpenTransaction>, server: &str) -> Markup {
     let body = html! {
         @if offers_abort {
             .padded { (widgets::notice(Tone::Warn, html! {
-                strong { "Run " code { "kavka status" } " before you abort." }
-                " A transaction without a coordinator may have been committed in other partitions. An abort "
+                strong { "Ask the application before you abort." }
+                " A transaction that hangs may have been committed in other partitions. An abort "
                 "hides its records in this partition from consumers with read_committed for good, so they "
-                "would see only a part of it. That command says whether it can be completed instead."
+                "would see only a part of it. A consumer with read_uncommitted can save them first."
             })) }
         }
         (rows)
