@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::diagnosis::DISK_SHARE_MAX;
 use super::overview::{BrokerAnswers, Retention};
+use crate::internal_retention::is_guarded;
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::admin::log_dirs::LogDir;
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::ConfigResource;
 use kavka_concepts::node_report::TroubleKind;
-use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 
 const TOPICS_OF_A_DISK_MAX: usize = 5;
 const KEYS: [&str; 3] = ["cleanup.policy", "remote.storage.enable", "segment.bytes"];
@@ -23,7 +24,7 @@ pub(super) fn on_disk(directory: &LogDir) -> Vec<(&str, u64)> {
         let size = sizes.entry(&replica.partition.topic).or_default();
         *size = size.saturating_add(replica.size_bytes.max(0).cast_unsigned());
     }
-    sizes.retain(|topic, _| !is_internal(topic) && *topic != REMOTE_LOG_METADATA_TOPIC);
+    sizes.retain(|topic, _| !is_guarded(topic) && *topic != REMOTE_LOG_METADATA_TOPIC);
     let mut sizes = Vec::from_iter(sizes);
     sizes.stable_sort_by_key(|(topic, size)| (std::cmp::Reverse(*size), *topic));
     sizes.truncate(TOPICS_OF_A_DISK_MAX);

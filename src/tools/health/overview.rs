@@ -35,6 +35,15 @@ pub struct Answers {
     pub(crate) transactions: Vec<OpenTransaction>,
     /// The retention of the largest topics on the disks that run out of space, by topic name.
     pub(crate) retentions: BTreeMap<String, Retention>,
+    pub(crate) expiring_topics: Vec<ExpiringTopic>,
+}
+
+/// One of the cluster's own topics, whose configs let it lose records that are still needed.
+#[derive(Debug)]
+pub(crate) struct ExpiringTopic {
+    pub(crate) name: String,
+    /// What its records are, as in "the committed offsets of groups".
+    pub(crate) content: &'static str,
 }
 
 pub struct BrokerAnswers {
@@ -81,6 +90,10 @@ pub enum TransactionOwner {
         timeout_ms: i32,
     },
     Nobody,
+    /// Nobody will end it, but its coordinator's record proves that it was committed.
+    Committed {
+        transactional_id: String,
+    },
     /// The owner cannot be told, for this reason.
     Unknown(String),
 }
@@ -109,6 +122,7 @@ pub struct Overview {
     pub(crate) transactions: Vec<OpenTransaction>,
     /// The retention of the largest topics on the disks that run out of space, by topic name.
     pub(crate) retentions: BTreeMap<String, Retention>,
+    pub(crate) expiring_topics: Vec<ExpiringTopic>,
     /// What could not be read, and why.
     pub unread: Vec<(Part, String)>,
 }
@@ -180,6 +194,7 @@ impl Overview {
         let mut overview = Self {
             transactions: answers.transactions,
             retentions: answers.retentions,
+            expiring_topics: answers.expiring_topics,
             ..Self::default()
         };
         overview.add_brokers(answers.brokers, answers.registrations, answers.reports_of_fenced);

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all, join5};
 
-use super::overview::{Answers, BrokerAnswers};
+use super::overview::{Answers, BrokerAnswers, ExpiringTopic};
 use super::{large_topics, open_transactions};
+use crate::internal_retention;
 use kavka_cluster_client::admin::registrations::Registrations;
 use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Node, Topic};
+use kavka_concepts::ConfigResource;
 use kavka_concepts::node_report::NodeReport;
 use kavka_protocol::ErrorCode;
 
@@ -72,10 +74,11 @@ pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
         true => Vec::from_iter(brokers.values().map(|broker| (&broker.node, &broker.report))),
         false => Vec::new(),
     };
-    let ((min_isrs, hidden_topics, lags), transactions, retentions, reports_of_fenced) = tokio::join!(
+    let ((min_isrs, hidden_topics, lags), transactions, retentions, expiring_topics, reports_of_fenced) = tokio::join!(
         of_topics,
         open_transactions::ask(cluster, &reports, &metadata),
         large_topics::retentions(cluster, &brokers),
+        expiring_topics(cluster, &metadata),
         ask_fenced_brokers(cluster, &registrations)
     );
     Ok(Answers {
@@ -91,7 +94,35 @@ pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
         coordinator_failures: commits.failures,
         transactions,
         retentions,
+        expiring_topics,
     })
+}
+
+/// A topic whose configs cannot be read is left out. Many who may watch a cluster may not read them.
+async fn expiring_topics(cluster: &Cluster, metadata: &ClusterResult<Metadata>) -> Vec<ExpiringTopic> {
+    let topics = metadata.iter().flat_map(Metadata::known_topics);
+    let guarded = topics.filter(|(name, _)| internal_retention::is_guarded(name));
+    let resources = Vec::from_iter(guarded.map(|(name, _)| ConfigResource::topic(name)));
+    if resources.is_empty() {
+        return Vec::new();
+    }
+    let described = cluster.describe_configs(&resources, Some(internal_retention::CONFIG_KEYS));
+    let expiring = described
+        .await
+        .into_iter()
+        .flatten()
+        .filter_map(|(topic, configs)| {
+            let configs = configs.ok()?;
+            let value = |key: &str| {
+                let entry = configs.iter().find(|entry| entry.name.as_str() == key)?;
+                Some(entry.value.as_ref()?.to_string())
+            };
+            Some(ExpiringTopic {
+                content: internal_retention::what_expires(&topic.name, &value)?,
+                name: topic.name.to_string(),
+            })
+        });
+    expiring.collect()
 }
 
 fn has_timed_out<T>(answer: &ClusterResult<T>) -> bool {
@@ -140,8 +171,8 @@ async fn ask_fenced_brokers(
     reports.into_iter().flatten().collect()
 }
 
-/// The topics in which some replica is out of sync. The min ISR is looked up only for these topics, so a
-/// healthy cluster is asked for no configs.
+/// The topics in which some replica is out of sync. The min ISR is looked up only for these topics, so that
+/// a healthy cluster is not asked for the configs of all.
 fn topics_with_replicas_behind(metadata: &Metadata) -> impl Iterator<Item = &str> {
     let is_behind = |topic: &Topic| topic.partitions.iter().any(|it| it.isr.len() < it.replicas.len());
     metadata

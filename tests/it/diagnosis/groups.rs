@@ -70,3 +70,16 @@ fn group_whose_member_keeps_crashing_is_named_until_it_is_stopped() {
     leave(&mut client, member.member_id);
     operator.sees_it_go("group_rebalances");
 }
+
+#[test]
+fn retention_of_the_committed_offsets_is_trouble() {
+    let node = Node::start(&[("offsets.topic.num.partitions", "1")]);
+    find_coordinator(&mut Client::connect(node.address()), "readers");
+    let operator = Operator::at(&node);
+    let change = "--alter --topic __consumer_offsets --add-config cleanup.policy=delete,retention.ms=100000";
+    operator.run("configs", change);
+    let finding = operator.sees("internal_topic_expires", "__consumer_offsets");
+    assert_eq!(finding.exit_code, 2);
+    operator.follows(&finding, "Keep its records");
+    operator.sees_it_go("internal_topic_expires");
+}

@@ -1,6 +1,6 @@
 //! Transactions that hang, are very old, or only look old.
 
-use kavka::protocol::messages::{InitProducerIdRequest, TransactionalId};
+use kavka::protocol::messages::{EndTxnRequest, InitProducerIdRequest, ProducerId, TransactionalId};
 use kavka::record::{BatchBuilder, BatchOptions};
 
 use super::{Operator, kinds};
@@ -77,8 +77,65 @@ fn hanging_transaction_is_trouble_and_names_the_groups_that_it_blocks() {
         finding.exit_code == 2 && finding.json["since_ms_ago"].as_i64() >= Some(3_000_000),
         "{finding:?}"
     );
-    operator.follows(&finding, "Abort it");
+    operator.follows(&finding, "It may have been committed");
     operator.sees_it_go("hanging_transaction");
+}
+
+/// Writes a transaction and ends it by version 2. The node then loses its marker, as in a power loss.
+fn lose_marker(node: &mut Node, (producer_id, epoch): (i64, i16), commits: bool) {
+    let (mut client, operator) = (Client::connect(node.address()), Operator::at(node));
+    write_old_record(&mut client, PRODUCE_THAT_ADDS, (producer_id, epoch));
+    let segment = node.data().join("topic-0/00000000000000000000.log");
+    let segment = std::fs::File::options().write(true).open(segment).unwrap();
+    let size = segment.metadata().unwrap().len();
+    let end = EndTxnRequest::default()
+        .with_transactional_id(TransactionalId(text("pay")))
+        .with_producer_id(ProducerId(producer_id))
+        .with_producer_epoch(epoch)
+        .with_committed(commits);
+    wait_until("the transaction ends", || client.call(5, &end).error_code == 0);
+    wait_until("it is complete", || {
+        operator.run("transactions", "list").contains("Complete")
+    });
+    node.kill();
+    segment.set_len(size).unwrap();
+    node.start_again();
+}
+
+fn node_with_producer() -> (Node, (i64, i16)) {
+    let node = Node::start(&[("transaction.state.log.num.partitions", "1")]);
+    let mut client = Client::connect(node.address());
+    topic::create(&mut client, "topic", 1, &[]);
+    Operator::at(&node).run("transactions", "forceTerminateTransaction --transactionalId pay");
+    let producer = new_producer(&mut client);
+    (node, producer)
+}
+
+#[test]
+fn transaction_that_has_lost_its_commit_marker_is_committed() {
+    let (mut node, producer) = node_with_producer();
+    lose_marker(&mut node, producer, true);
+    let operator = Operator::at(&node);
+    let finding = operator.sees("hanging_transaction", "may have been lost with the marker");
+    assert!(!finding.json.to_string().contains("abort"), "{finding:?}");
+    operator.follows(&finding, "write the marker again");
+    operator.sees_it_go("hanging_transaction");
+    let read = "--topic topic --partition 0 --offset earliest --isolation-level read_committed --exit-at-end";
+    assert_eq!(operator.run("console-consumer", read), "late\n");
+}
+
+#[test]
+fn commit_does_not_cover_an_earlier_transaction_that_has_lost_its_marker_too() {
+    let (mut node, (producer_id, epoch)) = node_with_producer();
+    lose_marker(&mut node, (producer_id, epoch), false);
+    lose_marker(&mut node, (producer_id, epoch + 1), true);
+    let operator = Operator::at(&node);
+    operator.sees("hanging_transaction", "It may have been committed");
+    let (code, _, stderr) = operator.shell(&format!(
+        "kavka transactions {} commit --topic topic --partition 0 --start-offset 0",
+        operator.connection
+    ));
+    assert!(code == 1 && stderr.contains("no coordinator proves"), "{stderr}");
 }
 
 #[test]

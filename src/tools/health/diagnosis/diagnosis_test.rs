@@ -10,11 +10,11 @@ use crate::health::overview::{
     Broker, BrokerState, OpenTransaction, Partitions, Retention, TransactionOwner, Trouble, Voter,
 };
 use kavka_client::Address;
-use kavka_cluster_client::Node;
 use kavka_cluster_client::admin::log_dirs::{LogDir, StoredReplica};
 use kavka_cluster_client::admin::replica_sets::ReplicaSet;
+use kavka_cluster_client::{Node, Partition, Topic};
 use kavka_concepts::TopicPartition;
-use kavka_concepts::node_report::{NodeReport, NodeTrouble, StoreRequest};
+use kavka_concepts::node_report::{NodeReport, NodeTrouble, Shortage, StoreRequest};
 
 fn diagnosis_of(overview: &Overview) -> Vec<Finding> {
     of(
@@ -65,6 +65,40 @@ fn broker(troubles: Vec<TroubleKind>) -> Broker {
     }
 }
 
+fn full(shortage: Shortage) -> TroubleKind {
+    let path = "/data".to_owned();
+    TroubleKind::DiskFull { path, shortage }
+}
+
+/// Adds a topic with one partition.
+fn add_topic(overview: &mut Overview, name: &str, replicas: &[i32], leader: Option<i32>) {
+    let partition = Partition {
+        index: 0,
+        leader,
+        leader_epoch: 0,
+        replicas: replicas.to_vec(),
+        isr: leader.into_iter().collect(),
+        offline_replicas: Vec::new(),
+    };
+    let topic = Topic {
+        id: Default::default(),
+        is_internal: false,
+        partitions: vec![partition],
+    };
+    overview.metadata.topics.insert(name.to_owned(), Ok(topic));
+}
+
+/// The texts of the steps that lose records.
+fn losses_of(overview: &Overview) -> Vec<String> {
+    let steps = diagnosis_of(overview)
+        .into_iter()
+        .flat_map(|finding| finding.advice);
+    steps
+        .filter(|step| step.loses_records)
+        .map(|step| step.text)
+        .collect()
+}
+
 fn cluster_of(brokers: impl IntoIterator<Item = Broker>) -> Overview {
     Overview {
         brokers: (1..).zip(brokers).collect(),
@@ -75,14 +109,11 @@ fn cluster_of(brokers: impl IntoIterator<Item = Broker>) -> Overview {
 
 #[test]
 fn cause_comes_before_what_follows_from_it() {
-    let full = TroubleKind::DiskFull {
-        path: "/data".to_owned(),
-    };
     let store = TroubleKind::StoreFails {
         request: StoreRequest::Copy,
         cause: "503".to_owned(),
     };
-    let mut overview = cluster_of([broker(vec![full, store]), Broker::default()]);
+    let mut overview = cluster_of([broker(vec![full(Shortage::Bytes), store]), Broker::default()]);
     overview.voters = Some(vec![Voter::default()]);
     let in_trouble =
         [Trouble::UnderReplicated, Trouble::Offline].map(|trouble| (trouble, ReplicaSet::default()));
@@ -151,9 +182,7 @@ fn transaction_is_not_aborted_while_its_coordinator_is_unknown() {
 #[test]
 fn full_disk_takes_records_only_from_a_topic_whose_retention_is_known() {
     let commands_with = |retention: Option<Retention>| {
-        let mut full = broker(vec![TroubleKind::DiskFull {
-            path: "/data".to_owned(),
-        }]);
+        let mut full = broker(vec![full(Shortage::Bytes)]);
         let disk = &mut full.log_dirs.as_mut().unwrap()[0];
         disk.usable_bytes = Some(0);
         disk.replicas.push(StoredReplica {
@@ -192,12 +221,143 @@ fn damage_is_not_given_up_if_it_is_a_gap_or_other_replicas_may_exist() {
             first_offset: 1,
             end_offset: 2,
             is_gap,
+            is_in_store: Some(false),
         }])]);
         assert_eq!(
             (kinds_of(&overview), commands_of(&overview)),
             (vec![Kind::DamagedRange], String::new())
         );
     }
+}
+
+#[test]
+fn damage_of_the_only_replica_is_given_up_only_if_the_store_is_known_to_lack_it() {
+    for (is_in_store, losses) in [(Some(true), 0), (None, 0), (Some(false), 1)] {
+        let mut overview = cluster_of([broker(vec![TroubleKind::DamagedRange {
+            partition: (&TopicPartition::new("t", 0)).into(),
+            first_offset: 60,
+            end_offset: 70,
+            is_gap: false,
+            is_in_store,
+        }])]);
+        add_topic(&mut overview, "t", &[1], Some(1));
+        assert_eq!(commands_of(&overview).matches("delete-records").count(), losses);
+        let texts = losses_of(&overview);
+        assert_eq!(texts.len(), losses);
+        assert!(
+            texts
+                .iter()
+                .all(|text| text.contains("below offset 70") && text.contains("below offset 60"))
+        );
+    }
+}
+
+#[test]
+fn damage_whose_stored_copy_cannot_be_read_gives_up_only_the_damage_and_only_as_a_last_resort() {
+    let partition = || (&TopicPartition::new("t", 0)).into();
+    let damage = TroubleKind::DamagedRange {
+        partition: partition(),
+        first_offset: 90,
+        end_offset: 120,
+        is_gap: false,
+        is_in_store: Some(false),
+    };
+    let object = TroubleKind::LostObject {
+        partition: partition(),
+        first_offset: 100,
+        end_offset: 200,
+        cause: "it is missing".to_owned(),
+    };
+    let mut overview = cluster_of([broker(vec![damage, object])]);
+    add_topic(&mut overview, "t", &[1], Some(1));
+    let [loss] = &losses_of(&overview)[..] else {
+        panic!()
+    };
+    assert!(
+        loss.starts_with("Only if") && loss.contains("below offset 120"),
+        "{loss}"
+    );
+}
+
+#[test]
+fn doing_without_a_failed_disk_names_the_partitions_that_only_it_may_have() {
+    let (path, cause) = ("/data".to_owned(), "I/O error".to_owned());
+    let mut overview = cluster_of([broker(vec![TroubleKind::DiskFailed { path, cause }])]);
+    add_topic(&mut overview, "safe", &[1, 2], Some(2));
+    assert_eq!(losses_of(&overview), [""; 0]);
+    add_topic(&mut overview, "alone", &[1], Some(1));
+    add_topic(&mut overview, "__remote_log_metadata", &[1, 2], None);
+    let [loss] = &losses_of(&overview)[..] else {
+        panic!()
+    };
+    for words in [
+        "only replica of alone-0.",
+        "newest records of __remote_log_metadata-0.",
+        "OTHER TOPICS",
+    ] {
+        assert!(loss.contains(words), "{loss}");
+    }
+}
+
+#[test]
+fn unclean_election_of_the_catalog_has_a_step_of_its_own_that_names_other_topics() {
+    let awaits = ["__remote_log_metadata", "orders"].map(|topic| TroubleKind::AwaitsReplicas {
+        partition: (&TopicPartition::new(topic, 0)).into(),
+        brokers: vec![2],
+    });
+    let losses = losses_of(&cluster_of([broker(awaits.into())]));
+    let [ordinary, catalog] = &losses[..] else {
+        panic!("{losses:?}")
+    };
+    assert!(ordinary.contains("orders-0") && !ordinary.contains("OTHER TOPICS"));
+    assert!(catalog.contains("OTHER TOPICS") && !catalog.contains("orders-0"));
+}
+
+#[test]
+fn full_disk_offers_a_small_tiered_topic_before_it_gives_up_records_of_a_large_one() {
+    let overview_with = |shortage| {
+        let mut overview = cluster_of([broker(vec![full(shortage)])]);
+        let disk = &mut overview.brokers.get_mut(&1).unwrap().log_dirs.as_mut().unwrap()[0];
+        disk.usable_bytes = Some(0);
+        for (topic, size_bytes, is_tiered) in [("large", 60, false), ("small", 40, true)] {
+            let partition = TopicPartition::new(topic, 0);
+            disk.replicas.push(StoredReplica {
+                partition,
+                size_bytes,
+                offset_lag: 0,
+                is_future: false,
+            });
+            let retention = Retention {
+                deletes: true,
+                is_tiered,
+                segment_bytes: 10,
+            };
+            overview.retentions.insert(topic.to_owned(), retention);
+        }
+        overview
+    };
+    let commands = commands_of(&overview_with(Shortage::Bytes));
+    assert!(commands.contains("local.retention.bytes=20") && commands.ends_with(" retention.bytes=30"));
+    for (shortage, word) in [(Shortage::Inodes, "inodes"), (Shortage::Quota, "quota")] {
+        let advice = &diagnosis_of(&overview_with(shortage))[0].advice;
+        assert!(matches!(&advice[..], [only] if only.text.contains(word) && only.commands.is_empty()));
+    }
+}
+
+#[test]
+fn one_command_deletes_all_ignored_classes_of_a_broker() {
+    let ignored = [("a", false), ("b", false), ("c", true)].map(|(key, is_default)| {
+        TroubleKind::SecurityClassIgnored {
+            key: key.to_owned(),
+            is_default,
+        }
+    });
+    let commands = commands_of(&cluster_of([broker(ignored.into())]));
+    assert!(
+        commands.contains("--broker 1 --delete-config a,b")
+            && commands.contains("--broker-defaults --delete-config c"),
+        "{commands}"
+    );
 }
 
 #[test]

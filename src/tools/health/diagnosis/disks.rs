@@ -1,20 +1,24 @@
-//! Findings about log directories that have failed, stall, fill up or hold damaged records. Pure.
+//! Findings about log directories that have failed, stall or fill up. Pure.
+
+use std::collections::BTreeSet;
 
 use super::finding::{Finding, Kind, Level};
+use super::partitions::harm_beyond;
 use super::wording::{flag, listed, name};
 use super::{Case, Reported};
 use crate::health::large_topics;
-use crate::health::overview::{Broker, stored_bytes};
+use crate::health::overview::{Broker, Part, stored_bytes};
 use crate::shell::units::bytes;
+use kavka_cluster_client::Partition;
 use kavka_cluster_client::admin::log_dirs::LogDir;
 use kavka_concepts::TopicPartition;
-use kavka_concepts::node_report::TroubleKind;
+use kavka_concepts::node_report::{Shortage, TroubleKind};
 
 /// A disk counts as nearly full when this share of it is used. The balancer keeps disks below it too.
 pub const DISK_SHARE_MAX: f64 = 0.85;
 /// A disk of which less than this share is used has room for the replicas of a full one.
 const ROOMY_SHARE_MAX: f64 = 0.7;
-/// If a broker calls a disk full although this much is free, the cause is a setting or a quota.
+/// If a broker calls a disk full although this much is free, the cause is a setting.
 const AMPLE_BYTES: u64 = 64 << 20;
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
@@ -28,21 +32,12 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
 fn of_report(case: &Case<'_>, reported: &Reported<'_>) -> Option<Finding> {
     let id = reported.node;
     let finding = match reported.kind {
-        TroubleKind::DiskFull { path } => full(case, id, path),
+        TroubleKind::DiskFull { path, shortage } => full(case, id, path, *shortage),
         TroubleKind::DiskStalled { path } => stalled(format!(
             "The disk {} of broker {id} does not respond.",
             name(path)
         )),
         TroubleKind::DiskFailed { path, cause } => failed(case, id, path, Some(cause.as_str())),
-        TroubleKind::DamagedRange {
-            partition,
-            first_offset,
-            end_offset,
-            is_gap,
-        } => match is_gap {
-            true => gap(id, &partition.into(), *first_offset, *end_offset),
-            false => damaged(case, id, &partition.into(), *first_offset, *end_offset),
-        },
         _ => return None,
     };
     Some(finding.since(reported.age_ms))
@@ -52,7 +47,7 @@ fn of_report(case: &Case<'_>, reported: &Reported<'_>) -> Option<Finding> {
 fn of_description(case: &Case<'_>, id: i32, broker: &Broker) -> Vec<Finding> {
     let troubles = broker.report.iter().flat_map(|report| &report.troubles);
     let reported_paths = Vec::from_iter(troubles.filter_map(|trouble| match &trouble.kind {
-        TroubleKind::DiskFull { path }
+        TroubleKind::DiskFull { path, .. }
         | TroubleKind::DiskStalled { path }
         | TroubleKind::DiskFailed { path, .. } => Some(path),
         _ => None,
@@ -78,21 +73,56 @@ fn failed(case: &Case<'_>, id: i32, path: &str, cause: Option<&str>) -> Finding 
     let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
     let title = format!("The disk {} of broker {id} has failed{cause}.", name(path));
     let drain = format!("--broker {id} {} --execute", flag("log-dir", path));
-    Finding::new(
-        Kind::DiskFailed,
-        Level::Trouble,
-        title,
-        "Its replicas are offline until the broker starts again.",
-    )
-    .step(
-        "Mend the disk, and restart the broker. The broker's log has the error. A new disk must \
-               be formatted first, as docs/cluster.md says.",
-    )
-    .step(
-        "Or copy its replicas from their leaders to other brokers, and then restart the broker \
-               without it in log.dirs:",
-    )
-    .command(case.command("drain", &drain))
+    let effect = "Its replicas are offline until the broker starts again.";
+    let finding = Finding::new(Kind::DiskFailed, Level::Trouble, title, effect)
+        .step("Mend the disk so that it keeps its files, and restart the broker. The broker's log has the error.")
+        .step("Or copy its replicas from their leaders to other brokers:")
+        .command(case.command("drain", &drain));
+    let restart = "restart the broker with a new disk, formatted as docs/cluster.md says, or without this one in log.dirs";
+    match loss_with_disk(case, id) {
+        Some(loss) => finding.losing_step(format!("Only if its files cannot be saved, {restart}. {loss}.")),
+        None => finding.step(format!(
+            "Then, or instead, {restart}. Each of its partitions has a leader elsewhere."
+        )),
+    }
+}
+
+/// What is lost with the offline replicas of this broker. A partition that has a leader loses nothing.
+fn loss_with_disk(case: &Case<'_>, id: i32) -> Option<String> {
+    let (mut alone, mut leaderless, mut harms) = (Vec::new(), Vec::new(), BTreeSet::new());
+    for (topic, found) in case.overview.metadata.known_topics() {
+        // Until the controller has heard of the failure, the metadata still names this broker as a leader.
+        let is_at_risk = |state: &&Partition| match state.leader {
+            Some(leader) => {
+                leader == id && state.isr.len() == 1 && !is_on_sound_disk(case, id, topic, state.index)
+            }
+            None => state.replicas.contains(&id) && !is_on_sound_disk(case, id, topic, state.index),
+        };
+        for state in found.partitions.iter().filter(is_at_risk) {
+            let list = if state.replicas.len() == 1 {
+                &mut alone
+            } else {
+                &mut leaderless
+            };
+            list.push(TopicPartition::new(topic, state.index));
+            harms.insert(harm_beyond(topic));
+        }
+    }
+    let losses = [
+        (!alone.is_empty()).then(|| format!("That LOSES the only replica of {}", listed(&alone))),
+        (!leaderless.is_empty())
+            .then(|| format!("That may LOSE the newest records of {}", listed(&leaderless))),
+        (!case.overview.has_read(Part::Partitions))
+            .then(|| "The disk may have the last copy of partitions that could not be read".to_owned()),
+    ];
+    let losses = Vec::from_iter(losses.into_iter().flatten());
+    (!losses.is_empty()).then(|| losses.join(". ") + &String::from_iter(harms))
+}
+
+fn is_on_sound_disk(case: &Case<'_>, id: i32, topic: &str, index: i32) -> bool {
+    let directories = case.overview.brokers.get(&id).and_then(|it| it.log_dirs.as_ref());
+    let mut replicas = directories.into_iter().flatten().flat_map(|it| &it.replicas);
+    replicas.any(|it| !it.is_future && it.partition.partition == index && *it.partition.topic == *topic)
 }
 
 fn stalled(title: String) -> Finding {
@@ -103,7 +133,7 @@ fn stalled(title: String) -> Finding {
     )
 }
 
-fn full(case: &Case<'_>, id: i32, path: &str) -> Finding {
+fn full(case: &Case<'_>, id: i32, path: &str, shortage: Shortage) -> Finding {
     let title = format!("The disk {} of node {id} is full.", name(path));
     let effect = "It refuses writes, so producers fail unless another replica takes over. Reads go on, and \
                   writes resume by themselves when there is space.";
@@ -113,17 +143,27 @@ fn full(case: &Case<'_>, id: i32, path: &str) -> Finding {
         .brokers
         .get(&id)
         .and_then(|broker| broker.log_dirs.as_ref());
-    match log_dirs.and_then(|log_dirs| log_dirs.iter().find(|directory| directory.path == path)) {
-        Some(directory) => with_ways_to_space(case, with_limit_of_setting(finding, directory), directory),
-        None => finding.step("Enlarge its file system, or delete other files on it."),
+    let directory = log_dirs.and_then(|log_dirs| log_dirs.iter().find(|directory| directory.path == path));
+    match (shortage, directory) {
+        // The sizes of topics say nothing about these two, so no step gives up records.
+        (Shortage::Inodes, _) => finding.step(
+            "Its file system has no inodes left, as `df -i` shows, so no new file can be made. Delete other \
+             files on it, or enlarge it. A larger segment.bytes or segment.ms makes topics need fewer files.",
+        ),
+        (Shortage::Quota, _) => finding.step(
+            "Its file system has room, but refuses it to the node, as with an exceeded quota. Raise the quota \
+             for bytes and files of the node's user or project, or delete other files that count against it.",
+        ),
+        (Shortage::Bytes, Some(directory)) => with_ways_to_space(case, with_limit_of_setting(finding, directory), directory),
+        (Shortage::Bytes, None) => finding.step("Enlarge its file system, or delete other files on it."),
     }
 }
 
 fn with_limit_of_setting(finding: Finding, directory: &LogDir) -> Finding {
     match directory.usable_bytes.filter(|usable| *usable >= AMPLE_BYTES) {
         Some(usable) => finding.step(format!(
-            "{} are free, so it counts as full because of kavka.log.min.free.bytes, or because of a quota of \
-             the file system. Lower that setting in the broker's properties file, and restart the broker.",
+            "{} are free, so it counts as full because of kavka.log.min.free.bytes. Lower that setting in the \
+             broker's properties file, and restart the broker.",
             bytes(usable)
         )),
         None => finding,
@@ -175,20 +215,37 @@ fn with_ways_to_space(case: &Case<'_>, finding: Finding, directory: &LogDir) -> 
             .step("Or move replicas to the disks that have room:")
             .command(case.command("balance", "--execute"));
     }
-    let mut large = large_topics::on_disk(directory).into_iter();
-    match large.find_map(|(topic, size)| way_to_shorten(case, directory, topic, size)) {
-        Some((step, command)) => finding.step(step).command(command),
-        None => finding,
+    // The largest tiered topic and the largest other one get a step each. Only the latter loses records.
+    let large = large_topics::on_disk(directory);
+    for is_tiered in [true, false] {
+        let mut ways = large
+            .iter()
+            .filter_map(|(topic, size)| way_to_shorten(case, directory, topic, *size, is_tiered));
+        if let Some((text, command)) = ways.next() {
+            finding = if is_tiered {
+                finding.step(text)
+            } else {
+                finding.losing_step(text)
+            }
+            .command(command);
+        }
     }
+    finding
 }
 
 /// A step and its command that take records of `topic`, which has `size` bytes there, off this disk.
-fn way_to_shorten(case: &Case<'_>, directory: &LogDir, topic: &str, size: u64) -> Option<(String, String)> {
+fn way_to_shorten(
+    case: &Case<'_>,
+    directory: &LogDir,
+    topic: &str,
+    size: u64,
+    is_tiered: bool,
+) -> Option<(String, String)> {
     let retention = case
         .overview
         .retentions
         .get(topic)
-        .filter(|retention| retention.deletes)?;
+        .filter(|retention| retention.deletes && retention.is_tiered == is_tiered)?;
     let replicas = directory
         .replicas
         .iter()
@@ -205,7 +262,7 @@ fn way_to_shorten(case: &Case<'_>, directory: &LogDir, topic: &str, size: u64) -
     };
     // Retention deletes only whole segments, so it cannot free less than one.
     let can_retention_help = limit >= retention.segment_bytes;
-    match (retention.is_tiered, can_retention_help) {
+    match (is_tiered, can_retention_help) {
         (true, true) => Some((
             format!(
                 "Or keep less of the tiered topic {subject}, on the disks. Only records that are in the \
@@ -224,72 +281,10 @@ fn way_to_shorten(case: &Case<'_>, directory: &LogDir, topic: &str, size: u64) -
         )),
         (false, false) => Some((
             format!(
-                "Or, if you can give up ALL its records, delete the topic {subject}. A shorter retention would \
+                "Or, if you can give up ALL its records, delete the topic {subject}. A limit on its size would \
                  not help, because its partitions have too few segments. By default space is free within a minute:"
             ),
             case.command("topics", &format!("--delete {topic_flag}")),
         )),
     }
-}
-
-/// The broker has found, when it started, that offsets are missing between two segments. Here and in
-/// `damaged`, `end_offset` is the first offset after the range.
-fn gap(id: i32, partition: &TopicPartition, first_offset: i64, end_offset: i64) -> Finding {
-    let title = format!(
-        "Broker {id} lacks the offsets {first_offset} to {} of {partition}.",
-        end_offset.saturating_sub(1)
-    );
-    Finding::new(
-        Kind::DamagedRange,
-        Level::Advice,
-        title,
-        "Consumers skip them. Compaction or a power loss has removed them.",
-    )
-    .step(
-        "If another replica is in sync, this one fetches its log anew by itself. Otherwise \
-               nothing can be done.",
-    )
-}
-
-fn damaged(
-    case: &Case<'_>,
-    id: i32,
-    partition: &TopicPartition,
-    first_offset: i64,
-    end_offset: i64,
-) -> Finding {
-    let title = format!(
-        "The offsets {first_offset} to {} of {partition} are damaged on broker {id}.",
-        end_offset.saturating_sub(1)
-    );
-    let Ok(state) = case.overview.metadata.partition(partition) else {
-        let effect = "Consumers get CORRUPT_MESSAGE there if this replica leads.";
-        return Finding::new(Kind::DamagedRange, Level::Advice, title, effect)
-            .step("Its other replicas are not known. Ask again as a user who may describe the topic.");
-    };
-    let others = Vec::from_iter(state.replicas.iter().filter(|other| **other != id));
-    let (level, effect) = match state.leader.is_some_and(|leader| leader != id) {
-        true => (
-            Level::Advice,
-            "Another replica leads, so consumers do not notice.",
-        ),
-        false => (Level::Trouble, "Consumers get CORRUPT_MESSAGE there, and stop."),
-    };
-    let finding = Finding::new(Kind::DamagedRange, level, title, effect);
-    if !others.is_empty() {
-        return finding.step(format!(
-            "The replica fetches its log anew by itself once min.insync.replicas others are in sync. See that \
-             the other replicas run ({}), and that min.insync.replicas is not above {}.",
-            listed(&others),
-            others.len()
-        ));
-    }
-    finding
-        .step(format!(
-            "No other copy exists. To keep the earlier records, let consumers seek to offset {end_offset}."
-        ))
-        .step(format!(
-            "Or give up the partition's records below offset {end_offset}:"
-        ))
-        .command(case.delete_records_command(partition, end_offset))
 }

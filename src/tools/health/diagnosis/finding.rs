@@ -14,7 +14,7 @@ pub struct Finding {
     pub(super) since_ms_ago: Option<i64>,
     /// What it does to clients.
     pub(super) effect: String,
-    /// Each step is one way out, and the best comes first.
+    /// Each step is one way out, and the best comes first. Those that lose records come last.
     pub advice: Vec<Step>,
 }
 
@@ -22,6 +22,8 @@ pub struct Finding {
 pub struct Step {
     pub text: String,
     pub commands: Vec<String>,
+    /// True if the step gives up records, or may. Its text then says which.
+    pub loses_records: bool,
 }
 
 /// The worst comes first.
@@ -62,6 +64,8 @@ pub(super) enum Kind {
     UnderMinIsr,
     UnderReplicated,
     InternalTopicMissing,
+    InternalTopicExpires,
+    SecurityClassIgnored,
     HangingTransaction,
     OldTransaction,
     DeadLettersWait,
@@ -115,10 +119,20 @@ impl Finding {
         self
     }
 
-    pub(super) fn step(mut self, text: impl AsRef<str>) -> Self {
+    pub(super) fn step(self, text: impl AsRef<str>) -> Self {
+        self.with_step(text.as_ref(), false)
+    }
+
+    /// `text` must name what is lost. Where that cannot be known, it says what may be.
+    pub(super) fn losing_step(self, text: impl AsRef<str>) -> Self {
+        self.with_step(text.as_ref(), true)
+    }
+
+    fn with_step(mut self, text: &str, loses_records: bool) -> Self {
         self.advice.push(Step {
-            text: one_line(text.as_ref()),
+            text: one_line(text),
             commands: Vec::new(),
+            loses_records,
         });
         self
     }

@@ -1,10 +1,11 @@
-//! Findings about the cluster's own topics: one cannot be created, or has too few replicas. Pure.
+//! Findings about the cluster's own topics: one cannot be created, expires, or has too few replicas. Pure.
 
 use std::collections::BTreeSet;
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed};
+use crate::health::overview::ExpiringTopic;
 use crate::shell::units::counted;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_protocol::internal_topics::{
@@ -34,7 +35,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         .values()
         .filter(|broker| broker.takes_replicas())
         .count();
-    let mut findings = Vec::new();
+    let mut findings = Vec::from_iter(overview.expiring_topics.iter().map(|topic| expires(case, topic)));
     for (topic, dependants) in TOPICS {
         let Ok(found) = overview.metadata.topic(topic) else {
             findings.extend(missing(case, topic, dependants, running));
@@ -53,6 +54,25 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         }
     }
     findings
+}
+
+fn expires(case: &Case<'_>, topic: &ExpiringTopic) -> Finding {
+    let ExpiringTopic { name, content } = topic;
+    let title = format!("Retention may delete records of the topic {name}.");
+    let effect = format!("They are {content}, which are then lost with the next restart or fail-over.");
+    let change = format!(
+        "--alter {} --add-config retention.ms=-1,retention.bytes=-1",
+        flag("topic", name)
+    );
+    // The coordinator of share groups deletes its old records itself, which compaction would forbid.
+    let policy = if name == SHARE_GROUP_STATE_TOPIC {
+        ""
+    } else {
+        ",cleanup.policy=compact"
+    };
+    Finding::new(Kind::InternalTopicExpires, Level::Trouble, title, effect)
+        .step("Keep its records. That brings back none that are gone already:")
+        .command(case.command("configs", &(change + policy)))
 }
 
 /// A topic that does not exist is a finding only if a node reports that it cannot be created.

@@ -4,12 +4,12 @@
 //! ```text
 //! finding        what a finding consists of, and the order of its kinds
 //! wording        names and lists in sentences
-//! nodes, disks, store, certificates, partitions, internal_topics, transactions, groups, shares, moves,
+//! nodes, disks, damage, store, security, partitions, internal_topics, transactions, groups, shares, moves,
 //! lopsided       one subject each
 //! gaps           what could not be read or seen
 //! ```
 
-mod certificates;
+mod damage;
 #[cfg(test)]
 mod diagnosis_test;
 mod disks;
@@ -21,6 +21,7 @@ mod lopsided;
 mod moves;
 mod nodes;
 mod partitions;
+mod security;
 mod shares;
 mod store;
 mod transactions;
@@ -29,11 +30,15 @@ mod wording;
 pub use disks::DISK_SHARE_MAX;
 pub use finding::{Finding, Level};
 
+use std::ops::Range;
+
 use super::overview::Overview;
+use crate::internal_retention::is_guarded;
 use crate::shell::quoting::shell_word;
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::TroubleKind;
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 
 /// The default of [`Circumstances::patience_ms`].
 pub const PATIENCE_MS: i64 = 300_000;
@@ -52,11 +57,12 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
         overview,
         circumstances,
     };
-    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 12] = [
+    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 13] = [
         nodes::findings,
         disks::findings,
         store::findings,
-        certificates::findings,
+        damage::findings,
+        security::findings,
         partitions::findings,
         internal_topics::findings,
         transactions::findings,
@@ -67,6 +73,9 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
         gaps::findings,
     ];
     let mut findings = Vec::from_iter(subjects.iter().flat_map(|subject| subject(&case)));
+    for finding in &mut findings {
+        finding.advice.stable_sort_by_key(|step| step.loses_records);
+    }
     findings.stable_sort_by_key(|finding| (finding.kind, finding.level));
     findings
 }
@@ -130,10 +139,26 @@ impl<'a> Case<'a> {
         Vec::from_iter(["kavka", tool].into_iter().chain(connection).chain([arguments])).join(" ")
     }
 
-    fn delete_records_command(&self, partition: &TopicPartition, offset: i64) -> String {
-        let (topic, index) = (&*partition.topic, partition.partition);
-        let cut = serde_json::json!({ "topic": topic, "partition": index, "offset": offset });
-        self.command_with_partitions("delete-records", "--offset-json-file", vec![cut])
+    /// Adds the last resort for records that cannot be read: to delete them, with all that precede them.
+    fn with_deletion(
+        &self,
+        finding: Finding,
+        opening: &str,
+        partition: &TopicPartition,
+        unreadable: Range<i64>,
+    ) -> Finding {
+        let (topic, index, Range { start, end }) = (&*partition.topic, partition.partition, unreadable);
+        // Brokers refuse it for their own topics, which describe other data.
+        if is_guarded(topic) || topic == REMOTE_LOG_METADATA_TOPIC {
+            return finding;
+        }
+        let cut = serde_json::json!({ "topic": topic, "partition": index, "offset": end });
+        finding
+            .losing_step(format!(
+                "{opening} give up ALL records of {partition} below offset {end}. That also deletes any below \
+                 offset {start}, which may be whole, from all replicas and from tiered storage:"
+            ))
+            .command(self.command_with_partitions("delete-records", "--offset-json-file", vec![cut]))
     }
 
     /// Like [`Self::command`], for a tool that takes partitions in a JSON file. The command line pipes that

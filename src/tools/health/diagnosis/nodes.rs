@@ -179,7 +179,7 @@ fn with_way_to_replace(case: &Case<'_>, finding: Finding, id: i32, broker: &Brok
         .count();
     if broker.replicas == 0 && case.overview.has_read(Part::Partitions) {
         finding
-            .step("If it is gone for good, let the cluster forget it. That gives up any last copy on its disks:")
+            .losing_step("If it is gone for good, let the cluster forget it. That gives up any last copy on its disks:")
             .command(case.command("cluster", &format!("unregister --id {id}")))
     } else if most_replicas > usable_brokers {
         let step = format!(

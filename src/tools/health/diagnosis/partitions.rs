@@ -6,9 +6,13 @@ use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed, named, partitions_are};
 use crate::health::overview::Trouble;
+use crate::internal_retention::is_guarded;
 use kavka_cluster_client::admin::replica_sets::{MIN_ISR, ReplicaSet};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::TroubleKind;
+use kavka_protocol::internal_topics::{
+    GROUP_METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
+};
 
 /// A step has a command for at most this many topics or partitions. The next diagnosis has the next ones.
 const COMMANDS_MAX: usize = 5;
@@ -53,17 +57,42 @@ fn awaits_replicas(case: &Case<'_>) -> Option<Finding> {
     );
     let mut finding = Finding::new(Kind::AwaitsReplicas, Level::Trouble, title, effect)
         .since(oldest_ms)
-        .step(format!("Start {awaited} with all disks. Then no record is lost."))
-        .step(
-            "Only if that is impossible, elect the best replica that runs. This LOSES the records \
-               that it lacks:",
-        );
-    for partition in partitions.iter().take(COMMANDS_MAX) {
-        let (topic, index) = (flag("topic", &partition.topic), partition.partition);
-        let election = format!("--election-type unclean {topic} --partition {index}");
-        finding = finding.command(case.command("leader-election", &election));
+        .step(format!("Start {awaited} with all disks. Then no record is lost."));
+    // A partition that describes other data gets a step of its own, after the ordinary ones.
+    let mut by_harm = BTreeMap::<&str, Vec<&TopicPartition>>::new();
+    for partition in &partitions {
+        by_harm
+            .entry(harm_beyond(&partition.topic))
+            .or_default()
+            .push(partition);
+    }
+    for (harm, mut partitions) in by_harm {
+        partitions.truncate(COMMANDS_MAX);
+        finding = finding.losing_step(format!(
+            "Only if that is impossible, elect the best replica of {} that runs. This LOSES the newest records \
+             that it lacks, also acknowledged ones, and how many cannot be told{harm}:",
+            listed(&partitions)
+        ));
+        for partition in partitions {
+            let (topic, index) = (flag("topic", &partition.topic), partition.partition);
+            let election = format!("--election-type unclean {topic} --partition {index}");
+            finding = finding.command(case.command("leader-election", &election));
+        }
     }
     Some(finding)
+}
+
+/// What else is lost with records of this topic, as a sentence to append. It is empty for an ordinary topic.
+pub(super) fn harm_beyond(topic: &str) -> &'static str {
+    match topic {
+        REMOTE_LOG_METADATA_TOPIC => {
+            ". OTHER TOPICS lose records with them: all in tiered storage that they describe"
+        }
+        TRANSACTION_STATE_TOPIC => ". Transactions in other topics may then hang, or be half visible",
+        GROUP_METADATA_TOPIC | SHARE_GROUP_STATE_TOPIC => ". Groups may then repeat or skip records",
+        _ if is_guarded(topic) => ". Records in other topics may then lose their schemas",
+        _ => "",
+    }
 }
 
 fn names(sets: &[&ReplicaSet]) -> String {
@@ -139,8 +168,10 @@ fn under_min_isr(case: &Case<'_>, sets: &[&ReplicaSet]) -> Finding {
             *smallest = set.in_sync.len().min(*smallest).max(1);
         }
     }
-    let mut finding =
-        finding.step("If writing matters more than safety, accept fewer copies, and undo that afterwards:");
+    let mut finding = finding.step(
+        "If writing matters more than safety, accept fewer copies, and undo that afterwards. \
+         Until then, the loss of these copies loses acknowledged records:",
+    );
     for (topic, smallest) in smallest_isrs.into_iter().take(COMMANDS_MAX) {
         let change = format!(
             "--alter {} --add-config {MIN_ISR}={smallest}",

@@ -147,7 +147,9 @@ fn with_ways_to_letters(
         }
         DeadLetterObstacle::Other(cause) => finding.step(format!("Remove the cause: {cause}.")),
     };
-    finding.step("Or give the letters up:").command(case.command(
+    let step = "Or give the letters up. The group then drops the records that wait and those that it rejects from \
+                now on, and only their own topics keep them:";
+    finding.losing_step(step).command(case.command(
         "configs",
         &format!("--alter {} --delete-config {TOPIC_KEY}", flag("group", group)),
     ))

@@ -8,6 +8,7 @@ use super::wording::{flag, listed};
 use crate::shell::units::bytes;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::{StoreRequest, TroubleKind};
+use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 
 const COPY_RATE_KEY: &str = "remote.log.manager.copy.max.bytes.per.second";
 
@@ -53,6 +54,21 @@ fn fails(id: i32, request: StoreRequest, cause: &str) -> Finding {
     )
 }
 
+fn way_to_records(cause: &str) -> String {
+    match cause.contains(REMOTE_LOG_METADATA_TOPIC) {
+        true => format!(
+            "The objects may be whole, so do not delete them. {REMOTE_LOG_METADATA_TOPIC} may have lost the records \
+             that describe them, as in an unclean election. Its replicas then have set those aside in folders that \
+             end in -stray, as docs/replication.md says. When they are back in that topic, read there, so that the \
+             broker notices:"
+        ),
+        false => "See that the broker has the right store and keys, that the store is mounted, and that no lifecycle \
+             rule deletes objects. Restore the objects from a backup or from the bucket's old versions. Then \
+             read there, so that the broker notices:"
+            .to_owned(),
+    }
+}
+
 /// `end_offset` is the first offset after the lost ones.
 fn lost_object(
     case: &Case<'_>,
@@ -71,15 +87,35 @@ fn lost_object(
         partition.partition
     );
     let effect = "Consumers that reach them wait for ever.";
-    Finding::new(Kind::LostObject, Level::Trouble, title, effect)
-        .step(
-            "See that the broker has the right store and keys, that the store is mounted, and that no lifecycle \
-             rule deletes objects. Restore the objects from a backup or from the bucket's old versions. Then \
-             read there, so that the broker notices:",
-        )
-        .command(case.command("console-consumer", &read))
-        .step(format!("Only if they are lost for good, give up the partition's records below offset {end_offset}:"))
-        .command(case.delete_records_command(partition, end_offset))
+    let finding = Finding::new(Kind::LostObject, Level::Trouble, title, effect);
+    let cure = way_to_records(cause);
+    let mut finding = finding
+        .step(cure)
+        .command(case.command("console-consumer", &read));
+    let state = case.overview.metadata.partition(partition);
+    if !state.is_ok_and(|state| state.replicas.len() == 1) {
+        finding = finding.step(
+            "Another replica may still have them on its disk, if its folder has a segment that begins at or below \
+             their first offset. Copy that folder before retention takes it.",
+        );
+    }
+    // The object of a damaged local segment is lost too. The finding for the damage gives up less.
+    let is_damaged_locally = case.reported().any(|reported| {
+        matches!(reported.kind, TroubleKind::DamagedRange { partition: damaged, first_offset: start, end_offset: end, .. }
+            if TopicPartition::from(damaged) == *partition && *start < end_offset && first_offset < *end)
+    });
+    if is_damaged_locally {
+        return finding;
+    }
+    let finding = finding.step(format!(
+        "To keep the earlier records, let consumers seek to offset {end_offset}."
+    ));
+    case.with_deletion(
+        finding,
+        "Only if they are lost for good,",
+        partition,
+        first_offset..end_offset,
+    )
 }
 
 /// One finding for all partitions whose copies have waited for at least the time of `--patience`.

@@ -23,6 +23,11 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
             TransactionOwner::Nobody => {
                 findings.push(hanging(case, open, &readers).since(age_ms(open.last_batch_ms)))
             }
+            TransactionOwner::Committed { transactional_id } => {
+                findings.push(
+                    lacks_marker(case, open, transactional_id, &readers).since(age_ms(open.last_batch_ms)),
+                );
+            }
             TransactionOwner::Unknown(reason) if case.is_overdue(age_ms(open.last_batch_ms)) => {
                 findings.push(doubtful(open, reason, &readers).since(age_ms(open.last_batch_ms)));
             }
@@ -90,21 +95,47 @@ fn effect(parts: &[&OpenTransaction], readers: &Readers<'_>) -> (String, bool) {
     )
 }
 
-fn hanging(case: &Case<'_>, open: &OpenTransaction, readers: &Readers<'_>) -> Finding {
-    let title = format!(
-        "A transaction of the producer {} hangs in {}.",
-        open.producer_id, open.partition
-    );
-    let abort = format!(
-        "abort {} --partition {} --start-offset {}",
-        flag("topic", &open.partition.topic),
-        open.partition.partition,
+/// The command that commits or aborts the transaction in its partition alone.
+fn end_command(case: &Case<'_>, verb: &str, open: &OpenTransaction) -> String {
+    let (topic, index) = (flag("topic", &open.partition.topic), open.partition.partition);
+    let arguments = format!(
+        "{verb} {topic} --partition {index} --start-offset {}",
         open.first_offset
+    );
+    case.command("transactions", &arguments)
+}
+
+fn lacks_marker(case: &Case<'_>, open: &OpenTransaction, id: &str, readers: &Readers<'_>) -> Finding {
+    let title = format!(
+        "The committed transaction {} has lost its marker in {}.",
+        name(id),
+        open.partition
     );
     let (effect, _) = effect(&[open], readers);
     Finding::new(Kind::HangingTransaction, Level::Trouble, title, effect)
-        .step("No coordinator knows it, so nothing will end it. Abort it; consumers then skip its records:")
-        .command(case.command("transactions", &abort))
+        .step(
+            "Its coordinator's record proves the commit, so write the marker again. Do that before the application \
+             starts again, which ends the proof. Its last records in this partition may have been lost with the \
+             marker, so compare with the application:",
+        )
+        .command(end_command(case, "commit", open))
+}
+
+fn hanging(case: &Case<'_>, open: &OpenTransaction, readers: &Readers<'_>) -> Finding {
+    let (partition, producer, offset) = (&open.partition, open.producer_id, open.first_offset);
+    let title = format!("A transaction of the producer {producer} hangs in {partition}.");
+    let (effect, _) = effect(&[open], readers);
+    Finding::new(Kind::HangingTransaction, Level::Trouble, title, effect)
+        .step(format!(
+            "No coordinator will end it, and none can tell whether it was committed. Ask its application, or look \
+             at the other partitions that it wrote to. If it was, save its records, so that you can send them \
+             again: a consumer with read_uncommitted gets them from offset {offset} on, among those of other producers."
+        ))
+        .losing_step(format!(
+            "Abort it. Consumers with read_committed then skip this producer's records from offset {offset} on for \
+             good. It may have been committed, and its records in other partitions then stay visible:"
+        ))
+        .command(end_command(case, "abort", open))
 }
 
 fn doubtful(open: &OpenTransaction, reason: &str, readers: &Readers<'_>) -> Finding {
@@ -143,6 +174,6 @@ fn very_old(
         "Let its application commit or abort it. Otherwise its coordinator aborts it when it is {} old.",
         span(timeout_ms.into())
     ))
-    .step("Or abort it now, which also fences its producer:")
+    .losing_step("Or abort it now. That discards all its records and offsets, and fences its producer:")
     .command(case.command("transactions", &terminate))
 }

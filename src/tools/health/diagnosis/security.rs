@@ -1,8 +1,10 @@
-//! Findings about certificates that end soon, or have ended. Pure.
+//! Findings about certificates that end soon or have ended, and about Java classes for security. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
-use super::wording::{name, span};
+use super::wording::{flag, listed, name, span};
 use kavka_concepts::node_report::TroubleKind;
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
@@ -30,7 +32,32 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         };
         Some(finding.step(way_to_renew(file.as_deref())))
     });
-    findings.collect()
+    findings.chain(ignored_classes(case)).collect()
+}
+
+/// One finding for the configs of each broker, and one for those of all. A broker refuses any change that
+/// leaves such a class in its configs, so one command deletes all.
+fn ignored_classes(case: &Case<'_>) -> impl Iterator<Item = Finding> {
+    let mut keys_by_broker = BTreeMap::<Option<i32>, BTreeSet<&str>>::new();
+    for reported in case.reported() {
+        if let TroubleKind::SecurityClassIgnored { key, is_default } = reported.kind {
+            let broker = (!is_default).then_some(reported.node);
+            keys_by_broker.entry(broker).or_default().insert(key);
+        }
+    }
+    keys_by_broker.into_iter().map(|(broker, keys)| {
+        let (whose, target) = match broker {
+            Some(id) => (format!("broker {id}"), format!("--broker {id}")),
+            None => ("all brokers".to_owned(), "--broker-defaults".to_owned()),
+        };
+        let names = listed(keys.iter().map(|key| name(key)));
+        let title = format!("The dynamic configs of {whose} name a Java class for security in {names}.");
+        let effect = "kavka cannot run it, so users may get other names or rights than under Apache Kafka.";
+        let deletion = flag("delete-config", &Vec::from_iter(keys).join(","));
+        Finding::new(Kind::SecurityClassIgnored, Level::Trouble, title, effect)
+            .step("Replace what the class did by settings and ACLs, as docs/security.md says, and then delete it:")
+            .command(case.command("configs", &format!("--alter {target} {deletion}")))
+    })
 }
 
 /// `key_store` is `None` if the configs hold the certificate as text.

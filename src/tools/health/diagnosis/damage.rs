@@ -1,0 +1,132 @@
+//! Findings about records that a replica has damaged or lacks. Pure.
+
+use std::ops::Range;
+
+use super::Case;
+use super::finding::{Finding, Kind, Level};
+use super::wording::{listed, named};
+use kavka_concepts::TopicPartition;
+use kavka_concepts::node_report::TroubleKind;
+
+pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
+    let findings = case.reported().filter_map(|reported| {
+        let TroubleKind::DamagedRange {
+            partition,
+            first_offset,
+            end_offset,
+            is_gap,
+            is_in_store,
+        } = reported.kind
+        else {
+            return None;
+        };
+        let (id, partition, offsets) = (reported.node, &partition.into(), *first_offset..*end_offset);
+        let span = format!(
+            "offsets {first_offset} to {} of {partition}",
+            end_offset.saturating_sub(1)
+        );
+        let title = match is_gap {
+            true => format!("Broker {id} lacks the {span}."),
+            false => format!("The {span} are damaged on broker {id}."),
+        };
+        let finding = match (is_in_store, is_gap) {
+            (Some(true), _) => served_from_store(title, *is_gap),
+            (_, true) => gap(title),
+            (_, false) => damaged(case, title, id, partition, offsets, is_in_store.is_none()),
+        };
+        Some(finding.since(reported.age_ms))
+    });
+    findings.collect()
+}
+
+fn served_from_store(title: String, is_gap: bool) -> Finding {
+    let effect = "Tiered storage has them and serves them, so consumers do not notice.";
+    Finding::new(Kind::DamagedRange, Level::Advice, title, effect).step(match is_gap {
+        true => {
+            "Shorten the topic's local retention until this part of the log has left the disk. Do that before the \
+             broker restarts, because it then forgets the gap, and consumers skip it."
+        }
+        false => "Look at the health of that disk. The damage leaves it with the topic's local retention.",
+    })
+}
+
+/// The broker has found, when it started, that offsets are missing between two segments.
+fn gap(title: String) -> Finding {
+    let effect = "Consumers skip them. Compaction or a power loss has removed them.";
+    Finding::new(Kind::DamagedRange, Level::Advice, title, effect).step(
+        "If another replica is in sync, this one fetches its log anew by itself. Otherwise nothing can be done.",
+    )
+}
+
+/// `may_be_in_store` is true if the broker does not say whether tiered storage has the records.
+fn damaged(
+    case: &Case<'_>,
+    title: String,
+    id: i32,
+    partition: &TopicPartition,
+    offsets: Range<i64>,
+    may_be_in_store: bool,
+) -> Finding {
+    let Ok(state) = case.overview.metadata.partition(partition) else {
+        let effect = "Consumers get CORRUPT_MESSAGE there if this replica leads.";
+        return Finding::new(Kind::DamagedRange, Level::Advice, title, effect)
+            .step("Its other replicas are not known. Ask again as a user who may describe the topic.");
+    };
+    let others = Vec::from_iter(state.replicas.iter().filter(|other| **other != id));
+    let (level, effect) = match state.leader.is_some_and(|leader| leader != id) {
+        true => (
+            Level::Advice,
+            "Another replica leads, so consumers do not notice.",
+        ),
+        false => (Level::Trouble, "Consumers get CORRUPT_MESSAGE there, and stop."),
+    };
+    let finding = Finding::new(Kind::DamagedRange, level, title, effect);
+    let seek = format!(
+        "To keep the earlier records, let consumers seek to offset {}.",
+        offsets.end
+    );
+    let moves = case.overview.moves.as_ref();
+    let added = moves
+        .and_then(|moves| moves.get(partition))
+        .map_or(&[][..], |found| &found.adding);
+    if others
+        .iter()
+        .any(|other| state.isr.contains(other) || !added.contains(other))
+    {
+        return finding.step(format!(
+            "The replica fetches its log anew by itself once min.insync.replicas others are in sync. See that \
+             the other replicas run ({}), and that min.insync.replicas is not above {}.",
+            listed(&others),
+            others.len()
+        ));
+    }
+    if may_be_in_store {
+        return finding.step(
+            "If the topic is tiered, the store may have them whole, and a shorter local.retention.ms then has them \
+             served from there. The broker does not say so yet: it is starting, or runs an older kavka.",
+        ).step(seek);
+    }
+    let has_lost_object = case.reported().any(|reported| {
+        matches!(reported.kind, TroubleKind::LostObject { partition: lost, first_offset, end_offset, .. }
+            if TopicPartition::from(lost) == *partition && *first_offset < offsets.end && offsets.start < *end_offset)
+    });
+    if has_lost_object {
+        let finding = finding.step(format!(
+            "They were copied to tiered storage, but the broker cannot read that copy. Mend that first. {seek}"
+        ));
+        return case.with_deletion(finding, "Only if that copy is lost for good,", partition, offsets);
+    }
+    if others.is_empty() {
+        let finding = finding.step(format!(
+            "Neither another replica nor tiered storage has all of them. {seek}"
+        ));
+        return case.with_deletion(finding, "Or", partition, offsets);
+    }
+    // A replica that is being filled cannot pass the damage, unless it has done so before.
+    let finding = finding.step(format!(
+        "A move is filling a replica on {}, which may have copied them before the damage. See that it runs, and \
+         wait for it. {seek}",
+        named("broker", others)
+    ));
+    case.with_deletion(finding, "Only if that move stays stuck,", partition, offsets)
+}
