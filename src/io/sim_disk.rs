@@ -416,6 +416,16 @@ impl SimDisk {
         self.state.lock().failures.push(failure);
     }
 
+    /// Makes all writes durable, as the kernel does by itself after a while.
+    pub fn write_back(&self) {
+        let mut state = self.state.lock();
+        for content in state.files.values_mut() {
+            content.durable = content.bytes.clone();
+        }
+        state.durable_directories = state.directories.clone();
+        state.durable_names = state.names.clone();
+    }
+
     /// Simulates a power loss, and releases all locks. Files that are still open must not be used afterwards.
     pub fn lose_power(&self, seed: u64) {
         let mut random = fastrand::Rng::with_seed(seed);

@@ -13,11 +13,13 @@ use super::bucket::Mood;
 use super::holes::has_unflushed_roll;
 use super::invariants::registration;
 use super::levels;
-use super::setup::{Setup, pick, shuffled};
+use super::setup::{Hazard, Setup, pick, shuffled};
 use super::workloads::producers::PLAIN;
+use super::workloads::transfers::TRANSFERS;
 use super::world::{CLIENTS, World};
 use crate::isolation::{note, now_ms};
 use crate::scheduler::Scheduler;
+use kavka_io::disk::{Disk, OpenMode};
 use kavka_io::sim_network::{Delays, HostId};
 use kavka_log::TopicPartition;
 use kavka_metadata::ConfigResource;
@@ -61,6 +63,7 @@ enum Fault {
     Move,
     /// Some feature levels rise.
     Raise,
+    Hazard(Hazard),
 }
 
 /// Each fault with its weight.
@@ -133,9 +136,11 @@ pub fn inject(world: &mut World) {
     let spare_replicas = usize::from(kinds.iter().any(|(fault, _)| *fault == Fault::FlippedBit));
     let min_isr_max = world.setup.min_isr.max(world.setup.replicas - spare_replicas);
     let faults = Vec::from_iter(kinds.iter().flat_map(|(fault, weight)| vec![*fault; *weight]));
+    // The invariants take a damaged batch for one that is held, so they could not excuse a loss behind it.
+    let is_careful = fastrand::u8(..3) > 0 || world.setup.hazard == Some(Hazard::DamagedOnlyCopy);
     let mut injector = Injector {
         world,
-        is_careful: fastrand::u8(..3) > 0,
+        is_careful,
         min_isr_max,
         sequels: Scheduler::new(),
         uninformed_leaders: Arc::default(),
@@ -171,6 +176,7 @@ fn choose_kinds(setup: &Setup) -> Vec<(Fault, usize)> {
     if setup.first_level.is_some() {
         kinds.push((Fault::Raise, 6));
     }
+    kinds.extend(setup.hazard.map(|hazard| (Fault::Hazard(hazard), 12)));
     if setup.log_dir_count > 1 {
         kinds.extend(FAULTS_OF_LOG_DIRS.into_iter().filter(|_| fastrand::u8(..5) > 0));
     } else if fastrand::u8(..4) == 0 {
@@ -226,7 +232,7 @@ impl Injector<'_> {
             // Half of the time the folder goes after a clean shutdown, and otherwise with a kill.
             Fault::RemovedFolder if fastrand::bool() => self.stop_and_remove_folder(id, partition),
             Fault::RemovedFolder => self.remove_folder(id, &partition),
-            Fault::FlippedBit if self.can_repair(id) => self.flip_bit(id, &partition),
+            Fault::FlippedBit if self.can_repair(id) => self.flip_bit(id, &partition, i64::MAX),
             Fault::FlippedBit => {}
             Fault::FullDisk => self.fill_disk(id),
             Fault::Pause => self.world.pause(id, duration_ms()),
@@ -263,6 +269,8 @@ impl Injector<'_> {
             }
             Fault::Move => self.move_replica(id, partition),
             Fault::Raise => levels::raise_some(self.world),
+            Fault::Hazard(Hazard::LostMarker) => self.lose_marker(),
+            Fault::Hazard(Hazard::DamagedOnlyCopy) => self.damage_only_copy(partition),
         }
     }
 
@@ -354,9 +362,51 @@ impl Injector<'_> {
         self.world.restart_after(id, duration_ms());
     }
 
-    /// The bit lies in a closed segment, so that the scrub, the broker's periodic check of its files, finds
-    /// it. A partition gets only one such damage.
-    fn flip_bit(&mut self, id: HostId, name: &TopicPartition) {
+    /// All replicas of a partition lose power, and with it only their last write, which is a marker.
+    fn lose_marker(&mut self) {
+        let name = TRANSFERS.partition(fastrand::i32(0..TRANSFERS.partitions));
+        let invariants = self.world.invariants.borrow();
+        let partition = &invariants.partitions[&name];
+        let cut_of = |id: &HostId| {
+            let segment = partition.segments_on(&self.world.machines[id].disk).pop()?;
+            let (last, others) = segment.batches.split_last()?;
+            let is_unsynced = partition.log(*id)?.recovery_point() <= last.header.base_offset;
+            let size: usize = others.iter().map(|batch| batch.bytes.len()).sum();
+            (last.header.is_control() && is_unsynced).then(|| (*id, segment.path.clone(), size as u64))
+        };
+        let replicas = &registration(&invariants.metadata, &name).unwrap().replicas;
+        let cuts: Option<Vec<_>> = replicas.iter().map(cut_of).collect();
+        drop(invariants);
+        for (id, path, size) in cuts.unwrap_or_default() {
+            note(format_args!(
+                "node {id} is about to lose the last marker of {name}"
+            ));
+            self.world.machine(id).disk.write_back();
+            self.world.cut_power_and(id, |disk| {
+                disk.open(&path, OpenMode::ReadWrite)
+                    .unwrap()
+                    .set_len(size)
+                    .unwrap();
+                disk.write_back();
+            });
+            self.world.restart_after(id, duration_ms());
+        }
+    }
+
+    fn damage_only_copy(&mut self, name: TopicPartition) {
+        let invariants = self.world.invariants.borrow();
+        let id = registration(&invariants.metadata, &name).unwrap().leader;
+        let log = invariants.partitions[&name].log(id);
+        drop(invariants);
+        if let Some(log) = log.filter(|_| *name.topic == *PLAIN.name) {
+            let is_tiered = self.world.setup.tiers.is_some();
+            self.flip_bit(id, &name, if is_tiered { log.tiered_end() } else { i64::MAX });
+        }
+    }
+
+    /// The bit lies below `below` in a closed segment, so that the scrub, the broker's periodic check of its
+    /// files, finds it. A partition gets only one such damage.
+    fn flip_bit(&mut self, id: HostId, name: &TopicPartition, below: i64) {
         let mut invariants = self.world.invariants.borrow_mut();
         let (partition, disk) = (invariants.partition(name), &self.world.machines[&id].disk);
         if !partition.damaged.is_empty() {
@@ -365,7 +415,7 @@ impl Injector<'_> {
         let Some(log) = partition.log(id) else { return };
         let segments = partition.segments_on(disk);
         // The whole segment must be flushed and committed. It ends where the next one begins.
-        let end_offset = log.recovery_point().min(log.high_watermark());
+        let end_offset = log.recovery_point().min(log.high_watermark()).min(below);
         let closed = segments
             .iter()
             .zip(segments.iter().skip(1))

@@ -56,7 +56,7 @@ fn move_under_load(_seed: u64) {
         log_dir_count: pick(&[1, 2, 3]),
         ..Setup::random()
     });
-    let (workloads, mut activities) = (workloads::choose(false), Activities::default());
+    let (workloads, mut activities) = (workloads::choose(&world.setup), Activities::default());
     for topic in workloads.iter().flat_map(|workload| workload.topics()) {
         let brokers = world.setup.brokers.clone();
         world.complete("a topic is created", async move |mut admin| {

@@ -5,7 +5,8 @@
 //!   machine    a disk, a clock, and `server::Node` in a `process`
 //!   bucket     the store of tiered storage
 //! faults       strikes at random; `scenarios_test` strikes by plan
-//! workloads/   the clients, each with its own topics and verdict
+//! levels       raises the feature levels in the runs that begin at old ones
+//! workloads/   the clients, each with its own topics and verdict, and an operator
 //! invariants/  judges every partition after every step of a node
 //! registry/    runs of their own, with instances of the schema registry as the clients
 //! ```
@@ -20,6 +21,8 @@ mod bucket;
 mod faults;
 mod holes;
 mod invariants;
+mod levels;
+mod levels_test;
 mod log_files;
 mod machine;
 mod metadata_moves_test;
@@ -35,16 +38,17 @@ mod world;
 use super::isolation::Isolated;
 use bucket::Mood;
 use invariants::{progress, tiers};
+use kavka_io::switches::{Rule, switch_off};
 use kavka_protocol::internal_topics::is_internal;
 use kavka_test_support::seeds::run_seeds;
-use setup::{Setup, pick, shuffled};
+use setup::{Hazard, Setup, pick, shuffled};
 use workloads::admin::Topic;
 use workloads::{Activities, Workload};
 use world::World;
 
 /// `Isolated` has already seeded `fastrand`, from which the run draws its choices.
 fn simulate(_seed: u64) {
-    run(Setup::random(), workloads::choose);
+    run(Setup::random_at_any_level(), workloads::choose);
 }
 
 fn simulate_with_tiers(_seed: u64) {
@@ -59,10 +63,21 @@ fn simulate_fetch_sessions(_seed: u64) {
     run(setup, workloads::choose_fetch_sessions);
 }
 
-fn run(setup: Setup, choose: fn(bool) -> Vec<Box<dyn Workload>>) {
+/// Of four seeds in a row, two have a hazard.
+fn simulate_with_operator(seed: u64) {
+    let setup = match seed % 4 {
+        0 => Setup::random_with_hazard(Hazard::LostMarker),
+        1 => Setup::random_with_hazard(Hazard::DamagedOnlyCopy),
+        2 => Setup::random_at_any_level(),
+        _ => Setup::random_with_tiers(),
+    };
+    run(setup, workloads::choose_with_operator);
+}
+
+fn run(setup: Setup, choose: fn(&Setup) -> Vec<Box<dyn Workload>>) {
     let mut world = World::start(setup);
     let has_tiers = world.setup.tiers.is_some();
-    let (workloads, mut activities) = (choose(has_tiers), Activities::default());
+    let (workloads, mut activities) = (choose(&world.setup), Activities::default());
     for topic in workloads.iter().flat_map(|workload| workload.topics()) {
         let brokers = world.setup.brokers.clone();
         world.complete("a topic is created", async move |mut admin| {
@@ -71,6 +86,7 @@ fn run(setup: Setup, choose: fn(bool) -> Vec<Box<dyn Workload>>) {
     }
     // In some runs, this throttles the moves between log directories, or fills one with idle logs.
     workloads::log_dirs::prepare(&mut world);
+    levels::prepare(&mut world, &workloads);
     for workload in &workloads {
         workload.start(&world, &mut activities);
     }
@@ -134,6 +150,37 @@ fn tiered_cluster_keeps_each_record_in_some_tier() {
 fn fetch_sessions_deliver_each_committed_record() {
     let simulation = Isolated::new(simulate_fetch_sessions);
     run_seeds(6, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn advice_costs_no_record() {
+    let simulation = Isolated::new(simulate_with_operator);
+    run_seeds(8, |seed| simulation.expect_success(seed));
+}
+
+/// Tries the seeds of one hazard, which begin at `first_seed`, until one shows the harm.
+fn expect_harm_of_advice(rule: Rule, first_seed: u64, harm: &str) {
+    let simulation = Isolated::new(move |seed| {
+        switch_off(Some(rule));
+        simulate_with_operator(seed);
+    });
+    let seeds = (first_seed..).step_by(4).take(25);
+    let mut violations = seeds.filter_map(|seed| simulation.run(seed).violation);
+    assert!(violations.any(|violation| violation.contains(harm)));
+}
+
+#[test]
+fn advice_tears_a_transaction_if_no_commit_is_proven() {
+    expect_harm_of_advice(Rule::CommitWithProof, 0, "half visible");
+}
+
+#[test]
+fn advice_deletes_stored_records_if_the_store_serves_no_damage() {
+    expect_harm_of_advice(
+        Rule::ServeDamageFromStore,
+        1,
+        "a disk or the store has each record",
+    );
 }
 
 #[test]

@@ -70,6 +70,8 @@ impl Scene {
             syncs_appends: false,
             log_dir_count: 1,
             tiers: None,
+            first_level: None,
+            hazard: None,
         };
         change(&mut setup);
         let mut world = World::start(setup);

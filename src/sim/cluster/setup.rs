@@ -138,6 +138,16 @@ pub struct Setup {
     /// The cluster is formatted at this old `metadata.version`, with all other features off. `levels` raises
     /// them later. The clients keep to the old transaction protocol.
     pub first_level: Option<i16>,
+    pub hazard: Option<Hazard>,
+}
+
+/// A fault from which a cluster does not recover by itself, so that only runs with an operator have it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Hazard {
+    /// All replicas lose the marker of a transaction, and keep its records.
+    LostMarker,
+    /// A bit flips in the only replica. If the topic is tiered, the store has that segment.
+    DamagedOnlyCopy,
 }
 
 impl Setup {
@@ -162,6 +172,7 @@ impl Setup {
             log_dir_count: pick(&[1, 1, 1, 1, 2, 3]),
             tiers: None,
             first_level: None,
+            hazard: None,
         }
     }
 
@@ -199,6 +210,30 @@ impl Setup {
             tiers: Some(tiers),
             ..Self::random()
         }
+    }
+
+    pub fn random_with_hazard(hazard: Hazard) -> Self {
+        let mut setup = Self {
+            hazard: Some(hazard),
+            has_unclean_elections: false,
+            ..Self::random()
+        };
+        match hazard {
+            Hazard::LostMarker => {
+                setup.has_transactions_v2 |= fastrand::bool();
+                setup.syncs_appends = false;
+            }
+            Hazard::DamagedOnlyCopy => {
+                (setup.replicas, setup.min_isr, setup.segment_bytes) = (1, 1, pick(&[500, 1000, 2500]));
+                // A segment must stay on the disk until the scrub comes by.
+                setup.tiers = (fastrand::u8(..3) > 0).then(|| Tiers {
+                    local_retention_bytes: pick(&[10_000, 1_000_000]),
+                    has_retention: false,
+                    followers_skip_tiered: fastrand::bool(),
+                });
+            }
+        }
+        setup
     }
 
     pub fn nodes(&self) -> Vec<i32> {

@@ -93,6 +93,21 @@ pub enum ToolError {
 
 impl Tool {
     pub fn run(&self, manner: Manner, arguments: Vec<OsString>) -> ExitCode {
+        let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => runtime,
+            Err(error) => {
+                Output::new(manner).note(&error.to_string());
+                return ExitCode::FAILURE;
+            }
+        };
+        let code = runtime.block_on(self.run_on_this_runtime(manner, arguments));
+        // A look-up of a name or a read of stdin may still block a thread, so the threads are not waited for.
+        runtime.shutdown_background();
+        ExitCode::from(code)
+    }
+
+    /// Returns the exit code.
+    pub async fn run_on_this_runtime(&self, manner: Manner, arguments: Vec<OsString>) -> u8 {
         let words = arguments.iter().map(|word| word.to_string_lossy().into_owned());
         let mut out = Output::new(manner);
         let is_kavka_without_flags = manner == Manner::Kavka && arguments.is_empty();
@@ -101,7 +116,7 @@ impl Tool {
                 let is_json = |format: &String| format == "json";
                 out.set_json(self.has_json && flags.texts("output").last().is_some_and(is_json));
                 let call = Call { flags, out, manner };
-                let result = self.block_on(&call);
+                let result = (self.main)(&call).await;
                 out = call.out;
                 result
             }
@@ -126,7 +141,7 @@ impl Tool {
                 1
             }
         };
-        ExitCode::from(out.finish(code))
+        out.finish(code)
     }
 
     pub fn command(&self, manner: Manner) -> Command {
@@ -197,15 +212,5 @@ impl Tool {
             "\n",
         ));
         ToolError::Exit(1)
-    }
-
-    fn block_on(&self, call: &Call) -> ToolResult {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
-        let result = runtime.block_on((self.main)(call));
-        // A look-up of a name or a read of stdin may still block a thread, so the threads are not waited for.
-        runtime.shutdown_background();
-        result
     }
 }

@@ -79,6 +79,13 @@ impl PartitionInvariants {
         self.deleted_below = start;
     }
 
+    /// The batches below this offset that the bucket has.
+    pub fn stored_below(&self, offset: i64) -> impl Iterator<Item = StoredBatch> + use<> {
+        self.bucket
+            .batches(&self.name, self.topic_id, 0..offset)
+            .into_values()
+    }
+
     /// The batches of this replica's history between `from` and its first local one. It panics if the bucket
     /// lacks one.
     pub(super) fn read_remote(&self, log: &UnifiedLog, from: i64) -> Vec<StoredBatch> {

@@ -37,7 +37,7 @@ impl Workload for ColdReads {
     }
 }
 
-async fn keep_fetching(mut client: Client, activity: &Activity) {
+pub async fn keep_fetching(mut client: Client, activity: &Activity) {
     while activity.goes_on() {
         pause(10..200).await;
         let name = PLAIN.partition(fastrand::i32(0..PLAIN.partitions));

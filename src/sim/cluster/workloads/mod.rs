@@ -13,16 +13,19 @@ mod group_members;
 mod group_protocols;
 pub mod log_dirs;
 mod offsets;
+mod operator;
 pub mod producers;
 mod reading;
 pub mod recreated_topic;
 mod share_groups;
 mod transactions;
+pub mod transfers;
 mod workers;
 
 use std::cell::Cell;
 use std::rc::Rc;
 
+use super::setup::{Hazard, Setup};
 use super::world::World;
 use admin::Topic;
 
@@ -39,10 +42,10 @@ pub trait Workload {
     fn judge(&self, _world: &mut World) {}
 }
 
-/// Each run has only some of the workloads, which keeps it cheap. A run with tiered storage (`has_tiers`)
+/// Each run has only some of the workloads, which keeps it cheap. A run with tiered storage
 /// always has `ColdReads`, whose consumers read the old records of the tiered topic.
-pub fn choose(has_tiers: bool) -> Vec<Box<dyn Workload>> {
-    let mut chosen = choose_with_lasting_topics(has_tiers);
+pub fn choose(setup: &Setup) -> Vec<Box<dyn Workload>> {
+    let mut chosen = choose_with_lasting_topics(setup.tiers.is_some());
     if fastrand::u8(..4) == 0 {
         chosen.push(Box::new(recreated_topic::RecreatedTopic));
     }
@@ -50,8 +53,23 @@ pub fn choose(has_tiers: bool) -> Vec<Box<dyn Workload>> {
 }
 
 /// Each run with this choice has consumers with fetch sessions.
-pub fn choose_fetch_sessions(_has_tiers: bool) -> Vec<Box<dyn Workload>> {
-    vec![Box::new(fetch_sessions::FetchSessions)]
+pub fn choose_fetch_sessions(_: &Setup) -> Vec<Box<dyn Workload>> {
+    vec![
+        Box::new(fetch_sessions::FetchSessions),
+        Box::new(transactions::Transactions::default()),
+    ]
+}
+
+/// An operator, and the clients that the run's hazard strikes, or else the usual ones.
+pub fn choose_with_operator(setup: &Setup) -> Vec<Box<dyn Workload>> {
+    let operator = operator::Operator::default();
+    let mut chosen: Vec<Box<dyn Workload>> = match setup.hazard {
+        Some(Hazard::LostMarker) => vec![Box::new(transfers::Transfers::new(operator.commands()))],
+        Some(Hazard::DamagedOnlyCopy) => vec![Box::new(operator::OnlyCopies)],
+        None => choose_with_lasting_topics(setup.tiers.is_some()),
+    };
+    chosen.insert(0, Box::new(operator));
+    chosen
 }
 
 fn choose_with_lasting_topics(has_tiers: bool) -> Vec<Box<dyn Workload>> {

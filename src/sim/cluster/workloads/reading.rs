@@ -84,3 +84,26 @@ impl Fetched {
         Some(fetched)
     }
 }
+
+impl Client {
+    /// Reads from `offset` to the committed end, so it returns only if no transaction hangs and no damage is
+    /// in the way.
+    pub async fn read_from(
+        &mut self,
+        partition: &TopicPartition,
+        mut offset: i64,
+        isolation: Isolation,
+    ) -> Vec<(i64, u64)> {
+        let end = self.invariants.borrow().partitions[partition]
+            .committed
+            .end_offset;
+        let mut records = Vec::new();
+        while offset < end {
+            if let Ok(fetched) = self.fetch(partition, offset, isolation).await {
+                records.extend(fetched.records);
+                offset = fetched.next_offset;
+            }
+        }
+        records
+    }
+}

@@ -46,12 +46,12 @@ const INPUT: Topic = Topic {
     partitions: 1,
     is_compacted: false,
 };
-const OUTPUT: Topic = Topic {
+pub const OUTPUT: Topic = Topic {
     name: "output",
     partitions: 2,
     is_compacted: false,
 };
-const STATE: Topic = Topic {
+pub const STATE: Topic = Topic {
     name: TRANSACTION_STATE_TOPIC,
     partitions: 1,
     is_compacted: true,
@@ -262,10 +262,9 @@ async fn read_to_end(client: &mut Client, partition: &TopicPartition, isolation:
 }
 
 /// One life of a transactional client.
-struct Instance<'a> {
+pub struct Instance<'a> {
     client: &'a mut Client,
-    recorder: &'a Recorder,
-    id: &'static str,
+    id: &'a str,
     producer_id: i64,
     epoch: i16,
     sequences: BTreeMap<TopicPartition, i32>,
@@ -298,13 +297,19 @@ impl<'a> Instance<'a> {
         client: &'a mut Client,
         id: &'static str,
         activity: &Activity,
-        recorder: &'a Recorder,
+        recorder: &Recorder,
     ) -> Result<(), ErrorCode> {
         // After a loss, partitions may know later producer epochs than the coordinator, and refuse this
         // client for good. It then counts as successful, so that the run does not wait for its progress.
         if has_lost(&client.invariants.borrow()) {
             activity.count_success();
         }
+        let mut instance = Self::start(client, id).await?;
+        instance.keep_transacting(activity, recorder).await
+    }
+
+    /// Gets a producer id, which fences the former client with this id.
+    pub async fn start(client: &'a mut Client, id: &'a str) -> Result<Self, ErrorCode> {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(TransactionalId(text(id))))
             .with_transaction_timeout_ms(TRANSACTION_TIMEOUT_MS);
@@ -312,36 +317,33 @@ impl<'a> Instance<'a> {
         let response = client
             .send(&state, 4, request, |response| response.error_code)
             .await?;
-        let mut instance = Self {
+        Ok(Self {
             client,
-            recorder,
             id,
             producer_id: response.producer_id.0,
             epoch: response.producer_epoch,
             sequences: BTreeMap::new(),
-        };
-        instance.keep_transacting(activity).await
+        })
     }
 
     /// Adds each transaction to the history, also the one that fails.
-    async fn keep_transacting(&mut self, activity: &Activity) -> Result<(), ErrorCode> {
-        let client_id = self.recorder.next_number();
+    async fn keep_transacting(&mut self, activity: &Activity, recorder: &Recorder) -> Result<(), ErrorCode> {
+        let client_id = recorder.next_number();
         while activity.goes_on() {
-            let invoked = self.recorder.now();
+            let invoked = recorder.now();
             let mut transaction = Transaction {
                 transactional_id: self.id.to_owned(),
                 steps: Vec::new(),
                 group: (self.id == PROCESSOR).then(|| self.id.to_owned()),
                 commit_invoked: None,
             };
-            let result = self.transact(&mut transaction).await;
+            let result = self.transact(&mut transaction, recorder).await;
             let outcome = match (transaction.commit_invoked, result) {
                 (None, _) => Outcome::Fail,
                 (Some(_), Ok(())) => Outcome::Ok,
                 (Some(_), Err(_)) => Outcome::Unknown,
             };
-            self.recorder
-                .add(client_id, invoked, outcome, Body::Transaction(transaction));
+            recorder.add(client_id, invoked, outcome, Body::Transaction(transaction));
             result?;
             if outcome == Outcome::Ok {
                 activity.count_success();
@@ -351,20 +353,24 @@ impl<'a> Instance<'a> {
         Ok(())
     }
 
-    async fn transact(&mut self, transaction: &mut Transaction) -> Result<(), ErrorCode> {
+    async fn transact(
+        &mut self,
+        transaction: &mut Transaction,
+        recorder: &Recorder,
+    ) -> Result<(), ErrorCode> {
         let consumed_to = match self.id {
-            PROCESSOR => self.consume(transaction).await?,
+            PROCESSOR => self.consume(transaction, recorder).await?,
             _ => None,
         };
         // Some transactions write to all partitions of the output, and some only to the last.
         let first = fastrand::i32(0..OUTPUT.partitions);
         for index in first..OUTPUT.partitions {
             let partition = OUTPUT.partition(index);
-            let mut send = self.recorder.begin_send(&partition);
+            let mut send = recorder.begin_send(&partition);
             let result = self.produce(&partition, (None, Some(send.value))).await;
             if let Ok(offset) = result {
                 send.offset = Some(offset);
-                send.acknowledged = Some(self.recorder.now());
+                send.acknowledged = Some(recorder.now());
             }
             transaction.steps.push(Step::Send(send));
             result?;
@@ -380,7 +386,7 @@ impl<'a> Instance<'a> {
             0 => Err(NO_RESPONSE),
             1..5 => self.end(false).await,
             _ => {
-                transaction.commit_invoked = Some(self.recorder.now());
+                transaction.commit_invoked = Some(recorder.now());
                 self.end(true).await
             }
         }
@@ -388,21 +394,23 @@ impl<'a> Instance<'a> {
 
     /// Reads input from the group's offset on, or from 0 if that is -1 for none, and returns the offset after
     /// the last record, if any came.
-    async fn consume(&mut self, transaction: &mut Transaction) -> Result<Option<i64>, ErrorCode> {
+    async fn consume(
+        &mut self,
+        transaction: &mut Transaction,
+        recorder: &Recorder,
+    ) -> Result<Option<i64>, ErrorCode> {
         let input = INPUT.partition(0);
         let offset = retry!(self, self.client.fetch_stable_offset(PROCESSOR, &input).await)?.max(0);
         let fetched = retry!(
             self,
             self.client.fetch(&input, offset, Isolation::ReadCommitted).await
         )?;
-        let poll = self
-            .recorder
-            .poll(self.recorder.next_number(), &input, &fetched.records);
+        let poll = recorder.poll(recorder.next_number(), &input, &fetched.records);
         transaction.steps.push(Step::Poll(poll));
         Ok(fetched.records.last().map(|(offset, _)| offset + 1))
     }
 
-    async fn produce(&mut self, partition: &TopicPartition, record: NewRecord) -> Result<i64, ErrorCode> {
+    pub async fn produce(&mut self, partition: &TopicPartition, record: NewRecord) -> Result<i64, ErrorCode> {
         if !self.client.setup.has_transactions_v2 {
             let topic = AddPartitionsToTxnTopic::default()
                 .with_name(topic_of(partition))
@@ -475,7 +483,7 @@ impl<'a> Instance<'a> {
         .map(drop)
     }
 
-    async fn end(&mut self, commits: bool) -> Result<(), ErrorCode> {
+    pub async fn end(&mut self, commits: bool) -> Result<(), ErrorCode> {
         let request = EndTxnRequest::default()
             .with_transactional_id(TransactionalId(text(self.id)))
             .with_producer_id(ProducerId(self.producer_id))

@@ -1,0 +1,223 @@
+//! An operator who runs the diagnosis of `kavka status` amid the faults, and runs the commands that it prints
+//! with the real tools.
+//!
+//! The operator trusts the advice, and takes the first step of a finding that has commands. What other steps
+//! ask for, such as starting a broker, the faults do when they end. So a step with a condition, such as "If it
+//! is gone for good", is never taken. No step may cost a record that some disk or the store still has.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use kavka_history::history::Isolation;
+
+use super::super::log_files;
+use super::super::setup::{BROKER_PORT, Hazard};
+use super::super::world::World;
+use super::admin::Topic;
+use super::client::{Client, pause};
+use super::cold_reads::{committed_values, keep_fetching};
+use super::producers::{PLAIN, Plain};
+use super::{Activities, Workload};
+use crate::isolation::note;
+use kavka_cluster_client::{ClientSettings, Cluster, Properties};
+use kavka_io::sim_disk::SimDisk;
+use kavka_io::sim_network::SimHost;
+use kavka_log::TopicPartition;
+use kavka_metadata::ConfigResource;
+use kavka_tools::health::diagnosis::{self, Circumstances, Finding, Level};
+use kavka_tools::health::overview::Overview;
+use kavka_tools::health::survey::{self, Depth};
+use kavka_tools::shell::{Manner, Tool};
+
+const TIMEOUT: Duration = Duration::from_millis(700);
+const PATIENCE_MS: i64 = 2000;
+/// The tools that change a cluster's partitions. Groups and their offsets belong to their workloads.
+const TOOLS: [&[Tool]; 4] = [
+    kavka_balance::TOOLS,
+    kavka_tools::cluster::TOOLS,
+    kavka_tools::configs::TOOLS,
+    kavka_tools::partitions::TOOLS,
+];
+
+/// The commands that the operator has run.
+pub type Commands = Rc<RefCell<Vec<String>>>;
+
+/// It must be the first workload, so that the cluster is mended before the others are judged.
+#[derive(Default)]
+pub struct Operator(Rc<Desk>);
+
+#[derive(Default)]
+struct Desk {
+    commands: Commands,
+    /// From now on only troubles are mended, and the work ends when a diagnosis has none.
+    must_end: Cell<bool>,
+    has_ended: Cell<bool>,
+}
+
+impl Operator {
+    pub fn commands(&self) -> Commands {
+        self.0.commands.clone()
+    }
+}
+
+impl Workload for Operator {
+    fn topics(&self) -> Vec<Topic> {
+        Vec::new()
+    }
+
+    fn start(&self, world: &World, _: &mut Activities) {
+        let desk = self.0.clone();
+        let disks = Vec::from_iter(world.machines.values().map(|machine| machine.disk.clone()));
+        world.spawn(async move |client| {
+            Box::pin(work(&client, &disks, &desk)).await;
+            desk.has_ended.set(true);
+        });
+    }
+
+    fn judge(&self, world: &mut World) {
+        if world.setup.hazard == Some(Hazard::DamagedOnlyCopy) {
+            // No diagnosis knows of damage before the scrub has come by.
+            world.run_for(4000);
+        }
+        self.0.must_end.set(true);
+        world.run_until("the operator has nothing left to do", |_| self.0.has_ended.get());
+    }
+}
+
+async fn work(client: &Client, disks: &[SimDisk], desk: &Desk) {
+    let brokers = client.setup.brokers.iter();
+    let servers =
+        Vec::from_iter(brokers.map(|id| format!("{}:{BROKER_PORT}", SimHost::ip_of(*id)))).join(",");
+    let mut properties = Properties::default();
+    properties.set("bootstrap.servers", &servers);
+    let timeouts =
+        "--command-property request.timeout.ms=1000 --command-property default.api.timeout.ms=2000";
+    let circumstances = Circumstances {
+        connection: vec![format!("--bootstrap-server {servers} {timeouts}")],
+        patience_ms: PATIENCE_MS,
+    };
+    loop {
+        pause(200..1500).await;
+        let must_end = desk.must_end.get();
+        let cluster = Cluster::new(ClientSettings::new(&properties).unwrap()).with_timeouts(TIMEOUT, TIMEOUT);
+        let depth = Depth {
+            lags: false,
+            transactions: true,
+        };
+        let Ok(answers) = survey::ask(&cluster, depth).await else {
+            continue;
+        };
+        let mut findings = diagnosis::of(&Overview::of(answers), &circumstances);
+        findings.retain(|finding| !must_end || finding.level < Level::Advice);
+        let steps = Vec::from_iter(findings.iter().filter_map(|it| Some((it, commands_to_run(it)?))));
+        if must_end && steps.is_empty() && findings.iter().all(|it| it.level != Level::Unread) {
+            return;
+        }
+        if let Some((finding, commands)) = fastrand::choice(steps) {
+            note(format_args!("the operator reads: {}", finding.title));
+            for command in commands {
+                desk.commands.borrow_mut().push(command.clone());
+                run(client, disks, command).await;
+            }
+        }
+    }
+}
+
+fn commands_to_run(finding: &Finding) -> Option<&[String]> {
+    let step = finding.advice.iter().find(|step| {
+        // A stuck move is the one condition that can hold.
+        let has_condition = step.text.starts_with("If")
+            || (step.text.starts_with("Only if") && !step.text.contains("stays stuck"));
+        // A full disk gets its space back with the end of that fault.
+        let is_needless = step.loses_records && finding.is_about_disk_space();
+        !step.commands.is_empty() && !has_condition && !is_needless
+    })?;
+    step.commands
+        .iter()
+        .all(|command| tool_of(command).is_some())
+        .then_some(&step.commands)
+}
+
+fn tool_of(command: &str) -> Option<&'static Tool> {
+    let name = command.split_once("kavka ")?.1.split(' ').next()?;
+    TOOLS.into_iter().flatten().find(|tool| tool.name == name)
+}
+
+/// Takes the place of a shell. No word of a command has a space, and a pipe becomes a file.
+async fn run(client: &Client, disks: &[SimDisk], command: &str) {
+    let (tool, (input, line)) = (tool_of(command).unwrap(), command.split_once("kavka ").unwrap());
+    note(format_args!("the operator runs {command}"));
+    let file = std::env::temp_dir().join(format!("kavka-operator-{}", std::process::id()));
+    if let Some(json) = input.split('\'').nth(1) {
+        if tool.name == "delete-records" {
+            let cut = &serde_json::from_str::<serde_json::Value>(json).unwrap()["partitions"][0];
+            let name = TopicPartition::new(
+                cut["topic"].as_str().unwrap(),
+                cut["partition"].as_i64().unwrap() as i32,
+            );
+            allow_deletion(client, disks, &name, cut["offset"].as_i64().unwrap());
+        }
+        std::fs::write(&file, json).unwrap();
+    }
+    let words = line.split(' ').skip(1).map(|word| match word {
+        "/dev/stdin" => file.clone().into(),
+        _ => word.replace('\'', "").into(),
+    });
+    let code = tool.run_on_this_runtime(Manner::Kavka, words.collect()).await;
+    note(format_args!("the operator's command exits with {code}"));
+    let _ = std::fs::remove_file(file);
+}
+
+/// Records may be given up only to get past one that is whole nowhere.
+fn allow_deletion(client: &Client, disks: &[SimDisk], name: &TopicPartition, below: i64) {
+    let mut invariants = client.invariants.borrow_mut();
+    let partition = invariants.partition(name);
+    let on_disks = disks
+        .iter()
+        .flat_map(|disk| log_files::batches_of(partition.segments_on(disk)));
+    let whole = Vec::from_iter(on_disks.chain(partition.stored_below(below)));
+    let mut doomed = partition
+        .committed
+        .batches
+        .range(..below)
+        .map(|(_, it)| &it.batch);
+    assert!(
+        below <= partition.deleted_below || doomed.any(|batch| !whole.contains(batch)),
+        "the advice deletes {name} below offset {below}, although a disk or the store has each record"
+    );
+    partition.deleted_below = below.max(partition.deleted_below);
+}
+
+/// The plain producers, whose only replicas get damaged. All that was not given up must be served in the end.
+pub struct OnlyCopies;
+
+impl Workload for OnlyCopies {
+    fn topics(&self) -> Vec<Topic> {
+        vec![PLAIN]
+    }
+
+    fn start(&self, world: &World, activities: &mut Activities) {
+        Plain.start(world, activities);
+        activities.spawn(world, "a cold consumer", keep_fetching);
+    }
+
+    fn judge(&self, world: &mut World) {
+        world.complete("all records are served", async |mut client| {
+            for name in (0..PLAIN.partitions).map(|index| PLAIN.partition(index)) {
+                let start = client.invariants.borrow().partitions[&name].deleted_below;
+                let records = client.read_from(&name, start, Isolation::ReadUncommitted).await;
+                let seen = &client.invariants.borrow().partitions[&name];
+                assert_eq!(records, committed_values(seen, start, usize::MAX), "{name}");
+            }
+            // The last checks of a run demand that no disk has damage.
+            if client.setup.tiers.is_some() {
+                let (topic, configs) = (
+                    ConfigResource::topic(PLAIN.name),
+                    [("local.retention.bytes", "1")],
+                );
+                client.alter_configs_until_set(&topic, &configs).await;
+            }
+        });
+    }
+}
