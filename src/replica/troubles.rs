@@ -18,6 +18,7 @@ const ALL_LOGS_PATIENCE_MS: i64 = 100;
 
 impl ReplicaManager {
     pub(super) fn note_stalled_dirs(&self, stalled: &BTreeSet<Arc<Path>>) {
+        self.log_manager().set_stalled_log_dirs(stalled);
         // A write counts as stalled only when it has hung for this long, so its start is dated back.
         let hung_ms = self.context.session_timeout_ms().max(STALL_MS_MIN);
         let mut known = self.context.stalled_dirs.lock();

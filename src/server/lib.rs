@@ -203,16 +203,17 @@ pub fn run_embedded(
 
 /// Raises the limit of open files, and shares out what the HTTP ports of this process leave of it.
 fn share_descriptors(config: &KafkaConfig) -> DescriptorBudget {
-    /// The ports of the console, of the metrics and of the agent.
-    const PAGE_PORTS: usize = 3;
     const LOW_LIMIT: u64 = 1024;
     let limit = descriptors::raise_soft_limit();
-    let mut of_http = PAGE_PORTS * http::page_connections_max();
+    // One port is counted for the console, which a node may have without a setting. An agent's port stands
+    // in for that of the metrics, and its few scrapers fit into the reserve.
+    let page_ports = 1 + usize::from(config.kavka_metrics_listener.is_some());
+    let mut of_http = page_ports * http::page_connections_max();
     if config.original("kavka.schema.registry.listener").is_some() {
         of_http += http::program_connections_max(limit);
     }
     let budget = DescriptorBudget::of(limit.map(|all| all.saturating_sub(of_http as u64)));
-    if let Some(limit) = limit.filter(|limit| *limit < LOW_LIMIT) {
+    if let Some(limit) = limit.filter(|limit| *limit <= LOW_LIMIT) {
         warn!(
             "the limit of open files is only {limit}, so the node keeps at most {} connections and {} files \
              of logs open; raise it with `ulimit -n`, or with LimitNOFILE for systemd",

@@ -151,9 +151,12 @@ fn registry_of(call: &Call) -> ToolResult<RegistryClient> {
 /// The URL that a flag, the properties or the environment name.
 pub(super) fn url_of(flag: Option<&str>, properties: &Properties) -> Option<String> {
     let property = properties.text(URL).filter(|url| !url.is_empty());
+    // A config provider may have left the URL empty. The login beside it is not meant for another registry.
+    let has_login = properties.0.keys().any(|key| key.ends_with(LOGIN));
+    let may_use_variable = properties.text(URL).is_none() || !has_login;
     let variable = std::env::var("SCHEMA_REGISTRY_URL")
         .ok()
-        .filter(|url| !url.trim().is_empty());
+        .filter(|url| may_use_variable && !url.trim().is_empty());
     flag.or(property).map(str::to_owned).or(variable)
 }
 

@@ -54,5 +54,6 @@ mod tidy;
 mod tiered_topics;
 mod tls;
 mod tool_delays;
+mod tool_endings;
 mod tool_input;
 mod waiting_requests;

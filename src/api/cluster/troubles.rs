@@ -88,7 +88,9 @@ pub fn known_at_once(broker: &Broker) -> TroubleList {
     if config.is_broker() {
         let image = broker.metadata.image();
         logs.add_failed_dirs(&mut list);
-        logs.add_damaged_ranges(&mut list);
+        logs.add_damaged_ranges(&mut list, |log, offsets| {
+            broker.replica_manager.is_damage_in_store(log, offsets)
+        });
         broker.replica_manager.add_troubles(&mut list);
         add_uncreated_internal_topics(&mut list, broker, &image);
         add_throttles(&mut list, broker.node_id, &image);

@@ -188,7 +188,8 @@ impl LogDir {
         let space = self.measure();
         let trial_bytes = match space {
             Some(space) if space.usable_bytes < needed => return Some(Shortage::Bytes),
-            Some(space) => TRIAL_BYTES.min(space.usable_bytes / 2),
+            // Under a quota, only the trial shows whether the reserve would fit.
+            Some(space) => TRIAL_BYTES.saturating_add(reserve).min(space.usable_bytes / 2),
             None if self.is_full_despite_free_bytes() => TRIAL_BYTES,
             // If the file system does not report its space, the next write finds out.
             None => return None,
@@ -204,11 +205,13 @@ impl LogDir {
     /// can compress them.
     fn run_trial(&self, bytes: u64) -> io::Result<()> {
         let paths = (0..TRIAL_FILES).map(|index| self.path.join(format!(".kavka_trial_{index}")));
-        let mut content = vec![0; (bytes / TRIAL_FILES) as usize];
-        fastrand::Rng::with_seed(bytes).fill(&mut content);
+        let bytes_of_a_file = bytes / TRIAL_FILES;
+        let mut chunk = vec![0; bytes_of_a_file.clamp(1, TRIAL_BYTES) as usize];
+        fastrand::Rng::with_seed(bytes).fill(&mut chunk);
         let written = paths.clone().try_for_each(|path| {
             let file = self.disk.open(&path, OpenMode::CreateTruncate)?;
-            file.write_all_at(&content, 0)
+            let mut positions = (0..bytes_of_a_file).step_by(chunk.len());
+            positions.try_for_each(|position| file.write_all_at(&chunk, position))
         });
         for path in paths {
             let _ = self.disk.remove_file(&path);

@@ -97,7 +97,12 @@ impl LogManager {
         }
     }
 
-    pub fn add_damaged_ranges(&self, list: &mut TroubleList) {
+    /// `is_in_store` says whether tiered storage serves these offsets of a log, if that is known.
+    pub fn add_damaged_ranges(
+        &self,
+        list: &mut TroubleList,
+        is_in_store: impl Fn(&crate::UnifiedLog, std::ops::Range<i64>) -> Option<bool>,
+    ) {
         for log in self.logs.load().values().filter(|log| log.log_dir().is_online()) {
             for range in log.damaged_ranges() {
                 let first_offset = range.offsets.start.max(log.log_start_offset());
@@ -108,7 +113,7 @@ impl LogManager {
                         end_offset: range.offsets.end,
                         // The records are missing, and have left no damaged bytes behind.
                         is_gap: range.bytes.is_empty(),
-                        is_in_store: Some(false),
+                        is_in_store: is_in_store(log, first_offset..range.offsets.end),
                     };
                     list.add(None, kind);
                 }

@@ -175,8 +175,6 @@ pub struct UnifiedLog {
     is_follower: AtomicBool,
     /// While this is false, no segment needs to be asked for damaged ranges.
     has_seen_damage: AtomicBool,
-    /// No damaged range without bytes ends above this offset. Only a start finds such ranges.
-    gaps_end: i64,
     // The five locks of the table above.
     flushing: Mutex<()>,
     removal: Mutex<()>,
@@ -219,7 +217,6 @@ impl UnifiedLog {
             files: loaded.files,
             topic_id: Published::new(loaded.topic_id),
             has_seen_damage: AtomicBool::new(loaded.segments.iter().any(is_damaged)),
-            gaps_end: scrub::gaps_in(&loaded.segments).last().map_or(0, |gap| gap.end),
             segments: ArcSwap::from_pointee(loaded.segments),
             log_end: Published::new(active.offset_at(loaded.offsets.end, active.size())),
             high_watermark: Published::new(LogOffsetMetadata::offset_only(loaded.offsets.start)),

@@ -53,15 +53,15 @@ impl UnifiedLog {
             .collect()
     }
 
-    /// The first offsets that are missing between two segments and end above `offset`. A read skips them
-    /// without an error. Each fetch asks this, so a log without them answers by one comparison.
+    /// The offsets of the first damaged range or gap that ends above `offset`. Each fetch asks this, so a sound
+    /// log answers by one load.
     #[inline]
-    pub fn gap_from(&self, offset: i64) -> Option<Range<i64>> {
-        if offset >= self.gaps_end {
+    pub fn damage_from(&self, offset: i64) -> Option<Range<i64>> {
+        if !self.has_seen_damage.load(Ordering::Acquire) {
             return None;
         }
-        let segments = self.segments();
-        gaps_in(&segments).find(|gap| gap.end > offset)
+        let mut ranges = self.damaged_ranges().into_iter().map(|range| range.offsets);
+        ranges.find(|offsets| offsets.end > offset)
     }
 
     /// Returns false if the range was known.
@@ -214,14 +214,6 @@ impl UnifiedLog {
         }
         segment.flush_indexes()
     }
-}
-
-/// The offsets of the damaged ranges that have left no bytes, in order.
-pub(super) fn gaps_in(segments: &[Arc<LogSegment>]) -> impl Iterator<Item = Range<i64>> {
-    let ranges = segments.iter().flat_map(|segment| segment.damaged_ranges());
-    ranges
-        .filter(|range| range.bytes.is_empty())
-        .map(|range| range.offsets)
 }
 
 /// Collects the segment's damaged ranges in `damage`, where they stay even if a later read fails.

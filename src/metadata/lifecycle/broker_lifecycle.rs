@@ -237,7 +237,11 @@ impl BrokerLifecycle {
                 self.is_registered = true;
                 self.schedule(now_ms, 0);
             }
-            Err(_) => self.schedule_after_failure(now_ms),
+            Err(_) => {
+                // A broker that is registered has tried to add its log directories. No new image may follow.
+                self.must_register_again = self.is_registered;
+                self.schedule_after_failure(now_ms);
+            }
         }
     }
 

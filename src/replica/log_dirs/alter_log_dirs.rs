@@ -436,6 +436,10 @@ impl ReplicaManager {
                     return Ok(MoveStep::Again(POLL_INTERVAL));
                 }
                 info!(partition = %moving.topic_partition, from = %moving.from.display(), to = %target.display(), "moved");
+                // An assignment that waits for a higher metadata.version must not name the old directory.
+                if moving.announced_target.get().is_none() {
+                    self.announce_directory(partition);
+                }
                 Ok(MoveStep::Done)
             }
         }

@@ -135,6 +135,20 @@ fn replica_moves_with_its_records_while_it_is_in_use() {
 }
 
 #[test]
+fn move_at_an_old_metadata_version_replaces_the_waiting_assignment() {
+    let fixture = fixture();
+    fixture.publish(&topic_in("t", id(0), directory_id::MIGRATING));
+    let (target, number) = match dir_of(&fixture, "t") == Path::new("/a") {
+        true => ("/b", 1),
+        false => ("/a", 0),
+    };
+    alter(&fixture, "t", target).unwrap();
+    until(|| is_moved(&fixture));
+    let waiting = fixture.manager.directories.pending_directory(id(0), 0);
+    assert_eq!(waiting, Some(directory_id(number)));
+}
+
+#[test]
 fn move_to_where_it_lies_is_nothing() {
     let fixture = fixture();
     fixture.publish(&topic_in("t", id(0), directory_id(0)));

@@ -158,17 +158,19 @@ impl Partition {
             // One byte is enough to cover the batch at this offset.
             self.look_for_damage(log, request.fetch_offset, 1);
         }
-        if is_first_read && let Ok(found) = &found {
-            let is_stuck = self.record_follower_fetch(params, request, found, leader_end_offset)?;
+        // Such a fetch is not recorded: at a gap, the disk would place the follower behind that gap already.
+        if let Some(read) = self.fetch_damaged(log, params, request.fetch_offset, &found, limits, None) {
+            return Ok(read);
+        }
+        let found = found?;
+        if is_first_read {
+            let is_stuck = self.record_follower_fetch(params, request, &found, leader_end_offset)?;
             // A follower that keeps asking for the same records may be refusing them as damaged.
             if is_stuck {
                 self.look_for_damage(log, request.fetch_offset, found.size_in_bytes());
             }
         }
-        if let Some(read) = self.fetch_damaged(log, params, request.fetch_offset, &found, limits, None) {
-            return Ok(read);
-        }
-        let mut read = PartitionRead::of(log, offsets_of(log), found?, params.isolation, limits);
+        let mut read = PartitionRead::of(log, offsets_of(log), found, params.isolation, limits);
         let has_urgent_news = self.record_answer(params.replica_id, &read.data);
         // A follower that is held back gets no records, so older segments are no reason to answer it at once.
         read.is_urgent = has_urgent_news || (read.is_urgent && !is_held_back);

@@ -64,13 +64,14 @@ impl Partition {
         limits: ReadLimits,
         waker: Option<&Waker>,
     ) -> Option<PartitionRead> {
-        // A gap may have held the marker that aborts earlier records, so it spoils committed reads of those.
-        let spoils = |gap: &Range<i64>| {
-            let is_affected = gap.start <= offset || params.isolation == FetchIsolation::TxnCommitted;
+        // A read skips a gap without an error. And any damage may have taken the marker that aborts earlier
+        // records, so it spoils committed reads of those.
+        let spoils = |damage: &Range<i64>| {
+            let is_affected = damage.start <= offset || params.isolation == FetchIsolation::TxnCommitted;
             is_affected && offset < log.visible_end(params.isolation)
         };
-        let gap = match found {
-            Ok(_) => Some(log.gap_from(offset).filter(spoils)?),
+        let damage = match found {
+            Ok(_) => Some(log.damage_from(offset).filter(spoils)?),
             Err(LogError::CorruptRecord { .. }) => None,
             Err(_) => return None,
         };
@@ -80,7 +81,7 @@ impl Partition {
             _ => Waker::from(self.waiters.clone()),
         };
         let waker = waker.unwrap_or(&own_waker);
-        let fetched = tiering.fetch_damaged(part, offset, gap, params.isolation, limits, waker)?;
+        let fetched = tiering.fetch_damaged(part, offset, damage, params.isolation, limits, waker)?;
         let mut read = self.read_of_remote(log, params, fetched);
         // A follower would take the error for an order to begin behind the store's records. Without it, the
         // follower asks again.

@@ -71,13 +71,13 @@ impl Tiering {
         Some(stored_end(&remote, log, offsets.clone()) >= offsets.end && !self.has_loss(key, &offsets))
     }
 
-    /// Reads at `offset` in place of the disk, which has failed there, or has a `gap` there or further on.
+    /// Reads at `offset` in place of the disk, which has failed there, or has `damage` there or further on.
     /// Returns `None` if the store cannot help.
     pub(crate) fn fetch_damaged(
         &self,
         (key, log): (PartitionKey, &UnifiedLog),
         mut offset: i64,
-        gap: Option<Range<i64>>,
+        damage: Option<Range<i64>>,
         isolation: FetchIsolation,
         limits: ReadLimits,
         waker: &Waker,
@@ -89,10 +89,12 @@ impl Tiering {
             return Some(RemoteFetch::Failed);
         };
         let epochs = log.epoch_entries();
-        if let Some(gap) = gap {
-            let first_stored = remote.pieces(offset.max(gap.start)..gap.end, &epochs).next()?;
+        if let Some(damage) = damage {
+            let first_stored = remote
+                .pieces(offset.max(damage.start)..damage.end, &epochs)
+                .next()?;
             // Of a gap, only what the store lacks too is skipped.
-            if gap.contains(&offset) {
+            if damage.contains(&offset) {
                 offset = first_stored.offsets.start;
             }
         }

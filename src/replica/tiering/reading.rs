@@ -216,14 +216,14 @@ impl RemotePart<'_> {
         let tiering = self.tiering;
         if error.is_loss() {
             let offsets = piece.segment.offsets.start..piece.offsets.end;
-            // `note_read` forgets the loss when a read gets beyond `failed_offset`. Say that a segment begins
-            // at 100, and a read at 150 fails. If its object is missing, any read from 100 on shows that it
-            // is back. If the object is damaged, a read must get beyond 150.
-            let failed_offset = match error {
-                StoreError::Missing(_) => offsets.start,
-                _ => piece.offsets.start,
+            // `note_read` forgets the loss when a read gets one of the `failed` offsets. Say that a segment
+            // begins at 100, and a read at 150 fails. If its object is missing, any read from 100 on shows that
+            // it is back. If the object is damaged, a read must get 150.
+            let failed = match error {
+                StoreError::Missing(_) => offsets.clone(),
+                _ => piece.offsets.start..piece.offsets.start + 1,
             };
-            tiering.note_loss(self.key, offsets, failed_offset, error.to_string());
+            tiering.note_loss(self.key, offsets, failed, error.to_string());
         } else {
             // A read can fail although its downloads succeed, as it does without the key of the objects.
             tiering
@@ -247,8 +247,12 @@ impl RemotePart<'_> {
         if offset < local_start {
             let next = self.remote.pieces(offset..local_start, &self.epochs).next();
             let end = next.map_or(local_start, |piece| piece.offsets.start);
-            self.tiering
-                .note_loss(self.key, offset..end, offset, TierError::NoSegment.to_string());
+            self.tiering.note_loss(
+                self.key,
+                offset..end,
+                offset..end,
+                TierError::NoSegment.to_string(),
+            );
             return Err(TierError::NoSegment);
         }
         let mut found = self
@@ -281,7 +285,7 @@ impl RemotePart<'_> {
         loop {
             let piece = self.remote.piece_at(position, &self.epochs);
             // The disk may have lost the markers of damaged records, and has lost those of a gap.
-            let may_lack_markers = position < offsets.end || self.log.gap_from(position).is_some();
+            let may_lack_markers = position < offsets.end || self.log.damage_from(position).is_some();
             let prefers_store = may_lack_markers && piece.is_some();
             if position >= self.log.local_log_start_offset() && !prefers_store {
                 let (first_local, local) = self.log.locally_aborted(offsets.clone(), position)?;

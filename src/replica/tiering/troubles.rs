@@ -50,9 +50,9 @@ impl Backlog {
 #[derive(Debug)]
 struct Loss {
     first_offset: i64,
-    /// Only a read that gets past this offset disproves the loss, because a damaged object may be readable up
-    /// to there.
-    failed_offset: i64,
+    /// Only a read of one of these offsets disproves the loss, because a damaged object may be readable before
+    /// and behind them.
+    failed: Range<i64>,
     cause: String,
     since_ms: i64,
 }
@@ -93,14 +93,14 @@ impl Tiering {
         &self,
         key: PartitionKey,
         offsets: Range<i64>,
-        failed_offset: i64,
+        failed: Range<i64>,
         cause: String,
     ) {
         let mut losses = self.troubles.losses.lock();
         if losses.len() < TROUBLES_OF_A_KIND_MAX {
             losses.entry((key, offsets.end)).or_insert(Loss {
                 first_offset: offsets.start,
-                failed_offset,
+                failed,
                 cause,
                 since_ms: self.parts.clock.monotonic_ms(),
             });
@@ -114,7 +114,8 @@ impl Tiering {
         let lowest_end = offsets.start.saturating_add(1);
         if let Some((&(lost_key, end), loss)) = losses.range((key, lowest_end)..).next()
             && lost_key == key
-            && loss.failed_offset < offsets.end
+            && loss.failed.start < offsets.end
+            && offsets.start < loss.failed.end
         {
             losses.remove(&(key, end));
         }
@@ -124,7 +125,7 @@ impl Tiering {
     pub(super) fn has_loss(&self, key: PartitionKey, offsets: &Range<i64>) -> bool {
         let losses = self.troubles.losses.lock();
         let mut later = losses.range((key, offsets.start.saturating_add(1))..=(key, i64::MAX));
-        later.any(|(_, loss)| loss.failed_offset < offsets.end)
+        later.any(|(_, loss)| loss.failed.start < offsets.end)
     }
 
     /// Forgets the troubles of partitions that this broker no longer leads. It also forgets a loss if all its
