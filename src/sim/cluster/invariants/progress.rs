@@ -1,7 +1,7 @@
 //! Once the faults are over, the cluster recovers without an operator: it elects leaders, repairs damage,
 //! finishes its moves and returns to its preferred leaders, and all replicas become equal.
 
-use super::super::log_files::{self, StoredBatch};
+use super::super::log_files;
 use super::super::world::World;
 use super::{PartitionInvariants, compaction, configs, directories, exactly_once, registration};
 use crate::isolation::note;
@@ -84,10 +84,10 @@ fn has_settled(world: &World, partition: &PartitionInvariants) -> bool {
     let is_repaired = |id: &i32| {
         let batches = log_files::batches_of(partition.segments_on(&world.machines[id].disk));
         let start_offset = partition.log(*id).map_or(i64::MAX, |log| log.log_start_offset());
-        batches
-            .iter()
-            .filter(|batch| batch.header.next_offset() > start_offset)
-            .all(StoredBatch::is_intact)
+        // Damage may lie in a batch's last offset, but not in its first, so the next batch says where it ends.
+        let ends = batches.iter().skip(1).map(|next| next.header.base_offset);
+        let mut kept = batches.iter().zip(ends.chain([i64::MAX]));
+        kept.all(|(batch, end_offset)| end_offset <= start_offset || batch.is_intact())
     };
     registration.has_preferred_leader()
         && world.setup.brokers.iter().all(is_as_assigned)

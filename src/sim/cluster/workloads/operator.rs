@@ -33,8 +33,8 @@ use kavka_tools::shell::{Manner, Tool};
 const TIMEOUT: Duration = Duration::from_millis(700);
 const PATIENCE_MS: i64 = 2000;
 /// The tools that change a cluster's partitions. Groups and their offsets belong to their workloads.
-const TOOLS: [&[Tool]; 4] = [
-    kavka_balance::TOOLS,
+/// `balance` and `drain` need real signals and files, and the faults make moves of their own.
+const TOOLS: [&[Tool]; 3] = [
     kavka_tools::cluster::TOOLS,
     kavka_tools::configs::TOOLS,
     kavka_tools::partitions::TOOLS,
