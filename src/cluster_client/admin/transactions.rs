@@ -91,7 +91,8 @@ impl DescribedTransaction {
     ///
     /// In version 2 an epoch has one transaction, and its commit raises the epoch by one. The epochs alone
     /// prove nothing: an older client may abort in epoch 4, start again in epoch 5, and commit there. KIP-890
-    /// has a client take a new epoch when it changes to version 2, so no epoch has transactions of both kinds.
+    /// has a client take a new epoch when it changes to version 2, so no epoch has transactions of both
+    /// kinds.
     fn committed_epoch(&self) -> Option<i16> {
         let is_proof = self.state == "CompleteCommit" && self.client_version == Some(RAISING_VERSION.into());
         (is_proof && !is_off(Rule::CommitWithProof)).then(|| self.producer_epoch.saturating_sub(1))
@@ -295,8 +296,9 @@ impl Cluster {
         self.write_marker(partition, marker).await
     }
 
-    /// Repeats the marker that the coordinator has written for `record`, which `is_commit_proven` has accepted.
-    /// It has the raised epoch, so the leader refuses it if the producer has begun another transaction there.
+    /// Repeats the marker that the coordinator has written for `record`, which `is_commit_proven` has
+    /// accepted. It has the raised epoch, so the leader refuses it if the producer has begun another
+    /// transaction there.
     pub async fn repeat_commit_marker(
         &self,
         partition: &TopicPartition,

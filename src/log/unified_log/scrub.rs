@@ -53,8 +53,8 @@ impl UnifiedLog {
             .collect()
     }
 
-    /// The offsets of the first damaged range or gap that ends above `offset`. Each fetch asks this, so a sound
-    /// log answers by one load.
+    /// The offsets of the first damaged range or gap that ends above `offset`. Each fetch asks this, so a
+    /// sound log answers by one load.
     #[inline]
     pub fn damage_from(&self, offset: i64) -> Option<Range<i64>> {
         if !self.has_seen_damage.load(Ordering::Acquire) {

@@ -217,8 +217,8 @@ impl RemotePart<'_> {
         if error.is_loss() {
             let offsets = piece.segment.offsets.start..piece.offsets.end;
             // `note_read` forgets the loss when a read gets one of the `failed` offsets. Say that a segment
-            // begins at 100, and a read at 150 fails. If its object is missing, any read from 100 on shows that
-            // it is back. If the object is damaged, a read must get 150.
+            // begins at 100, and a read at 150 fails. If its object is missing, any read from 100 on shows
+            // that it is back. If the object is damaged, a read must get 150.
             let failed = match error {
                 StoreError::Missing(_) => offsets.clone(),
                 _ => piece.offsets.start..piece.offsets.start + 1,

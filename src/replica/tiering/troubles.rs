@@ -50,8 +50,8 @@ impl Backlog {
 #[derive(Debug)]
 struct Loss {
     first_offset: i64,
-    /// Only a read of one of these offsets disproves the loss, because a damaged object may be readable before
-    /// and behind them.
+    /// Only a read of one of these offsets disproves the loss, because a damaged object may be readable
+    /// before and behind them.
     failed: Range<i64>,
     cause: String,
     since_ms: i64,

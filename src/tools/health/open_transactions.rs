@@ -1,8 +1,8 @@
 //! Asks the coordinators about the transactions that leaders report as open.
 //!
 //! A hanging transaction is ended in its partition, which would tear apart one that a coordinator will still
-//! end. So a transaction counts as hanging only if all coordinators have denied it twice, and its leader still
-//! had it open after each time.
+//! end. So a transaction counts as hanging only if all coordinators have denied it twice, and its leader
+//! still had it open after each time.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;

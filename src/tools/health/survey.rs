@@ -39,9 +39,8 @@ pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
     )
     .await;
     let mut brokers = BTreeMap::from_iter(brokers);
-    // A leader that has just lost its majority still describes the quorum for some seconds. But it lists the
-    // reassignments only when all its changes are committed. So if the request for the reassignments has
-    // timed out, the description is doubtful, and the quorum is asked again.
+    // A leader that has just lost its majority still describes the quorum for some seconds, but lists the
+    // reassignments only when all its changes are committed. If that has timed out, it is asked again.
     let quorum = match quorum {
         Ok(_) if has_timed_out(&reassignments) => cluster.describe_quorum_with_report().await,
         quorum => quorum,

@@ -84,7 +84,8 @@ fn has_settled(world: &World, partition: &PartitionInvariants) -> bool {
     let is_repaired = |id: &i32| {
         let batches = log_files::batches_of(partition.segments_on(&world.machines[id].disk));
         let start_offset = partition.log(*id).map_or(i64::MAX, |log| log.log_start_offset());
-        // Damage may lie in a batch's last offset, but not in its first, so the next batch says where it ends.
+        // Damage may lie in a batch's last offset, but not in its first, so the next batch says where it
+        // ends.
         let ends = batches.iter().skip(1).map(|next| next.header.base_offset);
         let mut kept = batches.iter().zip(ends.chain([i64::MAX]));
         kept.all(|(batch, end_offset)| end_offset <= start_offset || batch.is_intact())

@@ -1,9 +1,9 @@
 //! Transactions that write one value to two partitions, for runs in which markers get lost. In the end no
 //! transaction may be half visible, unless nobody could know that it was committed.
 //!
-//! Each has a transactional id of its own, so that the coordinator's record of it lasts. Some ids get a second
-//! transaction in the other two partitions. After an abort in the old protocol, its commit looks just like
-//! that of the first one in version 2.
+//! Each has a transactional id of its own, so that the coordinator's record of it lasts. Some ids get a
+//! second transaction in the other two partitions. After an abort in the old protocol, its commit looks just
+//! like that of the first one in version 2.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

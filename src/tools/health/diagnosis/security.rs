@@ -55,7 +55,7 @@ fn ignored_classes(case: &Case<'_>) -> impl Iterator<Item = Finding> {
         let effect = "kavka cannot run it, so users may get other names or rights than under Apache Kafka.";
         let deletion = flag("delete-config", &Vec::from_iter(keys).join(","));
         Finding::new(Kind::SecurityClassIgnored, Level::Trouble, title, effect)
-            .step("Replace what the class did by settings and ACLs, as docs/security.md says, and then delete it:")
+            .step("Replace what the class did by principal mapping rules, TLS settings or ACLs, and then delete it:")
             .command(case.command("configs", &format!("--alter {target} {deletion}")))
     })
 }
