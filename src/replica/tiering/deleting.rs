@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::metrics::TierMeter;
-use super::{Job, TierError, Tiering, warn_of_failure};
+use super::{Job, JobKind, TierError, Tiering, warn_of_failure};
 use crate::PartitionKey;
 use kavka_concepts::node_report::StoreRequest;
 use kavka_remote::events::Event;
@@ -21,10 +21,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// false.
 pub(super) async fn of_garbage(
     job: Job,
-    garbage: Vec<Arc<RemoteSegment>>,
+    mut garbage: Vec<Arc<RemoteSegment>>,
     is_still_wanted: impl Fn() -> bool,
 ) {
     let (tiering, key) = (&job.tiering, job.key);
+    tiering.spare_running_copy(key, &mut garbage);
     for segments in garbage.chunks(SEGMENTS_PER_STEP) {
         // Only a few jobs of each kind work at a time.
         let _slot = job.take_slot().await;
@@ -58,6 +59,14 @@ pub(super) async fn of_deleted_topics(tiering: Arc<Tiering>, jobs: Vec<Job>) {
 }
 
 impl Tiering {
+    /// A running copy job cleans up after itself, so this broker's unfinished copies are left to it. An
+    /// object that arrived after its segment's deletion would stay for ever if the broker then died.
+    pub(super) fn spare_running_copy(&self, key: PartitionKey, garbage: &mut Vec<Arc<RemoteSegment>>) {
+        if self.jobs.lock().contains(&(key, JobKind::Copy)) {
+            garbage.retain(|it| it.state != SegmentState::CopyStarted || it.broker_id != self.parts.node_id);
+        }
+    }
+
     /// Fails if the store should have objects, but looks as if something else stood in its place. Copies to a
     /// wrong store would be out of reach later, and deletions there would leak the real objects. A failure
     /// counts as one of the `request` that was to follow.

@@ -442,14 +442,7 @@ impl Rounds<'_> {
         let (tiering, key) = (self.tiering, partition.id().key());
         // These are the remote segments that nobody needs.
         let mut garbage = situation.garbage(deleter);
-        // A running copy job cleans up after itself, so this broker's unfinished copies are left to it.
-        if tiering.jobs.lock().contains(&(key, JobKind::Copy)) {
-            garbage.retain(|segment| {
-                let is_own_copy =
-                    segment.state == SegmentState::CopyStarted && segment.broker_id == tiering.parts.node_id;
-                !is_own_copy
-            });
-        }
+        tiering.spare_running_copy(key, &mut garbage);
         tiering
             .meters
             .set_lags(partition.id(), Some(Lags::of(&situation, &garbage)));

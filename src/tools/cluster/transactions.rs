@@ -10,7 +10,7 @@ use super::{hanging, now_ms, present, required_number};
 use crate::shell::connection::broker_flags;
 use crate::shell::flags::{switch, value};
 use crate::shell::java_style::{DEFAULT_CAPACITY, joined, partition_hash, sort_by_hash};
-use crate::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use crate::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult};
 use kavka_cluster_client::admin::transactions::{
     AbortMarker, DescribedTransaction, ProducerState, TransactionFilter,
 };
@@ -278,7 +278,11 @@ async fn abort(call: &Call, cluster: &Cluster) -> ToolResult {
         call.flags.number("start-offset")?,
         call.flags.number("producer-id")?,
     ) {
-        (Some(offset), _) => marker_for(cluster, &partition, offset).await?,
+        (Some(offset), _) => {
+            let marker = marker_for(cluster, &partition, offset).await?;
+            guard_proven_commit(call, cluster, &partition, offset, marker).await?;
+            marker
+        }
         (None, Some(producer_id)) => AbortMarker {
             producer_id,
             producer_epoch: required_number(call, "producer-epoch")?,
@@ -294,6 +298,29 @@ async fn abort(call: &Call, cluster: &Cluster) -> ToolResult {
         "abort transaction of producer {} in {partition}",
         marker.producer_id
     )))
+}
+
+/// Under its stock name the tool aborts as Kafka's does, so it only warns. A proof that cannot be read does
+/// not stand in the way.
+async fn guard_proven_commit(
+    call: &Call,
+    cluster: &Cluster,
+    partition: &TopicPartition,
+    offset: i64,
+    marker: AbortMarker,
+) -> ToolResult {
+    let Ok(Some(record)) = proof_of_commit(cluster, partition, offset, marker.producer_id).await else {
+        return Ok(());
+    };
+    let harm = format!(
+        "The transaction {} was committed, and an abort hides its records in {partition} for good.",
+        record.transactional_id
+    );
+    if call.manner == Manner::Kavka {
+        fail!("{harm} Use `commit`. To abort it all the same, name it by --producer-id and both epochs.");
+    }
+    call.out.warn(&harm);
+    Ok(())
 }
 
 async fn commit(call: &Call, cluster: &Cluster) -> ToolResult {

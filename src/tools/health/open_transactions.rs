@@ -60,6 +60,7 @@ async fn look_for_commit(
     open: &mut OpenTransaction,
 ) {
     for record in records.iter().filter(|it| it.producer_id == open.producer_id) {
+        open.id_and_state = Some((record.transactional_id.clone(), record.state.clone()));
         let is_proven = match metadata {
             Ok(metadata) => {
                 cluster
@@ -95,6 +96,7 @@ fn open_in(report: &NodeReport) -> impl Iterator<Item = OpenTransaction> {
             last_batch_ms: trouble.since_ms,
             now_ms: report.now_ms,
             owner: TransactionOwner::Nobody,
+            id_and_state: None,
         }),
         _ => None,
     })

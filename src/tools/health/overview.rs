@@ -79,6 +79,8 @@ pub struct OpenTransaction {
     /// The clock of the partition's leader.
     pub now_ms: i64,
     pub owner: TransactionOwner,
+    /// If it hangs: the transactional id of its producer, and that id's present state.
+    pub(crate) id_and_state: Option<(String, String)>,
 }
 
 /// Who will end an open transaction.

@@ -102,6 +102,17 @@ fn lose_marker(node: &mut Node, (producer_id, epoch): (i64, i16), commits: bool)
     node.start_again();
 }
 
+/// Tries to commit or abort the transaction at offset 0, which must fail. Returns stderr.
+fn refusal_of(operator: &Operator, verb: &str) -> String {
+    let place = "--topic topic --partition 0 --start-offset 0";
+    let (code, _, stderr) = operator.shell(&format!(
+        "kavka transactions {} {verb} {place}",
+        operator.connection
+    ));
+    assert_eq!(code, 1, "{stderr}");
+    stderr
+}
+
 fn node_with_producer() -> (Node, (i64, i16)) {
     let node = Node::start(&[("transaction.state.log.num.partitions", "1")]);
     let mut client = Client::connect(node.address());
@@ -118,6 +129,7 @@ fn transaction_that_has_lost_its_commit_marker_is_committed() {
     let operator = Operator::at(&node);
     let finding = operator.sees("hanging_transaction", "may have been lost with the marker");
     assert!(!finding.json.to_string().contains("abort"), "{finding:?}");
+    assert!(refusal_of(&operator, "abort").contains("pay was committed"));
     operator.follows(&finding, "write the marker again");
     operator.sees_it_go("hanging_transaction");
     let read = "--topic topic --partition 0 --offset earliest --isolation-level read_committed --exit-at-end";
@@ -130,12 +142,8 @@ fn commit_does_not_cover_an_earlier_transaction_that_has_lost_its_marker_too() {
     lose_marker(&mut node, (producer_id, epoch), false);
     lose_marker(&mut node, (producer_id, epoch + 1), true);
     let operator = Operator::at(&node);
-    operator.sees("hanging_transaction", "It may have been committed");
-    let (code, _, stderr) = operator.shell(&format!(
-        "kavka transactions {} commit --topic topic --partition 0 --start-offset 0",
-        operator.connection
-    ));
-    assert!(code == 1 && stderr.contains("no coordinator proves"), "{stderr}");
+    operator.sees("hanging_transaction", "pay is in the state CompleteCommit");
+    assert!(refusal_of(&operator, "commit").contains("no coordinator proves"));
 }
 
 #[test]

@@ -50,9 +50,11 @@ pub struct Operator(Rc<Desk>);
 #[derive(Default)]
 struct Desk {
     commands: Commands,
-    /// From now on only troubles are mended, and the work ends when a diagnosis has none.
-    must_end: Cell<bool>,
-    has_ended: Cell<bool>,
+    /// From now on only troubles are mended, so that the last checks see a cluster at rest.
+    is_run_ending: Cell<bool>,
+    /// Since then, a whole diagnosis has had no step to take. One may still come: a partition shows only its
+    /// oldest open transaction.
+    has_been_idle: Cell<bool>,
 }
 
 impl Operator {
@@ -69,10 +71,7 @@ impl Workload for Operator {
     fn start(&self, world: &World, _: &mut Activities) {
         let desk = self.0.clone();
         let disks = Vec::from_iter(world.machines.values().map(|machine| machine.disk.clone()));
-        world.spawn(async move |client| {
-            Box::pin(work(&client, &disks, &desk)).await;
-            desk.has_ended.set(true);
-        });
+        world.spawn(async move |client| Box::pin(work(&client, &disks, &desk)).await);
     }
 
     fn judge(&self, world: &mut World) {
@@ -80,8 +79,10 @@ impl Workload for Operator {
             // No diagnosis knows of damage before the scrub has come by.
             world.run_for(4000);
         }
-        self.0.must_end.set(true);
-        world.run_until("the operator has nothing left to do", |_| self.0.has_ended.get());
+        self.0.is_run_ending.set(true);
+        world.run_until("the operator has nothing left to do", |_| {
+            self.0.has_been_idle.get()
+        });
     }
 }
 
@@ -99,7 +100,7 @@ async fn work(client: &Client, disks: &[SimDisk], desk: &Desk) {
     };
     loop {
         pause(200..1500).await;
-        let must_end = desk.must_end.get();
+        let is_run_ending = desk.is_run_ending.get();
         let cluster = Cluster::new(ClientSettings::new(&properties).unwrap()).with_timeouts(TIMEOUT, TIMEOUT);
         let depth = Depth {
             lags: false,
@@ -109,10 +110,10 @@ async fn work(client: &Client, disks: &[SimDisk], desk: &Desk) {
             continue;
         };
         let mut findings = diagnosis::of(&Overview::of(answers), &circumstances);
-        findings.retain(|finding| !must_end || finding.level < Level::Advice);
+        findings.retain(|finding| !is_run_ending || finding.level < Level::Advice);
         let steps = Vec::from_iter(findings.iter().filter_map(|it| Some((it, commands_to_run(it)?))));
-        if must_end && steps.is_empty() && findings.iter().all(|it| it.level != Level::Unread) {
-            return;
+        if is_run_ending && steps.is_empty() && findings.iter().all(|it| it.level != Level::Unread) {
+            desk.has_been_idle.set(true);
         }
         if let Some((finding, commands)) = fastrand::choice(steps) {
             note(format_args!("the operator reads: {}", finding.title));
@@ -129,8 +130,9 @@ fn commands_to_run(finding: &Finding) -> Option<&[String]> {
         // A stuck move is the one condition that can hold.
         let has_condition = step.text.starts_with("If")
             || (step.text.starts_with("Only if") && !step.text.contains("stays stuck"));
-        // A full disk gets its space back with the end of that fault.
-        let is_needless = step.loses_records && finding.is_about_disk_space();
+        // Space and the way for dead letters come back when their faults end.
+        let ends_by_itself = finding.is_about_disk_space() || finding.title.contains("dead letters");
+        let is_needless = step.loses_records && ends_by_itself;
         !step.commands.is_empty() && !has_condition && !is_needless
     })?;
     step.commands

@@ -46,7 +46,7 @@ fn served_from_store(title: String, is_gap: bool) -> Finding {
             "Shorten the topic's local retention until this part of the log has left the disk. Do that before the \
              broker restarts, because it then forgets the gap, and consumers skip it."
         }
-        false => "Look at the health of that disk. The damage leaves it with the topic's local retention.",
+        false => "Look at the health of that disk. A shorter local.retention.ms removes the damaged segment from it.",
     })
 }
 

@@ -170,6 +170,7 @@ fn transaction_is_not_aborted_while_its_coordinator_is_unknown() {
         last_batch_ms: Some(0),
         now_ms: PATIENCE_MS,
         owner: TransactionOwner::Unknown("it is down".to_owned()),
+        id_and_state: None,
     });
     let findings = diagnosis_of(&overview);
     assert_eq!(

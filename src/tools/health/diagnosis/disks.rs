@@ -72,12 +72,11 @@ fn of_description(case: &Case<'_>, id: i32, broker: &Broker) -> Vec<Finding> {
 fn failed(case: &Case<'_>, id: i32, path: &str, cause: Option<&str>) -> Finding {
     let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
     let title = format!("The disk {} of broker {id} has failed{cause}.", name(path));
-    let drain = format!("--broker {id} {} --execute", flag("log-dir", path));
     let effect = "Its replicas are offline until the broker starts again.";
     let finding = Finding::new(Kind::DiskFailed, Level::Trouble, title, effect)
         .step("Mend the disk so that it keeps its files, and restart the broker. The broker's log has the error.")
         .step("Or copy its replicas from their leaders to other brokers:")
-        .command(case.command("drain", &drain));
+        .command(drain_command(case, id, path));
     let restart = "restart the broker with a new disk, formatted as docs/cluster.md says, or without this one in log.dirs";
     match loss_with_disk(case, id) {
         Some(loss) => finding.losing_step(format!("Only if its files cannot be saved, {restart}. {loss}.")),
@@ -144,7 +143,7 @@ fn full(case: &Case<'_>, id: i32, path: &str, shortage: Shortage) -> Finding {
         .get(&id)
         .and_then(|broker| broker.log_dirs.as_ref());
     let directory = log_dirs.and_then(|log_dirs| log_dirs.iter().find(|directory| directory.path == path));
-    match (shortage, directory) {
+    let finding = match (shortage, directory) {
         // The sizes of topics say nothing about these two, so no step gives up records.
         (Shortage::Inodes, _) => finding.step(
             "Its file system has no inodes left, as `df -i` shows, so no new file can be made. Delete other \
@@ -156,7 +155,26 @@ fn full(case: &Case<'_>, id: i32, path: &str, shortage: Shortage) -> Finding {
         ),
         (Shortage::Bytes, Some(directory)) => with_ways_to_space(case, with_limit_of_setting(finding, directory), directory),
         (Shortage::Bytes, None) => finding.step("Enlarge its file system, or delete other files on it."),
+    };
+    let has_replicas = directory.is_some_and(|directory| !directory.replicas.is_empty());
+    let mut siblings = log_dirs.into_iter().flatten().filter(|other| other.path != path);
+    match has_replicas && siblings.any(has_room) {
+        true => finding
+            .step("Or move all its replicas away, so that they take records again:")
+            .command(drain_command(case, id, path)),
+        false => finding,
     }
+}
+
+fn has_room(disk: &LogDir) -> bool {
+    !disk.is_cordoned && disk.used_share().is_some_and(|share| share < ROOMY_SHARE_MAX)
+}
+
+fn drain_command(case: &Case<'_>, id: i32, path: &str) -> String {
+    case.command(
+        "drain",
+        &format!("--broker {id} {} --execute", flag("log-dir", path)),
+    )
 }
 
 fn with_limit_of_setting(finding: Finding, directory: &LogDir) -> Finding {
@@ -209,8 +227,7 @@ fn with_ways_to_space(case: &Case<'_>, finding: Finding, directory: &LogDir) -> 
         .brokers
         .values()
         .flat_map(|broker| broker.log_dirs.iter().flatten());
-    let has_room = |disk: &LogDir| disk.used_share().is_some_and(|share| share < ROOMY_SHARE_MAX);
-    if directories.any(|other| !other.is_cordoned && has_room(other)) {
+    if directories.any(has_room) {
         finding = finding
             .step("Or move replicas to the disks that have room:")
             .command(case.command("balance", "--execute"));

@@ -59,7 +59,10 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
 fn expires(case: &Case<'_>, topic: &ExpiringTopic) -> Finding {
     let ExpiringTopic { name, content } = topic;
     let title = format!("Retention may delete records of the topic {name}.");
-    let effect = format!("They are {content}, which are then lost with the next restart or fail-over.");
+    let effect = format!(
+        "They are {content}. Some may be gone already. Those are served from memory until the next restart or \
+         fail-over, and are then lost."
+    );
     let change = format!(
         "--alter {} --add-config retention.ms=-1,retention.bytes=-1",
         flag("topic", name)
@@ -71,7 +74,8 @@ fn expires(case: &Case<'_>, topic: &ExpiringTopic) -> Finding {
         ",cleanup.policy=compact"
     };
     Finding::new(Kind::InternalTopicExpires, Level::Trouble, title, effect)
-        .step("Keep its records. That brings back none that are gone already:")
+        .step("Keep its records from now on. That brings back none. If its earliest offset is above 0, then before any \
+             restart save the schemas, or let each group commit again:")
         .command(case.command("configs", &(change + policy)))
 }
 

@@ -125,10 +125,17 @@ fn hanging(case: &Case<'_>, open: &OpenTransaction, readers: &Readers<'_>) -> Fi
     let (partition, producer, offset) = (&open.partition, open.producer_id, open.first_offset);
     let title = format!("A transaction of the producer {producer} hangs in {partition}.");
     let (effect, _) = effect(&[open], readers);
+    let clue = open.id_and_state.as_ref().map_or(String::new(), |(id, state)| {
+        format!(
+            " Its id {} is in the state {}, perhaps from a later transaction.",
+            name(id),
+            name(state)
+        )
+    });
     Finding::new(Kind::HangingTransaction, Level::Trouble, title, effect)
         .step(format!(
-            "No coordinator will end it, and none can tell whether it was committed. Ask its application, or look \
-             at the other partitions that it wrote to. If it was, save its records, so that you can send them \
+            "No coordinator will end it, and none can prove a commit.{clue} Ask its application, or look \
+             at the other partitions that it wrote to. If it was committed, save its records, so that you can send them \
              again: a consumer with read_uncommitted gets them from offset {offset} on, among those of other producers."
         ))
         .losing_step(format!(
