@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use kavka_history::history::Isolation;
 
 use super::super::invariants::{PartitionInvariants, registration};
+use super::super::log_files::StoredBatch;
 use super::super::setup::pick;
 use super::super::world::World;
 use super::admin::Topic;
@@ -18,6 +19,7 @@ use super::producers::{BATCH_RECORDS_MAX, PLAIN, Plain};
 use super::reading::Fetched;
 use super::transactions::OUTPUT;
 use super::{Activities, Activity, Workload};
+use kavka_log::{FetchIsolation, UnifiedLog};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::FetchRequest;
 use kavka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
@@ -161,8 +163,8 @@ impl Session {
         let Some(fetched) = Fetched::of(answer, offset) else {
             return seen.committed.end_offset;
         };
-        if is_judged {
-            let expected = visible_values(seen, offset, fetched.next_offset);
+        if is_judged && let Some(log) = seen.log(self.broker) {
+            let expected = visible_values(seen, &log, offset, fetched.next_offset);
             assert_eq!(
                 fetched.records, expected,
                 "a session reads {name} from offset {offset}"
@@ -223,7 +225,7 @@ fn may_have_endless_transaction(client: &Client) -> bool {
 
 /// The offsets and values that a consumer gets from `offset` to below `end`, without those of aborted
 /// transactions.
-fn visible_values(seen: &PartitionInvariants, offset: i64, end: i64) -> Vec<(i64, u64)> {
+fn visible_values(seen: &PartitionInvariants, log: &UnifiedLog, offset: i64, end: i64) -> Vec<(i64, u64)> {
     let mut values = Vec::new();
     // The batch that holds the offset may begin before it.
     for (_, committed) in seen
@@ -237,7 +239,7 @@ fn visible_values(seen: &PartitionInvariants, offset: i64, end: i64) -> Vec<(i64
         }
         // A read that has brought nothing may stand within or behind an open transaction.
         let is_read = header.next_offset() > offset && end > offset && !header.is_control();
-        if !is_read || (header.is_transactional() && !ends_with_commit(seen, header)) {
+        if !is_read || (header.is_transactional() && !ends_with_commit(seen, log, header)) {
             continue;
         }
         let records = records_of(&committed.batch.bytes).unwrap().map(Result::unwrap);
@@ -249,13 +251,22 @@ fn visible_values(seen: &PartitionInvariants, offset: i64, end: i64) -> Vec<(i64
     values
 }
 
-/// Looks at the next marker of the batch's producer. No consumer may get the batch before that is committed.
-fn ends_with_commit(seen: &PartitionInvariants, header: &BatchHeader) -> bool {
-    let later = seen.committed.batches.range(header.base_offset..);
-    let marker = later
-        .map(|(_, committed)| &committed.batch)
-        .find(|batch| batch.header.is_control() && batch.header.producer_id == header.producer_id)
-        .expect("a session with read_committed gets no record of an open transaction");
+/// Looks at the next marker of the batch's producer. No consumer may get the batch before `log` has that. It
+/// need not be committed: as in Kafka, a producer snapshot forgets which markers were not yet replicated.
+fn ends_with_commit(seen: &PartitionInvariants, log: &UnifiedLog, header: &BatchHeader) -> bool {
+    let committed = seen.committed.batches.range(header.base_offset..);
+    let mut offset = seen.committed.end_offset;
+    let uncommitted = std::iter::from_fn(|| {
+        let bytes = log.read_bytes(offset, 1, FetchIsolation::LogEnd, true).ok()?;
+        let batch = StoredBatch::all_in(&bytes).next()?;
+        offset = batch.header.next_offset();
+        Some(batch)
+    });
+    let marker = (committed
+        .map(|(_, committed)| committed.batch.clone())
+        .chain(uncommitted))
+    .find(|batch| batch.header.is_control() && batch.header.producer_id == header.producer_id)
+    .expect("a session with read_committed gets no record of an open transaction");
     let record = records_of(&marker.bytes).unwrap().next().unwrap().unwrap();
     // The key has a version and then the type, in which 1 is a commit.
     record.key.unwrap()[2..4] == [0, 1]

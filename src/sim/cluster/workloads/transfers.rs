@@ -33,7 +33,8 @@ struct Transfer {
     value: u64,
     partitions: [i32; 2],
     is_commit_sent: bool,
-    is_commit_acknowledged: bool,
+    /// The coordinator has acknowledged the commit or the abort.
+    has_ended: bool,
     /// True if the coordinator's last record tells the outcome: it is of version 2, and nothing has followed.
     is_provable: bool,
 }
@@ -65,6 +66,17 @@ impl Workload for Transfers {
     }
 
     fn judge(&self, world: &mut World) {
+        // A transaction that began while its coordinator's clock was ahead would not time out within the run.
+        let mut abandoned = Vec::new();
+        for transfer in self.transfers.borrow_mut().iter_mut().filter(|it| !it.has_ended) {
+            transfer.is_provable = false;
+            abandoned.push(transfer.id.clone());
+        }
+        world.complete("the abandoned ids are fenced", async move |mut client| {
+            for id in abandoned {
+                while Instance::start(&mut client, &id).await.is_err() {}
+            }
+        });
         let [written, visible] = [Isolation::ReadUncommitted, Isolation::ReadCommitted].map(|isolation| {
             world.complete("the transfers are read", async move |client| {
                 read(client, isolation).await
@@ -92,7 +104,7 @@ impl Workload for Transfers {
             let is_known = !invariants.has_lost(TRANSFERS.name) || (transfer.is_provable && !is_fenced);
             if is_known && !invariants.has_lost(STATE.name) {
                 assert!(
-                    visible == written || (visible == 0 && !transfer.is_commit_acknowledged),
+                    visible == written || (visible == 0 && !(transfer.is_commit_sent && transfer.has_ended)),
                     "a transaction is half visible, with {visible} of its {written} records: {transfer:?}"
                 );
             }
@@ -132,7 +144,7 @@ async fn keep_transferring(mut client: Client, activity: &Activity, transfers: &
                 value: new_value(),
                 partitions,
                 is_commit_sent: false,
-                is_commit_acknowledged: false,
+                has_ended: false,
                 is_provable: has_transactions_v2 && pairs.is_empty(),
             };
             if make(&mut client, &mut transfer).await.is_ok() {
@@ -153,6 +165,6 @@ async fn make(client: &mut Client, transfer: &mut Transfer) -> Result<(), ErrorC
     }
     transfer.is_commit_sent = fastrand::u8(..3) > 0;
     producer.end(transfer.is_commit_sent).await?;
-    transfer.is_commit_acknowledged = transfer.is_commit_sent;
+    transfer.has_ended = true;
     Ok(())
 }

@@ -81,12 +81,13 @@ fn failed(case: &Case<'_>, id: i32, path: &str, cause: Option<&str>) -> Finding 
     match loss_with_disk(case, id) {
         Some(loss) => finding.losing_step(format!("Only if its files cannot be saved, {restart}. {loss}.")),
         None => finding.step(format!(
-            "Then, or instead, {restart}. Each of its partitions has a leader elsewhere."
+            "Then, or instead, {restart}. Each of its partitions has a replica in sync elsewhere."
         )),
     }
 }
 
-/// What is lost with the offline replicas of this broker. A partition that has a leader loses nothing.
+/// What is lost with the offline replicas of this broker. A partition with another replica in sync loses
+/// nothing.
 fn loss_with_disk(case: &Case<'_>, id: i32) -> Option<String> {
     let (mut alone, mut leaderless, mut harms) = (Vec::new(), Vec::new(), BTreeSet::new());
     for (topic, found) in case.overview.metadata.known_topics() {
