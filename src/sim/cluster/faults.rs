@@ -12,11 +12,11 @@ use parking_lot::Mutex;
 use super::bucket::Mood;
 use super::holes::has_unflushed_roll;
 use super::invariants::registration;
-use super::levels;
 use super::setup::{Hazard, Setup, pick, shuffled};
 use super::workloads::producers::PLAIN;
 use super::workloads::transfers::TRANSFERS;
 use super::world::{CLIENTS, World};
+use super::{levels, log_files};
 use crate::isolation::{note, now_ms};
 use crate::scheduler::Scheduler;
 use kavka_io::disk::{Disk, OpenMode};
@@ -393,14 +393,21 @@ impl Injector<'_> {
         }
     }
 
+    /// Above the checkpointed recovery point, a start may have to take damage for a torn write, and end the
+    /// log.
     fn damage_only_copy(&mut self, name: TopicPartition) {
         let invariants = self.world.invariants.borrow();
         let id = registration(&invariants.metadata, &name).unwrap().leader;
         let log = invariants.partitions[&name].log(id);
         drop(invariants);
         if let Some(log) = log.filter(|_| *name.topic == *PLAIN.name) {
+            let flushed_end = log_files::checkpointed_recovery_point(&self.world.machines[&id].disk, &log);
             let is_tiered = self.world.setup.tiers.is_some();
-            self.flip_bit(id, &name, if is_tiered { log.tiered_end() } else { i64::MAX });
+            self.flip_bit(
+                id,
+                &name,
+                flushed_end.min(if is_tiered { log.tiered_end() } else { i64::MAX }),
+            );
         }
     }
 

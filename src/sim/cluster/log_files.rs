@@ -9,7 +9,7 @@ use super::setup::DATA_DIRS;
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::SimDisk;
 use kavka_log::checkpoint::parse_partition_metadata;
-use kavka_log::{Folder, FolderKind, TopicPartition};
+use kavka_log::{Folder, FolderKind, TopicPartition, UnifiedLog};
 use kavka_record::{BatchHeader, Batches, crc_is_valid};
 
 pub struct SegmentFile {
@@ -113,4 +113,16 @@ pub fn segments_in(disk: &SimDisk, folder: &Path) -> Vec<SegmentFile> {
 
 pub fn batches_of(segments: Vec<SegmentFile>) -> Vec<StoredBatch> {
     segments.into_iter().flat_map(|segment| segment.batches).collect()
+}
+
+/// It is 0 if the checkpoint does not name the log.
+pub fn checkpointed_recovery_point(disk: &SimDisk, log: &UnifiedLog) -> i64 {
+    let bytes = disk.read(&log.parent_dir().join("recovery-point-offset-checkpoint"));
+    let (text, name) = (
+        String::from_utf8(bytes.unwrap_or_default()).unwrap(),
+        log.topic_partition(),
+    );
+    let start = format!("{} {} ", name.topic, name.partition);
+    let offset = text.lines().find_map(|line| line.strip_prefix(&start));
+    offset.map_or(0, |offset| offset.parse().unwrap())
 }

@@ -157,8 +157,16 @@ fn garbage_in_bucket(world: &World) -> Option<String> {
             let is_obsolete = match segment.state {
                 SegmentState::CopyFinished => logs().all(|log| segment.offsets.end <= log.log_start_offset()),
                 // An unfinished copy is garbage, unless the partition has lost committed records: a copy of
-                // lost records stays until the log has passed its offsets.
-                SegmentState::CopyStarted => !partition.committed.has_lost,
+                // lost records stays until the log has passed its offsets. So does one that begins with
+                // records that only a retired segment has, because those are never copied anew.
+                SegmentState::CopyStarted => {
+                    let finished = log.segments().filter(|it| it.state == SegmentState::CopyFinished);
+                    let twins =
+                        Vec::from_iter(finished.filter(|it| it.offsets.contains(&segment.offsets.start)));
+                    let has_only_retired_twins =
+                        !twins.is_empty() && twins.iter().all(|it| log.is_retired(it));
+                    !partition.committed.has_lost && (log.is_retired(segment) || !has_only_retired_twins)
+                }
                 SegmentState::DeleteStarted | SegmentState::DeleteFinished => true,
             };
             if is_tiering_off || is_obsolete {
