@@ -104,7 +104,9 @@ impl Holders {
         let (mut end_offset, mut last_epoch, mut has_forked) = (0, -1, false);
         for segment in log_files::segments_of_topic(&machine.disk, name, self.topic_id) {
             // What is missing below the segment was deleted or compacted on purpose, so it counts as held.
-            if !has_forked {
+            // But a log with a hole ends after its last whole batch, before what compaction has removed
+            // there.
+            if !has_forked && segment.base_offset <= hole {
                 end_offset = segment.base_offset.max(end_offset);
             }
             for batch in segment
