@@ -103,8 +103,6 @@ pub trait DiskLock: Send + Sync + Debug {
 pub struct DiskSpace {
     pub total_bytes: u64,
     pub usable_bytes: u64,
-    /// `None` if the file system has no fixed number of inodes.
-    pub usable_inodes: Option<u64>,
 }
 
 /// A file system.
@@ -134,6 +132,10 @@ pub trait Disk: Send + Sync + Debug + 'static {
     /// Measures the file system that holds `path`.
     fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
         Err(io::ErrorKind::Unsupported.into())
+    }
+    /// `None` if the file system has no fixed number of inodes, or does not tell.
+    fn usable_inodes(&self, _path: &Path) -> Option<u64> {
+        None
     }
     /// Identifies the page cache. It changes whenever unsynced writes may have been lost.
     fn boot_id(&self) -> Option<String> {
@@ -433,8 +435,12 @@ impl Disk for SystemDisk {
         Ok(DiskSpace {
             total_bytes: found.f_frsize.saturating_mul(found.f_blocks),
             usable_bytes: found.f_frsize.saturating_mul(found.f_bavail),
-            usable_inodes: (found.f_files > 0).then_some(found.f_favail),
         })
+    }
+
+    fn usable_inodes(&self, path: &Path) -> Option<u64> {
+        let found = rustix::fs::statvfs(path).ok()?;
+        (found.f_files > 0).then_some(found.f_favail)
     }
 
     fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {

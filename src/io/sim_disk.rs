@@ -683,8 +683,11 @@ impl Disk for SimDisk {
         Ok(DiskSpace {
             total_bytes,
             usable_bytes: total_bytes.saturating_sub(state.used()),
-            usable_inodes: state.usable_inodes(),
         })
+    }
+
+    fn usable_inodes(&self, _path: &Path) -> Option<u64> {
+        self.state.lock().usable_inodes()
     }
 
     fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {

@@ -51,16 +51,6 @@ pub(super) struct SpaceGate {
     reserve_bytes: AtomicU64,
 }
 
-/// The shortage that the file system's own figures show, if any.
-fn evident_shortage(space: Option<DiskSpace>) -> Option<Shortage> {
-    let space = space?;
-    // Bytes come first, because some file systems make their inodes of free bytes.
-    if space.usable_bytes < REOPEN_BYTES {
-        return Some(Shortage::Bytes);
-    }
-    (space.usable_inodes? < TRIAL_FILES).then_some(Shortage::Inodes)
-}
-
 impl LogDir {
     /// Handles a failed write. On a full disk the caller must leave everything as it was, so that the write
     /// can be retried. A failed sync cannot be retried, because its pages may be lost: its caller uses
@@ -70,10 +60,12 @@ impl LogDir {
             return self.fail(path, operation, source);
         }
         if !self.is_full() {
-            let shortage = evident_shortage(self.measure()).unwrap_or(match source.kind() {
-                io::ErrorKind::QuotaExceeded => Shortage::Quota,
-                _ => Shortage::Bytes,
-            });
+            let shortage = self
+                .evident_shortage(self.measure())
+                .unwrap_or(match source.kind() {
+                    io::ErrorKind::QuotaExceeded => Shortage::Quota,
+                    _ => Shortage::Bytes,
+                });
             let lack = match shortage {
                 Shortage::Bytes => "no space left",
                 Shortage::Inodes => "no inodes left",
@@ -111,6 +103,15 @@ impl LogDir {
     /// True if the directory is full, although it has free bytes.
     pub(crate) fn is_full_despite_free_bytes(&self) -> bool {
         matches!(self.shortage(), Some(Shortage::Inodes | Shortage::Quota))
+    }
+
+    /// The shortage that the file system's own figures show, if any.
+    fn evident_shortage(&self, space: Option<DiskSpace>) -> Option<Shortage> {
+        // Bytes come first, because some file systems make their inodes of free bytes.
+        if space?.usable_bytes < REOPEN_BYTES {
+            return Some(Shortage::Bytes);
+        }
+        (self.disk.usable_inodes(&self.path)? < TRIAL_FILES).then_some(Shortage::Inodes)
     }
 
     fn measure(&self) -> Option<DiskSpace> {
@@ -198,7 +199,7 @@ impl LogDir {
         let is_refused = self
             .run_trial(trial_bytes)
             .is_err_and(|error| is_no_space(&error));
-        is_refused.then(|| evident_shortage(space).unwrap_or(Shortage::Quota))
+        is_refused.then(|| self.evident_shortage(space).unwrap_or(Shortage::Quota))
     }
 
     /// Spreads `bytes` over new files, and removes them again. The bytes are random, so that no file system
