@@ -75,7 +75,7 @@ def open_transaction_is_named_where_it_holds_records_back() -> None:
         assert "transaction" not in visitor.get("group", id="passed").says("Lag2records").text
         hanging = visitor.get("transactions").says("abort --topic orders --partition 0 --start-offset 1")
         expect(hanging.rows[0][:3], ["orders-0", "hangs", "1"])
-        hanging.says("may have been committed in other partitions").says("kavka status")
+        hanging.says("Ask the application before you abort").says("may have been committed in other")
 
 
 def tables_sort_by_value_across_their_pages() -> None:
