@@ -301,6 +301,20 @@ fn doing_without_a_failed_disk_names_the_partitions_that_only_it_may_have() {
 }
 
 #[test]
+fn replica_on_another_failed_disk_is_no_reason_to_call_a_new_disk_harmless() {
+    let failed = || {
+        let (path, cause) = ("/data".to_owned(), "I/O error".to_owned());
+        broker(vec![TroubleKind::DiskFailed { path, cause }])
+    };
+    let mut overview = cluster_of([failed(), failed()]);
+    // The controller has not yet heard of either failure.
+    add_topic(&mut overview, "t", &[1, 2], Some(2));
+    let losses = losses_of(&overview);
+    assert_eq!(losses.len(), 2, "{losses:?}");
+    assert!(losses.iter().all(|loss| loss.contains("newest records of t-0")));
+}
+
+#[test]
 fn unclean_election_of_the_catalog_has_a_step_of_its_own_that_names_other_topics() {
     let awaits = ["__remote_log_metadata", "orders"].map(|topic| TroubleKind::AwaitsReplicas {
         partition: (&TopicPartition::new(topic, 0)).into(),

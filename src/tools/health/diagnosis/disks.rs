@@ -1,6 +1,6 @@
 //! Findings about log directories that have failed, stall or fill up. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use super::finding::{Finding, Kind, Level};
 use super::partitions::harm_beyond;
@@ -90,13 +90,16 @@ fn failed(case: &Case<'_>, id: i32, path: &str, cause: Option<&str>) -> Finding 
 /// nothing.
 fn loss_with_disk(case: &Case<'_>, id: i32) -> Option<String> {
     let (mut alone, mut leaderless, mut harms) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let survivors = survivors_of_failed_disks(case);
     for (topic, found) in case.overview.metadata.known_topics() {
-        // Until the controller has heard of the failure, the metadata still names this broker as a leader.
-        let is_at_risk = |state: &&Partition| match state.leader {
-            Some(leader) => {
-                leader == id && state.isr.len() == 1 && !is_on_sound_disk(case, id, topic, state.index)
-            }
-            None => state.replicas.contains(&id) && !is_on_sound_disk(case, id, topic, state.index),
+        // Until the controller has heard of a failure, the metadata still counts its replicas as in sync.
+        let is_at_risk = |state: &&Partition| {
+            let is_offline = |id: &i32| {
+                let survivors = survivors.get(id);
+                survivors.is_some_and(|survivors| !survivors.contains(&(topic, state.index)))
+            };
+            let has_no_other = state.leader.is_none() || state.isr.iter().all(is_offline);
+            state.replicas.contains(&id) && is_offline(&id) && has_no_other
         };
         for state in found.partitions.iter().filter(is_at_risk) {
             let list = if state.replicas.len() == 1 {
@@ -119,10 +122,23 @@ fn loss_with_disk(case: &Case<'_>, id: i32) -> Option<String> {
     (!losses.is_empty()).then(|| losses.join(". ") + &String::from_iter(harms))
 }
 
-fn is_on_sound_disk(case: &Case<'_>, id: i32, topic: &str, index: i32) -> bool {
-    let directories = case.overview.brokers.get(&id).and_then(|it| it.log_dirs.as_ref());
-    let mut replicas = directories.into_iter().flatten().flat_map(|it| &it.replicas);
-    replicas.any(|it| !it.is_future && it.partition.partition == index && *it.partition.topic == *topic)
+/// For each broker with a failed disk, the partitions that its other disks have.
+fn survivors_of_failed_disks<'a>(case: &Case<'a>) -> HashMap<i32, HashSet<(&'a str, i32)>> {
+    let mut survivors = HashMap::new();
+    for (id, broker) in &case.overview.brokers {
+        let directories = || broker.log_dirs.iter().flatten();
+        let mut troubles = broker.report.iter().flat_map(|report| &report.troubles);
+        if directories().any(|directory| directory.error.is_some())
+            || troubles.any(|trouble| matches!(trouble.kind, TroubleKind::DiskFailed { .. }))
+        {
+            let current = directories()
+                .flat_map(|it| &it.replicas)
+                .filter(|it| !it.is_future);
+            let names = current.map(|it| (&*it.partition.topic, it.partition.partition));
+            survivors.insert(*id, names.collect());
+        }
+    }
+    survivors
 }
 
 fn stalled(title: String) -> Finding {
