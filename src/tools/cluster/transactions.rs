@@ -300,8 +300,8 @@ async fn abort(call: &Call, cluster: &Cluster) -> ToolResult {
     )))
 }
 
-/// Under its stock name the tool aborts as Kafka's does, so it only warns. A proof that cannot be read does
-/// not stand in the way.
+/// Under its stock name the tool aborts as Kafka's does, so it only warns. So it does if the proof cannot be
+/// read, because a transaction must be abortable also while a broker is down.
 async fn guard_proven_commit(
     call: &Call,
     cluster: &Cluster,
@@ -309,7 +309,13 @@ async fn guard_proven_commit(
     offset: i64,
     marker: AbortMarker,
 ) -> ToolResult {
-    let Ok(Some(record)) = proof_of_commit(cluster, partition, offset, marker.producer_id).await else {
+    let proof = proof_of_commit(cluster, partition, offset, marker.producer_id).await;
+    if let Err(error) = &proof {
+        call.out.warn(&format!(
+            "The transaction may have been committed, but the proof of that cannot be read: {error}"
+        ));
+    }
+    let Ok(Some(record)) = proof else {
         return Ok(());
     };
     let harm = format!(

@@ -137,6 +137,23 @@ fn transaction_that_has_lost_its_commit_marker_is_committed() {
 }
 
 #[test]
+fn abort_says_so_if_it_cannot_read_the_proof_of_a_commit() {
+    let (mut node, producer) = node_with_producer();
+    lose_marker(&mut node, producer, true);
+    let segment = node.data().join("topic-0/00000000000000000000.log");
+    let mut bytes = std::fs::read(&segment).unwrap();
+    bytes[8..17].fill(0xff);
+    std::fs::write(&segment, bytes).unwrap();
+    let operator = Operator::at(&node);
+    let abort = "abort --topic topic --partition 0 --start-offset 0";
+    let (code, _, stderr) = operator.shell(&format!("kavka transactions {} {abort}", operator.connection));
+    assert!(
+        code == 0 && stderr.contains("may have been committed"),
+        "{stderr}"
+    );
+}
+
+#[test]
 fn commit_does_not_cover_an_earlier_transaction_that_has_lost_its_marker_too() {
     let (mut node, (producer_id, epoch)) = node_with_producer();
     lose_marker(&mut node, (producer_id, epoch), false);
