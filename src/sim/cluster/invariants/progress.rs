@@ -1,5 +1,6 @@
-//! Once the faults are over, the cluster recovers without an operator: it elects leaders, repairs damage,
-//! finishes its moves and returns to its preferred leaders, and all replicas become equal.
+//! Once the faults are over and an operator, if the run has one, has done its work, the cluster recovers: it
+//! elects leaders, repairs damage, finishes its moves and returns to its preferred leaders, and all replicas
+//! become equal.
 
 use super::super::log_files;
 use super::super::world::World;

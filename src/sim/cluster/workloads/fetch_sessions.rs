@@ -163,8 +163,10 @@ impl Session {
         let Some(fetched) = Fetched::of(answer, offset) else {
             return seen.committed.end_offset;
         };
-        if is_judged && let Some(log) = seen.log(self.broker) {
-            let expected = visible_values(seen, &log, offset, fetched.next_offset);
+        // The marker of a transaction may be only in the broker's log, which is gone if the broker has ended.
+        let log = seen.log(self.broker);
+        if is_judged && (log.is_some() || self.isolation == Isolation::ReadUncommitted) {
+            let expected = visible_values(seen, log.as_deref(), offset, fetched.next_offset);
             assert_eq!(
                 fetched.records, expected,
                 "a session reads {name} from offset {offset}"
@@ -225,7 +227,12 @@ fn may_have_endless_transaction(client: &Client) -> bool {
 
 /// The offsets and values that a consumer gets from `offset` to below `end`, without those of aborted
 /// transactions.
-fn visible_values(seen: &PartitionInvariants, log: &UnifiedLog, offset: i64, end: i64) -> Vec<(i64, u64)> {
+fn visible_values(
+    seen: &PartitionInvariants,
+    log: Option<&UnifiedLog>,
+    offset: i64,
+    end: i64,
+) -> Vec<(i64, u64)> {
     let mut values = Vec::new();
     // The batch that holds the offset may begin before it.
     for (_, committed) in seen
@@ -239,7 +246,7 @@ fn visible_values(seen: &PartitionInvariants, log: &UnifiedLog, offset: i64, end
         }
         // A read that has brought nothing may stand within or behind an open transaction.
         let is_read = header.next_offset() > offset && end > offset && !header.is_control();
-        if !is_read || (header.is_transactional() && !ends_with_commit(seen, log, header)) {
+        if !is_read || (header.is_transactional() && !ends_with_commit(seen, log.unwrap(), header)) {
             continue;
         }
         let records = records_of(&committed.batch.bytes).unwrap().map(Result::unwrap);

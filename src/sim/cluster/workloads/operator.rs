@@ -183,7 +183,8 @@ fn allow_deletion(client: &Client, disks: &[SimDisk], name: &TopicPartition, bel
         .committed
         .batches
         .range(..below)
-        .map(|(_, it)| &it.batch);
+        .map(|(_, it)| &it.batch)
+        .filter(|batch| batch.header.next_offset() > partition.deleted_below);
     assert!(
         below <= partition.deleted_below || doomed.any(|batch| !whole.contains(batch)),
         "the advice deletes {name} below offset {below}, although a disk or the store has each record"
