@@ -22,14 +22,20 @@ pub(crate) const GUARDED: [(&str, &str); 4] = [
     ),
 ];
 
+/// Names what a topic holds, if the cluster itself needs its records.
+pub fn contents_of(topic: &str) -> Option<&'static str> {
+    let (_, contents) = GUARDED.into_iter().find(|(name, _)| *name == topic)?;
+    Some(contents)
+}
+
 pub fn is_guarded(topic: &str) -> bool {
-    GUARDED.iter().any(|(name, _)| *name == topic)
+    contents_of(topic).is_some()
 }
 
 /// Names what the topic holds, if its `effective` configs let that expire. A config that is not known counts
 /// as harmless.
 pub fn what_expires(topic: &str, effective: &dyn Fn(&str) -> Option<String>) -> Option<&'static str> {
-    let (_, contents) = GUARDED.into_iter().find(|(name, _)| *name == topic)?;
+    let contents = contents_of(topic)?;
     let deletes = split_list(&effective(POLICY)?)
         .iter()
         .any(|policy| policy == "delete");

@@ -9,12 +9,6 @@ use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::describe::ConfigSource;
 use kavka_protocol::ErrorCode;
 
-/// Names what a topic holds, if the cluster itself needs its records.
-pub fn contents_of(topic: &str) -> Option<&'static str> {
-    let (_, contents) = GUARDED.into_iter().find(|(name, _)| *name == topic)?;
-    Some(contents)
-}
-
 /// Returns a warning for each topic that may expire after these changes of a topic or of brokers.
 pub async fn warnings(cluster: &Cluster, resource: &ConfigResource, changes: &[ConfigChange]) -> Vec<String> {
     let is_of_topic = resource.resource_type == ConfigResourceType::Topic;

@@ -12,7 +12,7 @@ use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use kavka_security::acl::AclOperation::Describe;
-use kavka_tools::configs::expiry;
+use kavka_tools::internal_retention;
 
 const TOPIC_ID: &str = "topic-id";
 /// No topic has a longer name.
@@ -81,7 +81,7 @@ impl<'a> NamedTopic<'a> {
         html! {
             @if is_tiered == Some(true) { " The records are deleted from tiered storage too." }
             @if is_tiered.is_none() { " If the topic is tiered, the records are deleted from tiered storage too." }
-            @if let Some(contents) = expiry::contents_of(self.name) {
+            @if let Some(contents) = internal_retention::contents_of(self.name) {
                 " This topic holds " (contents) ", which are lost with its records."
             }
             @if self.name == REMOTE_LOG_METADATA_TOPIC {
