@@ -140,11 +140,13 @@ fn transaction_that_has_lost_its_commit_marker_is_committed() {
 fn abort_says_so_if_it_cannot_read_the_proof_of_a_commit() {
     let (mut node, producer) = node_with_producer();
     lose_marker(&mut node, producer, true);
+    let operator = Operator::at(&node);
+    // The start must have loaded the log, or it would cut the damage off.
+    operator.sees("hanging_transaction", "");
     let segment = node.data().join("topic-0/00000000000000000000.log");
     let mut bytes = std::fs::read(&segment).unwrap();
     bytes[8..17].fill(0xff);
     std::fs::write(&segment, bytes).unwrap();
-    let operator = Operator::at(&node);
     let abort = "abort --topic topic --partition 0 --start-offset 0";
     let (code, _, stderr) = operator.shell(&format!("kavka transactions {} {abort}", operator.connection));
     assert!(
