@@ -223,11 +223,9 @@ async fn show(call: &Call, registry: &RegistryClient) -> ToolResult {
         "references": schema.references(),
         "schema": schema.text,
     });
-    print(
-        call,
-        &document,
-        &format!("{}\n", schema.text.trim_end().replace("\r\n", "\n")),
-    );
+    // A byte-order mark would be spelled out, and the text could then not be registered again.
+    let text = schema.text.trim_start_matches('\u{feff}').trim_end();
+    print(call, &document, &format!("{}\n", text.replace("\r\n", "\n")));
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use maud::{Markup, html};
 
-use kavka_tools::records::with_escapes;
+use kavka_tools::shell::escapes::with_escapes;
 pub(crate) use kavka_tools::shell::units::bytes;
 
 /// Stands for a value that is not known.
@@ -76,16 +76,9 @@ pub(crate) fn time(timestamp_ms: i64) -> String {
     }
 }
 
-/// True for what is invisible, or turns the text around it back to front: control characters, the marks and
-/// overrides of direction, blanks without width, and the separators of lines and paragraphs.
-pub(crate) fn is_hidden(letter: char) -> bool {
-    letter.is_control()
-        || matches!(letter, '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
-}
-
 /// Spells out the hidden characters, so that two names that differ look different.
 pub(crate) fn printable(name: &str) -> String {
-    with_escapes(name, is_hidden)
+    with_escapes(name, &[])
 }
 
 /// Text that somebody else has chosen, such as the id of a group or of a client.
@@ -132,7 +125,7 @@ mod text_test {
     fn markup_and_hidden_characters_in_a_name_stay_text() {
         assert_eq!(
             name("<b>\"\n\u{202e}é").into_string(),
-            r"<bdi>&lt;b&gt;&quot;\n\u{202e}é</bdi>"
+            r"<bdi>&lt;b&gt;&quot;\n\u202eé</bdi>"
         );
     }
 }

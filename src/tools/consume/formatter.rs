@@ -5,7 +5,7 @@ use std::io::Write;
 use super::deserializer::{Charset, Deserializer};
 use crate::record_json::{self, DecodeError, FieldReader, Json, name_transaction_status};
 use crate::records::json_line::{self, RecordBytes};
-use crate::records::{Decoder, Draft, Format, Part, plain_text};
+use crate::records::{Decoder, Draft, Format, Part, plain_text, readable};
 use kavka_cluster_client::Properties;
 use kavka_cluster_client::consumer::ConsumerRecord;
 use kavka_cluster_client::producer::Headers;
@@ -240,7 +240,7 @@ impl Columns {
         // The decoder applies kavka's own formats. Plain text is left to Kafka's deserializer.
         match decoder.decode(record, part) {
             Some(decoded) if decoded.format != Format::Text => {
-                Ok(out.write_all(plain_text(&decoded).as_bytes())?)
+                Ok(out.write_all(plain_text(&decoded, readable).as_bytes())?)
             }
             _ => self.write_field(self.deserializers.of(part), part.of(&record.fields), out),
         }

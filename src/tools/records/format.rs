@@ -142,20 +142,26 @@ impl Format {
 
 /// The bytes as text, if they are UTF-8 without other control characters than tabs and line ends.
 pub fn readable(bytes: &[u8]) -> Option<&str> {
-    let is_odd = |letter: char| letter.is_control() && !matches!(letter, '\t' | '\r' | '\n');
     str::from_utf8(bytes).ok().filter(|text| !text.contains(is_odd))
 }
 
-/// Writes each letter for which `is_hidden` holds as an escape, such as `\n` or `\u{202e}`.
-pub fn with_escapes(text: &str, is_hidden: impl Fn(char) -> bool) -> String {
-    let mut written = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match is_hidden(letter) {
-            true => written.extend(letter.escape_default()),
-            false => written.push(letter),
+/// Like [`readable`], for a caller that spells out control characters. The text may also have the escape
+/// character, as a terminal's colours do, if most of it is something else. Any other control character is
+/// taken for a sign of binary data, because small numbers, Avro and Protobuf are often valid UTF-8.
+pub fn readable_with_escapes(bytes: &[u8]) -> Option<&str> {
+    let text = str::from_utf8(bytes).ok()?;
+    let mut escape_count = 0_usize;
+    for letter in text.chars().filter(|letter| is_odd(*letter)) {
+        if letter != '\u{1b}' {
+            return None;
         }
+        escape_count += 1;
     }
-    written
+    (escape_count == 0 || escape_count < text.len() - escape_count).then_some(text)
+}
+
+fn is_odd(letter: char) -> bool {
+    letter.is_control() && !matches!(letter, '\t' | '\r' | '\n')
 }
 
 /// Pairs of hex digits, with a blank between them.

@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::io::{self, Write};
 
-use super::{Decoded, Decoder, Format, Part, Query, hex, json_line, readable, with_escapes};
+use super::{Decoded, Decoder, Format, Part, Query, hex, json_line, readable_with_escapes};
+use crate::shell::escapes::with_escapes;
 use crate::shell::time;
 use kavka_cluster_client::consumer::ConsumerRecord;
 
@@ -48,8 +49,7 @@ impl Layout {
         }
         let headers = headers_text(record);
         // A key or a value that is null has no text.
-        let [key, value] =
-            Part::BOTH.map(|part| Some(plain_text(&decoder.decode(record, part)?).into_owned()));
+        let [key, value] = Part::BOTH.map(|part| Some(column_text(&decoder.decode(record, part)?)));
         let (separator, end) = if self == Self::Csv {
             (',', "\r\n")
         } else {
@@ -84,7 +84,7 @@ impl Layout {
 
 /// The headers as `name=value, name=value`, if the record has any.
 fn headers_text(record: &ConsumerRecord<'_>) -> Option<String> {
-    let text_of = |bytes| readable(bytes).map_or_else(|| hex(bytes), str::to_owned);
+    let text_of = |bytes| readable_with_escapes(bytes).map_or_else(|| hex(bytes), str::to_owned);
     let mut headers = String::new();
     for (index, (name, value)) in record.fields.headers().enumerate() {
         headers += if index > 0 { ", " } else { "" };
@@ -96,13 +96,23 @@ fn headers_text(record: &ConsumerRecord<'_>) -> Option<String> {
     (record.fields.header_count > 0).then_some(headers)
 }
 
-/// A key or a value for people: its JSON, its text or its hex digits, followed by any problem.
-pub(crate) fn plain_text<'a>(decoded: &Decoded<'a>) -> Cow<'a, str> {
+fn column_text(decoded: &Decoded<'_>) -> String {
+    let text = plain_text(decoded, readable_with_escapes);
+    match decoded.json {
+        // JSON has tabs only between its tokens, where an escape would make it invalid.
+        Some(_) => text.replace('\t', " "),
+        None => text.into_owned(),
+    }
+}
+
+/// A key or a value for people: its JSON, its text or its hex digits, followed by any problem. `as_text`
+/// tells text from binary data, where the format leaves that open.
+pub(crate) fn plain_text<'a>(decoded: &Decoded<'a>, as_text: fn(&[u8]) -> Option<&str>) -> Cow<'a, str> {
     let text = match (decoded.json, decoded.format) {
         (Some(json), _) => json.into(),
         (None, Format::Hex) => hex(decoded.bytes).into(),
         (None, Format::Text) => String::from_utf8_lossy(decoded.bytes),
-        (None, _) => readable(decoded.bytes).map_or_else(|| hex(decoded.bytes).into(), Cow::from),
+        (None, _) => as_text(decoded.bytes).map_or_else(|| hex(decoded.bytes).into(), Cow::from),
     };
     match (&decoded.problem, decoded.schema) {
         (Some(problem), Some(id)) => format!("{text} [schema {id}: {problem}]").into(),
@@ -111,9 +121,9 @@ pub(crate) fn plain_text<'a>(decoded: &Decoded<'a>) -> Cow<'a, str> {
     }
 }
 
-/// A record stays on its line, and cannot steer a terminal.
+/// A record stays on its line, and can neither steer a terminal nor turn the direction of text.
 fn escaped(text: &str) -> String {
-    with_escapes(text, char::is_control)
+    with_escapes(text, &[])
 }
 
 /// Shows the matches in reverse video.
@@ -174,5 +184,31 @@ mod listing_test {
         assert_eq!(cell("\t=1\r\n=2"), r#""'\t=1\r\n=2""#);
         assert_eq!(cell(r#"{"a":"b;c; =1"}"#), r#""{""a"":""b;c;' =1""}""#);
         assert_eq!(cell("Mary"), "\"Mary\"");
+    }
+
+    #[test]
+    fn turn_of_direction_is_spelled_out() {
+        assert_eq!(escaped("a\u{202e}\u{2067}ä"), r"a\u202e\u2067ä");
+        assert_eq!(cell("a\u{202e}"), r#""a\u202e""#);
+    }
+
+    #[test]
+    fn decoded_value_stays_json() {
+        let json = "{\"a\":\t\"\\u0000\u{7f}\u{9b}\u{202e}\\t\"}";
+        let mut decoded = Decoded::plain(b"", Format::Auto);
+        decoded.json = Some(json);
+        let shown = escaped(&column_text(&decoded));
+        assert_eq!(shown, r#"{"a": "\u0000\u007f\u009b\u202e\t"}"#);
+        let parsed = |text: &str| serde_json::from_str::<serde_json::Value>(text).unwrap();
+        assert_eq!(parsed(&shown), parsed(json));
+    }
+
+    #[test]
+    fn text_with_an_escape_character_is_no_binary_data() {
+        let shown = |bytes: &[u8]| escaped(&column_text(&Decoded::plain(bytes, Format::Auto)));
+        assert_eq!(shown(b"key\x1b[2J"), r"key\u001b[2J");
+        for binary in [&b"\0\0\0\x1b"[..], b"\x1bA", b"\n\x03Ada", b"key\x1b\xff"] {
+            assert_eq!(shown(binary), hex(binary));
+        }
     }
 }

@@ -36,7 +36,7 @@ pub use catalog::Catalog;
 pub use decoder::{Decoded, Decoder, Form};
 pub use draft::{Draft, Encoding};
 pub(crate) use format::EncodeError;
-pub use format::{Format, Part, hex, readable, with_escapes};
+pub use format::{Format, Part, hex, readable, readable_with_escapes};
 pub use listing::Layout;
 pub(crate) use listing::plain_text;
 pub use query::{Criteria, Query, Undecided};

@@ -9,6 +9,7 @@
 //! client_keys   finds mistyped and foreign properties of the client
 //! property_keys warns of mistyped properties of a reader or formatter
 //! output        stdout and stderr, as text or JSON
+//! escapes       spells out the characters that a screen would not show as they are
 //! files         reads the files that flags name
 //! encoding      decodes those files and stdin
 //! time          reads and writes a point in time
@@ -20,6 +21,7 @@
 pub(crate) mod client_keys;
 pub mod connection;
 pub(crate) mod encoding;
+pub mod escapes;
 pub mod files;
 pub mod flags;
 pub(crate) mod java_style;

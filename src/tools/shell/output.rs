@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
 
-use super::{Manner, ToolError};
+use super::{Manner, ToolError, escapes};
 
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -21,6 +21,8 @@ pub struct Output {
     /// True if control characters in text are escaped, so that a name from the cluster cannot steer a
     /// terminal.
     escapes: bool,
+    /// Chooses the characters that are escaped.
+    is_hidden: fn(char) -> bool,
     has_failed: Cell<bool>,
 }
 
@@ -32,8 +34,14 @@ impl Output {
             is_json: false,
             // When called as `kafka-*.sh`, text for a pipe or a file stays unescaped, as with Kafka's tool.
             escapes: manner == Manner::Kavka || io::stdout().is_terminal(),
+            is_hidden: char::is_control,
             has_failed: Cell::new(false),
         }
+    }
+
+    /// For a tool of kavka's own, whose text need not be that of one of Kafka's.
+    pub(super) fn escape_all_hidden(&mut self) {
+        self.is_hidden = escapes::is_hidden;
     }
 
     pub(super) fn set_json(&mut self, is_json: bool) {
@@ -47,10 +55,13 @@ impl Output {
 
     pub fn print(&self, text: &str) {
         if self.is_json {
-            let _ = io::stderr().write_all(escaped(text).as_bytes());
+            let _ = io::stderr().write_all(escaped(text, self.is_hidden).as_bytes());
             return;
         }
-        let text = if self.escapes { escaped(text) } else { text.into() };
+        let text = match self.escapes {
+            true => escaped(text, self.is_hidden),
+            false => text.into(),
+        };
         self.raw(text.as_bytes());
         self.flush();
     }
@@ -61,7 +72,7 @@ impl Output {
 
     /// Prints one document on one line.
     pub fn json(&self, document: &serde_json::Value) {
-        self.raw(escaped(&format!("{document}\n")).as_bytes());
+        self.raw(escaped(&format!("{document}\n"), self.is_hidden).as_bytes());
         self.flush();
     }
 
@@ -102,7 +113,7 @@ impl Output {
     /// Prints a line to stderr.
     pub fn note(&self, text: &str) {
         self.flush();
-        note(text);
+        kavka_io::print_error(&escaped(text, self.is_hidden));
     }
 
     /// For input that is not used, or that does something else than it seems to. The exit code stays.
@@ -154,12 +165,12 @@ fn is_stderr_stdout() -> bool {
 }
 
 pub(super) fn note(text: &str) {
-    kavka_io::print_error(&escaped(text));
+    kavka_io::print_error(&escaped(text, char::is_control));
 }
 
 /// Writes each character that could steer a terminal as JSON would, so JSON stays valid.
-fn escaped(text: &str) -> Cow<'_, str> {
-    let steers = |letter: char| letter.is_control() && !matches!(letter, '\n' | '\t');
+fn escaped(text: &str, is_hidden: fn(char) -> bool) -> Cow<'_, str> {
+    let steers = |letter: char| is_hidden(letter) && !matches!(letter, '\n' | '\t');
     if !text.contains(steers) {
         return text.into();
     }
@@ -180,8 +191,16 @@ mod output_test {
     #[test]
     fn only_tabs_and_line_feeds_reach_a_terminal() {
         assert_eq!(
-            escaped("a\u{1b}[2J\u{9b}\r\tä\n"),
+            escaped("a\u{1b}[2J\u{9b}\r\tä\n", char::is_control),
             "a\\u001b[2J\\u009b\\u000d\tä\n"
         );
+    }
+
+    #[test]
+    fn only_a_tool_of_our_own_spells_out_a_turn_of_direction() {
+        let (text, mut out) = ("a\u{202e}\u{2066}ä\n", Output::new(Manner::Kavka));
+        assert_eq!(escaped(text, out.is_hidden), text);
+        out.escape_all_hidden();
+        assert_eq!(escaped(text, out.is_hidden), "a\\u202e\\u2066ä\n");
     }
 }

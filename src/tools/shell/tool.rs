@@ -110,6 +110,9 @@ impl Tool {
     pub async fn run_on_this_runtime(&self, manner: Manner, arguments: Vec<OsString>) -> u8 {
         let words = arguments.iter().map(|word| word.to_string_lossy().into_owned());
         let mut out = Output::new(manner);
+        if manner == Manner::Kavka && self.classes.is_empty() {
+            out.escape_all_hidden();
+        }
         let is_kavka_without_flags = manner == Manner::Kavka && arguments.is_empty();
         let result = match self.parse(manner, words.collect(), &out) {
             Ok(flags) => {

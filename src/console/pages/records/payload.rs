@@ -7,10 +7,10 @@ use std::ops::Range;
 
 use maud::{Markup, html};
 
-use crate::view::text;
 use kavka_schema_formats::SchemaType;
 use kavka_tools::records::json_text::{self, Token, TokenKind, Tokens};
-use kavka_tools::records::{Decoded, Form, Format, Part, Query, hex, readable, with_escapes};
+use kavka_tools::records::{Decoded, Form, Format, Part, Query, hex, readable_with_escapes};
+use kavka_tools::shell::escapes::with_escapes;
 
 /// Deeper levels are neither indented nor folded, or a few brackets could fill the memory with blanks.
 const INDENT_LEVELS_MAX: usize = 12;
@@ -64,7 +64,7 @@ impl<'a> WholeText<'a> {
         let as_text = match decoded.format {
             Format::Text => str::from_utf8(decoded.bytes).ok(),
             Format::Hex => None,
-            _ => readable(decoded.bytes),
+            _ => readable_with_escapes(decoded.bytes),
         };
         if let Some(text) = as_text {
             return complete(text, Style::Text);
@@ -278,9 +278,7 @@ pub(super) fn shown(payload: Option<&Payload>) -> Markup {
 pub(crate) fn spelled_out(bytes: &[u8]) -> String {
     let mut written = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
-        written += &with_escapes(chunk.valid(), |letter| {
-            text::is_hidden(letter) && !matches!(letter, '\n' | '\t')
-        });
+        written += &with_escapes(chunk.valid(), &['\n', '\t']);
         written.extend(chunk.invalid().escape_ascii().map(char::from));
     }
     written
@@ -370,7 +368,8 @@ mod payload_test {
     fn style_fits_the_bytes() {
         assert_eq!(visible(&payload("{né".as_bytes(), None, 3, true)), "{n…");
         assert_eq!(visible(&payload(b"\0\xff", None, 9, true)), "00 ff");
-        assert_eq!(spelled_out(b"a\r\n\xff\0"), "a\\r\n\\xff\\u{0}");
+        assert_eq!(spelled_out(b"a\r\n\xff\0"), "a\\r\n\\xff\\u0000");
+        assert_eq!(visible(&payload(b"a\x1bb", None, 9, true)), r"a\u001bb");
         assert!(
             shown(None).into_string().contains("null") && visible(&payload(b"", None, 9, true)) == "empty"
         );
