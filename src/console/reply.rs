@@ -45,6 +45,8 @@ pub(super) enum ProblemKind {
     LoggedOut,
     Denied,
     NotFound,
+    /// The console's settings name no schema registry.
+    NoRegistry,
     Unavailable,
 }
 
@@ -77,7 +79,7 @@ impl Problem {
             ProblemKind::Invalid => StatusCode::BAD_REQUEST,
             ProblemKind::LoggedOut => StatusCode::UNAUTHORIZED,
             ProblemKind::Denied => StatusCode::FORBIDDEN,
-            ProblemKind::NotFound => StatusCode::NOT_FOUND,
+            ProblemKind::NotFound | ProblemKind::NoRegistry => StatusCode::NOT_FOUND,
             ProblemKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
@@ -88,6 +90,7 @@ impl Problem {
             ProblemKind::LoggedOut => "You are not logged in",
             ProblemKind::Denied => "Not allowed",
             ProblemKind::NotFound => "Not found",
+            ProblemKind::NoRegistry => "Not set up",
             ProblemKind::Unavailable => "No answer",
         }
     }

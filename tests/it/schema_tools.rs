@@ -297,6 +297,12 @@ fn console_checks_before_it_saves_and_previews_a_deletion() {
     reader.get(FORM).says(403, "read-only");
     let without = LoneConsole::start(&node, &[]);
     assert!(!Visitor::at(&without.1).get("topics").html.contains("./schemas"));
+    let advice = Visitor::at(&without.1)
+        .get("schemas")
+        .says(404, "kavka.schema.registry.listener")
+        .says(404, "kavka.console.schema.registry.url")
+        .says(404, "--schema-registry");
+    assert!(!advice.html.contains("deleted"), "{advice:?}");
 
     visitor
         .submit(DELETION, &stale_deletion, &[])

@@ -104,6 +104,10 @@ impl Page {
             }
             ProblemKind::Unavailable => "The overview says what is wrong, as long as one broker answers.",
             ProblemKind::NotFound => "It may have been deleted, or the address may be mistyped.",
+            ProblemKind::NoRegistry => {
+                "In a node, kavka.schema.registry.listener starts one, and kavka.console.schema.registry.url \
+                 names one that runs elsewhere. The command kavka console takes --schema-registry."
+            }
             ProblemKind::Invalid | ProblemKind::LoggedOut | ProblemKind::Denied => "",
         };
         let body = html! {

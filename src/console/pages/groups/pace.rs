@@ -11,6 +11,9 @@ const WINDOW_MS: i64 = 60_000;
 /// A group keeps up if it reads its lag within this time. Even a group that reads each record as it arrives
 /// has some lag, because it commits only every few seconds.
 const KEEPING_UP_SECONDS: f64 = 10.0;
+/// It must also read this share of what is written. A partition that has just got stuck has little lag yet,
+/// and shows only in the rates.
+const KEEPING_UP_SHARE: f64 = 0.9;
 /// Members that have not committed for this long count as standing still. Kafka Streams commits only every
 /// 30 seconds.
 const COMMIT_INTERVAL_MS_MAX: i64 = 45_000;
@@ -65,8 +68,15 @@ impl Pace {
     /// A short answer to when the lag will be gone, and its reason. It is about the sum of the partitions.
     fn outlook(self, lag: i64, has_members: bool) -> (String, String) {
         let gain = self.read - self.written;
-        let (answer, reason) = if lag as f64 <= self.read * KEEPING_UP_SECONDS {
+        let is_lag_small = lag as f64 <= self.read * KEEPING_UP_SECONDS;
+        let (answer, reason) = if is_lag_small && self.read >= self.written * KEEPING_UP_SHARE {
             ("Keeps up", "its total lag is a few seconds of reading".to_owned())
+        } else if is_lag_small {
+            // A commit that is due would give the same rates, so it is too early to say that it falls behind.
+            (
+                "Not known yet",
+                "its lag is small, but it reads less than is written".to_owned(),
+            )
         } else if self.read == 0.0 && has_members && self.span_ms < COMMIT_INTERVAL_MS_MAX {
             (
                 "Not known yet",

@@ -57,6 +57,19 @@ fn outlook_follows_from_the_difference_of_the_rates() {
 }
 
 #[test]
+fn group_with_one_of_three_partitions_stuck_does_not_keep_up() {
+    let pace = Pace {
+        written: 29.9,
+        read: 19.9,
+        span_ms: 9000,
+    };
+    assert_eq!(
+        [90, 300].map(|lag| pace.outlook(lag, true).0),
+        ["Not known yet", "Falls behind"]
+    );
+}
+
+#[test]
 fn group_that_commits_rarely_is_not_said_to_fall_behind_at_once() {
     let outlook = |span_ms| {
         Pace {

@@ -21,7 +21,7 @@ use maud::Markup;
 use super::Route;
 use crate::gate::Browser;
 use crate::link::Link;
-use crate::reply::{ConsoleResult, Problem};
+use crate::reply::{ConsoleResult, Problem, ProblemKind};
 use crate::server::SchemaSource;
 use crate::view::Page;
 use crate::view::Section::Schemas;
@@ -50,7 +50,10 @@ pub(super) const ROUTES: &[Route] = &[
 /// A client of the registry. The registry of the console's own node first decides whether to admit this user.
 pub(super) async fn registry_of(visit: &Visit) -> ConsoleResult<RegistryClient> {
     let (registry, listener) = match &visit.console.schemas {
-        None => return Err(Problem::not_found("This console has no schema registry.")),
+        None => {
+            let message = "This console has no schema registry.";
+            return Err(Problem::new(ProblemKind::NoRegistry, message));
+        }
         Some(SchemaSource::Named(client)) => return Ok(client.clone()),
         Some(SchemaSource::Own { registry, listener }) => (registry, listener.as_str()),
     };
