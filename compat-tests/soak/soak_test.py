@@ -7,25 +7,30 @@ of segments, snapshots and cleanings. The samples come at random times, so that 
 import collections
 import contextlib
 import functools
+import json
 import os
 import random
 import re
 import statistics
+import subprocess
 import threading
 import time
 import urllib.request
 from pathlib import Path
 
+import servers
 from churn import KINDS, Round
 from cluster import Node
 from results import check, finish
-from soak_cluster import Client, SoakCluster
+from soak_cluster import LASTING_TOPIC, Client, SoakCluster
 
 SECONDS = int(os.environ.get("SOAK_SECONDS", "1800"))
 CHANGE_MAX = 0.10
 # In each third, this share of the planned rounds of each kind must succeed.
 SUCCESS_MIN = 0.95
 FAILURES_SHOWN_MAX = 3
+# Leaders return to their places only after some minutes, and the machine's disk may fill for other reasons.
+NO_ALARMS = {"lopsided_leaders", "disk_nearly_full", "disk_filling"}
 
 # The values of each holder and measure, in each third.
 Samples = dict[tuple[str, str], tuple[list[float], ...]]
@@ -135,6 +140,19 @@ def judge_level(holder: str, name: str, thirds: tuple[list[float], ...]) -> None
     assert abs(change) <= CHANGE_MAX, f"it went from {second:.1f} to {last:.1f}"
 
 
+def await_all_is_well(cluster: SoakCluster) -> None:
+    command = [servers.kavka_binary(), "status", "--bootstrap-server", cluster.bootstrap, "--output", "json"]
+    # The churn sends wrong passwords on purpose, and their finding lasts for two minutes.
+    deadline = time.monotonic() + 200
+    while True:
+        findings = json.loads(subprocess.run(command, capture_output=True, check=False).stdout)["findings"]
+        alarms = [it for it in findings if it["kind"] not in NO_ALARMS]
+        if not alarms:
+            return
+        assert time.monotonic() < deadline, alarms
+        time.sleep(1)
+
+
 def main() -> None:
     cluster = SoakCluster()
     with cluster:
@@ -142,6 +160,12 @@ def main() -> None:
         for churn in churns:
             churn.thread.start()
         samples = watch(cluster, churns)
+        check("soak", "all is well after the churn", lambda: await_all_is_well(cluster))
+        for node in cluster.brokers:
+            cluster.stop(node.id)
+            cluster.start(node.id)
+            cluster.wait_for_full_isr(LASTING_TOPIC)
+        check("soak", "all is well after a clean roll", lambda: await_all_is_well(cluster))
     report("The rounds that succeeded in each third:")
     for churn in churns:
         check("soak", f"churn of {churn.kind}", churn.judge)

@@ -483,3 +483,106 @@ tests:
           - exp_labels: {job: kavka, severity: warning}
             exp_annotations:
               summary: A share group of kavka names a dead-letter topic that takes no letters.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="refused_requests"}'
+        values: 0x19 1x40
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="throttled_client"}'
+        values: 0x19 1x40
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="failed_connections"}'
+        values: 0x19 1x40
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="complaint"}'
+        values: 0x19 1x40
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="listener_missing"}'
+        values: 0x19 1x40
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="shared_address"}'
+        values: 0x19 1x40
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="log_shortened"}'
+        values: 0x19 1x40
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="not_compacted"}'
+        values: 0x19 1x40
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="disk_filling"}'
+        values: 0x19 1x40
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="streams_group_unready"}'
+        values: 0x19 1x40
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="min_isr_above_replicas"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaRequestsRefused, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaRequestsRefused
+        eval_time: 55m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: refused_requests, severity: warning}
+            exp_annotations:
+              summary: a keeps refusing requests.
+      - {alertname: KavkaClientThrottled, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaClientThrottled
+        eval_time: 55m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: throttled_client, severity: warning}
+            exp_annotations:
+              summary: A quota keeps throttling a client of a.
+      - {alertname: KavkaConnectionsFail, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaConnectionsFail
+        eval_time: 55m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: failed_connections, severity: warning}
+            exp_annotations:
+              summary: Connections or logins keep failing at a.
+      - {alertname: KavkaNodeComplains, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaNodeComplains
+        eval_time: 55m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: complaint, severity: warning}
+            exp_annotations:
+              summary: a keeps logging a warning or an error.
+      - {alertname: KavkaListenerMissing, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaListenerMissing
+        eval_time: 55m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: listener_missing, severity: warning}
+            exp_annotations:
+              summary: a knows of a broker that lacks a listener.
+      - {alertname: KavkaAddressShared, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaAddressShared
+        eval_time: 55m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: shared_address, severity: warning}
+            exp_annotations:
+              summary: a knows of brokers that advertise the same address.
+      - {alertname: KavkaLogShortened, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaLogShortened
+        eval_time: 55m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: log_shortened, severity: warning}
+            exp_annotations:
+              summary: The start of a found a log missing or shorter than it was.
+      - {alertname: KavkaTopicNotCompacted, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaTopicNotCompacted
+        eval_time: 55m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: not_compacted, severity: warning}
+            exp_annotations:
+              summary: a does not compact a compacted topic.
+      - {alertname: KavkaDiskFilling, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaDiskFilling
+        eval_time: 55m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: disk_filling, severity: warning}
+            exp_annotations:
+              summary: A disk of a will be full within a day.
+      - {alertname: KavkaStreamsGroupWithoutTasks, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaStreamsGroupWithoutTasks
+        eval_time: 55m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: streams_group_unready, severity: warning}
+            exp_annotations:
+              summary: A streams group of a gets no tasks.
+      - {alertname: KavkaMinIsrAboveReplicas, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaMinIsrAboveReplicas
+        eval_time: 55m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: min_isr_above_replicas, severity: warning}
+            exp_annotations:
+              summary: A topic of a has fewer replicas than its min ISR.

@@ -192,6 +192,82 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} runs without a Java class for security that its dynamic configs name."
 
+      - alert: KavkaRequestsRefused
+        expr: kavka_node_troubles_present{kind="refused_requests"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing requests."
+
+      - alert: KavkaClientThrottled
+        expr: kavka_node_troubles_present{kind="throttled_client"} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "A quota keeps throttling a client of {{ $labels.instance }}."
+
+      - alert: KavkaConnectionsFail
+        expr: kavka_node_troubles_present{kind="failed_connections"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Connections or logins keep failing at {{ $labels.instance }}."
+
+      - alert: KavkaNodeComplains
+        expr: kavka_node_troubles_present{kind="complaint"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps logging a warning or an error."
+
+      - alert: KavkaListenerMissing
+        expr: kavka_node_troubles_present{kind="listener_missing"} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} knows of a broker that lacks a listener."
+
+      - alert: KavkaAddressShared
+        expr: kavka_node_troubles_present{kind="shared_address"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} knows of brokers that advertise the same address."
+
+      - alert: KavkaLogShortened
+        expr: kavka_node_troubles_present{kind="log_shortened"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The start of {{ $labels.instance }} found a log missing or shorter than it was."
+
+      - alert: KavkaTopicNotCompacted
+        expr: kavka_node_troubles_present{kind="not_compacted"} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not compact a compacted topic."
+
+      - alert: KavkaDiskFilling
+        expr: kavka_node_troubles_present{kind="disk_filling"} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "A disk of {{ $labels.instance }} will be full within a day."
+
+      - alert: KavkaStreamsGroupWithoutTasks
+        expr: kavka_node_troubles_present{kind="streams_group_unready"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A streams group of {{ $labels.instance }} gets no tasks."
+
+      - alert: KavkaMinIsrAboveReplicas
+        expr: kavka_node_troubles_present{kind="min_isr_above_replicas"} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "A topic of {{ $labels.instance }} has fewer replicas than its min ISR."
+
       - alert: KavkaTransactionHangs
         # The age goes by the producer's timestamps. So the partition must also show that nothing has ended.
         expr: >-

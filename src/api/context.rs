@@ -4,14 +4,21 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::listener_use::ListenerUse;
+#[doc(hidden)]
+pub use super::refused::Refusals;
+use super::refused::Sender;
 use super::request::RequestHead;
 use super::topics_in_creation::AutoTopicCreation;
 use super::unsent::UnsentDeliveries;
 use kavka_client::ControllerChannel;
 use kavka_client_metrics::ClientMetrics;
+use kavka_concepts::node_report::{CONSOLE_CLIENT_ID, STATUS_CLIENT_ID};
+use kavka_concepts::refusals::{Example, bounded};
 use kavka_config::{CurrentConfig, KafkaConfig};
 use kavka_controller::{ControllerContext, ControllerService, HeartbeatConnection};
 use kavka_coordinator::group::GroupCoordinatorService;
@@ -65,7 +72,18 @@ pub struct Broker {
     /// The last metadata offset that this node's broker has acted on.
     pub published_offset: watch::Receiver<i64>,
     pub auto_topic_creation: AutoTopicCreation,
+    #[doc(hidden)]
+    pub refusals: Arc<Refusals>,
+    #[doc(hidden)]
+    pub listener_use: ListenerUse,
+    #[doc(hidden)]
+    pub rehearse: Rehearse,
 }
+
+/// Has the node with the id rehearse its start, and returns the obstacles. That is this node, or a controller
+/// that this node asks. The result is `None` if there is no answer.
+#[doc(hidden)]
+pub type Rehearse = Box<dyn Fn(Arc<Broker>, i32) -> BoxFuture<'static, Option<Vec<String>>> + Send + Sync>;
 
 const PUBLISHED_WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -146,11 +164,13 @@ pub(super) struct Charges {
     pub error: OnceLock<ErrorCode>,
 }
 
-/// The metadata as the clients of one listener see it. A response that is built after its handler has
-/// returned keeps this instead of the whole `RequestContext`.
+/// The metadata as the clients of one listener see it, and whose refusals to count. A response that is built
+/// after its handler has returned keeps this instead of the whole `RequestContext`.
 pub(super) struct ListenerView {
     pub metadata: MetadataCache,
     pub listener_name: Arc<str>,
+    pub refusals: Arc<Refusals>,
+    pub sender: Sender,
 }
 
 /// Keeps the context of a connection's last request, so that the next request can reuse it. That saves a
@@ -159,14 +179,18 @@ pub(super) struct ListenerView {
 /// This must be emptied before a client authenticates again. The kept context has a copy of the old
 /// principal, and its `Arc<ConnectionContext>` would keep the login from storing the new one there.
 #[derive(Default)]
-pub struct LastContext(Option<Box<RequestContext>>);
+pub struct LastContext {
+    context: Option<Box<RequestContext>>,
+    /// True once the connection has produced or consumed.
+    pub(super) has_worked: bool,
+}
 
 impl LastContext {
     /// An idle connection does not keep a longer client id.
     const CLIENT_ID_BYTES_MAX: usize = 256;
 
     pub(super) fn client_id(&self) -> Option<&StrBytes> {
-        self.0.as_ref()?.client_id.as_ref()
+        self.context.as_ref()?.client_id.as_ref()
     }
 
     /// Returns what `RequestContext::new` would, but reuses the kept context if it is of this connection.
@@ -177,7 +201,7 @@ impl LastContext {
         head: RequestHead,
         api_version: i16,
     ) -> Box<RequestContext> {
-        let mut context = match self.0.take() {
+        let mut context = match self.context.take() {
             Some(last) if Arc::ptr_eq(&last.connection, connection) => last,
             _ => return Box::new(RequestContext::new(broker, connection, head, api_version)),
         };
@@ -185,7 +209,10 @@ impl LastContext {
         context.api_version = api_version;
         context.requested_version = head.api_version;
         context.correlation_id = head.correlation_id;
-        context.client_id = head.client_id;
+        if context.client_id != head.client_id {
+            context.client_id = head.client_id;
+            context.listener_view.take();
+        }
         context.now_ms = broker.clock.now_ms();
         context
     }
@@ -197,7 +224,7 @@ impl LastContext {
         if context.client_id_or_empty().len() > Self::CLIENT_ID_BYTES_MAX {
             context.client_id = None;
         }
-        self.0 = Some(context);
+        self.context = Some(context);
     }
 }
 
@@ -256,8 +283,24 @@ impl RequestContext {
             Arc::new(ListenerView {
                 metadata: self.broker.metadata.clone(),
                 listener_name: self.connection.listener_name.clone(),
+                refusals: self.broker.refusals.clone(),
+                sender: self.sender(),
             })
         })
+    }
+
+    fn sender(&self) -> Sender {
+        let client_id = self.client_id_or_empty();
+        Sender {
+            user: bounded(&self.principal.to_string()),
+            example: Example {
+                client_id: bounded(client_id),
+                address: self.client_address.to_string(),
+                message: None,
+            },
+            is_counted: !self.is_forwarded && ![STATUS_CLIENT_ID, CONSOLE_CLIENT_ID].contains(&client_id),
+            is_node: self.scope() == ListenerScope::Controller,
+        }
     }
 
     pub fn listener_name(&self) -> &str {

@@ -30,6 +30,7 @@
 //! reply                         what a handler returns
 //! context                       what a handler gets: the node's services, the connection, the header
 //! request, topics_in_creation   the decoding of a frame; the topics that are being created on first use
+//! refused, listener_use         what the node has refused; the listeners at which no client works
 //! unsent                        the records that a share fetch has acquired, until its answer is written
 //! error_map                     the error codes for the errors of lower layers
 //! request_error                 why a connection is closed
@@ -42,9 +43,11 @@ pub(crate) mod configs;
 pub mod context;
 pub(crate) mod groups;
 mod in_process;
+mod listener_use;
 pub(crate) mod pipeline;
 pub(crate) mod quorum;
 pub(crate) mod records;
+mod refused;
 pub mod reply;
 mod request;
 mod request_error;

@@ -82,6 +82,15 @@ impl ResponseFrame {
         self.parts.iter().map(ResponsePart::len).sum()
     }
 
+    /// Each part by its bytes and its length. Records in a file have no bytes.
+    #[doc(hidden)]
+    pub fn walkable(&self) -> impl Iterator<Item = (&[u8], usize)> {
+        self.parts.iter().map(|part| match part {
+            ResponsePart::Bytes(bytes) => (&bytes[..], bytes.len()),
+            ResponsePart::File(slice) => (&[][..], slice.length),
+        })
+    }
+
     /// Returns header and body of a frame that was encoded into one buffer.
     pub(super) fn without_size_prefix(&self) -> Option<Bytes> {
         match self.parts.as_slice() {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::runtime::Handle;
 
-use super::context::{Broker, ConnectionContext, LastContext, ListenerScope};
+use super::context::{Broker, ConnectionContext, LastContext, ListenerScope, Refusals};
 use super::pipeline::bulk::{self, BulkRuntime};
 use super::pipeline::throttling;
 use super::reply::Answer;
@@ -60,6 +60,11 @@ impl Router {
         Self { broker, bulk }
     }
 
+    #[doc(hidden)]
+    pub fn refusals(&self) -> &Refusals {
+        &self.broker.refusals
+    }
+
     /// Ends what lives only as long as its connection.
     pub fn on_connection_closed(&self, connection: &ConnectionContext) {
         self.broker.share_partitions.on_connection_closed(connection.id);
@@ -88,6 +93,12 @@ impl Router {
         let size = frame.len();
         let head = RequestHead::decode_after(&mut frame, last.client_id())?;
         let (row, api_version) = route(&head, connection.scope)?;
+        if !last.has_worked && connection.scope == ListenerScope::Broker {
+            last.has_worked = self
+                .broker
+                .listener_use
+                .note(&connection.listener_name, head.api_key);
+        }
         let mut context = last.take_for(&self.broker, connection, head, api_version);
         context.unsent = unsent;
         if bulk::is_bulky(&context, &frame) {

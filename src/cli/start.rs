@@ -1,7 +1,7 @@
 //! `kavka [server.properties] [--override key=value]...` runs a node until a signal stops it.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ use kavka_console::NodeConsole;
 use kavka_io::http;
 use kavka_network::descriptors;
 use kavka_registry::NodeRegistry;
-use kavka_server::NodeProgress;
 use kavka_server::security::own_connector;
+use kavka_server::{NodeProgress, Reread};
 use kavka_telemetry::{info, logging, warn};
 use kavka_tools::shell::Flags;
 use kavka_tools::shell::flags::value;
@@ -40,11 +40,17 @@ pub(super) fn run(arguments: &[OsString]) -> Result<(), CliError> {
         Some(_) => Launch::WithFile,
         None => Launch::WithoutFile,
     };
-    run_node(
-        node_config::load(file, &arguments.overrides)?,
-        launch,
-        Arc::default(),
-    )
+    let config = node_config::load(file, &arguments.overrides)?;
+    // A pipe cannot be read again.
+    let reread = file
+        .filter(|file| file.is_file())
+        .map(|file| rereading(file, &arguments.overrides));
+    run_node(config, reread, launch, Arc::default())
+}
+
+fn rereading(file: &Path, overrides: &[(String, String)]) -> Reread {
+    let (file, overrides) = (file.to_owned(), overrides.to_vec());
+    Arc::new(move || KafkaConfig::load(Some(&file), &overrides))
 }
 
 /// Fails if [`run`] would refuse the arguments or the configuration.
@@ -56,6 +62,7 @@ pub(super) fn check(arguments: &[OsString]) -> Result<(), CliError> {
 /// Returns when the node has shut down.
 pub(super) fn run_node(
     config: KafkaConfig,
+    reread: Option<Reread>,
     launch: Launch,
     progress: Arc<NodeProgress>,
 ) -> Result<(), CliError> {
@@ -88,7 +95,7 @@ pub(super) fn run_node(
             http::program_connections_max(descriptors::raise_soft_limit()),
         )?);
     }
-    kavka_server::run_observed(config, observers, measures_requests, progress).map_err(CliError::new)
+    kavka_server::run_observed(config, reread, observers, measures_requests, progress).map_err(CliError::new)
 }
 
 pub(super) fn parse_arguments(arguments: &[OsString]) -> Result<StartArguments, CliError> {

@@ -2,6 +2,9 @@
 //!
 //! They are here because the tools may not import the inside of a node. Most of them are also re-exported by
 //! the layer that uses them most, and programs that use this crate import them from there.
+//!
+//! A *refusal* is an error that a client gets, a throttle, or a failed connection or login. In a *rehearsal*
+//! a running node tries whether it could start again.
 
 pub mod client_quotas;
 mod config_resource;
@@ -18,6 +21,8 @@ pub mod node_report;
 pub mod node_view;
 pub mod placement;
 mod random;
+pub mod refusals;
+pub mod rehearsal;
 pub mod subscription_regex;
 pub mod topic_name;
 mod topic_partition;

@@ -11,10 +11,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::TopicPartition;
+use super::refusals::{Example, Refusal};
 use kavka_protocol::private_tags::REPORT_TAG;
 
 /// A report has at most this many troubles of one kind. The oldest are kept.
 pub const TROUBLES_OF_A_KIND_MAX: usize = 1000;
+/// The diagnosis and the console show their refusals to their user, so no node counts them.
+pub const STATUS_CLIENT_ID: &str = "kavka-status";
+pub const CONSOLE_CLIENT_ID: &str = "kavka-console";
 
 type TaggedFields = BTreeMap<i32, Bytes>;
 
@@ -22,6 +26,14 @@ type TaggedFields = BTreeMap<i32, Bytes>;
 #[serde(default)]
 pub struct NodeReport {
     pub node_id: i32,
+    /// This and the listener by which the node was asked are empty for an older node.
+    pub cluster_id: String,
+    pub listener: String,
+    /// The other listeners at which clients have asked for metadata, but none has produced or consumed since
+    /// the start. Each has its advertised host and port.
+    pub unused_listeners: Vec<(String, String, u16)>,
+    /// True if `troubles` has the refusals and complaints. The user needs DescribeConfigs on the cluster.
+    pub is_complete: bool,
     /// The node's own clock, by which all times in the report are given.
     pub now_ms: i64,
     pub troubles: Vec<NodeTrouble>,
@@ -156,12 +168,64 @@ pub enum TroubleKind {
         listener: String,
         expires_ms: i64,
         file: Option<String>,
+        /// The subject of the certificate, if it is not the listener's own but one further up its chain.
+        #[serde(default)]
+        issuer: Option<String>,
     },
     /// The broker's dynamic configs name a Java class that would restrict access, which kavka cannot run.
     /// `is_default` is true if they are those of all brokers.
     SecurityClassIgnored {
         key: String,
         is_default: bool,
+    },
+    /// It has come `times` in the last minutes.
+    Refused {
+        refusal: Refusal,
+        times: u32,
+        latest: Example,
+    },
+    /// `text` is the latest line, and `module` has logged it.
+    Complaint {
+        module: String,
+        text: String,
+        is_error: bool,
+        times: u32,
+    },
+    /// These running brokers lack a listener that others have.
+    ListenerMissing {
+        listener: String,
+        brokers: Vec<i32>,
+    },
+    /// These running brokers advertise one address.
+    SharedAddress {
+        listener: String,
+        address: String,
+        brokers: Vec<i32>,
+    },
+    /// The node's start, less than a day ago, found the log missing or shorter than it was.
+    LogShortened {
+        partition: Partition,
+    },
+    /// The log is to be compacted, but its cleaning has failed, or else no cleaner runs.
+    NotCompacted {
+        partition: Partition,
+        has_failed: bool,
+    },
+    /// At its present rate the directory is full within a day.
+    DiskFilling {
+        path: String,
+        full_in_ms: i64,
+    },
+    /// The members of a streams group get no tasks, because the topics do not fit its topology.
+    StreamsGroupUnready {
+        group: String,
+        cause: String,
+    },
+    /// The topic's own `min.insync.replicas` exceeds its replicas, so that their number applies.
+    MinIsrAboveReplicas {
+        topic: String,
+        min_isr: usize,
+        replicas: usize,
     },
     /// A trouble that only a newer node knows.
     #[serde(untagged)]

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::node_report::{NodeReport, NodeTrouble, TROUBLES_OF_A_KIND_MAX, TroubleKind};
+use super::refusals::RefusalKind;
 use kavka_collections::stable_sort::StableSort;
 use kavka_io::clock::Clock;
 
 /// The names that the metrics always show. The partitions that wait for replicas have a metric of their own.
-const MEASURED_KINDS: [&str; 19] = [
+const MEASURED_KINDS: [&str; 30] = [
     "no_quorum",
     "disk_full",
     "disk_stalled",
@@ -27,6 +28,17 @@ const MEASURED_KINDS: [&str; 19] = [
     "stale_cordon",
     "certificate_expires",
     "security_class_ignored",
+    "refused_requests",
+    "throttled_client",
+    "failed_connections",
+    "complaint",
+    "listener_missing",
+    "shared_address",
+    "log_shortened",
+    "not_compacted",
+    "disk_filling",
+    "streams_group_unready",
+    "min_isr_above_replicas",
 ];
 
 fn name_of(kind: &TroubleKind) -> &'static str {
@@ -51,6 +63,19 @@ fn name_of(kind: &TroubleKind) -> &'static str {
         TroubleKind::StaleCordon { .. } => "stale_cordon",
         TroubleKind::CertificateExpires { .. } => "certificate_expires",
         TroubleKind::SecurityClassIgnored { .. } => "security_class_ignored",
+        TroubleKind::Refused { refusal, .. } => match refusal.kind {
+            RefusalKind::Error { .. } => "refused_requests",
+            RefusalKind::Throttle { .. } => "throttled_client",
+            RefusalKind::Connection { .. } => "failed_connections",
+        },
+        TroubleKind::Complaint { .. } => "complaint",
+        TroubleKind::ListenerMissing { .. } => "listener_missing",
+        TroubleKind::SharedAddress { .. } => "shared_address",
+        TroubleKind::LogShortened { .. } => "log_shortened",
+        TroubleKind::NotCompacted { .. } => "not_compacted",
+        TroubleKind::DiskFilling { .. } => "disk_filling",
+        TroubleKind::StreamsGroupUnready { .. } => "streams_group_unready",
+        TroubleKind::MinIsrAboveReplicas { .. } => "min_isr_above_replicas",
         TroubleKind::Unknown(_) => "unknown",
     }
 }

@@ -23,6 +23,7 @@ use kavka_registry::OwnRegistry;
 use kavka_registry::client::RegistryClient;
 use kavka_security::acl::Authorizer;
 use kavka_security::tls::HttpsServerTls;
+use kavka_telemetry::complaints::log_for_good;
 use kavka_telemetry::{info, warn};
 
 const LISTENER: &str = "kavka.console.listener";
@@ -137,7 +138,7 @@ impl NodeConsole {
         threads::spawn("kavka-console", move || {
             lower_priority();
             if let Err(error) = runtime.block_on(server::serve(port, backend)) {
-                warn!("The console has stopped: {error}");
+                log_for_good(|| warn!("The console has stopped: {error}"));
             }
         })?;
         Ok(Box::new(move |observation| {

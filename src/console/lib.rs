@@ -38,7 +38,7 @@ pub const TOOLS: &[Tool] = &[command::TOOL];
 /// Applications take 8080 and its neighbours, and Kafka's listeners those from 9090 on.
 const DEFAULT_ADDRESS: &str = "localhost:9280";
 /// Quotas and the log of requests know the console by this name.
-const CLIENT_ID: &str = "kavka-console";
+const CLIENT_ID: &str = kavka_concepts::node_report::CONSOLE_CLIENT_ID;
 
 fn machine_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()

@@ -13,11 +13,13 @@ use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 
+use super::connection_quota::ConnectionQuota;
 use kavka_config::listeners::{MAX_CONNECTION_CREATION_RATE, MAX_CONNECTIONS};
 use kavka_config::{KafkaConfig, ListenerSettings};
 use kavka_io::clock::Clock;
 use kavka_quota::{ConnectionRates, QuotaWindow};
-use kavka_telemetry::debug;
+use kavka_telemetry::complaints::Cause;
+use kavka_telemetry::{debug, warn};
 
 /// A refused connection is closed after a delay. Only this many wait for that at a time, because each holds a
 /// descriptor. Further ones are closed at once.
@@ -30,6 +32,28 @@ pub(super) struct AcceptLimits {
     /// `max.connections`, by the name of the listener.
     connections_max: watch::Sender<HashMap<String, usize>>,
     delayed_closes: Arc<Semaphore>,
+}
+
+/// Waits for room for another connection, and complains from the first second on.
+pub(super) async fn with_complaint<T>(
+    listener: &str,
+    quota: &ConnectionQuota,
+    room: impl Future<Output = T>,
+) -> T {
+    let mut room = std::pin::pin!(room);
+    if let Ok(room) = tokio::time::timeout(Duration::from_secs(1), &mut room).await {
+        return room;
+    }
+    let cause = Cause::new();
+    if let Some((address, count)) = quota.busiest_address() {
+        cause.log(|| {
+            warn!(
+                "the listener {listener} is at max.connections, so new connections wait. The most come from \
+                 {address}, which has {count}; max.connections.per.ip would keep a leak from taking all"
+            );
+        });
+    }
+    room.await
 }
 
 impl AcceptLimits {
@@ -70,6 +94,7 @@ impl AcceptLimits {
         socket: &TcpListener,
         listener: &str,
         open: usize,
+        quota: &ConnectionQuota,
     ) -> io::Result<(TcpStream, SocketAddr)> {
         let mut limits = self.connections_max.subscribe();
         loop {
@@ -81,6 +106,7 @@ impl AcceptLimits {
                 biased;
                 _ = limits.changed() => {}
                 accepted = socket.accept(), if has_room => return accepted,
+                () = with_complaint(listener, quota, std::future::pending()), if !has_room => {}
             }
         }
     }

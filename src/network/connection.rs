@@ -88,6 +88,20 @@ impl ConnectionEnd {
         }
     }
 
+    /// How the node's report words a misbehaviour. It is `None` if the request's error is counted instead.
+    pub(super) fn reason_to_report(&self) -> Option<String> {
+        let mut reason = self.to_string();
+        match self {
+            Self::Request(RequestError::Unanswered(_)) => return None,
+            // A name that the client has merely claimed stands in quotes or brackets, and may be a password.
+            Self::Login(_) => {
+                reason.truncate(reason.find(['(', '"']).unwrap_or(reason.len()));
+            }
+            _ => {}
+        }
+        Some(reason)
+    }
+
     /// True if the answers to earlier requests can still be sent.
     fn allows_earlier_answers(&self) -> bool {
         match self {
@@ -170,6 +184,13 @@ impl ServedConnection {
         };
         if let Some(router) = self.handler.router() {
             router.on_connection_closed(&self.context);
+            let is_silent_end = matches!(end, ConnectionEnd::PeerClosed | ConnectionEnd::Idle);
+            if is_silent_end && self.reader.is_amid_frame() {
+                let reason =
+                    "they end in the middle of a request, as if a proxy or the network lost large packets";
+                let (listener, address) = (&self.context.listener_name, self.context.peer.ip());
+                router.refusals().count_connection(listener, address, reason);
+            }
         }
         end
     }

@@ -325,6 +325,13 @@ impl ConnectionQuota {
         }
     }
 
+    /// The address with the most connections, and their number.
+    pub(super) fn busiest_address(&self) -> Option<(IpAddr, usize)> {
+        let state = self.state.lock();
+        let addresses = state.per_ip.iter().map(|(address, count)| (*address, *count));
+        addresses.max_by_key(|(_, count)| *count)
+    }
+
     /// Returns `None` if another connection has to end first.
     fn try_admit(
         self: &Arc<Self>,

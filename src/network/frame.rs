@@ -309,6 +309,10 @@ impl FrameReader {
         }
     }
 
+    pub(super) fn is_amid_frame(&self) -> bool {
+        self.buffer.partial.is_some() || !self.buffer.ahead.is_empty()
+    }
+
     /// Waits between two frames for the size of the next. Returns `None` when the peer has closed.
     pub(super) async fn next_size(&mut self, stream: &Socket) -> Result<Option<usize>, FrameError> {
         loop {

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::connection_metrics::ConnectionMetrics;
-use kavka_api::{ResponseFrame, ResponsePart};
+use kavka_api::ResponseFrame;
 use kavka_io::striped::Striped;
 use kavka_metrics::{Distribution, Histogram, Page, move_counts};
 use kavka_protocol::{ApiKey, ErrorCode, layout};
@@ -226,14 +226,9 @@ impl RequestMetrics {
         let (Some(key), Some(api)) = (ApiKey::from_code(request.key), self.slot_of(request)) else {
             return;
         };
-        // Each part is given by its bytes and its length. Records in a file have no bytes, and are skipped.
-        let parts = response.parts.iter().map(|part| match part {
-            ResponsePart::Bytes(bytes) => (&bytes[..], bytes.len()),
-            ResponsePart::File(slice) => (&[][..], slice.length),
-        });
         // Most codes are NONE, so these are summed up for one atomic addition.
         let mut successes = 0;
-        layout::visit_error_codes(key, request.version, parts, |code| match code {
+        layout::visit_error_codes(key, request.version, response.walkable(), |code| match code {
             0 => successes += 1,
             _ => api.count_error(code, 1),
         });

@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::accept_limits::AcceptLimits;
+use super::accept_limits::{AcceptLimits, with_complaint};
 use super::connection::{ConnectionEnd, ServedConnection};
 use super::connection_metrics::ListenerMetrics;
 use super::connection_quota::{ConnectionQuota, ConnectionSlot};
@@ -33,7 +33,7 @@ use kavka_io::alarm::with_alarm;
 use kavka_io::calm_queue;
 use kavka_io::clock::Clock;
 use kavka_security::tls::ListenerTls;
-use kavka_telemetry::{debug, error, info, warn};
+use kavka_telemetry::{complaints, debug, error, info, warn};
 
 /// How long an accept loop rests after the process ran out of descriptors or memory.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -552,8 +552,10 @@ impl Acceptor {
 
     /// While the listener's `open` connections are at its own limit, this waits.
     async fn accept(&self, open: usize) -> io::Result<(TcpStream, SocketAddr)> {
-        let limits = &self.shared.limits(self.scope).accept;
-        limits.accept(&self.listener, &self.listener_name, open).await
+        let RoleLimits { accept, quota, .. } = self.shared.limits(self.scope);
+        accept
+            .accept(&self.listener, &self.listener_name, open, quota)
+            .await
     }
 
     /// Applies the limits on the rate and the number of connections. At max.connections the accepted socket
@@ -569,12 +571,17 @@ impl Acceptor {
         // inter-broker listener is the only one, the clients use it too, so it gets no protection.
         let is_protected = self.is_privileged && listeners.load(Ordering::Relaxed) > 1;
         let (clock, listener) = (&*self.shared.clock, &self.listener_name);
-        let stream = accept
-            .throttle(clock, listener, is_protected, stream, address)
-            .await?;
-        match quota.admit(address, is_protected).await {
+        let throttled = accept.throttle(clock, listener, is_protected, stream, address);
+        let Some(stream) = throttled.await else {
+            let reason = "the address is above its quota connection_creation_rate";
+            self.shared.count_failure(listener, address, reason);
+            return None;
+        };
+        match with_complaint(listener, quota, quota.admit(address, is_protected)).await {
             Ok(slot) => Some((stream, slot)),
             Err(limit) => {
+                let reason = format!("the address has {limit} connections, its max.connections.per.ip");
+                self.shared.count_failure(listener, address, &reason);
                 self.log_rejection(address, limit);
                 None
             }
@@ -625,12 +632,13 @@ impl Acceptor {
             slot.begin_login();
         }
         let connection = self.new_connection(stream, peer, local, &slot);
+        let listener = self.listener_name.clone();
         // The two wrappers only save work. `queued` lets the connections of a quiet node share one worker,
         // and `with_alarm` gives all deadlines of this task one timer.
         connections.spawn(calm_queue::queued(with_alarm(async move {
             let end = connection.run().await;
             drop(slot);
-            log_end(&shared, peer, &end);
+            note_end(&shared, &listener, peer, &end);
         })));
     }
 
@@ -702,16 +710,27 @@ fn is_out_of_resources(error: &io::Error) -> bool {
         .any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
-fn log_end(shared: &AcceptorContext, peer: SocketAddr, end: &ConnectionEnd) {
+impl AcceptorContext {
+    fn count_failure(&self, listener: &str, address: IpAddr, reason: &str) {
+        if let Some(router) = self.handler.router() {
+            router.refusals().count_connection(listener, address, reason);
+        }
+    }
+}
+
+fn note_end(shared: &AcceptorContext, listener: &str, peer: SocketAddr, end: &ConnectionEnd) {
     if !end.is_misbehaviour() {
         debug!("connection from {peer}: {end}");
         return;
     }
+    if let Some(reason) = end.reason_to_report() {
+        shared.count_failure(listener, peer.ip(), &reason);
+    }
     if let Some(left_out) = shared.log_limiter.admit(shared.clock.monotonic_ms()) {
-        match left_out {
+        complaints::ignoring(|| match left_out {
             0 => warn!("closed the connection from {peer}: {end}"),
             _ => warn!("closed the connection from {peer}: {end} ({left_out} such lines left out)"),
-        }
+        });
     }
 }
 

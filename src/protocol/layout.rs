@@ -5,10 +5,13 @@
 //! Kafka repairs strings that are not UTF-8, and [`Layout::replace_invalid_text`] does the same.
 
 mod error_codes;
+mod failures;
 mod text;
 
 #[doc(hidden)]
 pub use error_codes::visit_error_codes;
+#[doc(hidden)]
+pub use failures::{Failure, Named, visit_failures};
 #[doc(hidden)]
 pub use text::request_text;
 
@@ -115,6 +118,16 @@ impl Layout {
             }
         }
         None
+    }
+
+    /// Returns an untagged string of the top level, unless it is null or empty.
+    #[doc(hidden)]
+    pub fn text_of<'a>(&self, name: &str, version: i16, body: &'a [u8]) -> Option<&'a [u8]> {
+        self.fields.iter().find(|field| field.name == name)?;
+        let mut walk = self.begin_walk(version, &body[self.position_of(name, version, body)?..], None);
+        let is_nullable = true;
+        let length = walk.length(LengthWidth::Int16, is_nullable).ok()??;
+        walk.take(length).ok().filter(|text| !text.is_empty())
     }
 
     fn walk<'a>(

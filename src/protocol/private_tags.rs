@@ -15,3 +15,5 @@ pub const REPORT_TAG: i32 = 27_482;
 pub const IN_FLIGHT_TAG: i32 = 27_483;
 /// In DescribeTransactions: the question for the `ClientTransactionVersion` of each id, and its answer.
 pub const CLIENT_VERSION_TAG: i32 = 27_484;
+/// In DescribeCluster: the id of a node that is to rehearse its start, and the obstacles that it has met.
+pub const REHEARSAL_TAG: i32 = 27_485;

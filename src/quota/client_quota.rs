@@ -31,7 +31,8 @@ impl QuotaType {
         Self::ControllerMutation,
     ];
 
-    pub(super) fn key(self) -> &'static str {
+    #[doc(hidden)]
+    pub fn key(self) -> &'static str {
         match self {
             Self::Produce => keys::PRODUCER_BYTE_RATE,
             Self::Fetch => keys::CONSUMER_BYTE_RATE,

@@ -24,6 +24,7 @@ use kavka_concepts::web_port::{self, ListenAddress};
 use kavka_config::{ConfigError, KafkaConfig, authorizer_config};
 use kavka_io::clock::SystemClock;
 use kavka_io::threads;
+use kavka_telemetry::complaints::log_for_good;
 use kavka_telemetry::{error, info, warn};
 
 const LISTENER: &str = "kavka.schema.registry.listener";
@@ -106,7 +107,7 @@ impl NodeRegistry {
                 return;
             };
             let Err(error) = runtime.block_on(self.serve(node, connector, connections_max));
-            error!("The schema registry has stopped: {error}");
+            log_for_good(|| error!("The schema registry has stopped: {error}"));
         })?;
         Ok(Box::new(move |node| drop(sender.send(node))))
     }

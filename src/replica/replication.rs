@@ -22,7 +22,7 @@ use kavka_metadata::PartitionRegistration;
 use kavka_metadata::partition::directory_id;
 use kavka_protocol::ApiKey;
 use kavka_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
-use kavka_telemetry::{debug, info, warn};
+use kavka_telemetry::{debug, error, info, warn};
 
 const ALTER_PARTITION_TIMEOUT: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
@@ -242,7 +242,7 @@ impl ReplicaManager {
         let name = partition.topic_partition();
         match action {
             HandoverAction::Withdraw { reason } => {
-                warn!(partition = %name, "this replica gives up leadership and leaves the ISR because {reason}");
+                error!(partition = %name, "this replica gives up leadership and leaves the ISR because {reason}");
                 self.directories
                     .assign(partition.id().topic_id, name.partition, directory_id::LOST, None);
             }

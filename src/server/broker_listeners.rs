@@ -18,6 +18,7 @@ use kavka_config::{Endpoint, KafkaConfig, listener_changes};
 use kavka_network::login::ListenerLogin;
 use kavka_network::{BoundListener, NetworkConfig, ServedListeners};
 use kavka_security::tls::NodeTls;
+use kavka_telemetry::complaints::Cause;
 use kavka_telemetry::{error, info, warn};
 
 pub(super) struct BrokerListeners {
@@ -128,6 +129,8 @@ impl BrokerListeners {
         let (Some(open), Some(served)) = (open, self.served.upgrade()) else {
             return;
         };
+        static CLOSED: Cause = Cause::new();
+        CLOSED.end();
         self.close_unwanted(&served, config, open);
         for endpoint in config.broker_listeners() {
             if listener_changes::find(open, &endpoint.listener_name).is_some() {
@@ -149,7 +152,7 @@ impl BrokerListeners {
                     open.push(endpoint.clone());
                 }
                 Err(error) => {
-                    error!("the listener {endpoint} stays closed: {error}");
+                    CLOSED.log(|| error!("the listener {endpoint} stays closed: {error}"));
                     self.forget(&endpoint.listener_name);
                 }
             }

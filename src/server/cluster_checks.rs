@@ -6,6 +6,10 @@ use kavka_metadata::features::SUPPORTED_FEATURES;
 use kavka_protocol::internal_topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
 use kavka_raft::{ReplicaKey, VoterSet};
 
+pub(super) const NO_VOTERS: &str = "A controller of a quorum with kraft.version=0 needs controller.quorum.voters, \
+     because its log names no voters. Put that setting back. To do without it, first run `kavka features upgrade \
+     --feature kraft.version=1`.";
+
 /// Describes the finalized features that kavka does not serve and how to switch them off.
 ///
 /// Clients and other brokers take a finalized feature as served by every broker. A feature of a later release

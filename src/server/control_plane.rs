@@ -13,7 +13,10 @@ use kavka_controller::{ControllerService, ControllerServiceConfig};
 use kavka_metadata::lifecycle::incarnation;
 use kavka_metadata::{MetadataCache, MetadataLoader, MetadataLoaderConfig};
 use kavka_raft::{RaftClient, RaftConfig, ReplicaKey};
+use kavka_telemetry::complaints::Cause;
 use kavka_telemetry::warn;
+
+const VOTERS_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(5);
 
 pub(super) struct ControlPlane {
     pub raft: RaftClient,
@@ -169,7 +172,7 @@ fn start_controller(
     Ok(service)
 }
 
-/// Once the metadata is loaded, this warns if the node has no vote, or is unexpectedly the only voter.
+/// Warns if the node knows no voters, has no vote, or is unexpectedly the only voter.
 fn warn_of_unexpected_voters(
     node: &NodeEnvironment,
     own: ReplicaKey,
@@ -178,6 +181,13 @@ fn warn_of_unexpected_voters(
 ) {
     let (config, raft, published) = (node.config.clone(), raft.clone(), loader.published_offset());
     node.control.spawn(async move {
+        let _ = tokio::time::timeout(VOTERS_WAIT_MAX, first_image(published.clone())).await;
+        let no_voters = Cause::new();
+        // A controller that is about to join a quorum knows no voters either, but it has no log yet.
+        if raft.voters().is_empty() && raft.log_end_offset() > 0 {
+            let advice = cluster_checks::NO_VOTERS;
+            no_voters.log(|| warn!("This controller knows no voters, and has found no leader. {advice}"));
+        }
         if first_image(published).await
             && let Some(warning) = cluster_checks::voter_warning(&config, &own, &raft.voters())
         {

@@ -13,6 +13,7 @@ use kavka_log::LogManager;
 use kavka_metadata::{ConfigResource, MetadataDelta, MetadataImage, MetadataPublisher};
 use kavka_network::ConnectionLimits;
 use kavka_replica::ReplicaManager;
+use kavka_telemetry::complaints::Cause;
 use kavka_telemetry::{error, info, warn};
 
 pub(super) struct DynamicConfigPublisher {
@@ -75,8 +76,10 @@ impl MetadataPublisher for DynamicConfigPublisher {
         let [cluster_default, own] = stored_configs(image, self.current.file().node_id);
         let before = self.current.load();
         let (now, left_out) = self.current.update(cluster_default, own);
+        static LEFT_OUT: Cause = Cause::new();
+        LEFT_OUT.end();
         for config in left_out {
-            error!("a stored configuration is not in force: {config}");
+            LEFT_OUT.log(|| error!("a stored configuration is not in force: {config}"));
         }
         self.apply(&before, &now, image);
         // This comes after the limits, so that a new listener has them from its first connection.

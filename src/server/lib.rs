@@ -23,6 +23,7 @@ mod peer_names;
 mod progress;
 mod quota_publisher;
 mod registration;
+mod rehearsal;
 #[doc(hidden)]
 pub mod sasl;
 #[doc(hidden)]
@@ -59,6 +60,8 @@ use node::Node;
 use observation::Observation;
 #[doc(hidden)]
 pub use progress::NodeProgress;
+#[doc(hidden)]
+pub use rehearsal::Reread;
 
 /// The reason why a node does not start or ends by itself.
 #[derive(Debug, thiserror::Error)]
@@ -116,6 +119,8 @@ struct NodeEnvironment {
     fatal: Fatal,
     broker_incarnation: Uuid,
     progress: Arc<NodeProgress>,
+    /// With `None`, the next start gets the same properties as this one.
+    reread: Option<Reread>,
     /// The Prometheus JMX agents for which the node stands in.
     jmx_agents: Vec<monitoring::AgentOption>,
     /// The simulation's remote storage, in place of the one that the settings name.
@@ -142,6 +147,7 @@ impl NodeEnvironment {
             fatal: Fatal::new(),
             broker_incarnation: Uuid::from_u128(fastrand::u128(..)),
             progress: Arc::default(),
+            reread: None,
             jmx_agents: Vec::new(),
             bucket: None,
         })
@@ -150,8 +156,8 @@ impl NodeEnvironment {
 
 /// Runs a formatted node until a signal stops it or it fails.
 pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
-    let (observers, measures_requests) = (Vec::new(), false);
-    run_observed(config, observers, measures_requests, Arc::default())
+    let (reread, observers, measures_requests) = (None, Vec::new(), false);
+    run_observed(config, reread, observers, measures_requests, Arc::default())
 }
 
 /// Like [`run`], but gives each of `observers`, such as the console, a view of the node once it serves.
@@ -159,6 +165,7 @@ pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
 #[doc(hidden)]
 pub fn run_observed(
     config: KafkaConfig,
+    reread: Option<Reread>,
     observers: Vec<Observer>,
     measures_requests: bool,
     progress: Arc<NodeProgress>,
@@ -167,6 +174,7 @@ pub fn run_observed(
     let _trimming = kavka_io::platform::start_trimming();
     run_on_own_threads(config, async |mut environment| {
         environment.progress = progress;
+        environment.reread = reread;
         environment.jmx_agents = monitoring::agents_of_process();
         // The signals are caught before the node is built, so that one during the start is not lost.
         let mut signals =

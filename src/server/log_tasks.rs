@@ -11,7 +11,8 @@ use kavka_config::KafkaConfig;
 use kavka_io::threads;
 use kavka_log::{BackgroundIntervals, LogCleanerConfig, LogManager, LogScrubConfig};
 use kavka_replica::ReplicaManager;
-use kavka_telemetry::error;
+use kavka_telemetry::complaints::log_for_good;
+use kavka_telemetry::{error, warn};
 
 const ROOM_CHECK: Duration = Duration::from_secs(1);
 
@@ -44,12 +45,18 @@ impl LogTasks {
         };
         let producer_check_ms = config.producer_id_expiration_check_interval_ms.into();
         if let Err(error) = log_manager.start_background_with(intervals, producer_check_ms) {
-            error!(%error, "could not start the thread of the logs: no retention, no checkpoints");
+            log_for_good(
+                || error!(%error, "could not start the thread of the logs: no retention, no checkpoints"),
+            );
         }
-        if config.log_cleaner_enable
-            && let Err(error) = log_manager.start_cleaner(log_cleaner_config(config))
-        {
-            error!(%error, "the log cleaner's threads could not be started: compacted topics grow");
+        if !config.log_cleaner_enable {
+            warn!(
+                "log.cleaner.enable is false, so compacted topics and the groups' offsets grow without end"
+            );
+        } else if let Err(error) = log_manager.start_cleaner(log_cleaner_config(config)) {
+            log_for_good(
+                || error!(%error, "the log cleaner's threads could not be started: compacted topics grow"),
+            );
         }
         let scrub = LogScrubConfig {
             bytes_per_second: config.kavka_log_scrub_io_max_bytes_per_second as f64,
@@ -59,7 +66,9 @@ impl LogTasks {
         if scrub.bytes_per_second > 0.0
             && let Err(error) = log_manager.start_scrub(scrub)
         {
-            error!(%error, "the scrub's thread could not be started: closed segments are not checked");
+            log_for_good(
+                || error!(%error, "the scrub's thread could not be started: closed segments are not checked"),
+            );
         }
         Self {
             room_check: runtime.spawn(check_room(log_manager.clone(), replica_manager.clone())),

@@ -15,6 +15,7 @@ use kavka_security::sasl::scram::{CredentialStore, ScramMechanism};
 use kavka_security::sasl::{
     INTER_BROKER_MECHANISM, SaslClient, SaslServer, inter_broker_mechanism, scram_login_of_node,
 };
+use kavka_telemetry::complaints::log_for_good;
 use kavka_telemetry::{error, warn};
 
 const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
@@ -152,10 +153,12 @@ impl NodeSasl {
         let store: Arc<dyn CredentialStore> = self.credentials.clone();
         let log_switched_off = |what: &str, error: ConfigError| {
             let keys = stored_keys(current, name).join(", ");
-            error!(
-                "The listener {name} has switched off {what}, for which its stored SASL settings ({keys}) \
-                 cannot be used: {error}"
-            );
+            log_for_good(|| {
+                error!(
+                    "The listener {name} has switched off {what}, for which its stored SASL settings \
+                     ({keys}) cannot be used: {error}"
+                );
+            });
         };
         let settings = ListenerSettings::new(current, name);
         // The closure is called for each mechanism that cannot be used. With `Ok`, that one is left out.

@@ -1,16 +1,21 @@
 //! Reads the security settings before anything is opened, so that a mistake in them stops the start at once.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::future::join_all;
 
 use super::sasl::{self, NodeSasl};
 use super::{ServerError, millis};
-use kavka_client::Connector;
+use kavka_client::{Address, ClientError, Connector};
 use kavka_config::java::jvm_options;
 use kavka_config::{ConfigError, CurrentConfig, KafkaConfig, ListenerSettings};
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_log::meta_properties::CLUSTER_METADATA_DIR_NAME;
 use kavka_metadata::{ConfigResource, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_protocol::messages::ApiVersionsRequest;
 use kavka_raft::QUORUM_STATE_FILE_NAME;
 use kavka_security::tls::{NodeTls, TlsClient};
 
@@ -86,6 +91,44 @@ pub fn own_connector(
         None
     };
     Ok(connector.with_sasl(login))
+}
+
+/// The controllers that the properties name.
+pub fn controller_addresses(config: &KafkaConfig) -> Vec<Address> {
+    let voters = config.controller_quorum_voters.iter();
+    let servers = config.controller_quorum_bootstrap_servers.iter();
+    let voters = voters.map(|voter| Address::new(&*voter.host, voter.port));
+    voters
+        .chain(servers.map(|(host, port)| Address::new(&**host, *port)))
+        .collect()
+}
+
+/// Connects and logs in at each address. If any node answers, those that are down are no failure.
+pub async fn failures_to_connect(
+    connector: &Connector,
+    addresses: &[Address],
+    timeout: Duration,
+) -> Vec<ClientError> {
+    let connect = |address: &Address| {
+        let (mut peer, max_version) = (connector.peer(address.clone()), 0);
+        async move {
+            peer.send_up_to(max_version, timeout, |_| ApiVersionsRequest::default())
+                .await
+                .err()
+        }
+    };
+    let attempts = Vec::from_iter(addresses.iter().map(connect));
+    let mut failures = Vec::from_iter(join_all(attempts).await.into_iter().flatten());
+    if failures.len() < addresses.len() {
+        failures.retain(|failure| !is_down(failure));
+    }
+    failures
+}
+
+fn is_down(failure: &ClientError) -> bool {
+    let is_unreachable = |kind| matches!(kind, ErrorKind::TimedOut | ErrorKind::HostUnreachable);
+    failure.is_peer_gone()
+        || matches!(failure, ClientError::Connect { source, .. } if is_unreachable(source.kind()))
 }
 
 /// A node connects to a listener of another node with its own settings for that listener.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::NodeEnvironment;
 use super::control_plane::ControlPlane;
 use super::storage::Storage;
+use kavka_api::context::Refusals;
 use kavka_api::{Broker, auto_topic_creation};
 use kavka_client_metrics::ClientMetrics;
 use kavka_config::{CurrentConfig, LogConfig};
@@ -44,18 +45,15 @@ pub(super) fn build(node: &NodeEnvironment, storage: &Storage, plane: &ControlPl
 }
 
 fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane) -> Broker {
-    let NodeEnvironment { config, clock, .. } = node;
-    let cache = plane.loader.cache().clone();
+    let (config, clock, cache) = (&node.config, &node.clock, plane.loader.cache().clone());
     let current_config = Arc::new(CurrentConfig::new(config.clone()));
     let replica_manager = build_replica_manager(node, storage, plane, current_config.clone());
     let coordinator_log = Arc::new(ReplicaLog::new(replica_manager.clone()));
     let (group_coordinator, share_coordinator) = build_group_coordinators(node, &coordinator_log, &cache);
     let producer_ids = ProducerIdManager::new(producer_id_allocator(node, plane), clock.clone());
     let markers = marker_writer(node, &replica_manager, &group_coordinator);
-    let to_brokers = node
-        .security
-        .to_brokers
-        .in_cluster(&storage.identities.cluster_id);
+    let cluster_id = &storage.identities.cluster_id;
+    let to_brokers = node.security.to_brokers.in_cluster(cluster_id);
     let brokers = BrokerDirectory::new(config, cache.clone(), to_brokers.clone());
     let transaction_coordinator = TransactionCoordinatorService::new(TransactionCoordinatorParts {
         node_id: config.node_id,
@@ -82,7 +80,7 @@ fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane)
     });
     Broker {
         node_id: config.node_id,
-        cluster_id: storage.identities.cluster_id.clone(),
+        cluster_id: cluster_id.clone(),
         config: config.clone(),
         current_config,
         tls: node.security.tls.clone(),
@@ -97,6 +95,9 @@ fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane)
         replica_manager: replica_manager.clone(),
         published_offset: plane.loader.published_offset(),
         auto_topic_creation: Default::default(),
+        refusals: Refusals::new(clock.clone()),
+        listener_use: Default::default(),
+        rehearse: super::rehearsal::of(node),
         group_coordinator,
         share_persister,
         share_partitions,

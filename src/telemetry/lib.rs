@@ -2,7 +2,10 @@
 //!
 //! A logger is `root`, a module such as `kavka.raft`, or one of Kafka's, which stands for some modules. As in
 //! Kafka, a change lasts until the process ends.
+//!
+//! A *complaint* is a warning that keeps coming, a recent error, or a line whose cause still stands.
 
+pub mod complaints;
 pub mod log_limiter;
 pub mod log_output;
 mod loggers;

@@ -2,7 +2,13 @@
 
 use std::io::IsTerminal;
 
+use tracing::Level;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
+use tracing_subscriber::reload;
+
 use super::LogLevels;
+use super::complaints::ComplaintLayer;
 use super::log_output::LogOutput;
 
 /// The first of these variables that is set gives the log levels.
@@ -15,15 +21,17 @@ pub fn init() {
     let mut values = LEVEL_VARIABLES.iter().flat_map(std::env::var);
     let mut levels = LogLevels::parse(&values.find(|text| !text.is_empty()).unwrap_or_default());
     levels.add_loggers(&std::env::var(LOGGERS_VARIABLE).unwrap_or_default());
-    let builder = tracing_subscriber::fmt()
+    let (filter, reload) = reload::Layer::new(levels.filter());
+    let output = tracing_subscriber::fmt::layer()
         .with_writer(|| LogOutput)
         .with_ansi(std::io::stdout().is_terminal())
         .with_target(false)
-        .with_env_filter(levels.filter())
-        .with_filter_reloading();
-    let reload = builder.reload_handle();
+        .with_filter(filter);
+    // A node complains whatever its log levels are. Libraries do not take care to keep secrets out of lines.
+    let complaints = ComplaintLayer.with_filter(Targets::new().with_target("kavka", Level::WARN));
+    let subscriber = tracing_subscriber::registry().with(output).with(complaints);
     // This fails if the process has a subscriber already, which then stays.
-    if builder.try_init().is_err() {
+    if subscriber.try_init().is_err() {
         return;
     }
     for text in &levels.unknown {

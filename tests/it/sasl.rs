@@ -119,7 +119,7 @@ fn count(metrics_port: &Port, name: &str) -> f64 {
 }
 
 /// Three nodes that use SCRAM between them. Only the listener of the test's own client has no SASL.
-fn scram_cluster(overrides: &[(&str, &str)]) -> (Cluster, [Port; 3]) {
+pub fn scram_cluster(overrides: &[(&str, &str)]) -> (Cluster, [Port; 3]) {
     let roles = [1, 2, 3].map(|id| (id, "broker,controller"));
     let user = format!("{SCRAM}=[name=admin,password=first-secret]");
     let mut cluster = Cluster::formatted_with(&roles, overrides, &["--add-scram", &user]);
@@ -148,7 +148,7 @@ fn scram_cluster(overrides: &[(&str, &str)]) -> (Cluster, [Port; 3]) {
     (cluster, ports)
 }
 
-fn set_password(node: &mut Node, password: &str) {
+pub fn set_password(node: &mut Node, password: &str) {
     node.configure(&[
         (
             "listener.name.controller.scram-sha-512.sasl.jaas.config",
@@ -249,6 +249,27 @@ fn failed_login_is_delayed_counted_and_logged_without_the_password() {
         node.output().contains("Invalid username or password")
     });
     assert!(!node.output().contains("-secret") && !node.output().contains("does not act on"));
+}
+
+#[test]
+fn failed_logins_are_advice_that_names_no_unknown_user_and_no_password() {
+    let (cluster, ports) = scram_cluster(&[]);
+    let mut cluster = cluster.started();
+    let address = SocketAddr::from(([127, 0, 0, 1], ports[0].number()));
+    let stranger = format!("{SCRAM_MODULE} required username=typed-secret password=x;");
+    for _ in 0..3 {
+        assert!(log_in(address, SCRAM, "wrong-secret").is_none());
+        assert!(authenticate(Client::connect(address), SCRAM, &stranger).is_none());
+    }
+    let operator = crate::diagnosis::Operator::at(cluster.node(1));
+    for words in [
+        "the password of User:admin is wrong",
+        "the user has no credential",
+    ] {
+        assert_eq!(operator.sees("failed_connections", words).exit_code, 0);
+    }
+    operator.sees("failed_connections", "It does not happen on brokers 2 and 3.");
+    assert!(!operator.status("--output json").1.contains("-secret"));
 }
 
 #[test]

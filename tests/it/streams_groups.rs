@@ -121,6 +121,21 @@ fn group_gets_its_changelog_shows_in_the_metrics_and_outlives_a_restart() {
 }
 
 #[test]
+fn status_names_a_group_that_has_lost_its_tasks_until_its_topics_fit() {
+    let node = Node::start(&[NO_DELAY]);
+    let operator = crate::diagnosis::Operator::at(&node).with_flags("--patience 1");
+    let mut client = prepared(&node);
+    beat_until(&mut client, &joining(0), has_tasks);
+    operator.run("topics", "--alter --topic in --partitions 4");
+    beat_until(&mut client, &joining(0), says("state"));
+    let finding = operator.sees("streams_group_unready", "The streams group app has no tasks.");
+    assert!(finding.exit_code == 0 && finding.json["effect"].to_string().contains("state"));
+    operator.run("topics", "--alter --topic state --partitions 4");
+    beat_until(&mut client, &joining(0), |response| !says("state")(response));
+    operator.sees_it_go("streams_group_unready");
+}
+
+#[test]
 fn member_hears_why_its_changelog_cannot_be_created() {
     let node = Node::start(&[NO_DELAY]);
     let response = beat_until(

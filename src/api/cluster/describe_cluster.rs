@@ -7,6 +7,7 @@ use super::troubles;
 use crate::topics::cluster_view::{BrokerNode, ClusterView};
 use crate::{ApiError, ErrorResponse, ListenerScope, Reply, RequestContext};
 use kavka_concepts::node_report::NodeReport;
+use kavka_concepts::rehearsal;
 use kavka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kavka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 use kavka_protocol::{ErrorCode, StrBytes};
@@ -22,6 +23,9 @@ pub async fn handle(
     context: &RequestContext,
     request: DescribeClusterRequest,
 ) -> Result<Reply<DescribeClusterResponse>, ApiError> {
+    if let Some(node_id) = rehearsal::node_asked_in(&request.unknown_tagged_fields) {
+        return Ok(Reply::Value(rehearse(context, node_id).await));
+    }
     let own_type = match context.scope() {
         ListenerScope::Broker => BROKERS,
         ListenerScope::Controller => {
@@ -71,6 +75,22 @@ pub async fn handle(
         }
     }
     Ok(Reply::Value(response))
+}
+
+/// Answers kavka's own question in place of the request. An obstacle may quote a config, so a user needs the
+/// right to describe those. A broker passes the question on to a controller, with the right of a node.
+async fn rehearse(context: &RequestContext, node_id: i32) -> DescribeClusterResponse {
+    let (broker, mut response) = (&context.broker, DescribeClusterResponse::default());
+    let is_allowed = match context.scope() {
+        ListenerScope::Broker => context.has_cluster_permission(AclOperation::DescribeConfigs),
+        ListenerScope::Controller => {
+            node_id == broker.node_id && context.has_cluster_permission(AclOperation::ClusterAction)
+        }
+    };
+    if is_allowed && let Some(obstacles) = (broker.rehearse)(broker.clone(), node_id).await {
+        response.unknown_tagged_fields = rehearsal::answer(&obstacles);
+    }
+    response
 }
 
 /// Version 0 always asks for brokers. Its clients do not know the two error codes of endpoint types.

@@ -1,7 +1,7 @@
 //! The requests about the cluster as a whole, and those that nodes send to the active controller.
 //!
 //! `envelope` runs a forwarded request. `founding` and `health` add kavka's own answers to ApiVersions, and
-//! `troubles` adds its report to DescribeCluster and DescribeQuorum.
+//! `troubles` adds its report to DescribeCluster and DescribeQuorum, with the help of `listener_troubles`.
 
 pub mod alter_partition;
 pub mod api_versions;
@@ -13,6 +13,7 @@ pub mod describe_cluster;
 pub mod envelope;
 pub mod founding;
 pub(crate) mod health;
+mod listener_troubles;
 pub mod troubles;
 pub mod unregister_broker;
 pub mod unregister_controller;

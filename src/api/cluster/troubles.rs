@@ -7,21 +7,35 @@
 use std::path::Path;
 use std::time::Duration;
 
+use super::listener_troubles::add_listener_troubles;
 use crate::{Broker, RequestContext};
 use kavka_client::Address;
 use kavka_concepts::node_report::{NodeReport, TroubleKind};
 use kavka_concepts::trouble_list::TroubleList;
 use kavka_config::support::is_security_class;
 use kavka_config::value::split_list;
-use kavka_metadata::{ConfigResource, MetadataImage};
-use kavka_protocol::internal_topics::TRANSACTION_STATE_TOPIC;
+use kavka_metadata::{ConfigResource, ConfigResourceType, MetadataImage};
+use kavka_protocol::internal_topics::{TRANSACTION_STATE_TOPIC, is_internal};
 use kavka_security::acl::{AclOperation, ResourceType};
+use kavka_telemetry::complaints;
 
 const WAIT_MAX: Duration = Duration::from_millis(250);
 /// Stands for the id of a voter of which only the address is known.
 const UNKNOWN_VOTER_ID: i32 = -1;
 /// A certificate is reported from 30 days before it expires.
 const CERTIFICATE_NOTICE_MS: i64 = 30 * 24 * 3_600_000;
+/// What these modules log has a trouble or a finding of its own, which ends with its cause.
+const MODULES_WITH_OWN_TROUBLES: [&str; 9] = [
+    "log::cleaner::manager",
+    "log::dirs::space",
+    "log::segment::damage",
+    "raft::network::transport",
+    "remote::store::reading::jobs",
+    "replica::tiering",
+    "share::dead_letters",
+    "share::give_up_log",
+    "api::topics::auto_topic_creation",
+];
 const THROTTLES: [&str; 3] = [
     "leader.replication.throttled.rate",
     "follower.replication.throttled.rate",
@@ -36,6 +50,17 @@ pub(crate) async fn broker_report(context: &RequestContext) -> Option<NodeReport
     let broker = &context.broker;
     let mut report = report(context, of_node(broker).await);
     let image = broker.metadata.image();
+    let own = image.cluster.broker(broker.node_id);
+    for endpoint in own.iter().flat_map(|own| &own.listeners) {
+        if *endpoint.name != *report.listener && broker.listener_use.is_only_asked(&endpoint.name) {
+            let unused = (
+                endpoint.name.to_string(),
+                endpoint.host.to_string(),
+                endpoint.port,
+            );
+            report.unused_listeners.push(unused);
+        }
+    }
     let topic = image.topics.by_name(TRANSACTION_STATE_TOPIC);
     report.transaction_partitions = topic.map_or(0, |topic| topic.partitions.len());
     report.loaded_transaction_partitions = broker.transaction_coordinator.active_partitions();
@@ -60,6 +85,19 @@ pub(crate) async fn controller_report(context: &RequestContext) -> NodeReport {
 
 fn report(context: &RequestContext, list: TroubleList) -> NodeReport {
     let mut report = list.into_report(context.broker.node_id);
+    report.cluster_id = context.broker.cluster_id.clone();
+    report.listener = context.listener_name().to_owned();
+    // Refusals name users and their addresses, and log lines quote configs.
+    report.is_complete = context.has_cluster_permission(AclOperation::DescribeConfigs);
+    if !report.is_complete {
+        let troubles = &mut report.troubles;
+        troubles.retain(|it| {
+            !matches!(
+                it.kind,
+                TroubleKind::Refused { .. } | TroubleKind::Complaint { .. }
+            )
+        });
+    }
     report.may_describe_transactions =
         context.is_authorized_on_all(AclOperation::Describe, ResourceType::TransactionalId);
     report
@@ -82,6 +120,8 @@ pub fn known_at_once(broker: &Broker) -> TroubleList {
     let (config, logs) = (&broker.config, broker.replica_manager.log_manager());
     add_lost_quorum(&mut list, broker);
     add_certificates(&mut list, broker);
+    add_complaints(&mut list);
+    broker.refusals.add_troubles(&mut list);
     // A node that is only a controller writes to no directory but that of the metadata log.
     let is_in_use = |dir: &Path| config.is_broker() || dir == config.metadata_log_dir;
     logs.add_full_dirs(&mut list, &is_in_use);
@@ -91,7 +131,12 @@ pub fn known_at_once(broker: &Broker) -> TroubleList {
         logs.add_damaged_ranges(&mut list, |log, offsets| {
             broker.replica_manager.is_damage_in_store(log, offsets)
         });
+        logs.add_shortened_logs(&mut list);
+        let has_cleaner = config.log_cleaner_enable && broker.current_config.load().log_cleaner_threads > 0;
+        logs.add_uncompacted_logs(&mut list, has_cleaner);
         broker.replica_manager.add_troubles(&mut list);
+        add_listener_troubles(&mut list, &image, &config.inter_broker_listener_name);
+        add_unreachable_min_isrs(&mut list, broker.node_id, &image);
         add_uncreated_internal_topics(&mut list, broker, &image);
         add_throttles(&mut list, broker.node_id, &image);
         add_stale_cordons(&mut list, broker, &image);
@@ -100,6 +145,45 @@ pub fn known_at_once(broker: &Broker) -> TroubleList {
         }
     }
     list
+}
+
+fn add_complaints(list: &mut TroubleList) {
+    for complaint in complaints::present() {
+        let is_of = |module: &&str| complaint.module.strip_prefix("kavka::") == Some(module);
+        if !MODULES_WITH_OWN_TROUBLES.iter().any(is_of) {
+            let kind = TroubleKind::Complaint {
+                module: complaint.module.to_owned(),
+                text: complaint.text,
+                is_error: complaint.is_error,
+                times: complaint.times,
+            };
+            list.add(Some(list.monotonic_ms - complaint.age_ms), kind);
+        }
+    }
+}
+
+/// The broker that leads a topic's first partition speaks for the topic.
+fn add_unreachable_min_isrs(list: &mut TroubleList, node_id: i32, image: &MetadataImage) {
+    for (resource, configs) in image.configs.iter() {
+        if resource.resource_type == ConfigResourceType::Topic
+            && let Some(Ok(min_isr)) = configs.get("min.insync.replicas").map(|text| text.trim().parse())
+            && let Some(topic) = image.topics.by_name(&resource.name)
+            && let Some(first) = topic.partitions.get(&0).filter(|first| first.leader == node_id)
+            && min_isr > first.replicas.len()
+            // The coordinators' topics get this config from a default.
+            && !is_internal(&topic.name)
+        {
+            let (topic, replicas) = (topic.name.to_string(), first.replicas.len());
+            list.add(
+                None,
+                TroubleKind::MinIsrAboveReplicas {
+                    topic,
+                    min_isr,
+                    replicas,
+                },
+            );
+        }
+    }
 }
 
 fn add_lost_quorum(list: &mut TroubleList, broker: &Broker) {
@@ -148,6 +232,7 @@ fn add_certificates(list: &mut TroubleList, broker: &Broker) {
                 listener: listener.name.clone(),
                 expires_ms: end.expires_ms,
                 file: end.file,
+                issuer: end.issuer,
             };
             list.add(None, kind);
         }

@@ -51,8 +51,12 @@ where
             Err(error) => Err(error),
         };
         match reply {
-            Ok(Reply::Value(response)) => Ok(Answer::Ready(head.encode(&response)?)),
-            Ok(Reply::Encoded(parts)) => Ok(Answer::Ready(head.frame(parts)?)),
+            Ok(Reply::Value(response)) => Ok(counted(context, &body, head.encode(&response)?)),
+            // A fetch counts its errors itself.
+            Ok(Reply::Encoded(parts)) if context.api_key == ApiKey::Fetch => {
+                Ok(Answer::Ready(head.frame(parts)?))
+            }
+            Ok(Reply::Encoded(parts)) => Ok(counted(context, &body, head.frame(parts)?)),
             // The connection's next request may start while this response waits, as after a produce.
             Ok(Reply::TwoStage(later)) => {
                 Ok(Answer::Later(Box::pin(async move { head.encode(&later.await) })))
@@ -72,7 +76,7 @@ fn forward(context: &RequestContext, body: Bytes, check: Check, refuse: Refuse) 
         match forwarding::forward_unchanged(context, &body).await {
             Ok(Some(response)) => {
                 let parts = vec![ResponsePart::Bytes(response)];
-                Ok(Answer::Ready(ResponseHead::of(context).frame(parts)?))
+                Ok(counted(context, &body, ResponseHead::of(context).frame(parts)?))
             }
             // The controller does not serve this version, so the client must connect again and ask anew.
             Ok(None) => Err(RequestError::Unanswered(context.api_key.name())),
@@ -105,7 +109,13 @@ fn answer_failure(
     }
     // The throttling looks at the error to decide whether the request is exempt from quotas.
     context.charges.error.get_or_init(|| error.code);
-    refuse(context, body, &error).map(Answer::Ready)
+    let response = refuse(context, body.clone(), &error)?;
+    Ok(counted(context, &body, response))
+}
+
+fn counted(context: &RequestContext, body: &[u8], response: ResponseFrame) -> Answer {
+    context.count_errors(body, &response);
+    Answer::Ready(response)
 }
 
 fn check<Request: Decodable>(api_key: ApiKey, version: i16, body: Bytes) -> Result<(), RequestError> {

@@ -11,11 +11,13 @@
 //! ```
 //!
 //! Handlers ask `authorization` what the client may do, and `repeats` about names that a request repeats.
+//! `refusals` counts the errors and throttles in the responses.
 
 pub(super) mod authorization;
 pub(super) mod bulk;
 pub(super) mod dispatch;
 pub(super) mod forwarding;
+pub(super) mod refusals;
 pub(super) mod repeats;
 pub(super) mod request_log;
 pub(super) mod throttling;

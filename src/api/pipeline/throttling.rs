@@ -122,6 +122,7 @@ fn apply_throttle(context: &RequestContext, answer: Answer, throttle: Throttle) 
     if throttle.time_ms == 0 {
         return answer;
     }
+    context.count_throttle(throttle);
     // The connection of a forwarded request serves other clients too. Their broker mutes the right one.
     if !context.is_forwarded {
         let mute = context.broker.quotas.mute(context.quota_client(), throttle);

@@ -20,7 +20,7 @@ pub struct LeaderEndpoint {
 
 /// Looks up the leaders for one response in the newest metadata, and collects their endpoints.
 pub struct CurrentLeaders {
-    view: Arc<ListenerView>,
+    pub(super) view: Arc<ListenerView>,
     endpoints: BTreeMap<i32, LeaderEndpoint>,
 }
 
@@ -76,6 +76,8 @@ impl CurrentLeaders {
 impl CurrentLeaders {
     pub(super) fn of_no_cluster() -> Self {
         let view = ListenerView {
+            refusals: crate::context::Refusals::new(Arc::new(kavka_io::clock::SystemClock::new())),
+            sender: Default::default(),
             metadata: Default::default(),
             listener_name: "".into(),
         };

@@ -30,13 +30,14 @@ use super::current_leader::CurrentLeaders;
 use super::fetch_request::{FIRST_VERSION_WITH_SESSIONS, FIRST_VERSION_WITH_TOPIC_IDS, FetchFields};
 use super::fetch_response::{FetchAnswerBody, PartitionAnswer};
 use crate::error_map::{replica_error, session_error};
-use crate::pipeline::dispatch;
+use crate::pipeline::{dispatch, refusals};
 use crate::quorum::metadata_fetch;
 use crate::reply::ResponseHead;
 use crate::row::Handling;
 use crate::{Answer, ApiError, ErrorResponse, ListenerScope, Reply, RequestContext, ResponsePart};
 use kavka_metadata::MetadataImage;
 use kavka_protocol::ErrorCode;
+use kavka_protocol::layout::{Failure, Named};
 use kavka_protocol::messages::fetch_request::FetchRequest;
 use kavka_protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
 use kavka_replica::sessions::fetch_session::{
@@ -200,13 +201,42 @@ fn respond<T>(
     if let Err(error) = finished {
         return encode(&without_partitions(session_error(error), fetch.session_id()));
     }
+    let is_from_follower = params.is_from_follower();
     with_body(
         context,
         fetch.session_id(),
-        params.is_from_follower(),
+        is_from_follower,
         fetch.answers(),
-        encode,
+        |body| {
+            // A follower complains by itself.
+            if !is_from_follower && body.partitions.iter().any(|it| it.error.is_error()) {
+                count_errors(context, body);
+            }
+            encode(body)
+        },
     )
+}
+
+#[cold]
+fn count_errors(context: &RequestContext, body: &FetchAnswerBody<'_>) {
+    let mut failures = Vec::new();
+    for partition in body.partitions.iter().filter(|it| it.error.is_error()) {
+        let named = match partition.topic {
+            "" => Named::TopicId(partition.topic_id),
+            name => Named::Topic(name.as_bytes()),
+        };
+        let (error, named, message) = (partition.error, Some(named), None);
+        refusals::keep_if_new(
+            &mut failures,
+            Failure {
+                error,
+                named,
+                message,
+            },
+        );
+    }
+    let view = context.listener_view();
+    view.count_failures(context.api_key, context.api_version, &[], failures);
 }
 
 /// Encodes the response as it would be without a throttle, only so that its size can be charged to the quota.

@@ -36,9 +36,8 @@ use crate::reply::{EncodeError, ResponseHead};
 use crate::row::Handling;
 use crate::{Answer, ApiError, Reply, RequestContext, RequestError, ResponseFrame};
 use kavka_metadata::{MetadataImage, TopicImage};
-use kavka_protocol::ErrorCode;
-use kavka_protocol::StrBytes;
 use kavka_protocol::messages::{ProduceRequest, ProduceResponse};
+use kavka_protocol::{ApiKey, ErrorCode, StrBytes};
 use kavka_record::record_batch::{
     ATTRIBUTES_OFFSET, COMPRESSION_CODEC_MASK, LENGTH_OFFSET, TRANSACTIONAL_MASK,
 };
@@ -124,6 +123,15 @@ struct OwedResponse {
 }
 
 impl OwedResponse {
+    fn new(context: &RequestContext, layout: ResponseLayout, appended: Appended) -> Self {
+        Self {
+            head: ResponseHead::of(context),
+            layout,
+            appended,
+            leaders: CurrentLeaders::new(context),
+        }
+    }
+
     fn response(self) -> ProduceResponse {
         self.layout
             .response(self.head.api_version, self.appended.into_results(), self.leaders)
@@ -135,7 +143,10 @@ impl OwedResponse {
             return encoded;
         }
         // Some partition has an error, which only the generated encoder can write.
-        head.encode(&self.response())
+        let view = self.leaders.view.clone();
+        let frame = head.encode(&self.response())?;
+        view.count_errors(ApiKey::Produce, head.api_version, &[], &frame);
+        Ok(frame)
     }
 }
 
@@ -173,35 +184,29 @@ async fn append(context: &RequestContext, mut fields: ProduceFields) -> Result<F
         .append_batches(timeout_ms, acks, internal_topics_allowed, batches, &guards)
         .await;
     if acks == 0 {
-        return Ok(end_without_response(context, &layout, &appended));
+        return Ok(end_without_response(context, layout, appended));
     }
-    Ok(FirstStage::Owed(OwedResponse {
-        head: ResponseHead::of(context),
-        layout,
-        appended,
-        leaders: CurrentLeaders::new(context),
-    }))
+    Ok(FirstStage::Owed(OwedResponse::new(context, layout, appended)))
 }
 
 /// Ends a request with acks=0. The first error of any partition closes the connection.
-fn end_without_response(
-    context: &RequestContext,
-    layout: &ResponseLayout,
-    appended: &Appended,
-) -> FirstStage {
+fn end_without_response(context: &RequestContext, layout: ResponseLayout, appended: Appended) -> FirstStage {
     let refused = layout.refused().map(|(_, error)| *error);
     let failed = appended
         .results()
         .iter()
         .filter_map(|(_, result)| result.error.as_ref())
         .map(replica_error);
-    match refused.chain(failed).next() {
+    let first_error = refused.chain(failed).next();
+    match first_error {
         None => FirstStage::Nothing,
         Some(error) => {
             info!(
                 client_id = context.client_id_or_empty(), correlation_id = context.correlation_id, %error,
                 "closing connection due to error during produce request with acks=0"
             );
+            // Nobody gets this response, but making it counts its errors.
+            drop(OwedResponse::new(context, layout, appended).frame());
             FirstStage::CloseConnection
         }
     }

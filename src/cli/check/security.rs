@@ -1,16 +1,14 @@
 //! Checks that kavka can use the node's key stores and logins, and that other nodes accept them.
 
-use std::io::ErrorKind;
 use std::path::Path;
 
 use super::report::{Report, Subject, some_of};
 use super::settings::SettingsInForce;
 use super::survey::TIMEOUT;
-use kavka_client::{Address, ClientError, Connector};
+use kavka_client::{Address, Connector};
 use kavka_config::KafkaConfig;
 use kavka_config::listeners::resolve_advertised;
 use kavka_network::host_name::canonical_host_name;
-use kavka_protocol::messages::ApiVersionsRequest;
 use kavka_server::security;
 
 /// Opens the stores and logins as a start would. `in_force.config` is the file together with the dynamic
@@ -80,21 +78,8 @@ fn check_replaced_stores(file: &KafkaConfig, in_force: &KafkaConfig, report: &mu
 /// the check also connects to the node itself, in place of the other brokers. That shows whether kavka
 /// accepts the node's certificate for the advertised host.
 pub(super) async fn check_peers(config: &KafkaConfig, is_running_broker: bool, report: &mut Report) {
-    let voters = config
-        .controller_quorum_voters
-        .iter()
-        .map(|voter| Address::new(&*voter.host, voter.port));
-    let servers = config
-        .controller_quorum_bootstrap_servers
-        .iter()
-        .map(|(host, port)| Address::new(&**host, *port));
-    check_listener(
-        config,
-        config.controller_listener_name(),
-        voters.chain(servers).collect(),
-        report,
-    )
-    .await;
+    let controllers = security::controller_addresses(config);
+    check_listener(config, config.controller_listener_name(), controllers, report).await;
 
     if let Some(own) = own_address(config)
         && is_running_broker
@@ -125,20 +110,8 @@ async fn check_listener(config: &KafkaConfig, name: &str, addresses: Vec<Address
             format!("The check has no credentials for the listener {name}."),
         );
     };
-    let mut failures = Vec::new();
-    for address in &addresses {
-        let mut peer = connector.peer(address.clone());
-        let max_version = 0;
-        let response = peer.send_up_to(max_version, TIMEOUT, |_| ApiVersionsRequest::default());
-        if let Err(failure) = response.await {
-            failures.push(failure);
-        }
-    }
-    // If any node has answered, those that are down are no obstacle here. The check of replication judges
-    // whether the quorum can do without them.
-    if failures.len() < addresses.len() {
-        failures.retain(|failure| !is_down(failure));
-    }
+    // The check of replication judges whether the quorum can do without the nodes that are down.
+    let failures = security::failures_to_connect(&connector, &addresses, TIMEOUT).await;
     match some_of(failures) {
         None => report.ok(
             Subject::Peers,
@@ -150,10 +123,4 @@ async fn check_listener(config: &KafkaConfig, name: &str, addresses: Vec<Address
             "Correct the address, the certificate or the login.",
         ),
     }
-}
-
-fn is_down(failure: &ClientError) -> bool {
-    let is_unreachable = |kind| matches!(kind, ErrorKind::TimedOut | ErrorKind::HostUnreachable);
-    failure.is_peer_gone()
-        || matches!(failure, ClientError::Connect { source, .. } if is_unreachable(source.kind()))
 }

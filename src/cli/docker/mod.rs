@@ -136,7 +136,7 @@ fn run(flags: &Flags, words: &[OsString]) -> Result<(), CliError> {
         Some(path) => write_config(&path, &node),
         None => {
             let options = format_options(arguments.format, &node, &config)?;
-            start::run_node(config, Launch::Image(options), Default::default())
+            start::run_node(config, None, Launch::Image(options), Default::default())
         }
     }
 }

@@ -99,7 +99,7 @@ fn run(flags: &Flags) -> Result<(), CliError> {
     };
     let _servers = ports.serve(config.is_broker(), &progress, runtime.handle())?;
     volumes::prepare(&folder, &config)?;
-    start::run_node(config, Launch::WithFile, progress)
+    start::run_node(config, None, Launch::WithFile, progress)
 }
 
 /// The fields of the user's `Kafka` resource that ask something of a JVM. The operator passes each on as a

@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use crate::{Cluster, ClusterError, ClusterResult, Route, check};
 use kavka_concepts::node_report::NodeReport;
+use kavka_concepts::rehearsal;
 use kavka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
 impl Cluster {
@@ -23,6 +24,16 @@ impl Cluster {
             check(response.error_code, response.error_message.as_ref())?;
             report_in(&response.unknown_tagged_fields)
         };
+        self.call(Route::Any, request, read).await
+    }
+
+    /// Returns what would keep a node from starting again, or `None` if it does not tell. A broker must be
+    /// asked itself, and any broker passes the question on to a controller.
+    pub async fn rehearse(&self, node_id: i32) -> ClusterResult<Option<Vec<String>>> {
+        let request =
+            |_| DescribeClusterRequest::default().with_unknown_tagged_fields(rehearsal::question(node_id));
+        let read =
+            |response: DescribeClusterResponse| Ok(rehearsal::obstacles_in(&response.unknown_tagged_fields));
         self.call(Route::Any, request, read).await
     }
 }

@@ -1,5 +1,5 @@
 //! The metrics of the group coordinator, under the names of Kafka's `group-coordinator-metrics`, and the
-//! groups that it reports as troubles of the node, which are those that keep rebalancing.
+//! groups that it reports as troubles of the node, which keep rebalancing or get no tasks.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,8 +11,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::offsets::OffsetKey;
 use super::service::GroupCoordinatorService;
 use super::shard::GroupShard;
+use super::shard::groups::Group;
+use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::trouble_list::TroubleList;
 use kavka_metrics::Page;
+use kavka_protocol::StrBytes;
 
 /// A shard that hangs on its disk must not hold up the page. Its groups are left out after this long.
 const SHARDS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -98,6 +101,14 @@ fn write_gauge(page: &mut Page, name: &str, label: &str, counts: &[(&str, f64)])
     page.gauge(("kafka.server", "group-coordinator-metrics", name), samples);
 }
 
+fn unready_streams_group((id, group): (&StrBytes, &Group)) -> Option<(i64, TroubleKind)> {
+    let Group::Streams(streams) = group else {
+        return None;
+    };
+    let ((since_ms, cause), group) = (streams.obstacle()?, id.to_string());
+    Some((since_ms, TroubleKind::StreamsGroupUnready { group, cause }))
+}
+
 impl GroupCoordinatorService {
     /// Blocks until the shards have answered, so it must not be called from a task.
     pub fn collect_metrics(&self, page: &mut Page) {
@@ -131,13 +142,16 @@ impl GroupCoordinatorService {
         }
     }
 
-    /// Adds the groups that keep rebalancing. A shard that has not answered within `patience` is left out.
+    /// Adds the groups that keep rebalancing, and the streams groups without tasks. A shard that has not
+    /// answered within `patience` is left out.
     pub async fn add_troubles(&self, list: &mut TroubleList, patience: Duration) {
         let now_ms = list.now_ms;
         let asked = self.runtime.partition_ids().into_iter().map(|partition| {
-            let read = self
-                .runtime
-                .read(partition, move |shard, _| shard.restless_groups(now_ms));
+            let read = self.runtime.read(partition, move |shard, _| {
+                let mut troubles = shard.restless_groups(now_ms);
+                troubles.extend(shard.groups.iter().filter_map(unready_streams_group));
+                troubles
+            });
             timeout(patience, read)
         });
         for answer in join_all(Vec::from_iter(asked)).await {

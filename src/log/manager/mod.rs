@@ -20,6 +20,7 @@ pub(super) mod moves;
 mod replacement;
 pub(super) mod scrub;
 mod shutdown;
+mod space_trend;
 pub(super) mod strays;
 mod troubles;
 mod trust;
@@ -153,6 +154,8 @@ pub struct LogManager {
     pub(super) is_stopping: AtomicBool,
     /// Records are missing, and the controller may still believe that the last shutdown was clean.
     has_unreported_loss: AtomicBool,
+    /// The logs that the start has found missing or shorter than they were, with the monotonic time of that.
+    shortened: Mutex<BTreeMap<TopicPartition, i64>>,
     background: Mutex<Vec<Thread>>,
     pub(super) cleaner: Arc<Cleaner>,
 }
@@ -270,6 +273,7 @@ impl LogManager {
             loading: Mutex::new(()),
             is_stopping: AtomicBool::new(false),
             has_unreported_loss: AtomicBool::new(false),
+            shortened: Mutex::default(),
             background: Mutex::default(),
             cleaner: Arc::default(),
         })

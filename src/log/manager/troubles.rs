@@ -1,15 +1,18 @@
-//! Says which log directories are full or have failed, and which records are damaged. It answers from memory,
-//! so that a stalled disk does not hold it up.
+//! Says which log directories fill up or have failed, and which logs are damaged, shortened or not compacted.
+//! It answers from memory, so that a stalled disk does not hold it up.
 
 use std::path::Path;
 
 use super::ManagedDir;
 use super::metrics::label_of;
-use crate::LogManager;
+use super::space_trend::SpaceTrend;
+use crate::{LogManager, TopicPartition};
 use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::trouble_list::TroubleList;
 use kavka_io::disk::DiskSpace;
 use kavka_metrics::Page;
+
+const DAY_MS: i64 = 86_400_000;
 
 /// What the periodic work last saw of a directory. The times are from the monotonic clock.
 #[derive(Debug, Default)]
@@ -17,6 +20,7 @@ pub(super) struct DirCondition {
     full_since_ms: Option<i64>,
     failed_since_ms: Option<i64>,
     space: Option<DiskSpace>,
+    trend: SpaceTrend,
 }
 
 /// Keeps the time at which a trouble was first seen, for as long as it lasts.
@@ -46,7 +50,13 @@ impl LogManager {
         } else {
             None
         };
-        dir.condition.lock().space = space;
+        let mut condition = dir.condition.lock();
+        condition.space = space;
+        if let Some(space) = space {
+            condition
+                .trend
+                .note(space.usable_bytes, self.context.clock.monotonic_ms());
+        }
     }
 
     /// Covers the directory of the metadata log too. A directory whose space is not known is left out.
@@ -67,16 +77,61 @@ impl LogManager {
         page.gauge(("kavka.log", "Disk", "UsableBytes"), labels.zip(usable));
     }
 
-    /// Adds the directories that refuse appends because they are full, if `is_in_use` is true for them.
+    /// Adds the directories that are full, or will be within a day, if `is_in_use` is true for them.
     pub fn add_full_dirs(&self, list: &mut TroubleList, is_in_use: &dyn Fn(&Path) -> bool) {
         for dir in self.all_dirs() {
-            if let Some(shortage) = dir.dir.shortage()
-                && dir.dir.is_online()
-                && is_in_use(dir.path())
-            {
-                let (since_ms, path) = (dir.condition.lock().full_since_ms, label_of(dir.path()));
-                list.add(since_ms, TroubleKind::DiskFull { path, shortage });
+            if !dir.dir.is_online() || !is_in_use(dir.path()) {
+                continue;
             }
+            let (shortage, path) = (dir.dir.shortage(), label_of(dir.path()));
+            let condition = dir.condition.lock();
+            if let Some(shortage) = shortage {
+                list.add(condition.full_since_ms, TroubleKind::DiskFull { path, shortage });
+            } else if let Some(full_in_ms) = condition.trend.full_in_ms().filter(|ms| *ms < DAY_MS) {
+                list.add(None, TroubleKind::DiskFilling { path, full_in_ms });
+            }
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn note_shortened(&self, partition: &TopicPartition) {
+        let now_ms = self.context.clock.monotonic_ms();
+        self.shortened.lock().insert(partition.clone(), now_ms);
+    }
+
+    /// A log that is not served is left out. It was deleted since, or its directory is offline.
+    #[doc(hidden)]
+    pub fn add_shortened_logs(&self, list: &mut TroubleList) {
+        for (partition, since_ms) in &*self.shortened.lock() {
+            if list.monotonic_ms - since_ms < DAY_MS && self.get(partition).is_some() {
+                let partition = partition.into();
+                list.add(Some(*since_ms), TroubleKind::LogShortened { partition });
+            }
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn add_uncompacted_logs(&self, list: &mut TroubleList, has_cleaner: bool) {
+        let mut add = |partition: &TopicPartition| {
+            let (partition, has_failed) = (partition.into(), has_cleaner);
+            list.add(
+                None,
+                TroubleKind::NotCompacted {
+                    partition,
+                    has_failed,
+                },
+            );
+        };
+        if has_cleaner {
+            return self.uncleanable_partitions().iter().for_each(add);
+        }
+        for log in self
+            .logs
+            .load()
+            .values()
+            .filter(|log| log.config().is_compacted())
+        {
+            add(log.topic_partition());
         }
     }
 

@@ -43,6 +43,7 @@ impl LogManager {
 
     /// Takes back both claims, for all directories. `finding` says how the partition's log falls short.
     pub fn note_missing_records(&self, partition: &TopicPartition, finding: &str) {
+        self.note_shortened(partition);
         // Only a test can switch this rule off.
         if is_off(Rule::UncleanWithoutRecords) {
             return;

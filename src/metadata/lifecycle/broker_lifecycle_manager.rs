@@ -21,6 +21,7 @@ use kavka_protocol::messages::{
 };
 use kavka_protocol::private_tags::LOG_REPORTS_TAG;
 use kavka_protocol::{ApiError, ApiKey, ErrorCode};
+use kavka_telemetry::complaints::Cause;
 use kavka_telemetry::{debug, warn};
 
 const ORDERS_MAX: usize = 64;
@@ -108,6 +109,7 @@ impl BrokerLifecycleManager {
             status: status_sender,
             log_reports: Arc::default(),
             has_given_up,
+            unheard: Cause::new(),
         };
         runtime.spawn(task.run(order_queue));
         Self {
@@ -235,6 +237,7 @@ struct Task {
     cordoned_log_dirs: Arc<Mutex<Vec<Uuid>>>,
     is_shutdown_granted: Arc<AtomicBool>,
     has_given_up: bool,
+    unheard: Cause,
 }
 
 enum ControllerResponse {
@@ -356,8 +359,11 @@ impl Task {
                 self.lifecycle.on_registration_answer(now_ms, answer);
             }
             ControllerResponse::Heartbeat(answer) => {
-                if let Err(error) = &answer {
-                    warn!("a heartbeat to the active controller failed: {error}");
+                match &answer {
+                    Ok(_) => self.unheard.end(),
+                    Err(error) => self
+                        .unheard
+                        .log(|| warn!("a heartbeat to the active controller failed: {error}")),
                 }
                 self.lifecycle.on_heartbeat_answer(now_ms, answer);
             }

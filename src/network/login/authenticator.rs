@@ -240,7 +240,10 @@ impl TokenExchange {
         // `reason` is for the log and `message` for the client, which must not learn why its credentials are
         // invalid.
         let (reason, message) = match error {
-            SaslError::Refused(message) => (message.clone(), message),
+            SaslError::Refused(message) => (
+                self.exchange.cause_of_refusal().unwrap_or(&message).to_owned(),
+                message,
+            ),
             SaslError::Invalid(cause) => {
                 let phase = match self.previous_principal {
                     Some(_) => "re-authentication",

@@ -1,4 +1,4 @@
-//! Finds the error codes in an encoded response, for the metrics. Pure, and it does not allocate.
+//! Finds the error codes in an encoded response. Pure, and it does not allocate.
 //!
 //! It walks along the response by its layout, which lists its fields with their types and versions. A step
 //! returns `None` if the response is cut off or malformed, and that ends the walk.
@@ -7,7 +7,7 @@ use super::{Field, Kind, within};
 use crate::ApiKey;
 
 /// A part of a response: its bytes, and its length. Records that stay in a file have a length but no bytes.
-type Part<'a> = (&'a [u8], usize);
+pub(super) type Part<'a> = (&'a [u8], usize);
 
 /// Calls `found` with each error code of a response, NONE too. `parts` begins with the size prefix.
 pub fn visit_error_codes<'a>(
@@ -15,6 +15,31 @@ pub fn visit_error_codes<'a>(
     version: i16,
     parts: impl Iterator<Item = Part<'a>>,
     found: impl FnMut(i16),
+) {
+    walk_response(key, version, parts, found);
+}
+
+pub(super) trait Visitor<'a> {
+    fn error_code(&mut self, code: i16);
+
+    fn text_or_id(&mut self, _field: &str, _bytes: &'a [u8]) {}
+
+    fn begin_struct(&mut self) {}
+
+    fn end_struct(&mut self) {}
+}
+
+impl<Found: FnMut(i16)> Visitor<'_> for Found {
+    fn error_code(&mut self, code: i16) {
+        self(code);
+    }
+}
+
+pub(super) fn walk_response<'a>(
+    key: ApiKey,
+    version: i16,
+    parts: impl Iterator<Item = Part<'a>>,
+    found: impl Visitor<'a>,
 ) {
     let Some(layout) = super::response(key.code()) else {
         return;
@@ -48,7 +73,7 @@ struct ErrorWalk<'a, Parts, Found> {
     found: Found,
 }
 
-impl<'a, Parts: Iterator<Item = Part<'a>>, Found: FnMut(i16)> ErrorWalk<'a, Parts, Found> {
+impl<'a, Parts: Iterator<Item = Part<'a>>, Found: Visitor<'a>> ErrorWalk<'a, Parts, Found> {
     fn next_part(&mut self) -> Option<()> {
         (self.part_bytes, self.part_length) = self.parts.next()?;
         Some(())
@@ -104,6 +129,7 @@ impl<'a, Parts: Iterator<Item = Part<'a>>, Found: FnMut(i16)> ErrorWalk<'a, Part
     }
 
     fn fields(&mut self, fields: &[Field]) -> Option<()> {
+        self.found.begin_struct();
         for field in fields {
             if field.tag.is_none() && within(field.versions, self.version) {
                 self.field(field)?;
@@ -116,6 +142,7 @@ impl<'a, Parts: Iterator<Item = Part<'a>>, Found: FnMut(i16)> ErrorWalk<'a, Part
                 self.skip(length)?;
             }
         }
+        self.found.end_struct();
         Some(())
     }
 
@@ -123,7 +150,16 @@ impl<'a, Parts: Iterator<Item = Part<'a>>, Found: FnMut(i16)> ErrorWalk<'a, Part
         match field.kind {
             Kind::Int16 if field.name.ends_with("ErrorCode") => {
                 let code = self.short()?;
-                (self.found)(code);
+                self.found.error_code(code);
+            }
+            Kind::String | Kind::Uuid => {
+                let length = match field.kind {
+                    Kind::Uuid => 16,
+                    kind => self.length(kind)?,
+                };
+                let bytes = self.part_bytes.get(..length).unwrap_or_default();
+                self.found.text_or_id(field.name, bytes);
+                self.skip(length)?;
             }
             Kind::Struct(fields) if within(field.nullable, self.version) => {
                 // A nullable struct has a byte before it, which is negative for null.

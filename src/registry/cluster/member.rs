@@ -18,6 +18,7 @@ use kavka_protocol::messages::{
     SyncGroupRequest, SyncGroupResponse,
 };
 use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_telemetry::complaints::Cause;
 use kavka_telemetry::{info, warn};
 
 /// The group's protocol has the same type and name as in Confluent's registry.
@@ -232,9 +233,13 @@ impl Member {
 }
 
 fn log_writer(writer: &Writer) {
+    static NO_WRITER: Cause = Cause::new();
+    NO_WRITER.end();
     match writer {
         Writer::This => info!("This instance of the schema registry is its writer."),
         Writer::Other { url, .. } => info!("The writer of the schema registry is {url}."),
-        Writer::Nobody(reason) => warn!("The schema registry only reads, because {reason}."),
+        Writer::Nobody(reason) => {
+            NO_WRITER.log(|| warn!("The schema registry only reads, because {reason}."))
+        }
     }
 }

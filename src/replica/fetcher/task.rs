@@ -22,6 +22,7 @@ use kavka_log::UnifiedLog;
 use kavka_metadata::MetadataVersion;
 use kavka_protocol::messages::{ApiVersionsRequest, FetchRequest, ListOffsetsRequest};
 use kavka_protocol::{ApiKey, ErrorCode};
+use kavka_telemetry::complaints::Cause;
 use kavka_telemetry::warn;
 
 /// A fetch that lacks a new partition gets this long before it is abandoned. A busy leader answers within
@@ -43,6 +44,7 @@ pub(crate) async fn run_fetchers(manager: &Arc<ReplicaManager>, links: &Arc<Clus
                 manager: manager.clone(),
                 links: links.clone(),
                 handle,
+                unreachable: Cause::new(),
             };
             // These wrappers change only how the task is woken and scheduled, to save processor time.
             tasks.spawn(calm_queue::queued(with_alarm(task.run())));
@@ -61,6 +63,7 @@ struct FetcherTask {
     manager: Arc<ReplicaManager>,
     links: Arc<ClusterLinks>,
     handle: Arc<FetcherHandle>,
+    unreachable: Cause,
 }
 
 /// A fetcher's connection, and the memory that all its fetches use.
@@ -91,6 +94,7 @@ impl FetcherTask {
                 FetcherAction::Wait { until_ms: None } => {
                     // Nothing is left to fetch, so the connection and the buffers are given up.
                     link = LeaderLink::default();
+                    self.unreachable.end();
                     self.handle.partition_added.notified().await;
                 }
             }
@@ -154,6 +158,7 @@ impl FetcherTask {
     fn on_response(&self, link: &mut LeaderLink) {
         let handle = &self.handle;
         handle.fetches.add(1);
+        self.unreachable.end();
         report_tiered_offsets(&self.manager, &link.response);
         let (mut fetcher, now_ms) = (handle.fetcher.lock(), self.now_ms());
         let errors = fetcher.on_response(now_ms, &mut link.response);
@@ -194,7 +199,8 @@ impl FetcherTask {
     fn report_failure(&self, error: &str) {
         if self.handle.fetcher.lock().on_request_failed(self.now_ms()) {
             let leader = self.handle.leader_id;
-            warn!(leader, error, "the replica fetcher cannot reach the leader");
+            self.unreachable
+                .log(|| warn!(leader, error, "the replica fetcher cannot reach the leader"));
         }
     }
 

@@ -52,12 +52,11 @@ impl ReplicaManager {
     }
 
     /// Notes a loss if a log is gone that the controller relies on, so that the broker claims no clean
-    /// shutdown. One such log is enough. It goes by the metadata, because the checkpoints may have been
-    /// removed with the logs.
+    /// shutdown. It goes by the metadata, because the checkpoints may have been removed with the logs.
     ///
     /// Must run after the logs are loaded and before empty ones take the place of those that are gone.
     pub(crate) fn note_missing_logs(&self, image: &MetadataImage) {
-        let node_id = self.config.node_id;
+        let (node_id, mut is_first) = (self.config.node_id, true);
         for (topic, index, partition) in image.topics.partitions() {
             let is_relied_on = partition.isr.contains(&node_id)
                 || partition.elr.contains(&node_id)
@@ -67,9 +66,13 @@ impl ReplicaManager {
             }
             let name = TopicPartition::new(topic.name.clone(), index);
             if self.log_manager().get(&name).is_none() {
-                self.log_manager()
-                    .note_missing_records(&name, "the log is not there");
-                return;
+                // Taking the claims back touches each disk, and once is enough.
+                match std::mem::take(&mut is_first) {
+                    true => self
+                        .log_manager()
+                        .note_missing_records(&name, "the log is not there"),
+                    false => self.log_manager().note_shortened(&name),
+                }
             }
         }
     }

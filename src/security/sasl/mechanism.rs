@@ -46,6 +46,12 @@ pub trait ServerMechanism: Send + Sync {
 /// One login of one client.
 pub trait ServerExchange: Send {
     fn step(&mut self, token: &[u8], now_ms: i64) -> Result<ServerStep, SaslError>;
+
+    /// Why the login has failed, if the client is told something vaguer.
+    #[doc(hidden)]
+    fn cause_of_refusal(&self) -> Option<&str> {
+        None
+    }
 }
 
 /// The credentials with which this node logs in to others. Callers run all steps on the blocking pool.

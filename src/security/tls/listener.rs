@@ -104,6 +104,8 @@ struct ListenerState {
 #[derive(Debug, Clone)]
 pub struct CertificateEnd {
     pub expires_ms: i64,
+    /// The subject of the certificate that ends, unless it is the listener's own.
+    pub issuer: Option<String>,
     /// The key store, unless the configs hold it as text.
     pub file: Option<String>,
 }
@@ -348,8 +350,9 @@ impl ListenerTls {
         let stores = self.load_checked(state, &state.settings, is_start)?;
         self.publish(&state.options, &stores)?;
         self.log_new_stores(&state.options, &stores, is_start);
-        *self.certificate_end.lock() = stores.last_end_ms().map(|expires_ms| CertificateEnd {
+        *self.certificate_end.lock() = stores.last_end().map(|(expires_ms, issuer)| CertificateEnd {
             expires_ms,
+            issuer,
             file: state.settings.key_store_file(),
         });
         state.stores = stores;

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::ListenerTls;
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_config::{ConfigError, KafkaConfig};
-use kavka_telemetry::{error, warn};
+use kavka_telemetry::{complaints, error, warn};
 
 const FILE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -111,7 +111,8 @@ impl NodeTls {
             .iter()
             .try_for_each(|listener| listener.validate(changed));
         validated.map_err(|error| {
-            warn!("a change of TLS settings was refused: {error}");
+            // The client chooses the path, and must not learn from a report what is there.
+            complaints::ignoring(|| warn!("a change of TLS settings was refused: {error}"));
             let cause = match error {
                 ConfigError::KeyStore { exception, .. } => exception,
                 error => format!("{EXCEPTION}: {error}"),

@@ -13,6 +13,7 @@ use super::workloads::producers::PLAIN;
 use super::workloads::{Activities, Activity};
 use super::world::World;
 use crate::isolation::Isolated;
+use kavka_concepts::node_report::TroubleKind;
 use kavka_io::disk::Disk;
 use kavka_io::sim_network::Delays;
 use kavka_io::switches::{Rule, switch_off};
@@ -94,6 +95,13 @@ fn roll(seed: u64) {
     }
     activities.finish(&mut world);
     progress::await_equal_replicas(&mut world);
+    let is_false_alarm = |kind: &TroubleKind| {
+        matches!(
+            kind,
+            TroubleKind::Refused { .. } | TroubleKind::LogShortened { .. }
+        )
+    };
+    assert_eq!(progress::reported_trouble(&world, is_false_alarm), None);
     for machine in world.machines.values() {
         let list = |dir: &&str| machine.disk.list(Path::new(dir)).unwrap();
         let folders = Vec::from_iter(world.setup.log_dirs().iter().flat_map(list));

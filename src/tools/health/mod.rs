@@ -5,6 +5,8 @@
 //! survey              asks all parts of the cluster side by side
 //! open_transactions   asks the coordinators about the transactions that are open in partitions
 //! large_topics        asks how the topics that fill a disk can be shortened
+//! routes              tries each bootstrap address, and the addresses of other listeners
+//! stuck_partitions    asks how old the records are at which a group stands
 //! overview            makes one value of the answers
 //! diagnosis/          says what is wrong, and what helps
 //! screen, json        show both
@@ -21,8 +23,10 @@ mod large_topics;
 pub mod open_transactions;
 pub mod overview;
 pub mod restart_check;
+mod routes;
 mod screen;
 mod status;
+mod stuck_partitions;
 pub mod survey;
 pub mod verdict;
 
@@ -35,6 +39,7 @@ use super::shell::flags::value;
 use super::shell::{Call, Tool, ToolResult};
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::admin::replica_sets::ReplicaSet;
+use kavka_concepts::node_report::STATUS_CLIENT_ID;
 
 pub const TOOLS: &[Tool] = &[status::TOOL, restart_check::TOOL];
 
@@ -50,7 +55,10 @@ fn timeout_flag() -> Arg {
 }
 
 /// These tools are run when nodes are gone, so they must not wait for them as long as other tools do.
-fn impatient(call: &Call, cluster: &Cluster) -> ToolResult<Cluster> {
+fn impatient_client(call: &Call) -> ToolResult<Cluster> {
+    let mut properties = call.client_properties()?;
+    properties.set_if_absent("client.id", STATUS_CLIENT_ID);
+    let cluster = call.cluster_with(&properties)?;
     let seconds = call.flags.number::<std::num::NonZeroU32>("timeout")?;
     let timeout = Duration::from_secs(seconds.map_or(4, |seconds| seconds.get().into()));
     Ok(cluster.with_timeouts(timeout, timeout).without_delay_reports())

@@ -1,9 +1,12 @@
 //! Makes one value of what the parts of a cluster have answered. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use uuid::Uuid;
 
+use super::routes::DeadEnd;
+use super::stuck_partitions::LaggingPartition;
 use kavka_client::Address;
 use kavka_cluster_client::admin::lag::GroupLag;
 use kavka_cluster_client::admin::log_dirs::LogDir;
@@ -36,6 +39,8 @@ pub struct Answers {
     /// The retention of the largest topics on the disks that run out of space, by topic name.
     pub(crate) retentions: BTreeMap<String, Retention>,
     pub(crate) expiring_topics: Vec<ExpiringTopic>,
+    pub(crate) bootstrap: Vec<(Address, ClusterResult<Registrations>)>,
+    pub(crate) lagging_partitions: Vec<LaggingPartition>,
 }
 
 /// One of the cluster's own topics, whose configs let it lose records that are still needed.
@@ -50,6 +55,9 @@ pub struct BrokerAnswers {
     pub(crate) node: Node,
     pub log_dirs: ClusterResult<Vec<LogDir>>,
     pub(crate) report: ClusterResult<Option<NodeReport>>,
+    pub(crate) dead_ends: Vec<DeadEnd>,
+    /// Between which times the broker's clock stood when the survey began.
+    pub(crate) clock_ms: Option<Range<i64>>,
 }
 
 impl BrokerAnswers {
@@ -111,6 +119,8 @@ impl OpenTransaction {
 pub struct Overview {
     pub cluster_id: Option<String>,
     pub brokers: BTreeMap<i32, Broker>,
+    /// The brokers that run, but are not listed because they lack the listener by which the tool came.
+    pub(crate) without_listener: BTreeSet<i32>,
     pub voters: Option<Vec<Voter>>,
     /// True if brokers answer, but no active controller does.
     pub(crate) is_quorum_lost: bool,
@@ -125,6 +135,9 @@ pub struct Overview {
     /// The retention of the largest topics on the disks that run out of space, by topic name.
     pub(crate) retentions: BTreeMap<String, Retention>,
     pub(crate) expiring_topics: Vec<ExpiringTopic>,
+    /// What each bootstrap address has said, if there are several.
+    pub(crate) bootstrap: Vec<(Address, ClusterResult<Registrations>)>,
+    pub(crate) lagging_partitions: Vec<LaggingPartition>,
     /// What could not be read, and why.
     pub unread: Vec<(Part, String)>,
 }
@@ -147,6 +160,10 @@ pub struct Broker {
     /// True if it answers other requests, but not the one that touches its disks.
     pub(crate) are_disks_silent: bool,
     pub(crate) report: Option<NodeReport>,
+    pub(crate) clock_ms: Option<Range<i64>>,
+    pub(crate) dead_ends: Vec<DeadEnd>,
+    /// Who has answered at its address in its place, such as "broker 2".
+    pub(crate) answered_by: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -197,6 +214,8 @@ impl Overview {
             transactions: answers.transactions,
             retentions: answers.retentions,
             expiring_topics: answers.expiring_topics,
+            bootstrap: answers.bootstrap,
+            lagging_partitions: answers.lagging_partitions,
             ..Self::default()
         };
         overview.add_brokers(answers.brokers, answers.registrations, answers.reports_of_fenced);
@@ -281,9 +300,31 @@ impl Overview {
             let broker = self.brokers.entry(report.node_id).or_default();
             broker.report = Some(report);
         }
+        let mut without_listener = BTreeSet::new();
+        for report in self.reports() {
+            for trouble in &report.troubles {
+                if let TroubleKind::ListenerMissing { listener, brokers } = &trouble.kind
+                    && *listener == report.listener
+                {
+                    without_listener.extend(brokers);
+                }
+            }
+        }
+        self.without_listener = without_listener;
     }
 
     fn add_unfenced_broker(&mut self, id: i32, answers: BrokerAnswers) {
+        if let Some(stranger) = answers
+            .report
+            .iter()
+            .flatten()
+            .find_map(|it| self.stranger(id, it))
+        {
+            let broker = self.brokers.entry(id).or_default();
+            (broker.node, broker.state) = (Some(answers.node), BrokerState::Running);
+            broker.answered_by = Some(stranger);
+            return;
+        }
         // If the request about the disks gets no answer, the report tells whether the whole broker is silent
         // or only its disks are.
         let is_silent = !answers.has_described_disks() && answers.report.is_err();
@@ -312,9 +353,22 @@ impl Overview {
             log_dirs,
             are_disks_silent,
             report: report.flatten(),
+            clock_ms: answers.clock_ms,
+            dead_ends: answers.dead_ends,
             ..Broker::default()
         };
         self.brokers.insert(id, broker);
+    }
+
+    /// Names the sender of a report, unless it is this broker of this cluster.
+    fn stranger(&self, id: i32, report: &NodeReport) -> Option<String> {
+        let NodeReport {
+            node_id, cluster_id, ..
+        } = report;
+        if !cluster_id.is_empty() && self.cluster_id.as_ref().is_some_and(|own| own != cluster_id) {
+            return Some(format!("broker {node_id} of the cluster {cluster_id}"));
+        }
+        (*node_id != id).then(|| format!("broker {node_id}"))
     }
 
     fn add_quorum(&mut self, answer: ClusterResult<(Quorum, Option<NodeReport>)>) {
@@ -411,6 +465,17 @@ impl Overview {
             total,
             in_trouble,
         });
+    }
+
+    /// The reports of all brokers and of the active controller.
+    pub(crate) fn reports(&self) -> impl Iterator<Item = &NodeReport> {
+        let of_brokers = self.brokers.values().flat_map(|broker| &broker.report);
+        of_brokers.chain(&self.controller_report)
+    }
+
+    /// True if the partition may seem to have no leader only because that one lacks the tool's listener.
+    pub(crate) fn is_out_of_sight(&self, set: &ReplicaSet) -> bool {
+        set.leader.is_none() && set.in_sync.iter().any(|id| self.without_listener.contains(id))
     }
 
     pub(crate) fn is_running(&self, broker: i32) -> bool {

@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::verdict::{Findings, Verdict};
-use super::{impatient, timeout_flag};
+use super::{impatient_client, timeout_flag};
 use crate::shell::connection::broker_flags;
 use crate::shell::flags::{optional_value, switch, value};
 use crate::shell::{Call, Syntax, Tool, ToolError, ToolResult};
@@ -64,7 +64,7 @@ async fn run(call: &Call) -> ToolResult {
         None => Duration::ZERO,
     };
     // The client gets short timeouts, because nodes may be down.
-    let cluster = impatient(call, &call.cluster()?)?;
+    let cluster = impatient_client(call)?;
     let verdict = match wait_for_verdict(call, &cluster, node, patience).await {
         Ok(verdict) => verdict,
         Err(error) => {
@@ -75,15 +75,32 @@ async fn run(call: &Call) -> ToolResult {
             return Err(ToolError::Failed(cannot_tell(node, &error)));
         }
     };
+    let obstacles = obstacles_to_start(&cluster, node).await;
+    let mut document = verdict.json();
+    document["start_obstacles"] = json!(obstacles);
     match call.out.is_json() {
-        true => call.out.json(&verdict.json()),
+        true => call.out.json(&document),
         false => call.out.line(&verdict.lines().join("\n")),
+    }
+    for obstacle in obstacles.iter().flatten() {
+        call.out
+            .warn(&format!("Node {node} may not come back. {obstacle}"));
     }
     if verdict.can_stop() {
         Ok(())
     } else {
         Err(ToolError::Exit(1))
     }
+}
+
+/// `None` if the node does not tell, such as one that is down or runs Apache Kafka.
+async fn obstacles_to_start(cluster: &Cluster, node: i32) -> Option<Vec<String>> {
+    let brokers = cluster.nodes().await.ok()?;
+    let asked = match brokers.into_iter().find(|broker| broker.id == node) {
+        Some(broker) => cluster.only_at(broker.address),
+        None => cluster.clone(),
+    };
+    asked.rehearse(node).await.ok()?
 }
 
 /// Asks again while time is left and waiting can change the answer. It prints each new reason to wait.

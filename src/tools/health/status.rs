@@ -5,7 +5,7 @@ use clap::Command;
 use super::diagnosis::{self, Circumstances, Level, PATIENCE_MS};
 use super::overview::Overview;
 use super::survey::{self, Depth};
-use super::{impatient, json, screen, timeout_flag};
+use super::{impatient_client, json, screen, timeout_flag};
 use crate::shell::connection::broker_flags;
 use crate::shell::flags::{switch, value};
 use crate::shell::{Call, Syntax, Tool, ToolError, ToolResult};
@@ -44,7 +44,7 @@ async fn run(call: &Call) -> ToolResult {
         patience_ms: patience.map_or(PATIENCE_MS, |seconds| i64::from(seconds) * 1000),
     };
     // This client has short timeouts, because the tool is run when nodes are gone.
-    let cluster = impatient(call, &call.cluster()?)?;
+    let cluster = impatient_client(call)?;
     let depth = Depth {
         lags: true,
         transactions: true,

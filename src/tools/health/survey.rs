@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::{join, join_all, join5};
+use futures_util::future::{join, join_all};
+use tokio::time::Instant;
 
 use super::overview::{Answers, BrokerAnswers, ExpiringTopic};
-use super::{large_topics, open_transactions};
+use super::{large_topics, open_transactions, routes, stuck_partitions};
 use crate::internal_retention;
+use kavka_cluster_client::admin::lag::{Commits, GroupLag};
 use kavka_cluster_client::admin::registrations::Registrations;
 use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Node, Topic};
 use kavka_concepts::ConfigResource;
@@ -26,18 +28,17 @@ pub struct Depth {
 
 pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
     let nodes = cluster.nodes().await?;
-    // The first round needs only the list of brokers. `join5` takes no sixth request, hence the inner `join`.
-    let (registrations, (quorum, reassignments), metadata, brokers, commits) = join5(
+    // The first round needs only the list of brokers.
+    let began = Instant::now();
+    let (registrations, quorum, reassignments, metadata, brokers, commits, bootstrap) = tokio::join!(
         cluster.registrations_with_fenced(),
-        join(
-            cluster.describe_quorum_with_report(),
-            cluster.list_reassignments(),
-        ),
+        cluster.describe_quorum_with_report(),
+        cluster.list_reassignments(),
         cluster.metadata(None),
-        join_all(nodes.iter().map(|node| ask_broker(cluster, node))),
+        join_all(nodes.iter().map(|node| ask_broker(cluster, node, began))),
         cluster.commits_of_all_groups(if depth.lags { &nodes } else { &[] }),
-    )
-    .await;
+        routes::ask_bootstrap(cluster),
+    );
     let mut brokers = BTreeMap::from_iter(brokers);
     // A leader that has just lost its majority still describes the quorum for some seconds, but lists the
     // reassignments only when all its changes are committed. If that has timed out, it is asked again.
@@ -48,39 +49,26 @@ pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
     if has_timed_out(&quorum) {
         join_all(brokers.values_mut().map(|broker| renew_report(cluster, broker))).await;
     }
-    // The second round needs the metadata. A broker that was silent in the first is not asked for offsets.
-    let has_answered = |id| brokers.get(&id).is_some_and(BrokerAnswers::has_described_disks);
-    let of_topics = async {
-        let metadata = match &metadata {
-            Ok(metadata) => metadata,
-            Err(error) => {
-                let (min_isrs, hidden_topics) = (Ok(BTreeMap::new()), Ok(Vec::new()));
-                let lags = Err(error.clone());
-                return (min_isrs, hidden_topics, lags);
-            }
-        };
-        let log_dirs = brokers
-            .values()
-            .flat_map(|broker| broker.log_dirs.iter().flatten());
-        tokio::join!(
-            cluster.min_isrs(topics_with_replicas_behind(metadata)),
-            cluster.hidden_topics(metadata, log_dirs),
-            cluster.lags(&commits, metadata, has_answered),
-        )
-    };
+    // The second round needs the metadata.
     // `open_transactions::ask` learns of transactions only from the reports, so with none it asks nothing.
     let reports = match depth.transactions {
         true => Vec::from_iter(brokers.values().map(|broker| (&broker.node, &broker.report))),
         false => Vec::new(),
     };
     let ((min_isrs, hidden_topics, lags), transactions, retentions, expiring_topics, reports_of_fenced) = tokio::join!(
-        of_topics,
+        ask_of_topics(cluster, &metadata, &brokers, &commits),
         open_transactions::ask(cluster, &reports, &metadata),
         large_topics::retentions(cluster, &brokers),
         expiring_topics(cluster, &metadata),
         ask_fenced_brokers(cluster, &registrations)
     );
+    let lagging_partitions = match (&metadata, &lags) {
+        (Ok(metadata), Ok(lags)) => stuck_partitions::ask(cluster, metadata, lags).await,
+        _ => Vec::new(),
+    };
     Ok(Answers {
+        bootstrap,
+        lagging_partitions,
         brokers,
         registrations,
         reports_of_fenced,
@@ -95,6 +83,35 @@ pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
         retentions,
         expiring_topics,
     })
+}
+
+type TopicAnswers = (
+    ClusterResult<BTreeMap<String, usize>>,
+    ClusterResult<Vec<String>>,
+    ClusterResult<Vec<GroupLag>>,
+);
+
+/// Asks for the min ISRs, the hidden topics and the lags.
+async fn ask_of_topics(
+    cluster: &Cluster,
+    metadata: &ClusterResult<Metadata>,
+    brokers: &BTreeMap<i32, BrokerAnswers>,
+    commits: &Commits,
+) -> TopicAnswers {
+    let metadata = match metadata {
+        Ok(metadata) => metadata,
+        Err(error) => return (Ok(BTreeMap::new()), Ok(Vec::new()), Err(error.clone())),
+    };
+    // A broker that was silent in the first round is not asked for offsets.
+    let has_answered = |id| brokers.get(&id).is_some_and(BrokerAnswers::has_described_disks);
+    let log_dirs = brokers
+        .values()
+        .flat_map(|broker| broker.log_dirs.iter().flatten());
+    tokio::join!(
+        cluster.min_isrs(topics_with_replicas_behind(metadata)),
+        cluster.hidden_topics(metadata, log_dirs),
+        cluster.lags(commits, metadata, has_answered),
+    )
 }
 
 /// A topic whose configs cannot be read is left out. Many who may watch a cluster may not read them.
@@ -130,15 +147,21 @@ fn has_timed_out<T>(answer: &ClusterResult<T>) -> bool {
         .is_err_and(|error| error.code() == ErrorCode::RequestTimedOut)
 }
 
-async fn ask_broker(cluster: &Cluster, node: &Node) -> (i32, BrokerAnswers) {
+async fn ask_broker(cluster: &Cluster, node: &Node, began: Instant) -> (i32, BrokerAnswers) {
     let broker = cluster.only_at(node.address.clone());
-    let (log_dirs, report) = join(broker.describe_log_dirs(node.id), broker.node_report()).await;
+    let timed_report = async { (broker.node_report().await, began.elapsed()) };
+    let (log_dirs, (report, waited)) = join(broker.describe_log_dirs(node.id), timed_report).await;
+    let now_ms = report.iter().flatten().next().map(|report| report.now_ms);
+    let dead_ends = routes::dead_ends(report.as_ref().ok().and_then(Option::as_ref)).await;
+    let waited_ms = i64::try_from(waited.as_millis()).unwrap_or(i64::MAX);
     (
         node.id,
         BrokerAnswers {
             node: node.clone(),
             log_dirs,
             report,
+            dead_ends,
+            clock_ms: now_ms.map(|now_ms| now_ms.saturating_sub(waited_ms)..now_ms),
         },
     )
 }

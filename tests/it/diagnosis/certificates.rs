@@ -71,6 +71,41 @@ fn certificate_of_a_broker_that_has_ended_or_ends_soon_is_replaced() {
 }
 
 #[test]
+fn chain_ends_with_the_certificate_of_its_issuer() {
+    let (mut node, port) = (Node::new(Vec::new(), &[]), Port::free());
+    let listeners = format!(
+        "PLAINTEXT://{},CONTROLLER://{}",
+        node.address(),
+        node.controller_address()
+    );
+    add_secure_listener(&mut node, &listeners, &port);
+    let (key, issuers_key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let mut of_issuer = CertificateParams::new([]).unwrap();
+    of_issuer
+        .distinguished_name
+        .push(rcgen::DnType::CommonName, "issuing");
+    of_issuer.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    of_issuer.not_after = date_time_ymd(2020, 1, 1);
+    let issuing = of_issuer.self_signed(&issuers_key).unwrap();
+    let own = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    let own = own
+        .signed_by(&key, &rcgen::Issuer::new(of_issuer, issuers_key))
+        .unwrap();
+    fs::write(
+        key_store_of(&node),
+        key.serialize_pem() + &own.pem() + &issuing.pem(),
+    )
+    .unwrap();
+    node.start_again();
+    assert_eq!(
+        Operator::at(&node)
+            .sees("certificate_expired", "CN=issuing")
+            .exit_code,
+        2
+    );
+}
+
+#[test]
 fn active_controller_reports_its_certificate_through_a_broker() {
     let mut cluster = Cluster::formatted(&[(1, "broker"), (CONTROLLER_ID, "controller")], &[]);
     let (controller, port) = (cluster.node(CONTROLLER_ID), Port::free());

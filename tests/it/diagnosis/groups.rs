@@ -2,6 +2,7 @@
 
 use kavka::protocol::messages::LeaveGroupRequest;
 use kavka::protocol::messages::leave_group_request::MemberIdentity;
+use kavka::record::BatchBuilder;
 
 use super::Operator;
 use crate::groups::{find_coordinator, group, join_alone};
@@ -82,4 +83,46 @@ fn retention_of_the_committed_offsets_is_trouble() {
     assert_eq!(finding.exit_code, 2);
     operator.follows(&finding, "Keep its records");
     operator.sees_it_go("internal_topic_expires");
+}
+
+#[test]
+fn partition_in_which_a_group_stands_still_is_named_if_a_member_has_it() {
+    let node = Node::start(&[]);
+    let (mut client, operator) = (Client::connect(node.address()), Operator::at(&node));
+    find_coordinator(&mut client, "readers");
+    for name in ["orders", "former"] {
+        topic::create(&mut client, name, 5, &[]);
+        // The records of partition 2 all have old timestamps, which says nothing about its reader.
+        for (partition, hours_ago) in [(1, [1, 0, 0]), (2, [1, 1, 1])] {
+            let mut batch = BatchBuilder::new(Default::default());
+            for hours in hours_ago {
+                batch.append(topic::now_ms() - hours * 3_600_000, None, None, &[]);
+            }
+            topic::produce(&mut client, name, partition, batch.build().unwrap()).unwrap();
+        }
+        commit(
+            &mut client,
+            "readers",
+            name,
+            &[0, 1, 2, 3, 4].map(|index| (index, 0)),
+        );
+    }
+    let consume =
+        "console-consumer --topic orders --group readers --command-property enable.auto.commit=false";
+    let mut consumer = operator.command(&format!(
+        "exec timeout 120 kavka {consume} {}",
+        operator.connection
+    ));
+    let mut consumer = consumer.stdout(std::process::Stdio::null()).spawn().unwrap();
+    let finding = operator.sees("stuck_partition", "The group readers is stuck in orders-1");
+    assert_eq!(
+        (
+            finding.exit_code,
+            operator.status("").1.matches("is stuck").count()
+        ),
+        (0, 1)
+    );
+    operator.shell(&format!("kill {}", consumer.id()));
+    consumer.wait().unwrap();
+    operator.sees_it_go("stuck_partition");
 }

@@ -6,9 +6,13 @@ mod disks;
 mod groups;
 mod moves;
 mod nodes;
+mod refusals;
 mod reports;
+mod restarts;
+mod routes;
 mod shares;
 mod store;
+mod topics;
 mod transactions;
 
 use std::process::Command;
@@ -53,8 +57,7 @@ impl Operator {
         self
     }
 
-    /// Returns the exit code, stdout and stderr.
-    pub fn shell(&self, line: &str) -> (i32, String, String) {
+    pub fn command(&self, line: &str) -> Command {
         let folder = crate::support::node::program().with_file_name("");
         let path = format!("{}:{}", folder.display(), std::env::var("PATH").unwrap());
         let mut bash = Command::new("bash");
@@ -66,7 +69,12 @@ impl Operator {
             )
             .env("PATH", path)
             .env("HOME", self.home.path());
-        let output = bash.output().unwrap();
+        bash
+    }
+
+    /// Returns the exit code, stdout and stderr.
+    pub fn shell(&self, line: &str) -> (i32, String, String) {
+        let output = self.command(line).output().unwrap();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         (
             output.status.code().unwrap(),

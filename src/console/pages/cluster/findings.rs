@@ -14,7 +14,8 @@ pub(super) fn of(findings: &[Finding], is_all_seen: bool) -> Markup {
     html! {
         @match diagnosis::worst_level(findings) {
             None | Some(Level::Note) if is_all_seen => (widgets::notice(Tone::Good, html! {
-                strong { "All is well. " } "Each broker runs, and each partition has a leader and all its replicas in sync."
+                strong { "All is well. " } "Each broker runs, each partition has a leader and all its replicas in sync, \
+                and no client keeps being refused."
             })),
             None | Some(Level::Note | Level::Unseen) => (widgets::notice(Tone::Good, html! {
                 strong { "No trouble was seen. " } "Each broker runs, and each partition that you may see has a leader \

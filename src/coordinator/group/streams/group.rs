@@ -52,6 +52,8 @@ pub struct ReportedOffsets {
 pub struct GroupMemory {
     /// The topology fitted to the topics that exist: its numbers of tasks and of partitions.
     pub configured: Option<Arc<ConfiguredTopology>>,
+    /// Since when `configured` has had an obstacle.
+    pub unready_since_ms: Option<i64>,
     /// The time in which a group that was empty waits for more members.
     pub initial_delay_ms: Range<i64>,
     /// By member id.
@@ -128,6 +130,14 @@ impl StreamsGroup {
             true => self.membership.state(),
             false => "NotReady",
         }
+    }
+
+    /// Why its members get no tasks, with the time since when.
+    pub(in crate::group) fn obstacle(&self) -> Option<(i64, String)> {
+        let memory = self.memory.borrow();
+        let (_, cause) = memory.configured.as_ref()?.obstacle.as_ref()?;
+        self.present_members().next()?;
+        Some((memory.unready_since_ms?, cause.clone()))
     }
 
     /// The ids of the members, without the static ones that have left and may return.

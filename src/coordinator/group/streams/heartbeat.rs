@@ -311,7 +311,11 @@ impl StreamsOperation<'_> {
             Some(known) if known.metadata_hash == hash => known,
             _ => Arc::new(ConfiguredTopology::new(topology, self.image, hash)?),
         };
-        group.memory.borrow_mut().configured = Some(configured.clone());
+        let mut memory = group.memory.borrow_mut();
+        let since_ms = memory.unready_since_ms.unwrap_or(self.now_ms);
+        memory.unready_since_ms = (!configured.is_ready()).then_some(since_ms);
+        memory.configured = Some(configured.clone());
+        drop(memory);
         group.set_refreshed(self.now_ms, group.group_epoch());
         Ok(configured)
     }

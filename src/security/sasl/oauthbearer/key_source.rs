@@ -3,7 +3,6 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -15,6 +14,7 @@ use super::jwks::Jwks;
 use super::jwt::{Jwt, TokenError};
 use crate::sasl::module_options::ModuleOptions;
 use kavka_config::{ConfigError, ListenerSettings};
+use kavka_telemetry::complaints::Cause;
 use kavka_telemetry::{info, warn};
 
 pub const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
@@ -75,7 +75,8 @@ impl KeySource {
 struct CurrentKeys {
     setting: String,
     keys: ArcSwap<Jwks>,
-    is_stale: AtomicBool,
+    /// It stands while the keys cannot be loaded anew.
+    stale: Cause,
 }
 
 impl CurrentKeys {
@@ -93,7 +94,7 @@ impl CurrentKeys {
         Ok(Arc::new(Self {
             setting,
             keys: ArcSwap::from_pointee(keys),
-            is_stale: AtomicBool::new(false),
+            stale: Cause::new(),
         }))
     }
 
@@ -104,10 +105,15 @@ impl CurrentKeys {
             Ok(keys) => self.keys.store(Arc::new(keys)),
             Err(error) => failure = Some(error),
         }
-        let was_stale = self.is_stale.swap(failure.is_some(), Ordering::Relaxed);
-        match (&failure, was_stale) {
-            (Some(error), false) => warn!("The node keeps the previous keys of {}: {error}", self.setting),
-            (None, true) => info!("The node can load {} again", self.setting),
+        match (&failure, self.stale.stands()) {
+            (Some(error), false) => {
+                self.stale
+                    .log(|| warn!("The node keeps the previous keys of {}: {error}", self.setting));
+            }
+            (None, true) => {
+                self.stale.end();
+                info!("The node can load {} again", self.setting);
+            }
             _ => {}
         }
         failure.is_none()

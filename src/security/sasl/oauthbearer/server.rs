@@ -93,6 +93,7 @@ impl ServerMechanism for OAuthServer {
         Box::new(OAuthServerExchange {
             server: self.clone(),
             error_challenge: None,
+            cause: None,
         })
     }
 
@@ -107,21 +108,28 @@ struct OAuthServerExchange {
     /// A bad token is first answered with this text (RFC 7628). When the client acknowledges that with a lone
     /// separator, the login fails with the same text. Any other message counts as a new attempt.
     error_challenge: Option<String>,
+    cause: Option<String>,
 }
 
 impl ServerExchange for OAuthServerExchange {
+    fn cause_of_refusal(&self) -> Option<&str> {
+        self.cause.as_deref()
+    }
+
     fn step(&mut self, token: &[u8], now_ms: i64) -> Result<ServerStep, SaslError> {
         if let Some(challenge) = self.error_challenge.take()
             && token == SEPARATOR.as_bytes()
         {
             return Err(SaslError::Refused(challenge));
         }
+        self.cause = None;
         let message = FirstMessage::parse(token)
             .ok_or_else(|| SaslError::Invalid("the first OAUTHBEARER message is malformed".to_owned()))?;
         let Bearer { name, expires_ms } = match self.server.validate(message.token, now_ms) {
             Ok(bearer) => bearer,
             Err(error) => {
                 self.server.log_refusal(&error, now_ms);
+                self.cause = Some(format!("the token is refused, because {error}"));
                 let challenge = self.error_challenge.insert(error_challenge(&error));
                 return Ok(ServerStep::Challenge(challenge.as_bytes().to_vec()));
             }

@@ -39,14 +39,18 @@ impl Stores {
         }
     }
 
-    /// Returns the latest expiry among the keys' own certificates. Earlier ones do not count, because an
-    /// expired key is not presented while another is valid. Nor do those further up a chain, because clients
-    /// may not need them.
-    pub(crate) fn last_end_ms(&self) -> Option<i64> {
-        let certificates = self.keys.iter().filter_map(|key| key.cert.first());
-        let parsed = certificates.filter_map(|encoded| der::certificate(encoded));
-        let ends = parsed.map(|certificate| certificate.validity().not_after.timestamp());
-        ends.max().map(|seconds| seconds.saturating_mul(1000))
+    /// Returns when the last of the keys' chains ends, since an expired key is not presented while another is
+    /// valid. A chain ends with the first of its certificates. If that is an issuer's, its subject is given.
+    pub(crate) fn last_end(&self) -> Option<(i64, Option<String>)> {
+        let ends = self.keys.iter().filter_map(|key| {
+            let chain = key.cert.iter().filter_map(|encoded| der::certificate(encoded));
+            let ends = chain.enumerate().map(|(depth, certificate)| {
+                let end_ms = certificate.validity().not_after.timestamp().saturating_mul(1000);
+                (end_ms, (depth > 0).then(|| rfc2253(certificate.subject())))
+            });
+            ends.min()
+        });
+        ends.max()
     }
 
     /// Fills `keys` with the usable keys, and `key_store_entries` with all entries. A key that cannot be used

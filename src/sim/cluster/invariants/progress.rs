@@ -44,7 +44,7 @@ pub fn await_equal_replicas(world: &mut World) {
 
 /// Describes a trouble that a node still reports, if it is of a kind that must be over after the recovery.
 pub fn outdated_trouble(world: &World) -> Option<String> {
-    let is_outdated = |kind: &TroubleKind| match kind {
+    reported_trouble(world, |kind| match kind {
         // A failed read is remembered for longer than a run waits.
         TroubleKind::StoreFails { request, .. } => *request != StoreRequest::Read,
         TroubleKind::NoQuorum { .. }
@@ -52,19 +52,21 @@ pub fn outdated_trouble(world: &World) -> Option<String> {
         | TroubleKind::DiskStalled { .. }
         | TroubleKind::DiskFailed { .. }
         | TroubleKind::StoreLags { .. }
+        | TroubleKind::ListenerMissing { .. }
+        | TroubleKind::SharedAddress { .. }
         | TroubleKind::Move { .. } => true,
         _ => false,
-    };
+    })
+}
+
+pub fn reported_trouble(world: &World, is_wanted: impl Fn(&TroubleKind) -> bool) -> Option<String> {
     world.machines.iter().find_map(|(id, machine)| {
         let node = machine.node.as_ref()?;
         let services = node.services()?;
         let report = node
             .process
             .inspect(|| troubles::known_at_once(services).into_report(*id));
-        let trouble = report
-            .troubles
-            .iter()
-            .find(|trouble| is_outdated(&trouble.kind))?;
+        let trouble = report.troubles.iter().find(|trouble| is_wanted(&trouble.kind))?;
         Some(format!("node {id} reports {trouble:?}"))
     })
 }

@@ -15,6 +15,7 @@ use kavka_cluster_client::admin::replica_sets::ReplicaSet;
 use kavka_cluster_client::{Node, Partition, Topic};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::{NodeReport, NodeTrouble, Shortage, StoreRequest};
+use kavka_concepts::refusals::{Refusal, RefusalKind};
 
 fn diagnosis_of(overview: &Overview) -> Vec<Finding> {
     of(
@@ -58,6 +59,7 @@ fn broker(troubles: Vec<TroubleKind>) -> Broker {
         log_dirs: Some(vec![disk]),
         report: Some(NodeReport {
             node_id: 1,
+            is_complete: true,
             troubles,
             ..NodeReport::default()
         }),
@@ -377,10 +379,11 @@ fn one_command_deletes_all_ignored_classes_of_a_broker() {
 
 #[test]
 fn broker_of_a_small_rack_may_have_more_replicas() {
+    let port = std::cell::Cell::new(1);
     let in_rack = |(rack, replicas): (&str, usize)| {
         let node = Node {
             id: 0,
-            address: Address::new("host", 1),
+            address: Address::new("host", port.replace(port.get() + 1)),
             rack: Some(rack.to_owned()),
         };
         Broker {
@@ -423,5 +426,55 @@ fn any_name_reaches_a_command_unchanged_and_on_one_line() {
     assert_eq!(
         [flag("group", "--all"), flag("group", "")],
         ["--group=--all", "--group=''"]
+    );
+}
+
+#[test]
+fn clocks_differ_only_if_the_time_of_the_requests_cannot_explain_it() {
+    let kinds_with = |clock_ms| {
+        let at = |clock_ms| Broker {
+            clock_ms: Some(clock_ms),
+            ..broker(Vec::new())
+        };
+        kinds_of(&cluster_of([at(1000..1010), at(1000..1010), at(clock_ms)]))
+    };
+    assert_eq!(kinds_with(4000..9000), []);
+    assert_eq!(kinds_with(7000..7010), [Kind::ClocksDiffer]);
+    assert_eq!(kinds_with(-9000..-8000), [Kind::ClocksDiffer]);
+}
+
+#[test]
+fn finding_with_a_known_cause_replaces_the_plain_line_and_passing_errors() {
+    let complaint = TroubleKind::Complaint {
+        module: "kavka::replica::fetcher::task".to_owned(),
+        text: "cannot reach the leader\n  rm -r /".to_owned(),
+        is_error: false,
+        times: 1,
+    };
+    let kind = RefusalKind::Error {
+        request: "Produce".to_owned(),
+        code: 6,
+        is_transient: true,
+    };
+    let refused = TroubleKind::Refused {
+        refusal: Refusal {
+            kind,
+            user: None,
+            subject: None,
+        },
+        times: 20,
+        latest: Default::default(),
+    };
+    let complaining = || broker(vec![complaint.clone(), refused.clone()]);
+    let alone = cluster_of([complaining()]);
+    assert_eq!(kinds_of(&alone), [Kind::RefusedRequests, Kind::Complaint]);
+    assert!(
+        diagnosis_of(&alone)
+            .iter()
+            .all(|it| it.level == Level::Advice && !it.title.contains('\n'))
+    );
+    assert_eq!(
+        kinds_of(&cluster_of([complaining(), Broker::default()])),
+        [Kind::BrokerDown]
     );
 }

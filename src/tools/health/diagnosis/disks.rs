@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use super::finding::{Finding, Kind, Level};
 use super::partitions::harm_beyond;
-use super::wording::{flag, listed, name};
+use super::wording::{flag, listed, name, span};
 use super::{Case, Reported};
 use crate::health::large_topics;
 use crate::health::overview::{Broker, Part, stored_bytes};
@@ -38,6 +38,16 @@ fn of_report(case: &Case<'_>, reported: &Reported<'_>) -> Option<Finding> {
             name(path)
         )),
         TroubleKind::DiskFailed { path, cause } => failed(case, id, path, Some(cause.as_str())),
+        TroubleKind::DiskFilling { path, full_in_ms } => {
+            let title = format!(
+                "The disk {} of node {id} will be full in {}.",
+                name(path),
+                span(*full_in_ms)
+            );
+            let effect = "That is at its rate of the last minutes. A full disk refuses writes.";
+            Finding::new(Kind::DiskFilling, Level::Advice, title, effect)
+                .step("Enlarge it, or see that retention begins to delete before then. `kavka log-dirs` shows what grows.")
+        }
         _ => return None,
     };
     Some(finding.since(reported.age_ms))

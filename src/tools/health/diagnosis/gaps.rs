@@ -28,7 +28,17 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
                 .step("Ask with the version of kavka that the node runs."),
         )
     });
-    unknown.chain(unread(case)).chain(unseen(case)).collect()
+    let gaps = [unread(case), unseen(case), incomplete(case)];
+    unknown.chain(gaps.into_iter().flatten()).collect()
+}
+
+fn incomplete(case: &Case<'_>) -> Option<Finding> {
+    case.overview.reports().find(|report| !report.is_complete)?;
+    let title = "Refused requests, failed logins and the nodes' warnings cannot be seen.";
+    let effect = "Clients may fail without a finding.";
+    let step =
+        "Ask as a user who has DescribeConfigs on the cluster. Older versions of kavka do not report these.";
+    Some(Finding::new(Kind::Unseen, Level::Unseen, title, effect).step(step))
 }
 
 fn unread(case: &Case<'_>) -> Option<Finding> {
@@ -67,7 +77,7 @@ fn unseen(case: &Case<'_>) -> Option<Finding> {
     let title = format!("Some troubles cannot be seen on {}.", named("broker", &mute));
     let effect = "Apache Kafka and older versions of kavka do not report stalled disks, damaged records, their \
                   store, open transactions, groups that rebalance or give up records, internal topics that \
-                  cannot be created, slow moves, throttles or certificates.";
+                  cannot be created, slow moves, throttles, certificates, refused requests or their warnings.";
     let finding = Finding::new(Kind::Unseen, Level::Unseen, title, effect)
         .step("Watch their logs and metrics for these. Hanging transactions can be sought on each broker:")
         .command(case.command("transactions", &format!("find-hanging --broker-id {first}")));

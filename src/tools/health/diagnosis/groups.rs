@@ -1,12 +1,15 @@
-//! Findings about groups whose offsets lie outside the log, or that keep rebalancing. Pure.
+//! Findings about groups that keep rebalancing, get no tasks, are stuck, or stand outside the log. Pure.
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
-use super::wording::{flag, listed, name};
+use super::wording::{flag, listed, name, span};
+use crate::health::stuck_partitions::LaggingPartition;
 use crate::shell::units::{self, counted};
 use kavka_cluster_client::admin::lag::{GroupLag, Position};
 use kavka_cluster_client::by_topic;
 use kavka_concepts::node_report::TroubleKind;
+
+const UNREADY_MS_MAX: i64 = 10_000;
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -14,12 +17,54 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         if let TroubleKind::GroupRebalances { group, rebalances } = reported.kind {
             findings.push(keeps_rebalancing(reported.node, group, *rebalances).since(reported.age_ms));
         }
+        // A new application waits a moment for its internal topics.
+        if let TroubleKind::StreamsGroupUnready { group, cause } = reported.kind
+            && reported.age_ms >= Some(case.circumstances.patience_ms.min(UNREADY_MS_MAX))
+        {
+            findings.push(unready(group, cause).since(reported.age_ms));
+        }
     }
+    let lagging = case.overview.lagging_partitions.iter();
+    findings.extend(lagging.filter(|it| case.is_overdue(Some(it.age_ms))).map(stuck));
     for group in case.overview.groups.iter().flatten() {
         findings.extend(before_start(case, group));
         findings.extend(beyond_end(case, group));
     }
     findings
+}
+
+fn unready(group: &str, cause: &str) -> Finding {
+    let title = format!("The streams group {} has no tasks.", name(group));
+    let effect = format!("It processes nothing, because the topics do not fit its topology: {cause}");
+    Finding::new(Kind::StreamsGroupUnready, Level::Advice, title, effect).step(
+        "Create the topic that is missing, or give the topics the numbers of partitions that it expects. If an \
+         input has got more partitions, its keys have moved, and the application may need a reset.",
+    )
+}
+
+fn stuck(lagging: &LaggingPartition) -> Finding {
+    let LaggingPartition {
+        group,
+        position,
+        age_ms,
+        owner: (client_id, host),
+    } = lagging;
+    let (partition, offset) = (&position.partition, position.committed);
+    let title = format!(
+        "The group {} is stuck in {partition}, although it keeps up elsewhere.",
+        name(group)
+    );
+    let effect = format!(
+        "Its next record there, at offset {offset}, is {} old, and its lag is {}.",
+        span(*age_ms),
+        position.lag()
+    );
+    Finding::new(Kind::StuckPartition, Level::Advice, title, effect).step(format!(
+        "Look at the log of the client {} at {}. It may fail at that record, have paused the partition, or be too \
+         slow for it.",
+        name(client_id),
+        host.trim_start_matches('/')
+    ))
 }
 
 fn keeps_rebalancing(coordinator: i32, group: &str, rebalances: u32) -> Finding {

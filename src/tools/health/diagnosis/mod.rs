@@ -4,11 +4,15 @@
 //! ```text
 //! finding        what a finding consists of, and the order of its kinds
 //! wording        names and lists in sentences
-//! nodes, disks, damage, store, security, partitions, internal_topics, transactions, groups, shares, moves,
-//! lopsided       one subject each
+//! nodes, routes, disks, damage, store, security, partitions, topics, internal_topics, transactions, groups,
+//! shares, moves, lopsided
+//!                one subject each
+//! refusals, complaints
+//!                what nodes refuse and log, whatever the cause
 //! gaps           what could not be read or seen
 //! ```
 
+mod complaints;
 mod damage;
 #[cfg(test)]
 mod diagnosis_test;
@@ -21,9 +25,12 @@ mod lopsided;
 mod moves;
 mod nodes;
 mod partitions;
+mod refusals;
+mod routes;
 mod security;
 mod shares;
 mod store;
+mod topics;
 mod transactions;
 mod wording;
 
@@ -57,8 +64,10 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
         overview,
         circumstances,
     };
-    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 13] = [
+    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 15] = [
         nodes::findings,
+        routes::findings,
+        topics::findings,
         disks::findings,
         store::findings,
         damage::findings,
@@ -73,6 +82,8 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
         gaps::findings,
     ];
     let mut findings = Vec::from_iter(subjects.iter().flat_map(|subject| subject(&case)));
+    findings.extend(refusals::findings(&case, &findings));
+    findings.extend(complaints::findings(&case, &findings));
     for finding in &mut findings {
         finding.advice.stable_sort_by_key(|step| step.loses_records);
     }
@@ -114,19 +125,16 @@ struct Reported<'a> {
 impl<'a> Case<'a> {
     /// The troubles of all brokers and of the active controller.
     fn reported(&self) -> impl Iterator<Item = Reported<'a>> + use<'a> {
-        let of_brokers = self.overview.brokers.values().flat_map(|broker| &broker.report);
-        of_brokers
-            .chain(&self.overview.controller_report)
-            .flat_map(|report| {
-                report.troubles.iter().map(move |trouble| Reported {
-                    node: report.node_id,
-                    now_ms: report.now_ms,
-                    age_ms: trouble
-                        .since_ms
-                        .map(|since_ms| report.now_ms.saturating_sub(since_ms)),
-                    kind: &trouble.kind,
-                })
+        self.overview.reports().flat_map(|report| {
+            report.troubles.iter().map(move |trouble| Reported {
+                node: report.node_id,
+                now_ms: report.now_ms,
+                age_ms: trouble
+                    .since_ms
+                    .map(|since_ms| report.now_ms.saturating_sub(since_ms)),
+                kind: &trouble.kind,
             })
+        })
     }
 
     fn is_overdue(&self, age_ms: Option<i64>) -> bool {

@@ -23,6 +23,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     for (id, broker) in &case.overview.brokers {
         findings.extend(match broker.state {
             BrokerState::Running => None,
+            BrokerState::Missing if case.overview.without_listener.contains(id) => None,
             BrokerState::Silent => Some(silent_broker(case, *id, broker)),
             // A fenced broker that has sent its report still runs.
             BrokerState::Fenced if broker.report.is_some() => Some(fenced_broker(case, *id, broker)),

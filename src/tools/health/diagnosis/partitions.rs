@@ -25,7 +25,8 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
             .partitions
             .iter()
             .flat_map(|partitions| &partitions.in_trouble);
-        let sets = Vec::from_iter(all.filter(|(trouble, _)| *trouble == wanted).map(|(_, set)| set));
+        let found = all.filter(|(trouble, set)| *trouble == wanted && !case.overview.is_out_of_sight(set));
+        let sets = Vec::from_iter(found.map(|(_, set)| set));
         if sets.is_empty() { None } else { Some(sets) }
     };
     let findings = [

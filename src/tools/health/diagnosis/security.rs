@@ -13,12 +13,17 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
             listener,
             expires_ms,
             file,
+            issuer,
         } = reported.kind
         else {
             return None;
         };
         let id = reported.node;
-        let subject = format!("The certificate of the listener {} of node {id}", name(listener));
+        let of_issuer = issuer
+            .as_ref()
+            .map(|issuer| format!("of {} in the chain ", name(issuer)));
+        let (of_issuer, listener) = (of_issuer.unwrap_or_default(), name(listener));
+        let subject = format!("The certificate {of_issuer}of the listener {listener} of node {id}");
         let left_ms = expires_ms.saturating_sub(reported.now_ms);
         let finding = if left_ms > 0 {
             let title = format!("{subject} expires in {}.", span(left_ms));
@@ -30,7 +35,11 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
             let expired_ms_ago = left_ms.saturating_neg();
             Finding::new(Kind::CertificateExpired, Level::Trouble, title, effect).since(Some(expired_ms_ago))
         };
-        Some(finding.step(way_to_renew(file.as_deref())))
+        let finding = finding.step(way_to_renew(file.as_deref()));
+        Some(match issuer {
+            Some(_) => finding.step("If no client needs that certificate, take it out of the chain instead."),
+            None => finding,
+        })
     });
     findings.chain(ignored_classes(case)).collect()
 }

@@ -1,0 +1,58 @@
+//! Logs that have come back shorter, topics that are not compacted, and a min ISR that protects nothing.
+
+use super::Operator;
+use super::reports::Gauges;
+use crate::support::client::Client;
+use crate::support::cluster::Cluster;
+use crate::support::node::Node;
+use crate::support::topic;
+
+#[test]
+fn missing_logs_are_advice_if_no_replica_has_their_records() {
+    let mut cluster = Cluster::formatted(&[(1, "broker,controller"), (2, "broker")], &[]).started();
+    let topics = [("copied", &[1, 2][..]), ("invoices", &[2]), ("orders", &[2])];
+    for (name, replicas) in topics {
+        cluster.create_topic(name, &[replicas], &[]);
+        cluster.produce(name, 0, "value");
+    }
+    let operator = Operator::at(cluster.node(1));
+    let node = cluster.node(2);
+    node.terminate();
+    for name in ["invoices", "orders"] {
+        std::fs::remove_dir_all(node.data().join(format!("{name}-0"))).unwrap();
+    }
+    std::fs::write(node.data().join("copied-0/00000000000000000000.log"), "").unwrap();
+    let gauges = Gauges::start(node);
+    assert_eq!(
+        operator.sees("log_shortened", ": invoices-0 and orders-0.").json["level"],
+        "advice"
+    );
+    assert_eq!(
+        operator.sees("log_shortened", ": copied-0.").json["level"],
+        "note"
+    );
+    gauges.count("log_shortened", 3);
+}
+
+#[test]
+fn settings_that_do_nothing_for_a_topic_are_named() {
+    let mut node = Node::start(&[("log.cleaner.enable", "false")]);
+    let (mut client, operator) = (Client::connect(node.address()), Operator::at(&node));
+    topic::create(&mut client, "prices", 2, &[("cleanup.policy", "compact")]);
+    topic::create(&mut client, "orders", 2, &[("min.insync.replicas", "3")]);
+    operator.sees("not_compacted", "does not compact the topic prices.");
+    operator.sees(
+        "min_isr_above_replicas",
+        "orders has min.insync.replicas=3, but only 1 replica",
+    );
+    assert!(node.output().contains("log.cleaner.enable is false"));
+    operator.run(
+        "configs",
+        "--alter --topic orders --delete-config min.insync.replicas",
+    );
+    operator.sees_it_go("min_isr_above_replicas");
+    node.terminate();
+    node.configure(&[("log.cleaner.enable", "true")]);
+    node.start_again();
+    operator.sees_it_go("not_compacted");
+}
