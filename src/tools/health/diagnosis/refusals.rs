@@ -125,17 +125,21 @@ fn finding(case: &Case<'_>, refusal: &Refusal, sum: &Sum<'_>) -> Finding {
             let finding = Finding::new(Kind::FailedConnections, Level::Advice, title, effect).step(
                 "Mend what the reason names, in the client at that address or in the listener's settings.",
             );
-            let brokers = case.overview.brokers.iter();
-            let others = brokers.filter(|(id, broker)| broker.report.is_some() && !sum.nodes.contains(id));
-            match Vec::from_iter(others.map(|(id, _)| id)) {
-                others if others.is_empty() => finding,
-                others => finding.step(format!(
-                    "It does not happen on {}. If the client also goes there, the brokers differ, for example in \
-                     the users of sasl.jaas.config or in their key stores.",
-                    named("broker", others)
-                )),
-            }
+            with_other_brokers(case, finding, &sum.nodes)
         }
+    }
+}
+
+fn with_other_brokers(case: &Case<'_>, finding: Finding, refusing: &BTreeSet<i32>) -> Finding {
+    let brokers = case.overview.brokers.iter();
+    let others = brokers.filter(|(id, broker)| broker.report.is_some() && !refusing.contains(id));
+    match Vec::from_iter(others.map(|(id, _)| id)) {
+        others if others.is_empty() => finding,
+        others => finding.step(format!(
+            "It does not happen on {}. If the client also goes there, the brokers differ, for example in the \
+             users of sasl.jaas.config or in their key stores.",
+            named("broker", others)
+        )),
     }
 }
 
