@@ -96,7 +96,12 @@ def metadata_shell(cluster: Cluster, _: Shell) -> Lines:
         arguments = ("org.apache.kafka.shell.MetadataShell", "--snapshot", snapshot, *command.split())
         java = servers.java_command(*arguments, libs=libs, log_level="off")
         yield f"$ metadata-shell {command}"
-        yield subprocess.run(java, stdout=subprocess.PIPE, text=True, check=True, timeout=120).stdout
+        # The shell may begin before it has loaded the snapshot. What the file lacks is missing each time.
+        for _attempt in range(3):
+            output = subprocess.run(java, stdout=subprocess.PIPE, text=True, check=True, timeout=120).stdout
+            if "No such file or directory" not in output:
+                break
+        yield output
 
 
 def remove_controllers(cluster: Cluster, shell: Shell) -> Lines:
