@@ -244,6 +244,7 @@ pub const ACTED_ON: &[&str] = &[
     "kavka.schema.registry.allow.insecure",
     "kavka.schema.registry.broker.listener.name",
     "kavka.schema.registry.compatibility.level",
+    "kavka.schema.registry.compatibility.strict",
     "kavka.schema.registry.group.id",
     "kavka.schema.registry.leader.eligibility",
     "kavka.schema.registry.listener",
