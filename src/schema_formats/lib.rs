@@ -23,7 +23,7 @@ use std::collections::HashMap;
 pub use self::data::{DataError, write_float};
 use self::data::{Output, Work};
 pub use self::protobuf::decode_raw_protobuf;
-pub use self::walk::Budget;
+pub use self::walk::{Budget, Strictness};
 
 pub const SCHEMA_BYTES_MAX: usize = 1_000_000;
 const DEPENDENCY_BYTES_MAX: usize = 4 * SCHEMA_BYTES_MAX;

@@ -14,18 +14,37 @@ const DEPTH_MAX: usize = 250;
 const LOOK_UP_STEPS: usize = 4;
 const NEW_PAIR_STEPS: usize = 8;
 
+/// Which changes a comparison accepts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Strictness {
+    /// Only those after which the reader takes all data of the writer.
+    #[default]
+    Strict,
+    /// Also some that are not truly safe, but that Confluent's registry accepts.
+    Lenient,
+}
+
 /// The work that all comparisons of one request may take together. A step is about one look-up in a map.
 pub struct Budget {
     steps: usize,
+    pub(super) strictness: Strictness,
 }
 
 impl Default for Budget {
     fn default() -> Self {
-        Self { steps: STEPS }
+        Self {
+            steps: STEPS,
+            strictness: Strictness::Strict,
+        }
     }
 }
 
 impl Budget {
+    /// Sets how the comparisons that spend this budget judge.
+    pub fn with(self, strictness: Strictness) -> Self {
+        Self { strictness, ..self }
+    }
+
     pub(super) fn spend(&mut self, steps: usize) -> Outcome<()> {
         self.steps = self.steps.saturating_sub(steps);
         if self.steps == 0 {

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, HashSet, VecDeque};
 
 use super::super::walk::Walk;
-use super::super::{Budget, Outcome};
+use super::super::{Budget, Outcome, Strictness};
 use super::{Definition, Member, Protobuf};
 
 pub(in super::super) fn compare(
@@ -51,7 +51,8 @@ pub(in super::super) fn compare(
                     let Some(other) = written.members.get(number) else {
                         continue;
                     };
-                    match change(field, other, is_map(reader, field) || is_map(writer, other)) {
+                    let is_map = is_map(reader, field) || is_map(writer, other);
+                    match change(field, other, is_map, walk.budget.strictness) {
                         Some((kind, what)) => fail(&mut walk, *number, field, kind, what),
                         None if matches!(field.ty, "message" | "group") => {
                             waiting.push_back((&field.type_name, &other.type_name));
@@ -101,9 +102,16 @@ fn family(ty: &str) -> &str {
 /// The error type and the description, if the field `own` cannot read the field `other` of the same number.
 /// With `is_map` the names of their types may differ, because the type of a map's entries is named after the
 /// field, and a field may be renamed.
-fn change(own: &Member, other: &Member, is_map: bool) -> Option<(&'static str, &'static str)> {
+fn change(
+    own: &Member,
+    other: &Member,
+    is_map: bool,
+    strictness: Strictness,
+) -> Option<(&'static str, &'static str)> {
     let is_message = |field: &Member| matches!(field.ty, "message" | "group");
     let is_repeated = |field: &Member| field.label == "repeated";
+    // A list reads a single number, but a single number does not read a packed list.
+    let may_be_list = strictness == Strictness::Lenient && other.label.is_empty();
     if family(own.ty) != family(other.ty) {
         let kind = if is_message(own) || is_message(other) {
             "FIELD_KIND_CHANGED"
@@ -119,7 +127,11 @@ fn change(own: &Member, other: &Member, is_map: bool) -> Option<(&'static str, &
             "FIELD_NAMED_TYPE_CHANGED",
             "a field holds another message in READER than in WRITER",
         ))
-    } else if is_repeated(own) != is_repeated(other) && !is_message(own) && family(own.ty) != "string" {
+    } else if is_repeated(own) != is_repeated(other)
+        && !is_message(own)
+        && family(own.ty) != "string"
+        && !may_be_list
+    {
         Some((
             "FIELD_NUMERIC_LABEL_CHANGED",
             "a numeric field is repeated in only one of READER and WRITER",
