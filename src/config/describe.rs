@@ -219,7 +219,16 @@ fn described_key(name: &str) -> Option<&'static ConfigKey> {
 /// True if the value of this key of a node is never described. An unknown key may hold a secret.
 #[doc(hidden)]
 pub fn is_sensitive(name: &str) -> bool {
-    described_key(name).is_none_or(|key| key.config_type == ConfigType::Password)
+    type_of(name).is_none_or(|config_type| config_type == ConfigType::Password)
+}
+
+fn type_of(name: &str) -> Option<ConfigType> {
+    match name {
+        // Kafka 4.1 and 4.2 have these two. Strimzi restarts a broker until it describes their values.
+        "group.share.enable" => Some(ConfigType::Boolean),
+        "internal.metadata.max.fetch.size.in.bytes" => Some(ConfigType::Int),
+        _ => described_key(name).map(|key| key.config_type),
+    }
 }
 
 /// Describes one key of a node. `key` is its definition if it has one, and `is_shown` picks its synonyms.
@@ -253,7 +262,7 @@ fn broker_config(
             .map_or(ConfigSource::DefaultConfig, |synonym| synonym.source),
         is_sensitive,
         synonyms,
-        config_type: key.map(|key| key.config_type),
+        config_type: type_of(name),
     }
 }
 

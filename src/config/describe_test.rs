@@ -254,3 +254,15 @@ fn internal_key_of_a_topic_or_a_group_is_shown_only_if_it_is_set() {
         (8, 2)
     );
 }
+
+#[test]
+fn keys_that_only_kafka_4_1_and_4_2_know_keep_their_values() {
+    for (name, value) in [
+        ("group.share.enable", "true"),
+        ("internal.metadata.max.fetch.size.in.bytes", "1024"),
+    ] {
+        let described = broker_configs(&KafkaConfig::development_with(&[(name, value)])).unwrap();
+        let entry = described.iter().find(|entry| entry.name == name).unwrap();
+        assert_eq!(entry.value.as_deref(), Some(value));
+    }
+}
