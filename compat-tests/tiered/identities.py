@@ -3,6 +3,7 @@
 import json
 import subprocess
 from collections.abc import Mapping
+from pathlib import Path
 
 import isolation
 from cluster import Cluster, Node
@@ -145,6 +146,52 @@ def s3_refuses_a_profile_only_if_another_identity_would_stand_in() -> None:
     check_login("=of-instance/", with_role, S3_URL | instance)
 
 
+def profile_with(key_id: str) -> str:
+    return f"[default]\naws_access_key_id = {key_id}\naws_secret_access_key = s\n"
+
+
+def in_home(text: str) -> dict[str, str]:
+    return {"AWS_SHARED_CREDENTIALS_FILE": f"~/{Path(file_with(text)).relative_to(Path.home())}"}
+
+
+def s3_finds_and_reads_a_profile_as_amazons_library_does() -> None:
+    check_login("=last/", in_home(f"{profile_with('first')}[other]\n[default]\naws_access_key_id=last # new"))
+    home = folder()
+    (home / ".aws").mkdir()
+    (home / ".aws/credentials").write_text(profile_with("of-home"))
+    check_login("=of-home/", {"HOME": ""}, jvm=f"-Duser.home={home}")
+
+
+def s3_keeps_the_identity_with_which_a76a609_reached_the_bucket() -> None:
+    repeated = {"AWS_SHARED_CREDENTIALS_FILE": file_with(profile_with("first") + profile_with("revoked"))}
+    for variables in (repeated, in_home(profile_with("revoked"))):
+        assert "refuses the keys of the AWS profile" in log_after_tiering(at(Bucket().url()) | variables)
+    assert "cannot use the role_arn" in check_login("=of-instance/", in_home(ROLE_PROFILE))
+
+
+def s3_says_why_it_does_not_get_the_instances_role() -> None:
+    check_refusal("AWS_EC2_METADATA_DISABLED", {"AWS_EC2_METADATA_DISABLED": "True"})
+    silent = {"AWS_EC2_METADATA_SERVICE_ENDPOINT": Proxy({}).url()}
+    with one_node(S3_URL, at(Bucket().url()) | silent) as cluster:
+        check_failed_copies_cost_nothing(cluster, "hop limit")
+
+
+def s3_takes_the_endpoints_for_fips_and_both_address_families() -> None:
+    hosts = ["sts-fips.us-east-2.api.aws", f"{BUCKET}.s3-fips.dualstack.us-east-2.amazonaws.com"]
+    identity = self_signed(folder(), ",".join(f"DNS:{host}" for host in hosts))
+    proxy = Proxy({hosts[0]: Issuer("of-web", identity), hosts[1]: Bucket(identity)})
+    variables = {
+        "AWS_REGION": "us-east-2",
+        "AWS_USE_FIPS_ENDPOINT": "true",
+        "AWS_ROLE_ARN": "role",
+        "AWS_WEB_IDENTITY_TOKEN_FILE": file_with("the-token"),
+        "HTTPS_PROXY": proxy.url(),
+        "SSL_CERT_FILE": str(identity.certificate),
+    }
+    log_after_tiering(variables, jvm="-Daws.useDualstackEndpoint=true")
+    expect(proxy.hosts(), set(hosts))
+
+
 def check_azure(login: str, variables: Mapping[str, str]) -> str:
     url = {"kavka.remote.storage.url": f"az://{BUCKET}"}
     return check_login(login, {"AZURE_STORAGE_ACCOUNT": "account", **variables}, url)
@@ -222,6 +269,10 @@ TESTS = [
     s3_prefers_the_variables_and_their_profile_to_the_options_of_the_jvm,
     s3_takes_the_keys_of_a_profile_from_either_file,
     s3_refuses_a_profile_only_if_another_identity_would_stand_in,
+    s3_finds_and_reads_a_profile_as_amazons_library_does,
+    s3_keeps_the_identity_with_which_a76a609_reached_the_bucket,
+    s3_says_why_it_does_not_get_the_instances_role,
+    s3_takes_the_endpoints_for_fips_and_both_address_families,
     azure_takes_the_machine_and_warns_of_what_it_passes_over,
     azure_takes_the_identity_of_an_app,
     azure_takes_the_key_of_its_command_line,

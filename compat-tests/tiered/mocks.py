@@ -132,7 +132,7 @@ class Proxy(Mock):
 
 
 class Bucket(Mock):
-    """The requests of S3, which serve for the uploads and reads of GCS and Azure too. It checks no login."""
+    """The requests of S3, which serve for the uploads and reads of GCS and Azure too."""
 
     def __init__(self, identity: Identity | None = None) -> None:
         super().__init__(identity)
@@ -147,6 +147,8 @@ class Bucket(Mock):
         return {request.headers.get("authorization", "") for request in list(self.requests)}
 
     def answer(self, request: Request) -> Answer:
+        if "=revoked/" in request.headers.get("authorization", ""):
+            return refusal(403, "InvalidAccessKeyId")
         has_host_style = request.host.startswith(f"{BUCKET}.")
         if refused := self.host_style_refusal if has_host_style else self.path_style_refusal:
             return refused

@@ -13,7 +13,7 @@
 //! - Before the choice, a 404 may be that of a gateway which does not know the host. It means that an object
 //!   is missing only if it has S3's code for that.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
 
 use object_store::path::Path;
@@ -21,7 +21,7 @@ use object_store::{Error, GetOptions, GetResult, ObjectStore, ObjectStoreExt, Pu
 use tokio::time::timeout;
 
 use super::routes::AnswerCopy;
-use kavka_telemetry::info;
+use kavka_telemetry::{info, warn};
 
 /// The requests that try out a style must not use up the time of the whole call.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,13 +38,19 @@ const STATUSES_OF_ANY_STYLE: [u16; 3] = [407, 408, 429];
 
 type Store = Arc<dyn ObjectStore>;
 
-pub(super) enum Address {
+pub(super) struct Address {
+    style: Style,
+    /// The same bucket with other credentials, for the requests whose login the store refuses.
+    fallback: Option<(Style, Once)>,
+}
+
+enum Style {
     Fixed(Store),
     /// The settings leave the style open, so the first requests choose it.
     Open(OpenAddress),
 }
 
-pub(super) struct OpenAddress {
+struct OpenAddress {
     bucket: String,
     by_path: Store,
     by_host: Store,
@@ -52,13 +58,30 @@ pub(super) struct OpenAddress {
 }
 
 impl Address {
+    pub(super) fn fixed(store: Store) -> Self {
+        let style = Style::Fixed(store);
+        Self {
+            style,
+            fallback: None,
+        }
+    }
+
     pub(super) fn open(bucket: &str, by_path: Store, by_host: Store) -> Self {
-        Self::Open(OpenAddress {
+        let style = Style::Open(OpenAddress {
             bucket: bucket.to_owned(),
             by_path,
             by_host,
             chosen: OnceLock::new(),
-        })
+        });
+        Self {
+            style,
+            fallback: None,
+        }
+    }
+
+    pub(super) fn with_fallback(mut self, other: Self) -> Self {
+        self.fallback = Some((other.style, Once::new()));
+        self
     }
 
     pub(super) async fn get(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
@@ -74,8 +97,45 @@ impl Address {
             .await
     }
 
-    /// The request may be sent twice, once in each style.
+    /// The request may be sent several times: in each style, and with each of the credentials.
     pub(super) async fn send<T, F>(&self, path: &Path, request: impl Fn(Store) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        let (refusal, (fallback, warning)) = match (self.style.send(path, &request).await, &self.fallback) {
+            (Err(error), Some(fallback)) if refuses_login(&error) => (error, fallback),
+            (result, _) => return result,
+        };
+        let result = fallback.send(path, &request).await;
+        if !matches!(result, Ok(_) | Err(Error::NotFound { .. })) {
+            return Err(refusal);
+        }
+        warning.call_once(|| {
+            warn!(
+                "The remote store refuses the keys of the AWS profile, so the node acts as the next identity that it \
+                 has. Correct those keys, or remove them."
+            );
+        });
+        result
+    }
+}
+
+fn refuses_login(error: &Error) -> bool {
+    let codes = [
+        "AccessDenied",
+        "ExpiredToken",
+        "InvalidAccessKeyId",
+        "InvalidToken",
+        "SignatureDoesNotMatch",
+    ];
+    matches!(
+        error,
+        Error::PermissionDenied { .. } | Error::Unauthenticated { .. }
+    ) || codes.iter().any(|code| has_code(error, code))
+}
+
+impl Style {
+    async fn send<T, F>(&self, path: &Path, request: impl Fn(Store) -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
     {

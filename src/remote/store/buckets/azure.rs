@@ -81,7 +81,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
         .build();
     let store = Arc::new(built.map_err(|error| unusable(&secrets, &error))?);
     Ok(Client {
-        address: Address::Fixed(store),
+        address: Address::fixed(store),
         attributes: Attributes::new(),
         secrets,
         credentials_file: None,

@@ -24,6 +24,7 @@ mod multipart;
 mod routes;
 mod s3;
 mod s3_identity;
+mod s3_profile_files;
 mod secrets;
 
 use std::sync::Arc;

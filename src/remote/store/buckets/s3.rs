@@ -10,7 +10,8 @@ use object_store::{Attribute, Attributes, ClientConfigKey};
 use super::address::Address;
 use super::clients::{Client, Recipe, flag_of, header_text, retries, unusable};
 use super::connector::Connector;
-use super::s3_identity::{Source, source_of};
+use super::s3_identity::{Source, is_switched_on, sources_of};
+use super::secrets::Secrets;
 use kavka_config::ConfigError;
 use kavka_telemetry::warn;
 
@@ -20,18 +21,30 @@ const ASSUMED_REGION: &str = "us-east-1";
 const DOMAINS: [(&str, &str); 2] = [("cn-", "amazonaws.com.cn"), ("eusc-", "amazonaws.eu")];
 
 pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
-    let keys = &recipe.settings.keys;
-    let credential_source = source_of(recipe)?;
+    let (source, fallback) = sources_of(recipe)?;
     let region = region_of(recipe)?;
+    let mut client = build_with(recipe, region, source, recipe.secrets())?;
+    if let Some(source) = fallback {
+        let fallback = build_with(recipe, region, source, client.secrets)?;
+        client.secrets = fallback.secrets;
+        client.address = client.address.with_fallback(fallback.address);
+    }
+    Ok(client)
+}
+
+fn build_with(
+    recipe: &Recipe,
+    region: &str,
+    credential_source: Source,
+    mut secrets: Secrets,
+) -> Result<Client, ConfigError> {
+    let keys = &recipe.settings.keys;
     let endpoint = setting_or_variable(
         recipe,
         "storage.s3.endpoint.url",
         &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"],
     );
-    let mut builder = AmazonS3Builder::new();
-    if let Some(domain) = domain_of(region) {
-        builder = builder.with_config(Key::StsEndpoint, format!("https://sts.{region}.{domain}"));
-    }
+    let mut builder = AmazonS3Builder::new().with_config(Key::StsEndpoint, token_endpoint(recipe, region));
     for (name, key, text) in recipe.variables::<Key>("AWS_") {
         // `Styles` sets the endpoint of S3, so of the endpoints only that of the token service is passed on.
         let is_for_s3_endpoint = name.starts_with("AWS_ENDPOINT") && name != "AWS_ENDPOINT_URL_STS";
@@ -61,8 +74,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     if let Some(class) = keys.text("storage.s3.storage.class") {
         attributes.insert(Attribute::StorageClass, header_text(class)?.into());
     }
-    // `secrets` lists the texts to hide in error messages.
-    let (mut secrets, mut credentials_file) = (recipe.secrets(), None);
+    let mut credentials_file = None;
     if let Source::Keys(credential, file) = &credential_source {
         secrets.add(&credential.key_id);
         secrets.add(&credential.secret_key);
@@ -107,9 +119,41 @@ fn domain_of(region: &str) -> Option<&'static str> {
     row.map(|(_, domain)| *domain)
 }
 
+fn wants_fips(recipe: &Recipe) -> bool {
+    is_switched_on(recipe, "aws.useFipsEndpoint", "AWS_USE_FIPS_ENDPOINT")
+}
+
+fn wants_dual_stack(recipe: &Recipe) -> bool {
+    is_switched_on(recipe, "aws.useDualstackEndpoint", "AWS_USE_DUALSTACK_ENDPOINT")
+}
+
+fn amazon_endpoint(recipe: &Recipe, region: &str) -> String {
+    let service = if wants_fips(recipe) { "s3-fips" } else { "s3" };
+    let stack = if wants_dual_stack(recipe) {
+        ".dualstack"
+    } else {
+        ""
+    };
+    let domain = domain_of(region).unwrap_or("amazonaws.com");
+    format!("https://{service}{stack}.{region}.{domain}")
+}
+
+fn token_endpoint(recipe: &Recipe, region: &str) -> String {
+    let is_dual_stack = wants_dual_stack(recipe);
+    // GovCloud's ordinary endpoint is the one for FIPS.
+    let is_fips_anyway = region.starts_with("us-gov-") && !is_dual_stack;
+    let service = if wants_fips(recipe) && !is_fips_anyway {
+        "sts-fips"
+    } else {
+        "sts"
+    };
+    let domain = domain_of(region).unwrap_or(if is_dual_stack { "api.aws" } else { "amazonaws.com" });
+    format!("https://{service}.{region}.{domain}")
+}
+
 /// The styles of address that the settings allow (see `address`).
 struct Styles {
-    /// With `None`, `object_store` knows Amazon's endpoint.
+    /// With `None`, `object_store` knows the endpoint.
     endpoint: Option<String>,
     has_path_style: bool,
     /// The host style is tried if the endpoint refuses the path style.
@@ -132,9 +176,14 @@ impl Styles {
         let is_express = recipe.variable("AWS_S3_EXPRESS").and_then(flag_of) == Some(true);
         let endpoint = match own_endpoint {
             Some(endpoint) => Some(endpoint.trim_end_matches('/').to_owned()),
+            None if is_express && wants_fips(recipe) => {
+                return Err(ConfigError::rule(
+                    "With AWS_USE_FIPS_ENDPOINT, S3 Express needs its endpoint in AWS_ENDPOINT_URL_S3.",
+                ));
+            }
             // S3 Express has endpoints of its own.
             None if is_express => None,
-            None => domain_of(region).map(|domain| format!("https://s3.{region}.{domain}")),
+            None => Some(amazon_endpoint(recipe, region)),
         };
         // In the host style, Amazon's certificate does not cover a bucket whose name has a dot.
         let is_path_style_default = own_endpoint.is_some() || recipe.bucket.contains('.');
@@ -148,7 +197,7 @@ impl Styles {
     fn address(&self, bucket: &str, builder: AmazonS3Builder) -> object_store::Result<Address> {
         let builder = builder.with_virtual_hosted_style_request(!self.has_path_style);
         let Some(endpoint) = &self.endpoint else {
-            return Ok(Address::Fixed(Arc::new(builder.build()?)));
+            return Ok(Address::fixed(Arc::new(builder.build()?)));
         };
         let with_bucket = endpoint.replacen("://", &format!("://{bucket}."), 1);
         let first = if self.has_path_style {
@@ -160,7 +209,7 @@ impl Styles {
         // Host names ignore case, so in the host style a name with capital letters would mean another bucket.
         let fits_host = !bucket.contains(char::is_uppercase) && reqwest::Url::parse(&with_bucket).is_ok();
         if !self.may_fall_back || !fits_host {
-            return Ok(Address::Fixed(Arc::new(store)));
+            return Ok(Address::fixed(Arc::new(store)));
         }
         // An open address has a client for each style, and finds out which one the store understands.
         let by_host = builder

@@ -13,13 +13,14 @@
 //!
 //! A `Recipe` has all that a client is built from: the settings, the variables and the properties.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use object_store::StaticCredentialProvider;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential};
 
 use super::clients::{CredentialsFile, Recipe, flag_of, header_text, is_endpoint};
+use super::s3_profile_files::Reading;
 use kavka_config::{ConfigError, properties};
 use kavka_telemetry::warn;
 
@@ -54,6 +55,7 @@ const OTHER_LOGINS: [&str; 4] = [
     "login_session",
 ];
 
+#[derive(PartialEq)]
 pub(super) enum Source {
     /// An access key, and the file that it was read from, if any.
     Keys(AwsCredential, Option<CredentialsFile>),
@@ -127,7 +129,24 @@ fn credential_of([id, secret, token]: [Option<&str>; 3]) -> Result<Option<AwsCre
     }
 }
 
-pub(super) fn source_of(recipe: &Recipe) -> Result<Source, ConfigError> {
+/// Returns the source, and another one for the requests that the store refuses to the first. The other is that
+/// of the literal `Reading`, so that a node which has always reached its bucket as that identity still does.
+pub(super) fn sources_of(recipe: &Recipe) -> Result<(Source, Option<Source>), ConfigError> {
+    let source = source_of(recipe, Reading::Amazon);
+    if !matches!(source, Ok(Source::Keys(_, Some(_))) | Err(_)) {
+        return Ok((source?, None));
+    }
+    match (source, source_of(recipe, Reading::Literal)) {
+        (Ok(source), Ok(literal)) if source != literal => Ok((source, Some(literal))),
+        (Err(error), Ok(literal)) => {
+            warn!("The remote store goes on with the next source of credentials: {error}");
+            Ok((literal, None))
+        }
+        (source, _) => Ok((source?, None)),
+    }
+}
+
+fn source_of(recipe: &Recipe, reading: Reading) -> Result<Source, ConfigError> {
     let keys = &recipe.settings.keys;
     if let Some(path) = keys.text("storage.aws.credentials.file") {
         return of_credentials_file(path.as_ref());
@@ -137,10 +156,10 @@ pub(super) fn source_of(recipe: &Recipe) -> Result<Source, ConfigError> {
         return Ok(Source::Keys(credential, None));
     }
     let Some(class) = keys.text(PROVIDER_CLASS) else {
-        return first_source(recipe);
+        return first_source(recipe, reading);
     };
     let found = match class.strip_prefix("software.amazon.awssdk.auth.credentials.") {
-        Some("DefaultCredentialsProvider") => Some(first_source(recipe)?),
+        Some("DefaultCredentialsProvider") => Some(first_source(recipe, reading)?),
         Some("SystemPropertyCredentialsProvider") => of_properties(recipe),
         Some("EnvironmentVariableCredentialsProvider") => of_variables(recipe)?,
         Some("WebIdentityTokenFileCredentialsProvider") => match of_web_variables(recipe) {
@@ -151,7 +170,7 @@ pub(super) fn source_of(recipe: &Recipe) -> Result<Source, ConfigError> {
             None => of_web_identity(recipe),
         },
         Some("ProfileCredentialsProvider") => {
-            let profile = Profile::of_variables(recipe);
+            let profile = Profile::of_variables(recipe, reading);
             match profile.keys()? {
                 Some(source) => {
                     warn_of_unused_properties(recipe);
@@ -161,7 +180,7 @@ pub(super) fn source_of(recipe: &Recipe) -> Result<Source, ConfigError> {
             }
         }
         Some("ContainerCredentialsProvider") => of_container(recipe)?,
-        Some("InstanceProfileCredentialsProvider") => Some(Source::Instance),
+        Some("InstanceProfileCredentialsProvider") => Some(of_instance(recipe)?),
         Some("AnonymousCredentialsProvider") => Some(Source::Anonymous),
         _ => return Err(keys.invalid(PROVIDER_CLASS, "kavka cannot load this Java class")),
     };
@@ -170,11 +189,11 @@ pub(super) fn source_of(recipe: &Recipe) -> Result<Source, ConfigError> {
 
 /// Searches in the order of the list at the top of this file, unless `AWS_SKIP_SIGNATURE` asks for unsigned
 /// requests, which need no credentials.
-fn first_source(recipe: &Recipe) -> Result<Source, ConfigError> {
+fn first_source(recipe: &Recipe, reading: Reading) -> Result<Source, ConfigError> {
     if recipe.variable("AWS_SKIP_SIGNATURE").and_then(flag_of) == Some(true) {
         return Ok(Source::Anonymous);
     }
-    let profile = Profile::of_variables(recipe);
+    let profile = Profile::of_variables(recipe, reading);
     let without_properties = match of_variables(recipe)?.or_else(|| of_web_variables(recipe)) {
         None => profile.keys()?,
         found => found,
@@ -198,7 +217,7 @@ fn first_source(recipe: &Recipe) -> Result<Source, ConfigError> {
     }
     match profile.source()? {
         Some(source) => Ok(source),
-        None => Ok(of_container(recipe)?.unwrap_or(Source::Instance)),
+        None => of_container(recipe)?.map_or_else(|| of_instance(recipe), Ok),
     }
 }
 
@@ -226,6 +245,21 @@ fn setting(recipe: &Recipe, property: &str, variable: &str) -> Option<String> {
     recipe
         .property(property)
         .or_else(|| recipe.variable(variable).map(str::to_owned))
+}
+
+/// Amazon's library takes no other word than `true` for a switch.
+pub(super) fn is_switched_on(recipe: &Recipe, property: &str, variable: &str) -> bool {
+    setting(recipe, property, variable).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+}
+
+fn of_instance(recipe: &Recipe) -> Result<Source, ConfigError> {
+    if is_switched_on(recipe, "aws.disableEc2Metadata", "AWS_EC2_METADATA_DISABLED") {
+        return Err(ConfigError::rule(
+            "The remote store has no credentials but the instance's role, which AWS_EC2_METADATA_DISABLED or \
+             -Daws.disableEc2Metadata forbids.",
+        ));
+    }
+    Ok(Source::Instance)
 }
 
 fn of_properties(recipe: &Recipe) -> Option<Source> {
@@ -294,6 +328,7 @@ fn of_credentials_file(path: &Path) -> Result<Source, ConfigError> {
 
 /// A profile has a section in `~/.aws/credentials`, in `~/.aws/config`, or in both.
 struct Profile {
+    reading: Reading,
     name: String,
     is_named_by_variable: bool,
     credentials: Option<CredentialsFile>,
@@ -301,15 +336,13 @@ struct Profile {
 }
 
 impl Profile {
-    fn of_variables(recipe: &Recipe) -> Self {
-        let file = |variable: &str, name: &str| {
-            let in_home = recipe
-                .variable("HOME")
-                .map(|home| Path::new(home).join(".aws").join(name));
-            let path = recipe.variable(variable).map(PathBuf::from).or(in_home)?;
-            CredentialsFile::read(&path).ok()
+    fn of_variables(recipe: &Recipe, reading: Reading) -> Self {
+        let file = |variable: &str, name: &str| match recipe.variable(variable) {
+            Some(path) => reading.file_at(recipe, path),
+            None => reading.file_in_home(recipe, &format!(".aws/{name}")),
         };
         Self {
+            reading,
             name: recipe.variable("AWS_PROFILE").unwrap_or("default").to_owned(),
             is_named_by_variable: recipe.variable("AWS_PROFILE").is_some(),
             credentials: file("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
@@ -320,11 +353,12 @@ impl Profile {
     /// The JVM's options may name another profile and other files than the variables do.
     fn with_properties(self, recipe: &Recipe) -> Self {
         let file = |property: &str, of_variables: Option<CredentialsFile>| match recipe.property(property) {
-            Some(path) => CredentialsFile::read(Path::new(&path)).ok(),
+            Some(path) => self.reading.file_at(recipe, &path),
             None => of_variables,
         };
         Self {
             name: recipe.property("aws.profile").unwrap_or(self.name),
+            reading: self.reading,
             is_named_by_variable: self.is_named_by_variable,
             credentials: file("aws.sharedCredentialsFile", self.credentials),
             config: file("aws.configFile", self.config),
@@ -332,14 +366,18 @@ impl Profile {
     }
 
     fn in_credentials(&self, key: &str) -> Option<&str> {
-        value_in(&self.credentials.as_ref()?.text, &self.name, key)
+        self.reading
+            .value_in(&self.credentials.as_ref()?.text, &self.name, key)
     }
 
     /// In this file, only the default profile may lack the word `profile` before its name.
     fn in_config(&self, key: &str) -> Option<&str> {
         let text = &self.config.as_ref()?.text;
-        match value_in(text, &format!("profile {}", self.name), key) {
-            None if self.name == "default" => value_in(text, "default", key),
+        match self
+            .reading
+            .value_in(text, &format!("profile {}", self.name), key)
+        {
+            None if self.name == "default" => self.reading.value_in(text, "default", key),
             found => found,
         }
     }
@@ -385,23 +423,4 @@ impl Profile {
         }
         Ok(None)
     }
-}
-
-/// Returns the value of a key in the section `[heading]` of a file of profiles.
-fn value_in<'a>(text: &'a str, heading: &str, key: &str) -> Option<&'a str> {
-    let is_heading = |line: &str| {
-        let inside = line.strip_prefix('[').and_then(|rest| rest.split_once(']'));
-        inside.is_some_and(|(inside, _)| inside.split_whitespace().eq(heading.split_whitespace()))
-    };
-    let lines = text
-        .lines()
-        .map(str::trim)
-        .skip_while(|line| !is_heading(line))
-        .skip(1);
-    let mut pairs = lines
-        .take_while(|line| !line.starts_with('['))
-        .filter_map(|line| line.split_once('='));
-    pairs
-        .find(|(name, _)| name.trim().eq_ignore_ascii_case(key))
-        .map(|(_, value)| value)
 }
