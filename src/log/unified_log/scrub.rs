@@ -60,8 +60,9 @@ impl UnifiedLog {
         if !self.has_seen_damage.load(Ordering::Acquire) {
             return None;
         }
-        let mut ranges = self.damaged_ranges().into_iter().map(|range| range.offsets);
-        ranges.find(|offsets| offsets.end > offset)
+        // A segment lists its ranges in the order in which they were found.
+        let ranges = self.damaged_ranges().into_iter().map(|range| range.offsets);
+        ranges.filter(|offsets| offsets.end > offset).min_by_key(|offsets| offsets.start)
     }
 
     /// Returns false if the range was known.
