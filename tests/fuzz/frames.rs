@@ -9,7 +9,9 @@ use libfuzzer_sys::fuzz_target;
 const MAX: usize = 1 << 20;
 
 fuzz_target!(|data: &[u8]| {
-    let Some((step, mut left)) = data.split_first() else { return };
+    let Some((step, mut left)) = data.split_first() else {
+        return;
+    };
     let mut buffer = FrameBuffer::new(MAX);
     let mut taken = 0;
     while !left.is_empty() {

@@ -5,7 +5,9 @@ use kavka::security::tls::store::{StoreAccess, parse};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
-    let Some((flags, bytes)) = data.split_first() else { return };
+    let Some((flags, bytes)) = data.split_first() else {
+        return;
+    };
     let access = StoreAccess {
         is_pem: flags & 1 != 0,
         wants_keys: flags & 2 != 0,

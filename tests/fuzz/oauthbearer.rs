@@ -9,7 +9,10 @@ use libfuzzer_sys::fuzz_target;
 fuzz_target!(|data: &[u8]| {
     if let Some(first) = FirstMessage::parse(data) {
         let encoded = message::encode(first.token, &[]);
-        assert_eq!(FirstMessage::parse(&encoded).map(|again| again.token), Some(first.token));
+        assert_eq!(
+            FirstMessage::parse(&encoded).map(|again| again.token),
+            Some(first.token)
+        );
     }
     let text = String::from_utf8_lossy(data);
     let _ = Jwt::parse(&text);

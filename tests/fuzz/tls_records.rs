@@ -5,7 +5,9 @@ use kavka::security::tls::record::{Cipher, RECORD_BYTES_MAX, RecordKey, RecordRe
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {
-    let Some((&[flags, step], mut rest)) = data.split_first_chunk() else { return };
+    let Some((&[flags, step], mut rest)) = data.split_first_chunk() else {
+        return;
+    };
     let cipher = [Cipher::Aes256Gcm, Cipher::ChaCha20Poly1305][usize::from(flags & 1)];
     let key = || RecordKey::new(cipher, flags & 2 != 0, &[1; 32], &[2; 12], 0);
     let (mut sender, mut stream) = (key().unwrap(), Vec::new());

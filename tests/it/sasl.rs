@@ -260,11 +260,14 @@ fn failed_logins_are_advice_that_names_no_unknown_user_and_no_password() {
     for _ in 0..3 {
         assert!(log_in(address, SCRAM, "wrong-secret").is_none());
         assert!(authenticate(Client::connect(address), SCRAM, &stranger).is_none());
+        let misplaced = SaslHandshakeRequest::default().with_mechanism("misplaced-secret".into());
+        Client::connect(address).call(1, &misplaced);
     }
     let operator = crate::diagnosis::Operator::at(cluster.node(1));
     for words in [
         "the password of User:admin is wrong",
         "the user has no credential",
+        "Unsupported SASL mechanism.",
     ] {
         assert_eq!(operator.sees("failed_connections", words).exit_code, 0);
     }

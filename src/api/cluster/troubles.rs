@@ -25,7 +25,7 @@ const UNKNOWN_VOTER_ID: i32 = -1;
 /// A certificate is reported from 30 days before it expires.
 const CERTIFICATE_NOTICE_MS: i64 = 30 * 24 * 3_600_000;
 /// What these modules log has a trouble or a finding of its own, which ends with its cause.
-const MODULES_WITH_OWN_TROUBLES: [&str; 9] = [
+const MODULES_WITH_OWN_TROUBLES: [&str; 8] = [
     "log::cleaner::manager",
     "log::dirs::space",
     "log::segment::damage",
@@ -34,7 +34,6 @@ const MODULES_WITH_OWN_TROUBLES: [&str; 9] = [
     "replica::tiering",
     "share::dead_letters",
     "share::give_up_log",
-    "api::topics::auto_topic_creation",
 ];
 const THROTTLES: [&str; 3] = [
     "leader.replication.throttled.rate",

@@ -59,7 +59,12 @@ where
             Ok(Reply::Encoded(parts)) => Ok(counted(context, &body, head.frame(parts)?)),
             // The connection's next request may start while this response waits, as after a produce.
             Ok(Reply::TwoStage(later)) => {
-                Ok(Answer::Later(Box::pin(async move { head.encode(&later.await) })))
+                let (view, key) = (context.listener_view().clone(), context.api_key);
+                Ok(Answer::Later(Box::pin(async move {
+                    let frame = head.encode(&later.await)?;
+                    view.count_errors(key, head.api_version, &[], &frame);
+                    Ok(frame)
+                })))
             }
             Ok(Reply::Nothing) => Ok(Answer::Nothing),
             Ok(Reply::CloseConnection) => Err(RequestError::Unanswered(context.api_key.name())),

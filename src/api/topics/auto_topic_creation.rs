@@ -19,7 +19,7 @@ use kavka_protocol::internal_topics::{
 use kavka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kavka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
 use kavka_protocol::{ErrorCode, StrBytes};
-use kavka_telemetry::warn;
+use kavka_telemetry::{complaints, warn};
 
 /// Every KRaft controller serves this version.
 const CREATE_TOPICS_VERSION: i16 = 7;
@@ -157,7 +157,12 @@ fn finish(broker: &Broker, names: &[String], failures: &[(String, ApiError)], cr
     {
         *next_warning_ms = now_ms + WARNING_INTERVAL_MS;
         let is_of_streams_group = matches!(created_for, CreatedFor::StreamsGroup { .. });
-        warn_of_failure(topic, error, is_of_streams_group);
+        let log = || warn_of_failure(topic, error, is_of_streams_group);
+        // These two kinds of topics have troubles of their own.
+        match is_of_streams_group || is_internal(topic) {
+            true => complaints::ignoring(log),
+            false => log(),
+        }
     }
 }
 

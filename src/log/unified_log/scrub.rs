@@ -62,7 +62,9 @@ impl UnifiedLog {
         }
         // A segment lists its ranges in the order in which they were found.
         let ranges = self.damaged_ranges().into_iter().map(|range| range.offsets);
-        ranges.filter(|offsets| offsets.end > offset).min_by_key(|offsets| offsets.start)
+        ranges
+            .filter(|offsets| offsets.end > offset)
+            .min_by_key(|offsets| offsets.start)
     }
 
     /// Returns false if the range was known.

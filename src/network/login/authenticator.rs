@@ -154,8 +154,15 @@ impl SaslAuthenticator {
         let response = SaslHandshakeResponse::default().with_mechanisms(names.collect());
         let Some(mechanism) = self.server.mechanism(&request.mechanism) else {
             let response = response.with_error_code(ErrorCode::UnsupportedSaslMechanism.code());
+            // RFC 4422 gives the form of a name. Any other text is quoted, which keeps it out of the report.
+            let name = request.mechanism.as_str();
+            let is_name = name.len() <= 20
+                && name
+                    .bytes()
+                    .all(|it| matches!(it, b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_'));
+            let quote = if is_name { "" } else { "\"" };
             return Err(LoginFailure {
-                reason: format!("Unsupported SASL mechanism {}", request.mechanism),
+                reason: format!("Unsupported SASL mechanism {quote}{name}{quote}"),
                 last_answer: LastAnswer::Response(encode(head, &response)?),
             });
         };

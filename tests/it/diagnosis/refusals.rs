@@ -4,7 +4,8 @@ use std::io::Write;
 use std::net::TcpStream;
 
 use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka::protocol::messages::{JoinGroupRequest, MetadataRequest};
+use kavka::protocol::messages::metadata_request::MetadataRequestTopic;
+use kavka::protocol::messages::{JoinGroupRequest, MetadataRequest, TopicName};
 use kavka::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 use super::reports::Gauges;
@@ -84,8 +85,19 @@ fn refusals_and_complaints_reach_only_a_user_who_may_describe_configs() {
     let node = Node::start(&[
         ("authorizer.class.name", STANDARD_AUTHORIZER),
         ("allow.everyone.if.no.acl.found", "true"),
+        ("default.replication.factor", "3"),
     ]);
     let (mut client, operator) = (Client::connect(node.address()), Operator::at(&node));
+    let wanted = MetadataRequestTopic::default().with_name(Some(TopicName("wanted".into())));
+    let create = MetadataRequest::default().with_topics(Some(vec![wanted]));
+    operator.waits_for(
+        "the complaint of a topic that cannot be created",
+        |_, document| {
+            Client::connect(node.address()).call(12, &create);
+            kinds(document).contains(&"complaint").then_some(())
+        },
+    );
+    operator.sees("complaint", "lower default.replication.factor");
     for _ in 0..3 {
         let mut stream = TcpStream::connect(node.address()).unwrap();
         stream.write_all(&[0x16, 3, 1, 0]).unwrap();
@@ -106,7 +118,8 @@ fn refusals_and_complaints_reach_only_a_user_who_may_describe_configs() {
         CLUSTER_NAME,
     );
     operator.sees("unseen", "DescribeConfigs");
-    assert!(!operator.status("--output json").1.contains("TLS"));
+    let (_, text, _) = operator.status("--output json");
+    assert!(!text.contains("TLS") && !text.contains("wanted"), "{text}");
     let (_, text, _) = operator.shell(&format!(
         "kavka restart-check {} --node 1 --output json",
         operator.connection
@@ -155,7 +168,7 @@ fn warning_whose_cause_stands_is_shown_until_that_ends_whatever_the_log_level() 
 
 #[test]
 fn cluster_under_load_is_well_after_a_clean_roll() {
-    let mut cluster = Cluster::of_combined_nodes(3, &[]);
+    let mut cluster = Cluster::of_combined_nodes(3, &[("leader.imbalance.check.interval.seconds", "1")]);
     cluster.create_topic(
         "orders",
         &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]],
@@ -180,9 +193,12 @@ fn cluster_under_load_is_well_after_a_clean_roll() {
         cluster.node(id).start_again();
     }
     operator.waits_for("all to be well", |code, document| {
-        // The leaders return to their places only after five minutes, and the machine's disk may be full.
-        let is_expected = |kind: &&str| ["lopsided_leaders", "disk_nearly_full"].contains(kind);
-        (code == 0 && has_commits(document) && kinds(document).iter().all(is_expected)).then_some(())
+        // The machine's disk may be nearly full, which is rightly advice.
+        let is_well = match kinds(document)[..] {
+            [] => operator.status("").1.contains("all is well"),
+            ref kinds => kinds.iter().all(|kind| *kind == "disk_nearly_full"),
+        };
+        (code == 0 && has_commits(document) && is_well).then_some(())
     });
     drop(load.stdin.take());
     load.wait().unwrap();

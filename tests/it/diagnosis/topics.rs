@@ -8,7 +8,7 @@ use crate::support::node::Node;
 use crate::support::topic;
 
 #[test]
-fn missing_logs_are_advice_if_no_replica_has_their_records() {
+fn missing_logs_are_advice_that_tells_a_sure_loss_from_a_possible_one() {
     let mut cluster = Cluster::formatted(&[(1, "broker,controller"), (2, "broker")], &[]).started();
     let topics = [("copied", &[1, 2][..]), ("invoices", &[2]), ("orders", &[2])];
     for (name, replicas) in topics {
@@ -27,10 +27,8 @@ fn missing_logs_are_advice_if_no_replica_has_their_records() {
         operator.sees("log_shortened", ": invoices-0 and orders-0.").json["level"],
         "advice"
     );
-    assert_eq!(
-        operator.sees("log_shortened", ": copied-0.").json["level"],
-        "note"
-    );
+    let copied = operator.sees("log_shortened", ": copied-0.").json;
+    assert!(copied["level"] == "advice" && copied.to_string().contains("if another replica was in sync"));
     gauges.count("log_shortened", 3);
 }
 

@@ -181,7 +181,7 @@ fn transaction_is_as_old_as_its_coordinator_says_whatever_its_timestamps() {
 
     let operator = operator.with_flags("--patience 0");
     let finding = operator.sees("old_transaction", "blocks the group readers");
-    assert_eq!(finding.exit_code, 2);
+    assert_eq!(finding.exit_code, 0);
     operator.follows(&finding, "abort it now");
     operator.sees_it_go("old_transaction");
 }

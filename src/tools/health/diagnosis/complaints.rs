@@ -2,7 +2,7 @@
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
-use kavka_concepts::node_report::TroubleKind;
+use kavka_concepts::node_report::TroubleKind::{self, DiskFailed, DiskFull, DiskStalled};
 
 const OF_NODES: &[Kind] = &[
     Kind::NoQuorum,
@@ -10,15 +10,16 @@ const OF_NODES: &[Kind] = &[
     Kind::WrongAddress,
     Kind::ListenerMissing,
 ];
-const OF_DISKS: &[Kind] = &[
-    Kind::DiskFailed,
-    Kind::DiskFull,
-    Kind::DiskStalled,
-    Kind::DamagedRange,
+/// A full, stalled or failed disk replaces the lines of these modules, but only on its own node.
+const MODULES_ON_DISKS: [&str; 4] = [
+    "kavka::replica",
+    "kavka::log",
+    "kavka::raft",
+    "kavka::server::storage",
 ];
 
 /// The start of a module's path, and the findings that replace its lines.
-const EXPLAINED_BY: [(&str, &[Kind]); 10] = [
+const EXPLAINED_BY: [(&str, &[Kind]); 6] = [
     ("kavka::replica::fetcher", OF_NODES),
     ("kavka::metadata::lifecycle", OF_NODES),
     ("kavka::api::pipeline::forwarding", OF_NODES),
@@ -28,10 +29,6 @@ const EXPLAINED_BY: [(&str, &[Kind]); 10] = [
         &[Kind::Offline, Kind::UnderMinIsr, Kind::DiskFull],
     ),
     ("kavka::replica::tiering", &[Kind::StoreFails]),
-    ("kavka::replica", OF_DISKS),
-    ("kavka::log", OF_DISKS),
-    ("kavka::raft", OF_DISKS),
-    ("kavka::server::storage", OF_DISKS),
 ];
 
 pub(super) fn findings(case: &Case<'_>, known: &[Finding]) -> Vec<Finding> {
@@ -39,6 +36,10 @@ pub(super) fn findings(case: &Case<'_>, known: &[Finding]) -> Vec<Finding> {
         .iter()
         .filter(|(_, kinds)| known.iter().any(|it| kinds.contains(&it.kind)));
     let explained = Vec::from_iter(explaining.map(|(module, _)| *module));
+    let of_disks = case
+        .reported()
+        .filter(|it| matches!(it.kind, DiskFailed { .. } | DiskFull { .. } | DiskStalled { .. }));
+    let with_bad_disk = Vec::from_iter(of_disks.map(|it| it.node));
     let findings = case.reported().filter_map(|reported| {
         let TroubleKind::Complaint {
             module,
@@ -59,7 +60,9 @@ pub(super) fn findings(case: &Case<'_>, known: &[Finding]) -> Vec<Finding> {
         let finding = Finding::new(Kind::Complaint, Level::Advice, title, effect)
             .since(reported.age_ms)
             .step("Remove the cause that it names. The node's log has what came before.");
-        (!explained.iter().any(|start| module.starts_with(start))).then_some(finding)
+        let is_in = |modules: &[&str]| modules.iter().any(|start| module.starts_with(start));
+        let is_of_disk = with_bad_disk.contains(&reported.node) && is_in(&MODULES_ON_DISKS);
+        (!is_of_disk && !is_in(&explained)).then_some(finding)
     });
     findings.collect()
 }

@@ -478,3 +478,18 @@ fn finding_with_a_known_cause_replaces_the_plain_line_and_passing_errors() {
         [Kind::BrokerDown]
     );
 }
+
+#[test]
+fn bad_disk_replaces_only_the_lines_of_its_own_node() {
+    let complaint = TroubleKind::Complaint {
+        module: "kavka::log::manager".to_owned(),
+        text: "cannot write".to_owned(),
+        is_error: true,
+        times: 1,
+    };
+    let with_full_disk = || broker(vec![full(Shortage::Bytes), complaint.clone()]);
+    assert!(!kinds_of(&cluster_of([with_full_disk()])).contains(&Kind::Complaint));
+    let mut other = broker(vec![complaint.clone()]);
+    other.report.as_mut().unwrap().node_id = 2;
+    assert!(kinds_of(&cluster_of([with_full_disk(), other])).contains(&Kind::Complaint));
+}

@@ -52,7 +52,8 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     findings
 }
 
-/// Records are gone only if the log has come back shorter on each of its replicas.
+/// Records are surely gone if the log has come back shorter on each of its replicas. Otherwise they may be,
+/// because the others may have been out of sync.
 fn shortened(case: &Case<'_>) -> Vec<Finding> {
     let mut partitions = BTreeMap::<TopicPartition, BTreeSet<i32>>::new();
     let mut age_ms = None;
@@ -70,28 +71,27 @@ fn shortened(case: &Case<'_>) -> Vec<Finding> {
         state.is_ok_and(|state| state.replicas.iter().all(|id| nodes.contains(id)))
     };
     let (lost, copied): (Vec<_>, Vec<_>) = partitions.iter().partition(is_everywhere);
-    let finding = |level, logs: &[(&TopicPartition, &BTreeSet<i32>)], effect: &str| {
+    let finding = |logs: &[(&TopicPartition, &BTreeSet<i32>)], effect: &str| {
         let mut nodes = BTreeSet::<i32>::new();
         nodes.extend(logs.iter().flat_map(|(_, nodes)| *nodes));
         let (names, nodes) = (listed(logs.iter().map(|(name, _)| name)), named("broker", nodes));
         let title = format!("The start of {nodes} found logs missing or shorter than they were: {names}.");
-        (!logs.is_empty()).then(|| Finding::new(Kind::LogShortened, level, title, effect).since(age_ms))
+        (!logs.is_empty())
+            .then(|| Finding::new(Kind::LogShortened, Level::Advice, title, effect).since(age_ms))
     };
     let lost = finding(
-        Level::Advice,
         &lost,
         "No other replica has what they lack. Any such records are lost, and new ones get their offsets.",
     );
     let copied = finding(
-        Level::Note,
         &copied,
-        "They copy the records from their other replicas.",
+        "They get the records back if another replica was in sync. Otherwise those are lost.",
     );
-    let step = "Find out why: a power loss, a disk from a backup, or deleted files. Send the lost records again, and \
+    let step = "Find out why: a power loss, a disk from a backup, or deleted files. Send any lost records again, and \
                 check the offsets of the groups that read there. This goes after a day, or with the next restart.";
-    lost.map(|lost| lost.step(step))
-        .into_iter()
+    lost.into_iter()
         .chain(copied)
+        .map(|finding| finding.step(step))
         .collect()
 }
 

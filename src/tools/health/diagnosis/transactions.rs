@@ -66,18 +66,15 @@ fn readers_of_open_partitions<'a>(case: &Case<'a>) -> Readers<'a> {
     readers
 }
 
-/// What the open parts of a transaction do to clients, and whether a group with members waits at one now.
-fn effect(parts: &[&OpenTransaction], readers: &Readers<'_>) -> (String, bool) {
-    let (mut groups, mut is_group_waiting) = (BTreeSet::new(), false);
+/// What the open parts of a transaction do to clients.
+fn effect(parts: &[&OpenTransaction], readers: &Readers<'_>) -> String {
+    let mut groups = BTreeSet::new();
     for open in parts {
         let readers = readers.get(&open.partition).into_iter().flatten();
         // A group that has passed the transaction's first offset reads uncommitted records, and is not
         // blocked.
-        for (group, committed) in readers.filter(|(_, committed)| *committed <= open.first_offset) {
+        for (group, _) in readers.filter(|(_, committed)| *committed <= open.first_offset) {
             groups.insert(name(&group.group_id));
-            // A group that waits may be one offset short, where the previous transaction has its marker.
-            let has_reached_it = committed.saturating_add(1) >= open.first_offset;
-            is_group_waiting |= has_reached_it && group.state != "Empty";
         }
     }
     let places = listed(
@@ -89,10 +86,7 @@ fn effect(parts: &[&OpenTransaction], readers: &Readers<'_>) -> (String, bool) {
         true => String::new(),
         false => format!(" That blocks the {}.", named("group", groups)),
     };
-    (
-        format!("Consumers with read_committed cannot pass {places}.{blocked}"),
-        is_group_waiting,
-    )
+    format!("Consumers with read_committed cannot pass {places}.{blocked}")
 }
 
 /// The command that commits or aborts the transaction in its partition alone.
@@ -111,7 +105,7 @@ fn lacks_marker(case: &Case<'_>, open: &OpenTransaction, id: &str, readers: &Rea
         name(id),
         open.partition
     );
-    let (effect, _) = effect(&[open], readers);
+    let effect = effect(&[open], readers);
     Finding::new(Kind::HangingTransaction, Level::Trouble, title, effect)
         .step(
             "Its coordinator's record proves the commit, so write the marker again. Do that before the application \
@@ -124,7 +118,7 @@ fn lacks_marker(case: &Case<'_>, open: &OpenTransaction, id: &str, readers: &Rea
 fn hanging(case: &Case<'_>, open: &OpenTransaction, readers: &Readers<'_>) -> Finding {
     let (partition, producer, offset) = (&open.partition, open.producer_id, open.first_offset);
     let title = format!("A transaction of the producer {producer} hangs in {partition}.");
-    let (effect, _) = effect(&[open], readers);
+    let effect = effect(&[open], readers);
     let clue = open.id_and_state.as_ref().map_or(String::new(), |(id, state)| {
         format!(
             " Its id {} is in the state {}, perhaps from a later transaction.",
@@ -150,13 +144,14 @@ fn doubtful(open: &OpenTransaction, reason: &str, readers: &Readers<'_>) -> Find
         "A transaction of the producer {} seems to be stuck in {}.",
         open.producer_id, open.partition
     );
-    let (effect, _) = effect(&[open], readers);
+    let effect = effect(&[open], readers);
     Finding::new(Kind::OldTransaction, Level::Advice, title, effect).step(format!(
         "Its last record has an old timestamp. Whether it hangs cannot be told, because {reason}. Ask again \
          when that has changed, and do not abort it before."
     ))
 }
 
+/// This is no trouble, because one slow producer can cause it in a healthy cluster.
 fn very_old(
     case: &Case<'_>,
     id: &str,
@@ -164,16 +159,11 @@ fn very_old(
     parts: &[&OpenTransaction],
     readers: &Readers<'_>,
 ) -> Finding {
-    let (effect, is_group_waiting) = effect(parts, readers);
-    let level = if is_group_waiting {
-        Level::Trouble
-    } else {
-        Level::Advice
-    };
+    let effect = effect(parts, readers);
     let terminate = format!("forceTerminateTransaction {}", flag("transactionalId", id));
     Finding::new(
         Kind::OldTransaction,
-        level,
+        Level::Advice,
         format!("The transaction {} is still open.", name(id)),
         effect,
     )
