@@ -48,7 +48,7 @@ pub(super) fn run(arguments: &[OsString]) -> Result<(), CliError> {
     run_node(config, reread, launch, Arc::default())
 }
 
-fn rereading(file: &Path, overrides: &[(String, String)]) -> Reread {
+pub(super) fn rereading(file: &Path, overrides: &[(String, String)]) -> Reread {
     let (file, overrides) = (file.to_owned(), overrides.to_vec());
     Arc::new(move || KafkaConfig::load(Some(&file), &overrides))
 }

@@ -4,6 +4,7 @@ use std::process::{Child, Stdio};
 
 use kavka::protocol::messages::MetadataRequest;
 
+use crate::diagnosis::Operator;
 use crate::support::client::Client;
 use crate::support::node::{kavka_command, wait_until};
 use crate::support::ports::Port;
@@ -228,4 +229,28 @@ fn settings_that_need_java_get_a_message_that_says_what_to_do() {
             assert!(!output.status.success() && message.contains(advice), "{message}");
         }
     }
+}
+
+#[test]
+fn restart_check_reads_a_mounted_file_anew() {
+    let (port, file) = (Port::free(), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&file, "count=3").unwrap();
+    let variables = format!(
+        "KAFKA_CONTROLLER_QUORUM_VOTERS=0@127.0.0.1:{port}\nKAFKA_CONFIG_PROVIDERS=f\n\
+         KAFKA_CONFIG_PROVIDERS_F_CLASS=org.apache.kafka.common.config.provider.FileConfigProvider\n\
+         KAFKA_NUM_PARTITIONS=${{f:{}:count}}",
+        file.path().display()
+    );
+    let node = ImageNode::start(0, "broker,controller", &port, &variables, &[]);
+    wait_until("the node is healthy", || node.is_healthy());
+    let operator = Operator::with_connection(&format!("--bootstrap-server 127.0.0.1:{}", node.broker_port));
+    let check = || {
+        operator.run(
+            "restart-check",
+            "--node 0 --wait 30 --accept-no-spare --output json",
+        )
+    };
+    assert!(check().contains(r#""start_obstacles":[]"#));
+    std::fs::write(&file, "count=many").unwrap();
+    assert!(check().contains("num.partitions"));
 }

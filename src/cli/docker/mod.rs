@@ -31,10 +31,11 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 
 use clap::{Arg, ArgAction};
 
-use kavka_config::KafkaConfig;
+use kavka_config::{ConfigError, KafkaConfig};
 
 use super::basic_command::BasicCommand;
 use super::first_start::{Launch, bootstraps_from_itself, is_loopback};
@@ -42,6 +43,7 @@ use super::{CliError, node_config, scram, start, storage};
 pub(super) use data_folder::{DATA_DIR, OFFICIAL_IMAGE_DIRS};
 use description::{Container, Description, Source};
 use files::SystemFiles;
+use kavka_server::Reread;
 use kavka_server::formatting::{DynamicVoter, FormatOptions, InitialControllers};
 use kavka_telemetry::{logging, warn};
 use kavka_tools::shell::Flags;
@@ -100,7 +102,7 @@ impl RunArguments {
 
 fn run(flags: &Flags, words: &[OsString]) -> Result<(), CliError> {
     let environment: Settings = super::environment().collect();
-    let arguments = RunArguments::of(flags)?;
+    let mut arguments = RunArguments::of(flags)?;
     let assigned = assignments(&arguments)?;
     let mut variables = environment.clone();
     variables.extend(assigned.clone());
@@ -135,10 +137,27 @@ fn run(flags: &Flags, words: &[OsString]) -> Result<(), CliError> {
     match flags.last_path("write-config") {
         Some(path) => write_config(&path, &node),
         None => {
-            let options = format_options(arguments.format, &node, &config)?;
-            start::run_node(config, None, Launch::Image(options), Default::default())
+            let options = format_options(std::mem::take(&mut arguments.format), &node, &config)?;
+            // A pipe cannot be read again.
+            let can_reread = arguments.config.as_deref().is_none_or(Path::is_file);
+            let reread = can_reread.then(|| rereading(variables, arguments));
+            start::run_node(config, reread, Launch::Image(options), Default::default())
         }
     }
+}
+
+/// Mounted files can change while the container runs.
+fn rereading(variables: Settings, arguments: RunArguments) -> Reread {
+    Arc::new(move || {
+        let container = Container {
+            variables: &variables,
+            files: &SystemFiles,
+        };
+        let refused = |error: CliError| ConfigError::rule(error.0);
+        let mut node = describe(&container, &arguments).map_err(refused)?;
+        choose_data_folder(&container, &mut node).map_err(refused)?;
+        KafkaConfig::from_properties(node.properties)
+    })
 }
 
 /// True for a variable such as KAFKA_OPTS, and false for those that describe the node to this command.

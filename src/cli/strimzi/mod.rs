@@ -25,7 +25,7 @@ use super::basic_command::BasicCommand;
 use super::docker::Settings;
 use super::first_start::Launch;
 use super::{CliError, start};
-use kavka_config::{KafkaConfig, properties};
+use kavka_config::properties;
 use kavka_io::signals::StopSignals;
 use kavka_server::NodeProgress;
 use kavka_telemetry::{logging, warn};
@@ -89,7 +89,8 @@ fn run(flags: &Flags) -> Result<(), CliError> {
     for field in fields_without_effect(&variables) {
         warn!("{field} of the Kafka resource has no effect, because kavka has no JVM.");
     }
-    let config = KafkaConfig::load(Some(&folder.join("server.config")), &[])?;
+    let read = start::rereading(&folder.join("server.config"), &[]);
+    let config = read()?;
     let progress = Arc::<NodeProgress>::default();
     let address = |flag: &str, default| flags.texts(flag).last().map_or(default, String::as_str);
     let ports = agent::AgentPorts {
@@ -99,7 +100,7 @@ fn run(flags: &Flags) -> Result<(), CliError> {
     };
     let _servers = ports.serve(config.is_broker(), &progress, runtime.handle())?;
     volumes::prepare(&folder, &config)?;
-    start::run_node(config, None, Launch::WithFile, progress)
+    start::run_node(config, Some(read), Launch::WithFile, progress)
 }
 
 /// The fields of the user's `Kafka` resource that ask something of a JVM. The operator passes each on as a

@@ -82,6 +82,11 @@ async fn run(call: &Call) -> ToolResult {
         true => call.out.json(&document),
         false => call.out.line(&verdict.lines().join("\n")),
     }
+    if obstacles.is_none() && verdict.can_stop() {
+        call.out.note(&format!(
+            "Node {node} has not said whether it would start with what is now in its files."
+        ));
+    }
     for obstacle in obstacles.iter().flatten() {
         call.out
             .warn(&format!("Node {node} may not come back. {obstacle}"));
