@@ -13,7 +13,8 @@
 //! - Before the choice, a 404 may be that of a gateway which does not know the host. It means that an object
 //!   is missing only if it has S3's code for that.
 
-use std::sync::{Arc, Once, OnceLock};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use object_store::path::Path;
@@ -41,7 +42,8 @@ type Store = Arc<dyn ObjectStore>;
 pub(super) struct Address {
     style: Style,
     /// The same bucket with other credentials, for the requests whose login the store refuses.
-    fallback: Option<(Style, Once)>,
+    fallback: Option<Style>,
+    prefers_fallback: AtomicBool,
 }
 
 enum Style {
@@ -58,29 +60,29 @@ struct OpenAddress {
 }
 
 impl Address {
-    pub(super) fn fixed(store: Store) -> Self {
-        let style = Style::Fixed(store);
+    fn of(style: Style) -> Self {
         Self {
             style,
             fallback: None,
+            prefers_fallback: AtomicBool::new(false),
         }
     }
 
+    pub(super) fn fixed(store: Store) -> Self {
+        Self::of(Style::Fixed(store))
+    }
+
     pub(super) fn open(bucket: &str, by_path: Store, by_host: Store) -> Self {
-        let style = Style::Open(OpenAddress {
+        Self::of(Style::Open(OpenAddress {
             bucket: bucket.to_owned(),
             by_path,
             by_host,
             chosen: OnceLock::new(),
-        });
-        Self {
-            style,
-            fallback: None,
-        }
+        }))
     }
 
     pub(super) fn with_fallback(mut self, other: Self) -> Self {
-        self.fallback = Some((other.style, Once::new()));
+        self.fallback = Some(other.style);
         self
     }
 
@@ -102,36 +104,45 @@ impl Address {
     where
         F: Future<Output = Result<T>>,
     {
-        let (refusal, (fallback, warning)) = match (self.style.send(path, &request).await, &self.fallback) {
-            (Err(error), Some(fallback)) if refuses_login(&error) => (error, fallback),
-            (result, _) => return result,
+        let Some(fallback) = &self.fallback else {
+            return self.style.send(path, &request).await;
         };
-        let result = fallback.send(path, &request).await;
-        if !matches!(result, Ok(_) | Err(Error::NotFound { .. })) {
-            return Err(refusal);
+        let is_fallback_first = self.prefers_fallback.load(Ordering::Relaxed);
+        let (first, second) = match is_fallback_first {
+            true => (fallback, &self.style),
+            false => (&self.style, fallback),
+        };
+        let error = match first.send(path, &request).await {
+            Err(error) if is_refusal(&error) || is_fallback_first => error,
+            result => return result,
+        };
+        let Ok(done) = second.send(path, &request).await else {
+            return Err(error);
+        };
+        self.prefer_fallback(!is_fallback_first);
+        Ok(done)
+    }
+
+    /// The parts of an upload do not pass through `send`, and may need other permissions than its beginning.
+    pub(super) fn note_failed_upload(&self, error: &Error) {
+        if self.fallback.is_some() && is_refusal(error) {
+            self.prefer_fallback(!self.prefers_fallback.load(Ordering::Relaxed));
         }
-        warning.call_once(|| {
+    }
+
+    fn prefer_fallback(&self, prefers: bool) {
+        if !self.prefers_fallback.swap(prefers, Ordering::Relaxed) && prefers {
             warn!(
                 "The remote store refuses the keys of the AWS profile, so the node acts as the next identity that it \
                  has. Correct those keys, or remove them."
             );
-        });
-        result
+        }
     }
 }
 
-fn refuses_login(error: &Error) -> bool {
-    let codes = [
-        "AccessDenied",
-        "ExpiredToken",
-        "InvalidAccessKeyId",
-        "InvalidToken",
-        "SignatureDoesNotMatch",
-    ];
-    matches!(
-        error,
-        Error::PermissionDenied { .. } | Error::Unauthenticated { .. }
-    ) || codes.iter().any(|code| has_code(error, code))
+/// Stores refuse a login in many ways: with 400 for an empty key, and with 404 for one of another tenant.
+fn is_refusal(error: &Error) -> bool {
+    error.to_string().contains("status code: 4") && !has_code(error, NO_SUCH_KEY)
 }
 
 impl Style {

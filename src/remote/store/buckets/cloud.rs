@@ -38,12 +38,18 @@ impl Client {
             .any(|code| has_code(error, code));
         match error {
             object_store::Error::NotFound { .. } if !lacks_bucket => StoreError::Missing(key.to_owned()),
-            _ if error.to_string().contains("/latest/api/token") => StoreError::Unavailable(format!(
-                "the instance's metadata service gave no token; from a container it needs a hop limit of 2: {}",
-                self.secrets.describe(error)
-            )),
-            _ => StoreError::Unavailable(self.secrets.describe(error)),
+            _ => self.unavailable(error),
         }
+    }
+
+    pub(super) fn unavailable(&self, error: &object_store::Error) -> StoreError {
+        let hint = match error.to_string().contains("/latest/api/token") {
+            true => {
+                "the instance's metadata service gave no token; from a container it needs a hop limit of 2: "
+            }
+            false => "",
+        };
+        StoreError::Unavailable(format!("{hint}{}", self.secrets.describe(error)))
     }
 }
 

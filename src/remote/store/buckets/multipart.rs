@@ -47,7 +47,8 @@ impl Multipart {
     }
 
     fn failure(&self, error: &object_store::Error) -> StoreError {
-        StoreError::Unavailable(self.client.secrets.describe(error))
+        self.client.address.note_failed_upload(error);
+        self.client.unavailable(error)
     }
 
     fn take_part(&mut self) -> PutPayload {

@@ -137,6 +137,10 @@ pub(super) fn sources_of(recipe: &Recipe) -> Result<(Source, Option<Source>), Co
         return Ok((source?, None));
     }
     match (source, source_of(recipe, Reading::Literal)) {
+        // Only one file is watched for new keys, and that must be the one which has served so far.
+        (Ok(Source::Keys(_, file)), Ok(Source::Keys(keys, former))) if file != former => {
+            Ok((Source::Keys(keys, former), None))
+        }
         (Ok(source), Ok(literal)) if source != literal => Ok((source, Some(literal))),
         (Err(error), Ok(literal)) => {
             warn!("The remote store goes on with the next source of credentials: {error}");
