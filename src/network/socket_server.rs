@@ -632,13 +632,13 @@ impl Acceptor {
             slot.begin_login();
         }
         let connection = self.new_connection(stream, peer, local, &slot);
-        let listener = self.listener_name.clone();
+        let (listener, tls) = (self.listener_name.clone(), self.tls.clone());
         // The two wrappers only save work. `queued` lets the connections of a quiet node share one worker,
         // and `with_alarm` gives all deadlines of this task one timer.
         connections.spawn(calm_queue::queued(with_alarm(async move {
             let end = connection.run().await;
             drop(slot);
-            note_end(&shared, &listener, peer, &end);
+            note_end(&shared, &listener, tls.as_deref(), peer, &end);
         })));
     }
 
@@ -718,12 +718,23 @@ impl AcceptorContext {
     }
 }
 
-fn note_end(shared: &AcceptorContext, listener: &str, peer: SocketAddr, end: &ConnectionEnd) {
+fn note_end(
+    shared: &AcceptorContext,
+    listener: &str,
+    tls: Option<&ListenerTls>,
+    peer: SocketAddr,
+    end: &ConnectionEnd,
+) {
     if !end.is_misbehaviour() {
         debug!("connection from {peer}: {end}");
         return;
     }
-    if let Some(reason) = end.reason_to_report() {
+    if let Some(mut reason) = end.reason_to_report() {
+        if let ConnectionEnd::Handshake(error) = end
+            && let Some(cause) = tls.and_then(|tls| tls.why_clients_may_refuse(error))
+        {
+            reason = format!("{reason}; {cause}");
+        }
         shared.count_failure(listener, peer.ip(), &reason);
     }
     if let Some(left_out) = shared.log_limiter.admit(shared.clock.monotonic_ms()) {

@@ -20,6 +20,7 @@ use rustls::{ClientConfig, ServerConfig};
 
 use super::distinguished_name::rfc2253;
 use super::handshake::{self, HandshakeError};
+use super::host_name::is_for_host;
 use super::options::{ClientAuth, TlsOptions};
 use super::principal_mapper::PrincipalMapper;
 use super::replacement::ReplacementRules;
@@ -133,8 +134,39 @@ pub struct ListenerTls {
     server: ArcSwap<ServerConfig>,
     client: Arc<TlsClient>,
     certificate_end: Mutex<Option<CertificateEnd>>,
+    advertised_host: Option<String>,
+    /// What [`Self::why_clients_may_refuse`] returns.
+    doubt: Mutex<String>,
     /// No connection takes this lock, so it may be held while files are read.
     state: Mutex<ListenerState>,
+}
+
+fn advertised_host(config: &KafkaConfig, listener: &str) -> Option<String> {
+    let mut all = config
+        .advertised_broker_listeners
+        .iter()
+        .chain(&config.advertised_controller_listeners);
+    let endpoint = all.find(|it| it.listener_name == listener && !it.host.is_empty())?;
+    Some(endpoint.host.clone())
+}
+
+fn doubt_about(stores: &Stores, host: Option<&str>) -> String {
+    let own = Vec::from_iter(
+        stores
+            .keys
+            .iter()
+            .filter_map(|key| trust::parse(key.cert.first()?).ok()),
+    );
+    match (own.first(), host) {
+        (None, _) => "the listener has no certificate, so it needs ssl.keystore.location".to_owned(),
+        (_, Some(host)) if !own.iter().any(|certificate| is_for_host(certificate, host)) => {
+            format!("the listener's certificate is not for its advertised host {host}")
+        }
+        (Some(first), _) => format!(
+            "the client must trust the issuer {}, and come by a host that the certificate names",
+            rfc2253(first.issuer())
+        ),
+    }
 }
 
 impl fmt::Debug for ListenerTls {
@@ -177,6 +209,8 @@ impl ListenerTls {
                 config: options.client_config(&stores)?.into(),
             }),
             certificate_end: Mutex::default(),
+            advertised_host: advertised_host(config, name),
+            doubt: Mutex::default(),
             state: Mutex::new(ListenerState {
                 options,
                 stores,
@@ -216,6 +250,14 @@ impl ListenerTls {
     /// Returns `None` if the listener has no key.
     pub fn certificate_end(&self) -> Option<CertificateEnd> {
         self.certificate_end.lock().clone()
+    }
+
+    /// A client's alert does not say what it dislikes about a certificate. This is the likeliest cause, or
+    /// `None` if the error is not about the listener's certificate.
+    #[doc(hidden)]
+    pub fn why_clients_may_refuse(&self, error: &HandshakeError) -> Option<String> {
+        let is_alert = matches!(error, HandshakeError::Refused(rustls::Error::AlertReceived(_)));
+        (is_alert || self.certificate_end().is_none()).then(|| self.doubt.lock().clone())
     }
 
     /// The client follows each change of this listener's stores.
@@ -355,6 +397,7 @@ impl ListenerTls {
             issuer,
             file: state.settings.key_store_file(),
         });
+        *self.doubt.lock() = doubt_about(&stores, self.advertised_host.as_deref());
         state.stores = stores;
         state.looks_since_refusal = None;
         state.start_failure = None;

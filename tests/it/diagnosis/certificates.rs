@@ -1,6 +1,8 @@
 //! Certificates that end soon, or have ended. The tool comes by a listener without TLS.
 
 use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -120,4 +122,47 @@ fn active_controller_reports_its_certificate_through_a_broker() {
     gauges.count("certificate_expires", 1);
     issue(cluster.node(CONTROLLER_ID), 365 * 24);
     operator.sees_it_go("certificate_expires");
+}
+
+#[test]
+fn refused_certificate_is_explained_by_its_host_or_its_issuer() {
+    const BAD_CERTIFICATE_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 42];
+    for (host, words) in [
+        ("localhost", "not for its advertised host localhost"),
+        ("127.0.0.1", "trust the issuer CN=rcgen"),
+    ] {
+        let (mut node, port) = (Node::new(Vec::new(), &[]), Port::free());
+        let listeners = format!(
+            "PLAINTEXT://{},CONTROLLER://{}",
+            node.address(),
+            node.controller_address()
+        );
+        add_secure_listener(&mut node, &listeners, &port);
+        node.configure(&[(
+            "advertised.listeners",
+            &format!("{listeners},SECURE://{host}:{port}"),
+        )]);
+        issue(&node, 365 * 24);
+        node.start_again();
+        let _clients = [(); 3].map(|()| {
+            let mut stream = TcpStream::connect(("127.0.0.1", port.number())).unwrap();
+            stream.write_all(&client_hello()).unwrap();
+            stream.write_all(&BAD_CERTIFICATE_ALERT).unwrap();
+            stream
+        });
+        Operator::at(&node).sees("failed_connections", words);
+    }
+}
+
+fn client_hello() -> Vec<u8> {
+    let config =
+        rustls::ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+            .with_protocol_versions(&[&rustls::version::TLS12])
+            .unwrap()
+            .with_root_certificates(rustls::RootCertStore::empty())
+            .with_no_client_auth();
+    let mut client = rustls::ClientConnection::new(config.into(), "localhost".try_into().unwrap()).unwrap();
+    let mut hello = Vec::new();
+    client.write_tls(&mut hello).unwrap();
+    hello
 }

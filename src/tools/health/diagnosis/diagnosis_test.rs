@@ -493,3 +493,28 @@ fn bad_disk_replaces_only_the_lines_of_its_own_node() {
     other.report.as_mut().unwrap().node_id = 2;
     assert!(kinds_of(&cluster_of([with_full_disk(), other])).contains(&Kind::Complaint));
 }
+
+#[test]
+fn transaction_without_new_records_is_named_after_a_minute() {
+    let kinds_with = |started_ms, last_batch_ms| {
+        let mut overview = cluster_of([broker(Vec::new())]);
+        overview.transactions.push(OpenTransaction {
+            partition: TopicPartition::new("pay", 0),
+            producer_id: 7,
+            first_offset: 0,
+            last_batch_ms: Some(last_batch_ms),
+            now_ms: 70_000,
+            owner: TransactionOwner::Coordinator {
+                transactional_id: "payer".to_owned(),
+                started_ms: Some(started_ms),
+                timeout_ms: 900_000,
+            },
+            id_and_state: None,
+        });
+        kinds_of(&overview)
+    };
+    assert_eq!(kinds_with(0, 0), [Kind::OldTransaction]);
+    assert_eq!(kinds_with(0, 60_000), []);
+    // Records may have old timestamps.
+    assert_eq!(kinds_with(60_000, 0), []);
+}

@@ -19,6 +19,9 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let mut old = BTreeMap::<_, Vec<&OpenTransaction>>::new();
     for open in &case.overview.transactions {
         let age_ms = |time_ms: Option<i64>| time_ms.map(|time_ms| open.now_ms.saturating_sub(time_ms));
+        // A fifth of the usual patience is the default of transaction.timeout.ms.
+        let is_long_ago = |time_ms| case.is_overdue(age_ms(time_ms).map(|age_ms| age_ms.saturating_mul(5)));
+        let is_idle = |started_ms| is_long_ago(started_ms) && is_long_ago(open.last_batch_ms);
         match &open.owner {
             TransactionOwner::Nobody => {
                 findings.push(hanging(case, open, &readers).since(age_ms(open.last_batch_ms)))
@@ -35,7 +38,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
                 transactional_id,
                 started_ms,
                 timeout_ms,
-            } if case.is_overdue(age_ms(*started_ms)) => {
+            } if case.is_overdue(age_ms(*started_ms)) || is_idle(*started_ms) => {
                 old.entry((*started_ms, transactional_id, *timeout_ms))
                     .or_default()
                     .push(open);
