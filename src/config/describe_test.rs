@@ -261,7 +261,7 @@ fn keys_that_only_kafka_4_1_and_4_2_know_keep_their_values() {
         ("group.share.enable", "true"),
         ("internal.metadata.max.fetch.size.in.bytes", "1024"),
     ] {
-        let described = broker_configs(&KafkaConfig::development_with(&[(name, value)])).unwrap();
+        let described = broker_configs(&KafkaConfig::development_with(&[(name, value)]).unwrap()).unwrap();
         let entry = described.iter().find(|entry| entry.name == name).unwrap();
         assert_eq!(entry.value.as_deref(), Some(value));
     }
