@@ -20,6 +20,17 @@ const PATH_BYTES_MAX: usize = 200;
 
 pub(super) type Fallible<T = ()> = Result<T, DataError>;
 
+/// How a Protobuf record is decoded. The other formats leave no choice.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Reading<'a> {
+    /// A message that sets few of its many fields shows the defaults of only the fields with these names. Its
+    /// cost then follows its bytes, and not the width of its schema.
+    pub only_defaults: Option<&'a [String]>,
+    /// The JSON will not be encoded again. So the message indexes may be missing or pass over maps, and one
+    /// of Google's Values may hold NaN or an infinity, which looks like a string.
+    pub is_view: bool,
+}
+
 /// Says in a whole sentence why a record or its JSON does not fit a schema.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{0}")]

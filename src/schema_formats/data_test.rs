@@ -323,3 +323,70 @@ fn few_bytes_cause_neither_much_output_nor_much_work() {
     );
     assert!(refusal.unwrap_err().contains("too much work"));
 }
+
+/// The records are from the Java serializer of Apicurio 3.1.7, with Confluent's message indexes.
+#[test]
+fn nested_messages_beside_a_map_have_the_indexes_that_java_gives_them() {
+    let with_map = |map: &str| {
+        let text = format!(
+            "syntax = 'proto3'; message Order {{ message A {{ string a = 1; }} {map}
+             message B {{ string b = 1; }} message C {{ string c = 1; }} }}"
+        );
+        parse(SchemaType::Protobuf, &text)
+    };
+    let by_hand = with_map("map<string, string> tags = 1;");
+    let by_java = with_map(
+        "repeated .Order.TagsEntry tags = 1;
+         message TagsEntry { option map_entry = true; string key = 1; string value = 2; }",
+    );
+    let stored = [by_java.canonical(), by_java.normalized()].map(|text| parse(SchemaType::Protobuf, &text));
+    for schema in stored.iter().chain([&by_hand]) {
+        for (name, record) in [
+            ("Order.A", b"\x04\0\0\x0a\x01x"),
+            ("Order.B", b"\x04\0\x04\x0a\x01x"),
+            ("Order.C", b"\x04\0\x06\x0a\x01x"),
+        ] {
+            assert_eq!(schema.decode(record, &mut String::new()).unwrap(), Some(name));
+            assert_eq!(
+                schema.encode("{}", Some(name)).unwrap().message_indexes,
+                record[..3]
+            );
+        }
+    }
+    // Given the text with the map in place of its own descriptor, it wrote this.
+    let view = Reading {
+        is_view: true,
+        ..Reading::default()
+    };
+    let message = by_hand.decode_with(b"\x04\0\x02\x0a\x01x", view, &mut String::new());
+    assert_eq!(message.unwrap(), Some("Order.B"));
+}
+
+#[test]
+fn types_that_describe_protobuf_show_their_fields() {
+    let schema = parse(
+        SchemaType::Protobuf,
+        "import 'google/protobuf/descriptor.proto'; import 'google/protobuf/type.proto';
+         import 'google/protobuf/api.proto';
+         message M { optional google.protobuf.FileDescriptorProto file = 1; optional google.protobuf.Type t = 2;
+           optional google.protobuf.Enum e = 3; optional google.protobuf.Api api = 4; }",
+    );
+    let (mut record, file) = (vec![0, 0x0a], samples()[1].serialized().unwrap());
+    let file = BASE64_STANDARD.decode(file).unwrap();
+    put_varint(&mut record, file.len() as u64);
+    record.extend(file);
+    record.extend(b"\x12\x04\x12\x02\x08\x09\x1a\x04\x12\x02\x10\x07\x22\x05\x12\x03\x0a\x01m");
+    let json = decode(&schema, &record);
+    for part in [
+        r#""message_type":[{"name":"Order","field":[{"name":"order_id""#,
+        r#""fields":[{"kind":"TYPE_STRING""#,
+        r#""enumvalue":[{"name":"","number":7"#,
+        r#""methods":[{"name":"m""#,
+    ] {
+        assert!(
+            json.contains(part) && !json.contains("@unknown"),
+            "{part}: {json}"
+        );
+    }
+    check_record(&schema, &record);
+}

@@ -20,7 +20,7 @@ mod walk;
 
 use std::collections::HashMap;
 
-pub use self::data::{DataError, write_float};
+pub use self::data::{DataError, Reading, write_float};
 use self::data::{Output, Work};
 pub use self::protobuf::decode_raw_protobuf;
 pub use self::walk::{Budget, Strictness};
@@ -143,10 +143,19 @@ impl Schema {
     /// Appends the JSON of the bytes that follow the magic byte and the id, on one line. Returns the full
     /// name of Protobuf's message. After an error, `out` may hold a part.
     pub fn decode(&self, bytes: &[u8], out: &mut String) -> Result<Option<&str>, DataError> {
+        self.decode_with(bytes, Reading::default(), out)
+    }
+
+    pub fn decode_with(
+        &self,
+        bytes: &[u8],
+        reading: Reading<'_>,
+        out: &mut String,
+    ) -> Result<Option<&str>, DataError> {
         let mut out = Output::new(out, bytes);
         let message = match &self.parsed {
             Parsed::Avro(schema) => schema.decode(bytes, &mut out).map(|()| None),
-            Parsed::Protobuf(schema) => schema.decode(bytes, &mut out).map(Some),
+            Parsed::Protobuf(schema) => schema.decode(bytes, reading, &mut out).map(Some),
             Parsed::Json(_) => json::copy_on_one_line(bytes, &mut out).map(|()| None),
         }?;
         // Asking for no further room checks that the JSON so far is within its bound.

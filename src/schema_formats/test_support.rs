@@ -111,6 +111,14 @@ pub fn check_record(schema: &Schema, bytes: &[u8]) {
     );
     // Taken as JSON, the bytes may be refused, but must not cause a panic.
     let _ = encode(&String::from_utf8_lossy(bytes), None);
+    let view = super::Reading {
+        only_defaults: Some(&[]),
+        is_view: true,
+    };
+    raw.clear();
+    if schema.decode_with(bytes, view, &mut raw).is_ok() {
+        assert!(schema.kind() == SchemaType::Json || read(&raw).is_some(), "{raw}");
+    }
     let Ok(message) = schema.decode(bytes, &mut json) else {
         return;
     };

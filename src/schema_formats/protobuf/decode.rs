@@ -10,43 +10,108 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::fmt::Write;
+use std::iter::from_fn;
 
 use super::super::clock::{Clock, seconds_of, write_fraction};
-use super::super::data::{DataError, Fallible, Output, Work, cut_off, deeper, unzigzag, write_digits};
+use super::super::data::{
+    DataError, Fallible, Output, Reading, Work, cut_off, deeper, unzigzag, write_digits,
+};
 use super::super::decimal::Decimal;
 use super::super::value::quote;
 use super::Protobuf;
 use super::layout::{
-    Coding, Field, FieldType, Layout, Layouts, Presence, Special, UNKNOWN, next_field, read_indexes,
+    Coding, Field, FieldType, Layout, Layouts, Nest, Presence, Special, UNKNOWN, next_field, read_indexes,
 };
 use super::wire::{self, Payload};
 
 /// Protobuf limits a Duration to 10,000 years.
 pub(super) const DURATION_SECONDS_MAX: u64 = 315_576_000_000;
+/// A message with no more fields than this always shows all its defaults.
+const NARROW_FIELDS_MAX: usize = 16;
 
 impl Protobuf {
     /// Returns the full name of the message.
-    pub(in super::super) fn decode(&self, mut bytes: &[u8], out: &mut Output<'_>) -> Fallible<&str> {
-        let (layouts, work) = (self.layouts(), Work::for_record(bytes.len()));
-        // A record begins with indexes that name its message. For example, [1, 0] is the first message that
-        // is nested in the schema's second one.
-        let (mut among, mut found) = (layouts.tree.as_slice(), None);
-        read_indexes(&mut bytes, |index| {
-            found = among.get(index);
-            among = found.map_or(&[], |node| &node.nested);
-        })?;
-        let no_message = || DataError::fatal("The message indexes name no message of the schema");
-        let layout = layouts.get(found.ok_or_else(no_message)?.layout)?;
-        if layout.special == Special::MapEntry {
-            return Err(no_message());
-        }
-        Decoder { layouts, out, work }.message(layout, bytes, 0)?;
+    pub(in super::super) fn decode<'a>(
+        &'a self,
+        bytes: &[u8],
+        reading: Reading<'_>,
+        out: &mut Output<'_>,
+    ) -> Fallible<&'a str> {
+        let (layouts, mut work) = (self.layouts(), Work::for_record(bytes.len()));
+        // A Java serializer that takes a text with `map<K, V>` from the registry does not count the entries.
+        let pick_without_entries = |among: &'a [Nest], index| {
+            work.spend(among.len() / 8).ok()?;
+            let is_entry = |nest: &Nest| {
+                layouts
+                    .get(nest.layout)
+                    .is_ok_and(|it| it.special == Special::MapEntry)
+            };
+            among.iter().filter(|nest| !is_entry(nest)).nth(index)
+        };
+        let (layout, body) = match indexed_message(layouts, bytes, <[Nest]>::get) {
+            Err(error) if reading.is_view => match indexed_message(layouts, bytes, pick_without_entries) {
+                Ok(found) => found,
+                Err(_) => (bare_message(layouts, bytes).ok_or(error)?, bytes),
+            },
+            found => found?,
+        };
+        let mut decoder = Decoder {
+            layouts,
+            reading,
+            out,
+            work,
+        };
+        decoder.message(layout, body, 0)?;
         Ok(&layout.name)
     }
 }
 
+/// A record begins with indexes that name its message. For example, [1, 0] is the first message that is
+/// nested in the schema's second one. Returns that message, and the bytes after the indexes.
+fn indexed_message<'a, 'b>(
+    layouts: &'a Layouts,
+    mut bytes: &'b [u8],
+    mut pick: impl FnMut(&'a [Nest], usize) -> Option<&'a Nest>,
+) -> Fallible<(&'a Layout, &'b [u8])> {
+    let (mut among, mut found) = (layouts.tree.as_slice(), None);
+    read_indexes(&mut bytes, |index| {
+        found = pick(among, index);
+        among = found.map_or(&[], |node| &node.nested);
+    })?;
+    let no_message = || DataError::fatal("The message indexes name no message of the schema");
+    let layout = layouts.get(found.ok_or_else(no_message)?.layout)?;
+    if layout.special == Special::MapEntry {
+        return Err(no_message());
+    }
+    Ok((layout, bytes))
+}
+
+/// The client of kafkajs writes no indexes, and takes the schema's first message. Bytes with a field that
+/// this message lacks are something else.
+fn bare_message<'a>(layouts: &'a Layouts, mut bytes: &[u8]) -> Option<&'a Layout> {
+    let layout = layouts.get(layouts.tree.first()?.layout).ok()?;
+    from_fn(|| next_field(&mut bytes))
+        .all(|(number, payload)| {
+            layout
+                .field(number)
+                .is_some_and(|field| field.takes(number, payload))
+        })
+        .then_some(layout)
+}
+
+/// The numbers of the fields that are set, required or among `names`, in their order.
+fn numbers_to_show(layout: &Layout, mut bytes: &[u8], names: &[String]) -> Vec<i32> {
+    let mut numbers = Vec::from_iter(from_fn(|| Some(next_field(&mut bytes)?.0)));
+    numbers.extend(&layout.required);
+    numbers.extend(names.iter().filter_map(|name| layout.numbers.get(name)));
+    numbers.sort_unstable();
+    numbers.dedup();
+    numbers
+}
+
 struct Decoder<'a, 'b> {
     layouts: &'a Layouts,
+    reading: Reading<'a>,
     out: &'a mut Output<'b>,
     work: Work,
 }
@@ -155,21 +220,45 @@ impl Decoder<'_, '_> {
     }
 
     fn message(&mut self, layout: &Layout, bytes: &[u8], level: usize) -> Fallible {
-        // Even an empty message causes a walk over all fields of its layout. Eight fields count as a step.
-        self.work.spend(layout.fields.len() / 8)?;
         let ordered = self.in_order(layout, bytes)?;
-        let mut rest = &*ordered;
+        let rest = &*ordered;
         if let (Special::Container | Special::Value, Some(first)) = (layout.special, layout.fields.first()) {
             return self.free_form(layout, first, rest, level);
         }
         if layout.special != Special::Plain && self.try_write_short_form(layout, rest, level)? {
             return Ok(());
         }
+        // A field that is set takes at least two bytes.
+        let is_sparse = layout.fields.len() > NARROW_FIELDS_MAX.max(rest.len() / 2);
+        // Even an empty message causes a walk over the fields that may be shown. Eight count as a step.
+        match self.reading.only_defaults {
+            Some(names) if is_sparse => {
+                self.work.spend(names.len() + layout.required.len() / 8)?;
+                let numbers = numbers_to_show(layout, rest, names);
+                self.object(
+                    numbers.iter().filter_map(|number| layout.field(*number)),
+                    rest,
+                    level,
+                )
+            }
+            _ => {
+                self.work.spend(layout.fields.len() / 8)?;
+                self.object(layout.fields.iter(), rest, level)
+            }
+        }
+    }
+
+    fn object<'f>(
+        &mut self,
+        fields: impl Iterator<Item = &'f Field>,
+        mut rest: &[u8],
+        level: usize,
+    ) -> Fallible {
         let level = deeper(level)?;
         self.out.text.push('{');
         let peek = |mut rest| next_field(&mut rest);
         let mut next = peek(rest);
-        for field in &layout.fields {
+        for field in fields {
             let is_there = next.is_some_and(|(number, payload)| field.takes(number, payload));
             if !is_there && field.presence == Presence::Required {
                 return Err(DataError::new("is required but missing").within(&field.name));
@@ -308,7 +397,7 @@ impl Decoder<'_, '_> {
         let is_infinite_or_nan = field.ty == FieldType::Double && !f64::from_bits(raw).is_finite();
         // Field 1 of a Value is the enum for null, whose only value is 0.
         let is_unknown_null = field.number == 1 && raw != 0;
-        if is_infinite_or_nan || is_unknown_null || !bytes.is_empty() {
+        if (is_infinite_or_nan && !self.reading.is_view) || is_unknown_null || !bytes.is_empty() {
             let name = &layout.name;
             return Err(DataError::new(format!("is a {name} that JSON cannot express")));
         }

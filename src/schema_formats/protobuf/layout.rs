@@ -31,6 +31,8 @@ pub(super) struct Layout {
     pub special: Special,
     /// In the order of their numbers.
     pub fields: Vec<Field>,
+    /// The numbers of the required fields.
+    pub required: Vec<i32>,
     /// The number of a field or of an enum's value, by each of its names.
     pub numbers: HashMap<String, i32>,
     pub symbols: BTreeMap<i32, String>,
@@ -222,6 +224,11 @@ fn layout(name: &str, definition: &Definition, indexes: &HashMap<&str, usize>) -
             oneof,
         });
     }
+    let required = layout
+        .fields
+        .iter()
+        .filter(|field| field.presence == Presence::Required);
+    layout.required = required.map(|field| field.number).collect();
     // A map's entry has just a key (field 1) and a value (field 2). The numbers are sorted and at least 1, so
     // the value's number implies the key's.
     let is_single = |field: &Field| field.presence != Presence::Repeated;
