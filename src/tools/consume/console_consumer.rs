@@ -7,6 +7,7 @@ use super::console::{self, Console};
 use crate::records::flags::{query_flags, time_of};
 use crate::shell::connection::broker_flags;
 use crate::shell::flags::{switch, value};
+use crate::shell::profiles::{GROUP_ID, GROUP_INSTANCE_ID};
 use crate::shell::{Call, Syntax, Tool, ToolResult};
 use kavka_cluster_client::Properties;
 use kavka_cluster_client::consumer::{Consumer, ConsumerSettings, OffsetReset, Plan, Start, Subscription};
@@ -153,7 +154,10 @@ fn start_at(offset: &str) -> ToolResult<Start> {
 }
 
 fn properties(call: &Call) -> ToolResult<Properties> {
-    let (flags, mut properties) = (&call.flags, call.client_properties()?);
+    let (flags, mut properties) = (
+        &call.flags,
+        call.client_properties_using(&[GROUP_ID, GROUP_INSTANCE_ID])?,
+    );
     if let Some(group) = console::group_id(call, &properties)? {
         if let Some(flag) = ["partition", "tail", "since"]
             .into_iter()

@@ -6,6 +6,7 @@ use super::client;
 use super::console::{self, Console};
 use crate::shell::connection::broker_flags;
 use crate::shell::flags::{switch, value};
+use crate::shell::profiles::GROUP_ID;
 use crate::shell::{Call, Syntax, Tool, ToolResult};
 use kavka_cluster_client::consumer::{Acknowledgement, ConsumerSettings, ShareConsumer};
 
@@ -55,7 +56,7 @@ async fn run(call: &Call) -> ToolResult {
         (false, true) => Acknowledgement::Release,
         (false, false) => Acknowledgement::Accept,
     };
-    let mut properties = call.client_properties()?;
+    let mut properties = call.client_properties_using(&[GROUP_ID])?;
     let group = console::group_id(call, &properties)?;
     properties.set("group.id", group.as_deref().unwrap_or(NAME));
     properties.set_if_absent("client.id", NAME);

@@ -9,6 +9,7 @@ use super::client::{self, Signals};
 use super::date_format::DateFormat;
 use crate::shell::connection::broker_flags;
 use crate::shell::flags::{optional_value, switch, value};
+use crate::shell::profiles::GROUP_INSTANCE_ID;
 use crate::shell::{Call, Syntax, Tool, ToolError, ToolResult};
 use kavka_cluster_client::Properties;
 use kavka_cluster_client::consumer::{Consumer, ConsumerSettings, Plan, RecordSource, Verdict};
@@ -152,7 +153,7 @@ async fn run(call: &Call) -> ToolResult {
 }
 
 fn properties(call: &Call) -> ToolResult<Properties> {
-    let (flags, mut properties) = (&call.flags, call.client_properties()?);
+    let (flags, mut properties) = (&call.flags, call.client_properties_using(&[GROUP_INSTANCE_ID])?);
     let new_group = format!("perf-consumer-{}", fastrand::u32(..100_000));
     properties.set("group.id", flags.text("group")?.unwrap_or(&new_group));
     properties.set(

@@ -9,6 +9,7 @@ use super::Losses;
 use super::payloads::{self, Keys, Payloads, Values};
 use super::stats::Stats;
 use crate::shell::flags::{file, switch, value};
+use crate::shell::profiles::TRANSACTIONAL_ID;
 use crate::shell::{Call, Flags, Syntax, Tool, ToolError, ToolResult, connection, files};
 use kavka_cluster_client::Properties;
 use kavka_cluster_client::producer::{Headers, NewRecord, Producer, ProducerSettings};
@@ -179,7 +180,7 @@ fn producer_properties(call: &Call, plan: &Plan) -> ToolResult<Properties> {
     {
         misuse!("Invalid property: {key}");
     }
-    let mut properties = call.client_properties()?;
+    let mut properties = call.client_properties_using(&[TRANSACTIONAL_ID])?;
     properties.set_if_absent("client.id", "perf-producer-client");
     if let Some(id) = call.flags.text("transactional-id")? {
         properties.set("transactional.id", id);

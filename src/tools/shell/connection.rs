@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{Arg, Command};
 
 use super::flags::{file, value};
+use super::profiles::Identity;
 use super::quoting::flag;
 use super::{
     Call, Flags, Manner, Output, Syntax, ToolError, ToolResult, client_keys, files, output, profiles,
@@ -83,7 +84,7 @@ pub fn cluster_of_partial_line(words: Vec<String>, old_spellings: &[(&str, &str)
     // address just because the right one has not been typed yet.
     let has_properties = call.flags.has("command-config") || call.flags.has("command-property");
     let has_default_address = !has_properties;
-    call.cluster_with(&call.properties_with(has_default_address)?)
+    call.cluster_with(&call.properties_with(call.given_properties()?, has_default_address)?)
 }
 
 /// Picks the flags of `command` out of `words`, and writes each as `--name=value` under its present name.
@@ -177,25 +178,39 @@ impl Call {
     /// Flags override `--command-property`, which overrides `--command-config`, which overrides a profile.
     /// The variables of config providers are replaced.
     pub fn client_properties(&self) -> ToolResult<Properties> {
-        self.checked_properties(self.manner == Manner::Kavka)
+        self.client_properties_using(&[])
+    }
+
+    /// For a tool that acts under these `identities`. Those that a profile sets are named, because it may be
+    /// a copy of an application's properties, and the command line does not show them.
+    pub(crate) fn client_properties_using(&self, identities: &[Identity]) -> ToolResult<Properties> {
+        let given = self.given_properties()?;
+        let properties = self.checked_properties(given.clone(), self.manner == Manner::Kavka)?;
+        for Identity { key, flag, effect } in identities {
+            let is_given = given.text(key).is_some() || flag.is_some_and(|flag| self.flags.has(flag));
+            if !is_given && let Some(value) = properties.text(key) {
+                self.out
+                    .warn(&format!("The profile sets {key}={value}, so this tool {effect}."));
+            }
+        }
+        Ok(properties)
     }
 
     /// Like `client_properties`, but the default address applies under a stock name too. This is for
     /// `streams-application-reset`, which also has that default in Apache Kafka.
     pub(crate) fn properties_with_default_address(&self) -> ToolResult<Properties> {
-        self.checked_properties(true)
+        self.checked_properties(self.given_properties()?, true)
     }
 
-    fn checked_properties(&self, has_default_address: bool) -> ToolResult<Properties> {
-        let properties = self.properties_with(has_default_address)?;
+    fn checked_properties(&self, given: Properties, has_default_address: bool) -> ToolResult<Properties> {
+        let properties = self.properties_with(given, has_default_address)?;
         for mistake in client_keys::mistakes(&properties) {
             self.out.warn(&mistake);
         }
         Ok(properties)
     }
 
-    fn properties_with(&self, has_default_address: bool) -> ToolResult<Properties> {
-        let given = self.given_properties()?;
+    fn properties_with(&self, given: Properties, has_default_address: bool) -> ToolResult<Properties> {
         let mut properties = match (has_address(&given), self.flags.text("profile")?) {
             // The credentials of a profile must never go to another cluster.
             (true, Some(_)) => misuse!("--profile cannot be used together with another bootstrap address."),

@@ -26,7 +26,7 @@ pub mod files;
 pub mod flags;
 pub(crate) mod java_style;
 mod output;
-mod profiles;
+pub(crate) mod profiles;
 pub(crate) mod property_keys;
 pub mod quoting;
 mod syntax;

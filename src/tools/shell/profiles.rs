@@ -7,6 +7,30 @@ use super::connection::{BROKERS, has_address};
 use super::{Manner, ToolResult, files};
 use kavka_cluster_client::Properties;
 
+/// A property by which the cluster takes a tool for an application.
+pub(crate) struct Identity {
+    pub(super) key: &'static str,
+    /// The flag that sets it too.
+    pub(super) flag: Option<&'static str>,
+    pub(super) effect: &'static str,
+}
+
+pub(crate) const GROUP_ID: Identity = Identity {
+    key: "group.id",
+    flag: Some("group"),
+    effect: "reads as that group, whose other readers may then miss these records",
+};
+pub(crate) const GROUP_INSTANCE_ID: Identity = Identity {
+    key: "group.instance.id",
+    flag: None,
+    effect: "competes with any member of its group that has this id",
+};
+pub(crate) const TRANSACTIONAL_ID: Identity = Identity {
+    key: "transactional.id",
+    flag: Some("transactional-id"),
+    effect: "fences any producer that has this id",
+};
+
 /// The properties of the profile that `--profile` has `named`, or else `KAVKA_PROFILE`. Without either, the
 /// profile `default` applies, but not to a tool that was called by Kafka's name for it (`Manner::Stock`).
 pub(super) fn read(named: Option<&str>, manner: Manner) -> ToolResult<Properties> {
