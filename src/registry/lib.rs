@@ -44,7 +44,7 @@ mod subject;
 pub use api::{ApiRequest, ApiResponse, Level};
 pub use for_console::{ConsoleGuest, NoAdmission, OwnRegistry};
 pub use in_node::NodeRegistry;
-pub use look_up::SchemaId;
+pub use look_up::{FoundSchema, SchemaChoice, SchemaId};
 // The simulation runs instances without their ports.
 #[cfg(any(test, feature = "testing"))]
 pub use {

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::hash::{DefaultHasher, Hash, Hasher};
 
+use serde::Deserialize;
+use serde_json::Value;
 use uuid::Uuid;
 
 use super::client::{RegistryCallError, RegistryCallResult, RegistryClient, SchemaText, in_path};
@@ -12,7 +15,7 @@ use kavka_schema_formats::{Dependency, Schema, SchemaAge, SchemaType};
 const REFERENCES_MAX: usize = 200;
 const TEXT_BYTES_MAX: usize = 8 << 20;
 
-/// A record has the number in its prefix, or the GUID in a header.
+/// Each context counts its own numbers. A GUID means the same schema in all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SchemaId {
     Number(u32),
@@ -35,6 +38,42 @@ impl fmt::Display for SchemaId {
     }
 }
 
+/// The schema with which a user wants to encode.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SchemaChoice {
+    pub id: SchemaId,
+    /// The subject from which the id was taken, if that is known.
+    pub subject: Option<String>,
+    /// The name of a Protobuf message. Without it, the schema's first is meant.
+    pub message: Option<String>,
+}
+
+pub struct FoundSchema {
+    pub schema: Schema,
+    /// The length of its text, together with those that it refers to.
+    pub bytes: usize,
+    /// A hash of those texts and of `write_rule`, which tells apart the schemas that have one id.
+    pub fingerprint: u64,
+    /// The name and the type of the first rule that a serializer would run.
+    pub write_rule: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct SchemaWithRules {
+    #[serde(flatten)]
+    schema: SchemaText,
+    #[serde(default, rename = "ruleSet")]
+    rules: Value,
+}
+
+/// The third kind, `migrationRules`, runs only in deserializers.
+fn write_rule_of(rules: &Value) -> Option<String> {
+    let kinds = ["domainRules", "encodingRules"].into_iter();
+    let mut all = kinds.filter_map(|kind| rules[kind].as_array()).flatten();
+    let rule = all.find(|rule| rule["disabled"] != true && rule["mode"] != "READ")?;
+    Some(format!("{} of the type {}", rule["name"], rule["type"]))
+}
+
 /// The schemas that one refers to, directly or not.
 #[derive(Default)]
 struct Referenced {
@@ -46,31 +85,26 @@ struct Referenced {
 
 impl RegistryClient {
     /// Reads what a user has typed to choose a schema: its id, or a subject for its latest version. The name
-    /// of a Protobuf message may follow a `#`, and is returned too.
-    pub async fn choose(&self, typed: &str) -> RegistryCallResult<(SchemaId, Option<String>)> {
+    /// of a Protobuf message may follow a `#`.
+    pub async fn choose(&self, typed: &str) -> RegistryCallResult<SchemaChoice> {
         let (name, message) = match typed.trim().rsplit_once('#') {
             Some((name, message)) => (name, Some(message.to_owned()).filter(|name| !name.is_empty())),
             None => (typed.trim(), None),
         };
-        if let Some(id) = SchemaId::parse(name) {
-            return Ok((id, message));
-        }
-        let latest = self.version(name, None).await?;
-        // Each context has its own ids, and `look_up` would find another schema under this one.
-        if subject::context_of(&latest.subject) != subject::DEFAULT_CONTEXT {
-            let reason = "Only the schemas of the registry's default context can be used.";
-            return Err(RegistryCallError::Unusable(reason.to_owned()));
-        }
-        Ok((SchemaId::Number(latest.id), message))
+        let (id, subject) = match SchemaId::parse(name) {
+            Some(id) => (id, None),
+            None => {
+                let latest = self.version(name, None).await?;
+                (SchemaId::Number(latest.id), Some(latest.subject))
+            }
+        };
+        Ok(SchemaChoice { id, subject, message })
     }
 
-    /// Returns the schema, and the length of its text together with those that it refers to. The call blocks.
-    pub fn look_up(&self, id: SchemaId) -> RegistryCallResult<(Schema, usize)> {
-        let path = match id {
-            SchemaId::Number(id) => format!("/schemas/ids/{id}"),
-            SchemaId::Guid(guid) => format!("/schemas/guids/{guid}"),
-        };
-        let schema: SchemaText = self.get_blocking(&path)?;
+    /// Asks as Confluent's deserializers do: by `subject`, the registry finds the context of a number. The
+    /// call blocks.
+    pub fn look_up(&self, id: SchemaId, subject: &str) -> RegistryCallResult<FoundSchema> {
+        let SchemaWithRules { schema, rules } = self.fetch(id, subject)?;
         let mut referenced = Referenced::default();
         self.collect_references(&schema, &mut referenced)?;
         let unusable = |reason: &dyn fmt::Display| {
@@ -86,7 +120,34 @@ impl RegistryClient {
         );
         let parsed = Schema::parse(kind, &schema.text, &dependencies, SchemaAge::Stored)
             .map_err(|error| unusable(&error))?;
-        Ok((parsed, schema.text.len() + referenced.bytes))
+        let (write_rule, mut hasher) = (write_rule_of(&rules), DefaultHasher::new());
+        (schema.type_name(), &schema.text, &referenced.texts, &write_rule).hash(&mut hasher);
+        Ok(FoundSchema {
+            schema: parsed,
+            bytes: schema.text.len() + referenced.bytes + write_rule.as_ref().map_or(0, String::len),
+            fingerprint: hasher.finish(),
+            write_rule,
+        })
+    }
+
+    fn fetch(&self, id: SchemaId, subject: &str) -> RegistryCallResult<SchemaWithRules> {
+        if let SchemaId::Guid(guid) = id {
+            return match self.get_blocking(&format!("/schemas/guids/{guid}")) {
+                // This is no outage: a registry without the route still knows numbers.
+                Err(RegistryCallError::Foreign(404)) => Err(RegistryCallError::Unusable(
+                    "The registry knows no GUIDs.".to_owned(),
+                )),
+                answer => answer,
+            };
+        }
+        let names_context = subject::context_of(subject) != subject::DEFAULT_CONTEXT;
+        match self.get_blocking(&format!("/schemas/ids/{id}?subject={}", in_path(subject)?)) {
+            // A registry may look only in that subject, and not all writers name theirs after the topic.
+            Err(RegistryCallError::Refused { status: 404, .. }) if !names_context => {
+                self.get_blocking(&format!("/schemas/ids/{id}"))
+            }
+            answer => answer,
+        }
     }
 
     fn collect_references(&self, schema: &SchemaText, referenced: &mut Referenced) -> RegistryCallResult<()> {

@@ -480,6 +480,91 @@ fn login_of_a_profile_does_not_go_to_the_registry_of_the_variable() {
 }
 
 #[test]
+fn record_has_the_schema_of_its_own_context() {
+    let (node, port) = node_with_registry(&[]);
+    let mut http = Http::to(&port);
+    for (subject, field) in [("stock-value", ID), (":.eu:pay-value", REQUIRED)] {
+        let body = json!({ "schema": order(&[field]) });
+        assert_eq!(
+            http.ask(&format!("POST /subjects/{subject}/versions"), &body)["id"],
+            1
+        );
+    }
+    let run = |line: &str, stdin: &str| {
+        let line = format!("{line} --schema-registry http://127.0.0.1:{port}");
+        tool::run_with_stdin(node.address(), &line, stdin.as_bytes())
+    };
+    let send = |flags: &str, stdin: &str| run(&format!("console-producer --topic {flags}"), stdin);
+    let (id, price) = (r#"{"id":1}"#, r#"{"price":2}"#);
+    assert_eq!(send("stock --value-schema stock-value", id).code, 0);
+    assert_eq!(send("pay --value-schema :.eu:pay-value", price).code, 0);
+    let both = run(
+        "console-consumer --include stock|pay --from-beginning --exit-at-end",
+        "",
+    );
+    assert!(
+        both.stdout.contains(id) && both.stdout.contains(price),
+        "{both:?}"
+    );
+
+    let found = run("search --topic pay --field price=2 --output json", "");
+    let edited = found.stdout.replace(price, r#"{"price":3}"#);
+    assert_eq!(send("pay --input json", &edited).code, 0);
+    assert!(run("search --topic pay", "").stdout.contains(r#"{"price":3}"#));
+    assert!(
+        send("stock --input json", &edited)
+            .stderr
+            .contains("means another schema")
+    );
+    assert_fails(
+        &send("pay --value-schema stock-value", id),
+        "means another schema",
+    );
+}
+
+#[test]
+fn schema_with_a_rule_for_writing_encodes_only_on_demand() {
+    let console = Port::free();
+    let (node, port) = node_with_registry(&[("kavka.console.listener", &format!("127.0.0.1:{console}"))]);
+    topic::create(&mut Client::connect(node.address()), "cards", 1, &[]);
+    let (mut http, mut visitor) = (Http::to(&port), Visitor::at(&console));
+    let send = |flags: &str, stdin: &str| {
+        let line =
+            format!("console-producer --topic cards --schema-registry http://127.0.0.1:{port} {flags}");
+        tool::run_with_stdin(node.address(), &line, stdin.as_bytes())
+    };
+    for (subject, kind, mode, is_disabled, is_refused) in [
+        ("a", "domainRules", "WRITEREAD", false, true),
+        ("b", "encodingRules", "WRITE", false, true),
+        ("c", "domainRules", "WRITE", true, false),
+        ("d", "domainRules", "READ", false, false),
+        ("e", "migrationRules", "UPGRADE", false, false),
+    ] {
+        let rule = json!({ "name": "mask-it", "type": "ENCRYPT", "mode": mode, "disabled": is_disabled });
+        let body = json!({ "schema": "\"int\"", "ruleSet": { kind: [rule] } });
+        let id = http.ask(&format!("POST /subjects/{subject}/versions"), &body)["id"].take();
+        let mut flags = format!("--value-schema {subject}");
+        if is_refused {
+            assert_fails(&send(&flags, "7"), "mask-it");
+            let line = json!({ "value": { "schema": id, "data": 7 } }).to_string();
+            assert!(send("--input json", &line).stderr.contains("mask-it"));
+            let form = visitor.get("produce?topic=cards");
+            let fields = [
+                ("value", "7"),
+                ("value-format", "schema"),
+                ("value-schema", subject),
+            ];
+            visitor
+                .submit("produce?topic=cards", &form, &fields)
+                .says(400, "mask-it");
+            flags += " --ignore-rules";
+        }
+        assert_eq!(send(&flags, "7").code, 0);
+    }
+    assert_eq!(topic::read_all(node.address(), "cards", 0).len(), 5);
+}
+
+#[test]
 fn console_names_what_a_change_gives_up() {
     let console = Port::free();
     let address = format!("127.0.0.1:{console}");

@@ -337,3 +337,63 @@ fn unclean_election_in_the_metadata_of_tiered_storage_warns() {
         );
     }
 }
+
+#[test]
+fn json_lines_that_are_hardly_meant_are_named_once_and_sent() {
+    let node = node_with_events();
+    for (line, warning) in [
+        (
+            r#"{"value":"v","timestamp":1735718400}"#,
+            "Line 1 of stdin has the timestamp 1735718400, which is 1970",
+        ),
+        (r#"{"value":"v","partition":5}"#, "`partition` without `topic`"),
+        (
+            r#"{"value":"v","timestamp":1735718400000,"topic":"other","partition":5}"#,
+            "",
+        ),
+        ("\u{feff}{\"value\":\"v\",\"timestamp\":null}", ""),
+    ] {
+        let (command, stdin) = (
+            "console-producer --topic events --input json",
+            [line; 2].join("\n"),
+        );
+        let printed = tool::run_with_stdin(node.address(), command, stdin.as_bytes());
+        assert_warns(&printed, "Sent 2 records");
+        assert!(printed.stderr.contains(warning), "{printed:?}");
+        assert_eq!(
+            printed.stderr.matches("Warning").count(),
+            usize::from(!warning.is_empty())
+        );
+    }
+}
+
+#[test]
+fn tool_names_the_identities_that_it_takes_from_a_profile() {
+    let (node, home) = (node_with_events(), tempfile::tempdir().unwrap());
+    let all @ [group, instance, transactional] = [
+        "group.id=billing",
+        "group.instance.id=one",
+        "transactional.id=till",
+    ];
+    let profile = format!("bootstrap.servers={}\n{}", node.address(), all.join("\n"));
+    std::fs::create_dir(home.path().join("kavka")).unwrap();
+    std::fs::write(home.path().join("kavka/default.properties"), profile).unwrap();
+    let read = "console-consumer --topic events --from-beginning --max-messages 1";
+    let write = "producer-perf-test --topic events --num-records 1 --record-size 1 --throughput -1";
+    for (line, expected) in [
+        (read, &[group, instance][..]),
+        (
+            &format!("{read} --group billing --command-property {instance}"),
+            &[],
+        ),
+        (write, &[transactional]),
+        ("topics --list", &[]),
+    ] {
+        let mut command = kavka_command(&[]);
+        command.args(line.split(' ')).env("XDG_CONFIG_HOME", home.path());
+        let output = command.output().unwrap();
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        let named = Vec::from_iter(all.into_iter().filter(|pair| stderr.contains(pair)));
+        assert!(output.status.success() && named == expected, "{line}: {stderr}");
+    }
+}

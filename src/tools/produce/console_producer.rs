@@ -2,7 +2,9 @@
 //!
 //! `Manner::Stock` means that it was called as Kafka's script, and `Manner::Kavka` as a command of `kavka`.
 
+use std::collections::HashSet;
 use std::io::{self, IsTerminal};
+use std::mem::{Discriminant, discriminant};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -12,9 +14,9 @@ use tokio::sync::Notify;
 
 use super::Losses;
 use super::encoder::{self, Encoder};
-use super::input::{self, Piece};
+use super::input::{self, Doubt, Piece};
 use super::line_reader::{self, LineReader};
-use crate::records::json_line;
+use crate::records::json_line::{self, Oddity};
 use crate::shell::files::read_properties;
 use crate::shell::flags::{file, optional_value, switch, value};
 use crate::shell::units::counted;
@@ -223,6 +225,7 @@ async fn run(call: &Call) -> ToolResult {
         producer: Producer::new(cluster, &topic, settings),
         reader,
         encoder,
+        named_oddities: HashSet::new(),
         acknowledged: 0,
         losses: Losses {
             call,
@@ -244,7 +247,7 @@ async fn run(call: &Call) -> ToolResult {
         }
     };
     console.count_outcomes();
-    if console.encoder.as_ref().is_some_and(|encoder| encoder.reads_json) {
+    if console.reads_json() {
         call.out
             .note(&format!("Sent {}.", counted(console.acknowledged, "record")));
     }
@@ -274,6 +277,8 @@ struct Console<'a> {
     reader: LineReader,
     /// Only with `--input json`, or with a flag for a format or a schema.
     encoder: Option<Encoder>,
+    /// Each kind is named once.
+    named_oddities: HashSet<Discriminant<Oddity>>,
     acknowledged: usize,
     losses: Losses<'a>,
     is_sync: bool,
@@ -326,6 +331,10 @@ impl Console<'_> {
     async fn send_piece(&mut self, piece: &Piece, clock: &SystemClock, headers: &mut Headers) -> ToolResult {
         // A doubt is a warning about the encoding of a line. Its index counts from 0 within the piece.
         for (index, doubt) in &piece.doubts {
+            // A line of JSON loses its mark.
+            if *doubt == Doubt::InnerMark && self.reads_json() {
+                continue;
+            }
             let number = self.reader.line_count() + index + 1;
             self.call.out.warn(&format!("Line {number} of stdin {doubt}"));
         }
@@ -362,8 +371,13 @@ impl Console<'_> {
                 if line.trim().is_empty() {
                     return Ok(());
                 }
-                let read = json_line::read(line, &mut encoder.catalog)
+                let read = json_line::read(line, self.losses.topic, &mut encoder.catalog)
                     .map_err(|error| refusal(error.to_string()))?;
+                for oddity in read.oddities.iter().flatten() {
+                    if self.named_oddities.insert(discriminant(oddity)) {
+                        self.call.out.warn(&format!("Line {number} of stdin {oddity}"));
+                    }
+                }
                 // A record that goes back to the topic from which it was read keeps its partition. Not all
                 // clients choose the same one for a key, and a correction must follow its original.
                 let partition = match read.source {
@@ -378,7 +392,7 @@ impl Console<'_> {
             }
             Some(encoder) => {
                 draft = encoder
-                    .encode(&self.reader.read(line, now_ms, headers)?)
+                    .encode(self.losses.topic, &self.reader.read(line, now_ms, headers)?)
                     .map_err(refusal)?;
                 (draft.record(now_ms, headers), None)
             }
@@ -396,6 +410,10 @@ impl Console<'_> {
             false => Ok(()),
             true => Err(ToolError::Exit(1)),
         }
+    }
+
+    fn reads_json(&self) -> bool {
+        self.encoder.as_ref().is_some_and(|encoder| encoder.reads_json)
     }
 
     fn prompt(&self) {

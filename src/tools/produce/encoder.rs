@@ -4,7 +4,7 @@ use clap::Arg;
 
 use crate::records::flags::{self, FORMAT_FLAGS};
 use crate::records::{Catalog, Draft, Encoding, Format, Part};
-use crate::shell::flags::value;
+use crate::shell::flags::{switch, value};
 use crate::shell::{Call, ToolResult};
 use kavka_cluster_client::Properties;
 use kavka_cluster_client::producer::NewRecord;
@@ -28,6 +28,10 @@ pub(super) fn flags() -> impl Iterator<Item = Arg> {
             "The keys are JSON, and are encoded with this schema.",
         ),
         value(SCHEMA_FLAGS[1], schema, "The same for the values."),
+        switch(
+            "ignore-rules",
+            "Encodes even with a schema that has rules for writing. They are not run, so nothing is encrypted.",
+        ),
     ];
     let own = own.map(|flag| flag.help_heading("Formats"));
     own.into_iter().chain(flags::format_flags(Format::is_writable))
@@ -43,7 +47,7 @@ async fn encoding_of(
     call.flags.exclude(schema_flag, &[FORMAT_FLAGS[part as usize]])?;
     match (call.flags.text(schema_flag)?, registry) {
         (Some(typed), Ok(registry)) => match registry.choose(typed).await {
-            Ok((id, message)) => Ok(Some(Encoding::Schema(id, message))),
+            Ok(choice) => Ok(Some(Encoding::Schema(choice))),
             Err(error) => fail!("--{schema_flag}: {error}"),
         },
         (Some(_), Err(reason)) => fail!("{reason}"),
@@ -77,9 +81,11 @@ impl Encoder {
             encoding_of(call, Part::Key, &registry).await?,
             encoding_of(call, Part::Value, &registry).await?,
         ];
+        let mut catalog = Catalog::of(registry);
+        catalog.ignores_rules = call.flags.has("ignore-rules");
         Ok(Some(Self {
             reads_json,
-            catalog: Catalog::of(registry),
+            catalog,
             encodings,
         }))
     }
@@ -89,12 +95,13 @@ impl Encoder {
     }
 
     /// Encodes the key and the value of `typed`, which are the texts of a line. A null stays null.
-    pub(super) fn encode(&mut self, typed: &NewRecord<'_>) -> Result<Draft, String> {
+    pub(super) fn encode(&mut self, topic: &str, typed: &NewRecord<'_>) -> Result<Draft, String> {
         let raw = typed.raw();
         let mut draft = Draft::of(&raw);
         for (part, encoding) in Part::BOTH.into_iter().zip(&self.encodings) {
             if let (Some(text), Some(encoding)) = (part.of(&raw), encoding) {
-                let encoded = draft.encode(part, &String::from_utf8_lossy(text), encoding, &mut self.catalog);
+                let text = String::from_utf8_lossy(text);
+                let encoded = draft.encode(topic, part, &text, encoding, &mut self.catalog);
                 encoded.map_err(|error| format!("Its {} cannot be encoded. {error}", part.name()))?;
             }
         }

@@ -6,16 +6,20 @@ use std::borrow::Cow;
 
 use uuid::Uuid;
 
+use super::draft::{GUID_MAGIC, NUMBER_MAGIC};
 use super::{Catalog, Format, Part, internal, json_text, readable};
 use kavka_cluster_client::consumer::ConsumerRecord;
 use kavka_record::RawRecord;
 use kavka_registry::SchemaId;
-use kavka_schema_formats::{SchemaType, decode_raw_protobuf};
+use kavka_schema_formats::{Reading, Schema, SchemaType, decode_raw_protobuf};
 
 /// A few bytes can decode to a megabyte of nulls, and a batch can hold a million such records. So a decoder
 /// has a credit, in bytes of JSON. Each key or value adds to it by its size, up to this much, and the JSON
-/// that is written is taken off. While the credit is negative, nothing is decoded.
+/// that is written is taken off. While the credit is negative, sparse Protobuf values leave out their
+/// defaults, which earns it back.
 const CREDIT_MAX: i64 = 64 << 20;
+/// Below this, nothing is decoded.
+const CREDIT_MIN: i64 = -(16 << 20);
 const CREDIT_FOR_A_RECORD: i64 = 4 << 10;
 const CREDIT_FOR_A_BYTE: i64 = 64;
 
@@ -26,6 +30,8 @@ pub enum Form {
     Bytes,
     Number,
     Schema(SchemaType),
+    /// By a schema too, but encoding the JSON would not give what its writer reads.
+    View(SchemaType),
     Internal,
     RawProtobuf,
     /// JSON behind the id of a schema that could not be had.
@@ -82,6 +88,8 @@ pub struct Decoder {
     pub(crate) catalog: Catalog,
     /// The JSON of the key or value that was decoded last.
     json: String,
+    /// Its subject. The buffer is kept, so that a record allocates nothing.
+    subject: String,
     credit: i64,
 }
 
@@ -91,12 +99,23 @@ impl Decoder {
             formats,
             catalog,
             json: String::new(),
+            subject: String::new(),
             credit: CREDIT_MAX,
         }
     }
 
     /// Returns `None` for a null.
     pub fn decode<'a>(&'a mut self, record: &ConsumerRecord<'a>, part: Part) -> Option<Decoded<'a>> {
+        self.decode_with(record, part, None)
+    }
+
+    /// `only_defaults` is that of [`Reading`].
+    pub(super) fn decode_with<'a>(
+        &'a mut self,
+        record: &ConsumerRecord<'a>,
+        part: Part,
+        only_defaults: Option<&[String]>,
+    ) -> Option<Decoded<'a>> {
         let (bytes, format) = (part.of(&record.fields)?, self.formats[part as usize]);
         let earned = CREDIT_FOR_A_RECORD + CREDIT_FOR_A_BYTE * bytes.len() as i64;
         let spent_last_time = self.json.len() as i64;
@@ -106,10 +125,15 @@ impl Decoder {
         if matches!(format, Format::Text | Format::Hex) {
             return Some(decoded);
         }
-        if self.credit < 0 {
+        if self.credit < CREDIT_MIN {
             decoded.problem = Some("These records decode to far more than their size.".into());
             return Some(decoded);
         }
+        // A search compares a key as a whole, so that keeps its defaults.
+        let must_save = self.credit < 0 && part == Part::Value;
+        let only_defaults = only_defaults.or(must_save.then_some(&[]));
+        // The JSON begins here. What lies before it is from attempts that have failed, and costs credit too.
+        let mut start = 0;
         let (out, topic) = (&mut self.json, &*record.partition.topic);
         let outcome: Result<Form, String> = match format {
             Format::Auto | Format::Json if internal::is_decoded(topic) => {
@@ -119,7 +143,27 @@ impl Decoder {
                 }
             }
             Format::Auto | Format::Json => match framed(&record.fields, part, bytes) {
-                Some((id, body)) => Ok(by_schema(&mut self.catalog, id, part, &body, out, &mut decoded)),
+                Some((id, body)) => {
+                    self.subject.clear();
+                    self.subject.extend([topic, "-", part.name()]);
+                    let found = self.catalog.get(id, &self.subject, part);
+                    // Much binary data begins with a 1. Only the registry can tell that a GUID follows.
+                    let is_guid_in_prefix = matches!(id, SchemaId::Guid(_)) && body.len() < bytes.len();
+                    if is_guid_in_prefix && found.is_err() {
+                        return Some(decoded);
+                    }
+                    decoded.schema = Some(id);
+                    match found {
+                        Ok(found) => by_schema(&found.schema, &body, only_defaults, out).map(|written| {
+                            (decoded.message, start) = (written.message, written.start);
+                            written.form
+                        }),
+                        Err(reason) => {
+                            decoded.problem = Some(reason.into());
+                            Ok(without_schema(&body, out))
+                        }
+                    }
+                }
                 None => Ok(Form::Bytes),
             },
             Format::Protobuf => as_raw_protobuf(out, &mut decoded),
@@ -129,7 +173,7 @@ impl Decoder {
             Ok(form) => decoded.form = form,
             Err(problem) => decoded.problem = Some(problem.into()),
         }
-        decoded.json = (decoded.form != Form::Bytes).then_some(self.json.as_str());
+        decoded.json = self.json.get(start..).filter(|_| decoded.form != Form::Bytes);
         Some(decoded)
     }
 }
@@ -147,7 +191,7 @@ fn as_number(bytes: &[u8], format: Format, out: &mut String) -> Result<Form, Str
 
 /// If the bytes name a schema all the same, its id is noted in `decoded`, but not looked up.
 fn as_raw_protobuf(out: &mut String, decoded: &mut Decoded<'_>) -> Result<Form, String> {
-    let (schema, body) = match prefixed(decoded.bytes) {
+    let (schema, body) = match split_id(decoded.bytes) {
         Some((id, body)) => (Some(id), body),
         None => (None, decoded.bytes),
     };
@@ -157,42 +201,62 @@ fn as_raw_protobuf(out: &mut String, decoded: &mut Decoded<'_>) -> Result<Form, 
     Ok(Form::RawProtobuf)
 }
 
-/// Writes the JSON to `out`, and notes the schema, the message and any problem in `decoded`.
+/// JSON that a schema has appended to a buffer.
+struct Written<'a> {
+    start: usize,
+    form: Form,
+    message: Option<&'a str>,
+}
+
+/// If `body` cannot be decoded in the usual way, this tries what else real writers make. The error is that of
+/// the usual way.
 fn by_schema<'a>(
-    catalog: &'a mut Catalog,
-    id: SchemaId,
-    part: Part,
+    schema: &'a Schema,
     body: &[u8],
+    only_defaults: Option<&[String]>,
     out: &mut String,
-    decoded: &mut Decoded<'a>,
-) -> Form {
-    decoded.schema = Some(id);
-    let schema = match catalog.get(id, part) {
-        Ok(schema) => schema,
-        Err(reason) => {
-            decoded.problem = Some(reason.into());
-            return without_schema(body, out);
-        }
+) -> Result<Written<'a>, String> {
+    let (editable, view) = (Form::Schema(schema.kind()), Form::View(schema.kind()));
+    let mut attempt = |body: &[u8], only_defaults, form| {
+        let (start, is_view) = (out.len(), form == view);
+        let message = schema.decode_with(
+            body,
+            Reading {
+                only_defaults,
+                is_view,
+            },
+            out,
+        );
+        message.map(|message| Written { start, form, message })
     };
-    match schema.decode(body, out) {
-        Ok(message) => {
-            decoded.message = message;
-            Form::Schema(schema.kind())
-        }
-        Err(error) => {
-            decoded.problem = Some(error.to_string().into());
-            Form::Bytes
-        }
-    }
+    attempt(body, only_defaults, editable).or_else(|error| {
+        // The defaults alone may exceed the bounds of a record.
+        let few_defaults = only_defaults.or(Some(&[]));
+        let written = match schema.kind() {
+            SchemaType::Avro => None,
+            SchemaType::Json => str::from_utf8(body)
+                .ok()
+                .and_then(|text| attempt(json_text::with_quoted_nan(text).as_bytes(), None, view).ok()),
+            SchemaType::Protobuf => [
+                (few_defaults, editable),
+                (only_defaults, view),
+                (few_defaults, view),
+            ]
+            .into_iter()
+            .find_map(|(defaults, form)| attempt(body, defaults, form).ok()),
+        };
+        written.ok_or_else(|| error.to_string())
+    })
 }
 
 /// For a `body` whose schema could not be had. JSON and Protobuf's raw fields can be read without it.
 fn without_schema(body: &[u8], out: &mut String) -> Form {
     if let Ok(text) = str::from_utf8(body)
         && text.starts_with(['{', '['])
-        && json_text::check(text).is_ok()
+        && let text = json_text::with_quoted_nan(text)
+        && json_text::check(&text).is_ok()
     {
-        out.push_str(&json_text::on_one_line(text));
+        out.push_str(&json_text::on_one_line(&text));
         return Form::UncheckedJson;
     }
     let has_indexes = true;
@@ -202,7 +266,7 @@ fn without_schema(body: &[u8], out: &mut String) -> Form {
     }
 }
 
-/// The schema that a header or a prefix names, and what follows its id. A header has the byte 1, a GUID and
+/// The schema that a header or a prefix names, and what follows its id. A header has the id and
 /// any message indexes of Protobuf. Those are put before the bytes, where they also stand after a prefix.
 /// They say which of the schema's messages the bytes are.
 fn framed<'a>(record: &RawRecord<'a>, part: Part, bytes: &'a [u8]) -> Option<(SchemaId, Cow<'a, [u8]>)> {
@@ -210,22 +274,26 @@ fn framed<'a>(record: &RawRecord<'a>, part: Part, bytes: &'a [u8]) -> Option<(Sc
         .headers()
         .filter(|(name, _)| *name == part.schema_header())
         .last();
-    if let Some((_, Some([1, rest @ ..]))) = header
-        && let Some((guid, indexes)) = rest.split_first_chunk()
-    {
-        let body = match indexes {
-            [] => bytes.into(),
-            _ => [indexes, bytes].concat().into(),
-        };
-        return Some((SchemaId::Guid(Uuid::from_bytes(*guid)), body));
+    match header.and_then(|(_, value)| split_id(value?)) {
+        Some((id, [])) => Some((id, bytes.into())),
+        Some((id, indexes)) => Some((id, [indexes, bytes].concat().into())),
+        None => split_id(bytes).map(|(id, body)| (id, body.into())),
     }
-    prefixed(bytes).map(|(id, body)| (id, body.into()))
 }
 
-/// A prefix is a zero byte and an id of four bytes. Ids begin at 1, so a small Long, whose first five bytes
-/// are zero, is not taken for a prefix.
-fn prefixed(bytes: &[u8]) -> Option<(SchemaId, &[u8])> {
-    let (id, body) = bytes.strip_prefix(&[0])?.split_first_chunk()?;
-    let id = i32::from_be_bytes(*id);
-    (id > 0).then_some((SchemaId::Number(id.unsigned_abs()), body))
+/// Takes a magic byte, and a number of four bytes or a GUID. Numbers begin at 1, so a small Long, whose first
+/// five bytes are zero, is not taken for one.
+fn split_id(bytes: &[u8]) -> Option<(SchemaId, &[u8])> {
+    match bytes {
+        [NUMBER_MAGIC, rest @ ..] => {
+            let (id, rest) = rest.split_first_chunk()?;
+            let id = i32::from_be_bytes(*id);
+            (id > 0).then_some((SchemaId::Number(id.unsigned_abs()), rest))
+        }
+        [GUID_MAGIC, rest @ ..] => {
+            let (guid, rest) = rest.split_first_chunk()?;
+            Some((SchemaId::Guid(Uuid::from_bytes(*guid)), rest))
+        }
+        _ => None,
+    }
 }

@@ -3,19 +3,19 @@
 use super::{Catalog, EncodeError, Format, Part};
 use kavka_cluster_client::producer::{Headers, NewRecord};
 use kavka_record::RawRecord;
-use kavka_registry::SchemaId;
+use kavka_registry::{SchemaChoice, SchemaId};
 
-/// The first byte of a prefix that names a schema by its number.
-const NUMBER_MAGIC: u8 = 0;
-/// The first byte of a header that names a schema by its GUID.
-const GUID_MAGIC: u8 = 1;
+/// The first byte of a prefix or a header that names a schema by its number.
+pub(super) const NUMBER_MAGIC: u8 = 0;
+/// The same for a GUID.
+pub(super) const GUID_MAGIC: u8 = 1;
 
 /// How the text of a key or a value becomes bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Encoding {
     Plain(Format),
-    /// The text is JSON. For Protobuf a message may be named, or else it is the schema's first.
-    Schema(SchemaId, Option<String>),
+    /// The text is JSON.
+    Schema(SchemaChoice),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -40,25 +40,24 @@ impl Draft {
     /// that names the schema.
     pub fn encode(
         &mut self,
+        topic: &str,
         part: Part,
         text: &str,
         encoding: &Encoding,
         catalog: &mut Catalog,
     ) -> Result<(), EncodeError> {
-        let (id, message) = match encoding {
-            Encoding::Schema(id, message) => (*id, message.as_deref()),
+        let choice = match encoding {
+            Encoding::Schema(choice) => choice,
             Encoding::Plain(format) => {
                 self.parts[part as usize] = Some(format.encode(text)?);
                 return Ok(());
             }
         };
-        let schema = catalog
-            .get(id, part)
-            .map_err(|reason| EncodeError::NoSchema(reason.to_owned()))?;
-        let encoded = schema.encode(text, message)?;
+        let schema = catalog.for_writing(choice, topic, part)?;
+        let encoded = schema.encode(text, choice.message.as_deref())?;
         // A deserializer prefers this header to a prefix, so one that names an earlier schema must go.
         self.headers.retain(|(name, _)| name != part.schema_header());
-        self.parts[part as usize] = Some(match id {
+        self.parts[part as usize] = Some(match choice.id {
             SchemaId::Number(id) => [
                 &[NUMBER_MAGIC][..],
                 &id.to_be_bytes(),

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use super::json_text;
 use kavka_record::RawRecord;
+use kavka_registry::SchemaId;
 use kavka_schema_formats::{DataError, write_float};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +23,11 @@ impl Part {
 
     pub fn of<'a>(self, record: &RawRecord<'a>) -> Option<&'a [u8]> {
         [record.key, record.value][self as usize]
+    }
+
+    /// The subject that Confluent's serializers take by default.
+    pub fn subject(self, topic: &str) -> String {
+        [topic, "-", self.name()].concat()
     }
 
     /// Confluent's serializers can name the schema in this header, in place of a prefix.
@@ -60,6 +66,16 @@ pub enum EncodeError {
     RawProtobuf,
     #[error("{0}")]
     NoSchema(String),
+    #[error(
+        "In this topic, the id {0} means another schema than in {1}, because each context has its own ids. If \
+         the topic's readers use the context of that subject, add /contexts/NAME to the registry's URL."
+    )]
+    OtherContext(SchemaId, String),
+    #[error(
+        "The schema {0} has the rule {1} for writing, and kavka runs no rules. `kavka console-producer \
+         --ignore-rules` sends records without them, so also without their encryption."
+    )]
+    WriteRule(SchemaId, String),
     #[error(transparent)]
     Unfit(#[from] DataError),
 }

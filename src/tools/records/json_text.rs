@@ -196,3 +196,13 @@ pub fn check(text: &str) -> serde_json::Result<()> {
 pub(super) fn on_one_line(json: &str) -> String {
     json.trim().replace(['\r', '\n'], " ")
 }
+
+/// Python writes NaN and the infinities as bare words, which JSON does not have. They become strings.
+pub(super) fn with_quoted_nan(text: &str) -> String {
+    let (mut json, mut copied) = (String::new(), 0);
+    for token in tokens(text).filter(|token| matches!(token.text, "NaN" | "Infinity" | "-Infinity")) {
+        json.extend([&text[copied..token.start], "\"", token.text, "\""]);
+        copied = token.end();
+    }
+    json + &text[copied..]
+}

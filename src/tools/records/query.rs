@@ -101,6 +101,8 @@ pub struct Query {
     key: Option<WantedKey>,
     headers: Vec<WantedHeader>,
     fields: Vec<WantedField>,
+    /// The names in the paths of `fields`. The default of no other field can match.
+    field_names: Vec<String>,
     since_ms: Option<i64>,
     until_ms: Option<i64>,
     /// Bit `n` is set once the path of `fields[n]` has occurred in a value; see also `HAS_LOOKED`. It serves
@@ -121,6 +123,8 @@ impl Query {
         {
             return Err(QueryError::NoTime);
         }
+        let fields = criteria.fields.iter().copied().map(WantedField::parse);
+        let fields = fields.collect::<Option<Vec<_>>>().ok_or(QueryError::Field)?;
         Ok(Self {
             text: criteria.text.map(text_filter::pattern_of).transpose()?,
             key: criteria
@@ -133,13 +137,12 @@ impl Query {
                 .copied()
                 .map(WantedHeader::parse)
                 .collect(),
-            fields: criteria
-                .fields
+            field_names: fields
                 .iter()
-                .copied()
-                .map(WantedField::parse)
-                .collect::<Option<_>>()
-                .ok_or(QueryError::Field)?,
+                .flat_map(|field| field.path.split('.'))
+                .map(str::to_owned)
+                .collect(),
+            fields,
             since_ms: criteria.since_ms,
             until_ms: criteria.until_ms,
             seen_fields: Cell::new(0),
@@ -213,7 +216,7 @@ impl Query {
         if self.fields.is_empty() {
             return Finding::Match;
         }
-        let Some(value) = decoder.decode(record, Part::Value) else {
+        let Some(value) = decoder.decode_with(record, Part::Value, Some(&self.field_names)) else {
             return Finding::NoMatch;
         };
         // A value that was not decoded to JSON is searched as text, without a leading byte-order mark.

@@ -237,8 +237,8 @@ fn boundary_before(text: &str, position: usize) -> usize {
 fn label_of(decoded: &Decoded<'_>, is_unasked_hex: bool) -> Option<String> {
     let form = match decoded.form {
         Form::Schema(SchemaType::Avro) => Some("Avro"),
-        Form::Schema(SchemaType::Protobuf) => decoded.message,
-        Form::Schema(SchemaType::Json) | Form::UncheckedJson => Some("JSON"),
+        Form::Schema(SchemaType::Protobuf) | Form::View(SchemaType::Protobuf) => decoded.message,
+        Form::Schema(SchemaType::Json) | Form::View(SchemaType::Json) | Form::UncheckedJson => Some("JSON"),
         Form::RawProtobuf => Some("raw Protobuf"),
         _ => is_unasked_hex.then_some("hex"),
     };

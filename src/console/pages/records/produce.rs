@@ -60,7 +60,7 @@ async fn suggestion(visit: &Visit, topic: &str) -> Typed {
     let mut typed = Typed::default();
     if let Ok(registry) = registry_of(visit).await {
         for (part, fields) in Part::BOTH.into_iter().zip(&mut typed.parts) {
-            let registry_subject = format!("{topic}-{}", part.name());
+            let registry_subject = part.subject(topic);
             if registry.versions(&registry_subject).await.is_ok() {
                 (fields.format, fields.schema) = (SCHEMA.to_owned(), registry_subject);
             }
@@ -162,7 +162,7 @@ async fn produce(
         None => None,
     };
     let topic = other_topic.as_ref().unwrap_or(source);
-    let draft = draft_of(visit, typed, original).await?;
+    let draft = draft_of(visit, topic.name, typed, original).await?;
     let original_in_topic = if other_topic.is_none() { original } else { None };
     let partition = target_partition(visit, topic, &draft, original_in_topic)?;
     let timestamp_ms = match original {
@@ -234,7 +234,12 @@ async fn can_read(visit: &Visit, topic: &NamedTopic<'_>, index: i32, offset: i64
 }
 
 /// Encodes the fields. A key or a value whose fields were not changed keeps the exact bytes of the original.
-async fn draft_of(visit: &Visit, typed: &Typed, original: Option<&Original>) -> ConsoleResult<Draft> {
+async fn draft_of(
+    visit: &Visit,
+    topic: &str,
+    typed: &Typed,
+    original: Option<&Original>,
+) -> ConsoleResult<Draft> {
     // So far the draft has only its headers. Its key and its value are null, and one for which the user has
     // chosen null stays so, because `fields.format` returns `None` for it.
     let mut draft = typed.draft(original);
@@ -247,21 +252,20 @@ async fn draft_of(visit: &Visit, typed: &Typed, original: Option<&Original>) -> 
             draft.parts[index].clone_from(&original.draft.parts[index]);
         } else if let Some(format) = fields.format(part)? {
             let encoding = if fields.format == SCHEMA {
-                let (id, message) = registry_of(visit).await?.choose(&fields.schema).await?;
-                Encoding::Schema(id, message)
+                Encoding::Schema(registry_of(visit).await?.choose(&fields.schema).await?)
             } else {
                 Encoding::Plain(format)
             };
             to_encode.push((part, fields.text.clone(), encoding));
         }
     }
-    let mut catalog = catalog(visit).await;
+    let (mut catalog, topic) = (catalog(visit).await, topic.to_owned());
     let permit = visit.turn_at_heavy_work().await?;
     off_thread(permit.into(), move || {
         for (part, text, encoding) in to_encode {
             let refusal = |error| Problem::invalid(format!("The {} cannot be sent. {error}", part.name()));
             draft
-                .encode(part, &text, &encoding, &mut catalog)
+                .encode(&topic, part, &text, &encoding, &mut catalog)
                 .map_err(refusal)?;
         }
         Ok(draft)

@@ -10,7 +10,7 @@ mod writing;
 
 use twox_hash::XxHash3_64;
 
-pub(crate) use self::reading::read;
+pub(crate) use self::reading::{Oddity, read};
 pub(crate) use self::writing::{RecordBytes, write};
 use super::json_text::{TokenKind, shortest, tokens};
 

@@ -14,8 +14,9 @@ use serde_json::value::RawValue;
 use super::{checksum_of, key_checksum_of};
 use crate::records::json_text::tokens;
 use crate::records::{Catalog, Draft, EncodeError, Encoding, Format, Part};
+use crate::shell::time::{self, LIKELY_MILLISECONDS};
 use kavka_record::NO_TIMESTAMP;
-use kavka_registry::SchemaId;
+use kavka_registry::{SchemaChoice, SchemaId};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LineError {
@@ -47,6 +48,23 @@ pub(crate) enum LineError {
          remove `large_numbers`."
     )]
     Rounded(String, String),
+}
+
+/// What is well-formed in a line, but hardly meant. Each message follows words such as "Line 7 of stdin".
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Oddity {
+    #[error(
+        "has the timestamp {}, which is {}: it counts milliseconds, not seconds or microseconds. Such times are \
+         sent as they are, and retention soon removes a record with an old one.",
+        .0,
+        time::iso(*.0)
+    )]
+    UnlikelyTime(i64),
+    #[error(
+        "has `partition` without `topic`. Here and in later such lines it is ignored. It counts only if `topic` \
+         names the topic to which the line is sent."
+    )]
+    LonePartition,
 }
 
 /// An unknown key is refused, so that a typo does not send a record that lacks a part.
@@ -122,6 +140,7 @@ pub(crate) struct LineRecord {
     /// The topic and the partition from which it was read, unless it is known to have another key now.
     pub(crate) source: Option<(String, usize)>,
     pub(crate) timestamp_ms: Option<i64>,
+    pub(crate) oddities: [Option<Oddity>; 2],
 }
 
 /// What a field stands for: bytes that are sent as they are, or a text that has yet to be encoded.
@@ -130,8 +149,10 @@ enum Content {
     Text(String, Encoding),
 }
 
-pub(crate) fn read(line: &str, catalog: &mut Catalog) -> Result<LineRecord, LineError> {
-    let line: Line<'_> = serde_json::from_str(line)?;
+/// `topic` is where the record will be sent.
+pub(crate) fn read(line: &str, topic: &str, catalog: &mut Catalog) -> Result<LineRecord, LineError> {
+    // Files that were joined have byte-order marks before later lines too.
+    let line: Line<'_> = serde_json::from_str(line.trim_start_matches('\u{feff}'))?;
     if let Some(gaps) = line.incomplete {
         return Err(LineError::Incomplete(gaps));
     }
@@ -152,15 +173,28 @@ pub(crate) fn read(line: &str, catalog: &mut Catalog) -> Result<LineRecord, Line
     for (part, field) in [(Part::Key, line.key), (Part::Value, line.value)] {
         match content_of(part.name(), field)? {
             Content::Bytes(bytes) => draft.parts[part as usize] = bytes,
-            Content::Text(text, encoding) => draft
-                .encode(part, &text, &encoding, catalog)
-                .map_err(|error| LineError::Encode(part.name(), error))?,
+            Content::Text(text, mut encoding) => {
+                // The id is that of the topic from which the line was read.
+                if let Encoding::Schema(choice) = &mut encoding {
+                    choice.subject = line.topic.as_deref().map(|source| part.subject(source));
+                }
+                let encoded = draft.encode(topic, part, &text, &encoding, catalog);
+                encoded.map_err(|error| LineError::Encode(part.name(), error))?;
+            }
         }
     }
     let key = draft.parts[Part::Key as usize].as_deref();
     let has_same_key = line
         .key_checksum
         .is_none_or(|checksum| checksum == key_checksum_of(key));
+    let is_unlikely = |time: &i64| *time >= 0 && !LIKELY_MILLISECONDS.contains(time);
+    let oddities = [
+        line.timestamp
+            .flatten()
+            .filter(is_unlikely)
+            .map(Oddity::UnlikelyTime),
+        (line.partition.is_some() && line.topic.is_none()).then_some(Oddity::LonePartition),
+    ];
     let source = match (line.topic, line.partition) {
         (Some(topic), Some(partition)) if has_same_key => Some((topic, partition)),
         _ => None,
@@ -168,6 +202,7 @@ pub(crate) fn read(line: &str, catalog: &mut Catalog) -> Result<LineRecord, Line
     Ok(LineRecord {
         draft,
         source,
+        oddities,
         // A record without a timestamp is printed with null. A negative number means the same.
         timestamp_ms: line
             .timestamp
@@ -233,7 +268,12 @@ fn text_to_encode(
     if let Some(schema) = schema {
         let id = SchemaId::parse(schema.trim_matches('"'))?;
         let message = message.map(|name| name.trim_matches('"').to_owned());
-        return Some(Content::Text(data.to_owned(), Encoding::Schema(id, message)));
+        let choice = SchemaChoice {
+            id,
+            subject: None,
+            message,
+        };
+        return Some(Content::Text(data.to_owned(), Encoding::Schema(choice)));
     }
     let format = Format::named(format?.trim_matches('"'))?;
     // Only in the format JSON do the quotes of a string belong to it.

@@ -105,7 +105,9 @@ fn write_decoded(decoded: &Decoded<'_>, out: &mut Vec<u8>) -> io::Result<()> {
         Form::Bytes if decoded.problem.is_none() => return write_bytes(Some(decoded.bytes), out),
         Form::Number => (Some(decoded.format.name().into()), json),
         Form::Schema(kind) => (Some(kind.name().to_lowercase()), json),
-        Form::Bytes | Form::Internal | Form::RawProtobuf | Form::UncheckedJson => (None, json),
+        Form::Bytes | Form::View(_) | Form::Internal | Form::RawProtobuf | Form::UncheckedJson => {
+            (None, json)
+        }
     };
     let (format, message) = (format.as_deref().map(quoted), decoded.message.map(quoted));
     let schema = decoded.schema.map(|id| match id {
