@@ -134,9 +134,11 @@ impl RegistryClient {
         if let SchemaId::Guid(guid) = id {
             return match self.get_blocking(&format!("/schemas/guids/{guid}")) {
                 // This is no outage: a registry without the route still knows numbers.
-                Err(RegistryCallError::Foreign(404)) => Err(RegistryCallError::Unusable(
-                    "The registry knows no GUIDs.".to_owned(),
-                )),
+                Err(RegistryCallError::Foreign(404)) => Err(RegistryCallError::Refused {
+                    status: 404,
+                    code: 404,
+                    message: "The registry knows no GUIDs.".to_owned(),
+                }),
                 answer => answer,
             };
         }

@@ -163,6 +163,14 @@ impl Schema {
         Ok(message)
     }
 
+    /// The names and values that [`Reading::only_defaults`] may leave out, one on each line.
+    pub fn words_of_defaults(&self) -> String {
+        match &self.parsed {
+            Parsed::Protobuf(schema) => schema.words_of_defaults(),
+            _ => String::new(),
+        }
+    }
+
     /// `message` is the full or simple name of Protobuf's message. Without it, the first one is meant.
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Encoded, DataError> {
         let (value, work) = (data::read_json(json)?, Work::for_input(json.len()));

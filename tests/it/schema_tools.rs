@@ -520,6 +520,19 @@ fn record_has_the_schema_of_its_own_context() {
         &send("pay --value-schema stock-value", id),
         "means another schema",
     );
+
+    let console = LoneConsole::start(&node, &["--schema-registry", &format!("http://127.0.0.1:{port}")]);
+    let (mut visitor, page) = (Visitor::at(&console.1), "produce?topic=pay&partition=0&offset=0");
+    let form = visitor.get(page).says(200, "price");
+    let fields = [
+        ("value", id),
+        ("value-format", "schema"),
+        ("value-schema", "1"),
+        ("to", "stock"),
+    ];
+    visitor
+        .submit(page, &form, &fields)
+        .says(400, "means another schema");
 }
 
 #[test]
@@ -547,6 +560,10 @@ fn schema_with_a_rule_for_writing_encodes_only_on_demand() {
         if is_refused {
             assert_fails(&send(&flags, "7"), "mask-it");
             let line = json!({ "value": { "schema": id, "data": 7 } }).to_string();
+            assert!(send("--input json", &line).stderr.contains("mask-it"));
+            let id = json!({ "format": "hex", "data": format!("{:010x}", id.as_u64().unwrap()) });
+            let headers = json!([{ "key": "__value_schema_id", "value": id }]);
+            let line = json!({ "headers": headers, "value": { "format": "json", "data": 7 } }).to_string();
             assert!(send("--input json", &line).stderr.contains("mask-it"));
             let form = visitor.get("produce?topic=cards");
             let fields = [

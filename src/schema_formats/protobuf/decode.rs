@@ -30,6 +30,21 @@ pub(super) const DURATION_SECONDS_MAX: u64 = 315_576_000_000;
 const NARROW_FIELDS_MAX: usize = 16;
 
 impl Protobuf {
+    pub(in super::super) fn words_of_defaults(&self) -> String {
+        let mut words = "0.0\nfalse\nnull".to_owned();
+        for layout in (0..).map_while(|index| self.layouts().get(index).ok()) {
+            let is_wide = layout.fields.len() > NARROW_FIELDS_MAX;
+            let fields = layout
+                .fields
+                .iter()
+                .filter(|field| is_wide && field.presence != Presence::Optional);
+            for word in fields.map(|field| &field.name).chain(layout.symbols.get(&0)) {
+                words.extend(["\n", word]);
+            }
+        }
+        words
+    }
+
     /// Returns the full name of the message.
     pub(in super::super) fn decode<'a>(
         &'a self,

@@ -15,8 +15,8 @@ const SCHEMAS_MAX: usize = 1000;
 const SCHEMA_BYTES_MAX: usize = 16 << 20;
 /// Many topics may share a schema.
 const ANSWERS_MAX: usize = 100_000;
-/// The failed look-ups of keys and of values are counted apart, and so are those of numbers and of GUIDs.
-/// Keys that are numbers often begin with a zero, and must not use up the look-ups of the values.
+/// The failed look-ups of keys and of values are counted apart. Keys that are numbers often begin with a
+/// zero, and must not use up the look-ups of the values.
 const FAILURES_MAX: usize = 100;
 /// An error code of the registry's API.
 const NO_SUCH_SCHEMA: u32 = 40403;
@@ -25,20 +25,32 @@ const TOO_MANY: &str = "These records name too many schemas, so this one was not
 
 type LookUp = Box<dyn FnMut(SchemaId, &str) -> RegistryCallResult<FoundSchema> + Send>;
 
+struct Failure {
+    reason: String,
+    /// The registry has said that it lacks the id.
+    is_absent: bool,
+}
+
+#[derive(Default)]
+struct Setbacks {
+    /// Why the registry has not answered. It is not asked again, or each record would wait for it.
+    outage: Option<String>,
+    /// The number of failed look-ups for each `Part`: the keys and the values.
+    failures: [usize; 2],
+}
+
 pub struct Catalog {
     /// The error says why there is no registry to ask.
     look_up: Result<LookUp, String>,
-    /// Why the registry has not answered. It is not asked again, or each record would wait for it.
-    outage: Option<String>,
     /// By subject and id: the fingerprint of a schema, or why there is none.
-    answers: BTreeMap<String, BTreeMap<SchemaId, Result<u64, String>>>,
+    answers: BTreeMap<String, BTreeMap<SchemaId, Result<u64, Failure>>>,
     answer_count: usize,
     /// By their fingerprints.
     schemas: BTreeMap<u64, FoundSchema>,
     /// The length of the texts of the `schemas`.
     bytes: usize,
-    /// The number of failed look-ups for each `Part`, of numbers and of GUIDs.
-    failures: [[usize; 2]; 2],
+    /// Those of guesses come second. They are kept apart, so that binary data cannot hide real ids.
+    setbacks: [Setbacks; 2],
     /// The user wants to encode even with a schema that has a rule for writing.
     pub(crate) ignores_rules: bool,
 }
@@ -55,28 +67,39 @@ impl Catalog {
     pub(super) fn new(look_up: Result<LookUp, String>) -> Self {
         Self {
             look_up,
-            outage: None,
             answers: BTreeMap::new(),
             answer_count: 0,
             schemas: BTreeMap::new(),
             bytes: 0,
-            failures: Default::default(),
+            setbacks: Default::default(),
             ignores_rules: false,
         }
     }
 
     /// Asks the registry for an id that is new in this subject. The error says why there is no schema.
     pub(super) fn get(&mut self, id: SchemaId, subject: &str, part: Part) -> Result<&FoundSchema, &str> {
-        if self.answer(id, subject).is_none() && self.outage.is_none() && !self.is_full() {
-            self.ask(id, subject, part);
+        self.find(id, subject, part, false).unwrap_or(Err(TOO_MANY))
+    }
+
+    /// With `is_guess`, the id may well be other bytes. The result is then `None` if no registry has it.
+    pub(super) fn find(
+        &mut self,
+        id: SchemaId,
+        subject: &str,
+        part: Part,
+        is_guess: bool,
+    ) -> Option<Result<&FoundSchema, &str>> {
+        if self.answer(id, subject).is_none() && !self.is_full() {
+            self.ask(id, subject, part, is_guess);
         }
         match (
             self.answer(id, subject),
-            self.look_up.as_ref().err().or(self.outage.as_ref()),
+            &self.setbacks[usize::from(is_guess)].outage,
         ) {
-            (Some(Ok(fingerprint)), _) => self.schemas.get(fingerprint).ok_or(TOO_MANY),
-            (Some(Err(reason)), _) | (None, Some(reason)) => Err(reason),
-            (None, None) => Err(TOO_MANY),
+            (Some(Ok(fingerprint)), _) => self.schemas.get(fingerprint).map(Ok),
+            (Some(Err(Failure { is_absent: true, .. })), _) | (None, None) if is_guess => None,
+            (Some(Err(Failure { reason, .. })), _) | (None, Some(reason)) => Some(Err(reason)),
+            (None, None) => Some(Err(self.look_up.as_ref().err().map_or(TOO_MANY, String::as_str))),
         }
     }
 
@@ -100,13 +123,14 @@ impl Catalog {
         }
     }
 
-    fn answer(&self, id: SchemaId, subject: &str) -> Option<&Result<u64, String>> {
+    fn answer(&self, id: SchemaId, subject: &str) -> Option<&Result<u64, Failure>> {
         self.answers.get(subject)?.get(&id)
     }
 
-    fn ask(&mut self, id: SchemaId, subject: &str, part: Part) {
-        let failures = &mut self.failures[part as usize][usize::from(matches!(id, SchemaId::Guid(_)))];
-        let Some(look_up) = self.look_up.as_mut().ok().filter(|_| *failures < FAILURES_MAX) else {
+    fn ask(&mut self, id: SchemaId, subject: &str, part: Part, is_guess: bool) {
+        let Setbacks { outage, failures } = &mut self.setbacks[usize::from(is_guess)];
+        let may_ask = outage.is_none() && failures[part as usize] < FAILURES_MAX;
+        let (Ok(look_up), true) = (&mut self.look_up, may_ask) else {
             return;
         };
         let answer = match look_up(id, subject) {
@@ -118,12 +142,15 @@ impl Catalog {
                 Ok(kept.fingerprint)
             }
             Err(error) if error.is_outage() => {
-                self.outage = Some(reason_of(id, &error));
+                *outage = Some(reason_of(id, &error));
                 return;
             }
             Err(error) => {
-                *failures += 1;
-                Err(reason_of(id, &error))
+                failures[part as usize] += 1;
+                Err(Failure {
+                    reason: reason_of(id, &error),
+                    is_absent: matches!(error, RegistryCallError::Refused { status: 404, .. }),
+                })
             }
         };
         self.answers
@@ -143,7 +170,7 @@ impl Catalog {
             !by_id.is_empty()
         });
         self.answer_count = self.answers.values().map(BTreeMap::len).sum();
-        (self.outage, self.failures) = Default::default();
+        self.setbacks = Default::default();
     }
 
     fn is_full(&self) -> bool {

@@ -10,8 +10,8 @@ use super::draft::{GUID_MAGIC, NUMBER_MAGIC};
 use super::{Catalog, Format, Part, internal, json_text, readable};
 use kavka_cluster_client::consumer::ConsumerRecord;
 use kavka_record::RawRecord;
-use kavka_registry::SchemaId;
-use kavka_schema_formats::{Reading, Schema, SchemaType, decode_raw_protobuf};
+use kavka_registry::{FoundSchema, SchemaId};
+use kavka_schema_formats::{Reading, SchemaType, decode_raw_protobuf};
 
 /// A few bytes can decode to a megabyte of nulls, and a batch can hold a million such records. So a decoder
 /// has a credit, in bytes of JSON. Each key or value adds to it by its size, up to this much, and the JSON
@@ -38,7 +38,6 @@ pub enum Form {
     UncheckedJson,
 }
 
-#[derive(Debug)]
 pub struct Decoded<'a> {
     pub bytes: &'a [u8],
     pub format: Format,
@@ -49,6 +48,8 @@ pub struct Decoded<'a> {
     pub message: Option<&'a str>,
     /// Why the bytes were not decoded, or only without their schema.
     pub problem: Option<Cow<'a, str>>,
+    /// The Protobuf schema, if the JSON may lack some of its defaults.
+    pub(super) lacks_defaults_of: Option<&'a FoundSchema>,
 }
 
 impl<'a> Decoded<'a> {
@@ -62,6 +63,7 @@ impl<'a> Decoded<'a> {
             schema: None,
             message: None,
             problem: None,
+            lacks_defaults_of: None,
         }
     }
 
@@ -146,16 +148,16 @@ impl Decoder {
                 Some((id, body)) => {
                     self.subject.clear();
                     self.subject.extend([topic, "-", part.name()]);
-                    let found = self.catalog.get(id, &self.subject, part);
                     // Much binary data begins with a 1. Only the registry can tell that a GUID follows.
-                    let is_guid_in_prefix = matches!(id, SchemaId::Guid(_)) && body.len() < bytes.len();
-                    if is_guid_in_prefix && found.is_err() {
+                    let is_guess = matches!(id, SchemaId::Guid(_)) && body.len() < bytes.len();
+                    let Some(found) = self.catalog.find(id, &self.subject, part, is_guess) else {
                         return Some(decoded);
-                    }
+                    };
                     decoded.schema = Some(id);
                     match found {
-                        Ok(found) => by_schema(&found.schema, &body, only_defaults, out).map(|written| {
+                        Ok(found) => by_schema(found, &body, only_defaults, out).map(|written| {
                             (decoded.message, start) = (written.message, written.start);
+                            decoded.lacks_defaults_of = written.may_lack_defaults.then_some(found);
                             written.form
                         }),
                         Err(reason) => {
@@ -204,6 +206,7 @@ fn as_raw_protobuf(out: &mut String, decoded: &mut Decoded<'_>) -> Result<Form, 
 /// JSON that a schema has appended to a buffer.
 struct Written<'a> {
     start: usize,
+    may_lack_defaults: bool,
     form: Form,
     message: Option<&'a str>,
 }
@@ -211,7 +214,7 @@ struct Written<'a> {
 /// If `body` cannot be decoded in the usual way, this tries what else real writers make. The error is that of
 /// the usual way.
 fn by_schema<'a>(
-    schema: &'a Schema,
+    FoundSchema { schema, .. }: &'a FoundSchema,
     body: &[u8],
     only_defaults: Option<&[String]>,
     out: &mut String,
@@ -227,7 +230,13 @@ fn by_schema<'a>(
             },
             out,
         );
-        message.map(|message| Written { start, form, message })
+        let may_lack_defaults = only_defaults.is_some() && schema.kind() == SchemaType::Protobuf;
+        message.map(|message| Written {
+            start,
+            may_lack_defaults,
+            form,
+            message,
+        })
     };
     attempt(body, only_defaults, editable).or_else(|error| {
         // The defaults alone may exceed the bounds of a record.
@@ -283,7 +292,7 @@ fn framed<'a>(record: &RawRecord<'a>, part: Part, bytes: &'a [u8]) -> Option<(Sc
 
 /// Takes a magic byte, and a number of four bytes or a GUID. Numbers begin at 1, so a small Long, whose first
 /// five bytes are zero, is not taken for one.
-fn split_id(bytes: &[u8]) -> Option<(SchemaId, &[u8])> {
+pub(super) fn split_id(bytes: &[u8]) -> Option<(SchemaId, &[u8])> {
     match bytes {
         [NUMBER_MAGIC, rest @ ..] => {
             let (id, rest) = rest.split_first_chunk()?;

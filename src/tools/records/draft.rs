@@ -1,5 +1,6 @@
 //! A record that is put together from texts. Pure.
 
+use super::decoder::split_id;
 use super::{Catalog, EncodeError, Format, Part};
 use kavka_cluster_client::producer::{Headers, NewRecord};
 use kavka_record::RawRecord;
@@ -49,6 +50,9 @@ impl Draft {
         let choice = match encoding {
             Encoding::Schema(choice) => choice,
             Encoding::Plain(format) => {
+                if *format != Format::Hex {
+                    self.check_rule_of_header(topic, part, catalog)?;
+                }
                 self.parts[part as usize] = Some(format.encode(text)?);
                 return Ok(());
             }
@@ -72,6 +76,27 @@ impl Draft {
             }
         });
         Ok(())
+    }
+
+    /// Readers take a plain text for a record of the schema that a header names, so that one's rules hold.
+    fn check_rule_of_header(
+        &self,
+        topic: &str,
+        part: Part,
+        catalog: &mut Catalog,
+    ) -> Result<(), EncodeError> {
+        let header = self
+            .headers
+            .iter()
+            .rfind(|(name, _)| name == part.schema_header());
+        let Some((id, _)) = header.and_then(|(_, value)| split_id(value.as_deref()?)) else {
+            return Ok(());
+        };
+        let (subject, message) = (None, None);
+        match catalog.for_writing(&SchemaChoice { id, subject, message }, topic, part) {
+            Err(error @ EncodeError::WriteRule(..)) => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// `headers` is a buffer that the record borrows. Its old content is dropped.

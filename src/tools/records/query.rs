@@ -1,6 +1,7 @@
 //! Which records are wanted, and where a match lies. Pure.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use regex::bytes::Regex;
@@ -98,6 +99,10 @@ struct WantedField {
 #[derive(Debug, Clone)]
 pub struct Query {
     text: Option<Regex>,
+    /// The text has signs of JSON, so it may match more than one name or value.
+    text_has_signs: bool,
+    /// By the fingerprint of a schema: whether the text occurs in its defaults.
+    text_in_defaults: RefCell<BTreeMap<u64, bool>>,
     key: Option<WantedKey>,
     headers: Vec<WantedHeader>,
     fields: Vec<WantedField>,
@@ -127,6 +132,10 @@ impl Query {
         let fields = fields.collect::<Option<Vec<_>>>().ok_or(QueryError::Field)?;
         Ok(Self {
             text: criteria.text.map(text_filter::pattern_of).transpose()?,
+            text_has_signs: criteria
+                .text
+                .is_some_and(|text| text.starts_with(':') || text.contains(['"', ',', '{', '}', '[', ']'])),
+            text_in_defaults: RefCell::default(),
             key: criteria
                 .key
                 .map(|typed| WantedKey::new(typed, key_format))
@@ -269,10 +278,24 @@ impl Query {
             }
             // If neither could be decoded, the key's reason stays.
             if finding == Finding::NoMatch {
-                finding = no_match_unless_undecoded(&decoded, part);
+                finding = match self.may_match_left_out_default(pattern, &decoded) {
+                    true => Finding::Undecided(
+                        "The text may be in a default that was left out. Search by field.".to_owned(),
+                    ),
+                    false => no_match_unless_undecoded(&decoded, part),
+                };
             }
         }
         finding
+    }
+
+    fn may_match_left_out_default(&self, pattern: &Regex, decoded: &Decoded<'_>) -> bool {
+        let Some(found) = decoded.lacks_defaults_of else {
+            return false;
+        };
+        let occurs = || pattern.is_match(found.schema.words_of_defaults().as_bytes());
+        let mut known = self.text_in_defaults.borrow_mut();
+        self.text_has_signs || *known.entry(found.fingerprint).or_insert_with(occurs)
     }
 
     /// The ranges to highlight in `shown`, which is the text of a key or a value, or of headers if `part` is

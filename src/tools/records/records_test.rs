@@ -37,6 +37,14 @@ fn catalog_counting(look_ups: Arc<AtomicUsize>) -> Catalog {
             SchemaId::Number(2) | SchemaId::Guid(GUID) => (SchemaType::Protobuf, PROTOBUF),
             SchemaId::Number(3) => (SchemaType::Avro, NULLS),
             SchemaId::Number(4) => return Err(RegistryCallError::Stopped),
+            SchemaId::Guid(guid) if guid.is_max() => return Err(RegistryCallError::Stopped),
+            SchemaId::Guid(_) => {
+                return Err(RegistryCallError::Refused {
+                    status: 404,
+                    code: 40403,
+                    message: String::new(),
+                });
+            }
             SchemaId::Number(6) => (SchemaType::Json, "{}"),
             SchemaId::Number(7) => (SchemaType::Protobuf, FREE_FORM),
             SchemaId::Number(8) => {
@@ -453,6 +461,15 @@ fn bytes_that_only_look_like_a_guid_stay_plain_and_hide_no_schema() {
         assert!(!line.contains("schema"), "{line}");
     }
     assert!(line_of("t", &draft(None, ORDER), &mut decoder).contains(r#""id":21"#));
+    decoder.catalog.renew();
+    let unanswered = draft(None, &[&[1][..], &[255; 16]].concat());
+    assert!(line_of("t", &unanswered, &mut decoder).contains("has stopped"));
+    assert!(
+        decoder
+            .catalog
+            .get(SchemaId::Guid(GUID), "s", Part::Value)
+            .is_ok()
+    );
 }
 
 #[test]
@@ -522,4 +539,15 @@ fn few_fields_of_a_wide_message_are_always_shown_and_found() {
         judge(&by_field("parts.a_long_name_of_field_9=0"), &many),
         Finding::Match
     );
+    let by_text = |text| {
+        judge(
+            &Criteria {
+                text: Some(text),
+                ..Criteria::default()
+            },
+            &many,
+        )
+    };
+    assert_eq!(["7", "Ada"].map(by_text), [Finding::Match, Finding::NoMatch]);
+    assert!(matches!(by_text("field_9"), Finding::Undecided(_)));
 }

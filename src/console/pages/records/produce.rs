@@ -162,7 +162,7 @@ async fn produce(
         None => None,
     };
     let topic = other_topic.as_ref().unwrap_or(source);
-    let draft = draft_of(visit, topic.name, typed, original).await?;
+    let draft = draft_of(visit, source.name, topic.name, typed, original).await?;
     let original_in_topic = if other_topic.is_none() { original } else { None };
     let partition = target_partition(visit, topic, &draft, original_in_topic)?;
     let timestamp_ms = match original {
@@ -236,6 +236,7 @@ async fn can_read(visit: &Visit, topic: &NamedTopic<'_>, index: i32, offset: i64
 /// Encodes the fields. A key or a value whose fields were not changed keeps the exact bytes of the original.
 async fn draft_of(
     visit: &Visit,
+    source: &str,
     topic: &str,
     typed: &Typed,
     original: Option<&Original>,
@@ -252,7 +253,13 @@ async fn draft_of(
             draft.parts[index].clone_from(&original.draft.parts[index]);
         } else if let Some(format) = fields.format(part)? {
             let encoding = if fields.format == SCHEMA {
-                Encoding::Schema(registry_of(visit).await?.choose(&fields.schema).await?)
+                let mut choice = registry_of(visit).await?.choose(&fields.schema).await?;
+                // The original's id means what it means in the original's topic.
+                let original_id = original.and_then(|it| it.typed.parts[index].schema.split('#').next());
+                if original_id == fields.schema.split('#').next() {
+                    choice.subject = Some(part.subject(source));
+                }
+                Encoding::Schema(choice)
             } else {
                 Encoding::Plain(format)
             };
