@@ -85,6 +85,9 @@ class Generator:
             case "dependencies" | "dependentRequired" | "dependentSchemas":
                 is_list = keyword == "dependentRequired" or (keyword == "dependencies" and rng.random() < 0.5)
                 return {rng.choice(NAMES): self.some(NAMES) if is_list else self.schema(depth)}
+            case "anyOf" | "oneOf" if rng.random() < 0.2:
+                # A long list of constants is compared in a way of its own.
+                return [{"enum": [each]} for each in rng.choices(SCALARS, k=9)] + [self.schema(depth)]
             case "anyOf" | "oneOf" | "allOf":
                 return [self.schema(depth) for _ in range(rng.randint(1, 3))]
             case "not" | "if" | "then" | "else":

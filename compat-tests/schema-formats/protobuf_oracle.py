@@ -46,12 +46,19 @@ extend Note {{ optional string more = 100; }}
     f" repeated string tags_{target} = 5000; }}\n"
     for target in TARGETS
 )
+FEATURES = [
+    "features.field_presence = IMPLICIT",
+    "features.repeated_field_encoding = EXPANDED",
+    "features.message_encoding = DELIMITED",
+    "features.utf8_validation = NONE",
+    "features.json_format = LEGACY_BEST_EFFORT",
+]
 
 
 class Generator:
     def __init__(self, rng: Random, index: int) -> None:
         self.rng, self.package, self.count = rng, f"p{index}.v1", 0
-        self.is_proto2 = rng.random() < 0.5
+        self.is_proto2, self.edition = [(True, 0), (False, 0), (False, 2023), (False, 2024)][index % 4]
         self.types = ["google.protobuf.Timestamp", ".opt.Note"]
 
     def next(self) -> int:
@@ -73,17 +80,25 @@ class Generator:
 
     def block(self, head: str, target: str, statements: list[str]) -> str:
         options = [f"option {option};" for option in self.options(target)]
+        if self.edition == 2024 and target in ("Message", "Enum"):
+            head = self.rng.choice(["", "export ", "local "]) + head
+        if self.edition == 2024 and self.rng.random() < 0.2:
+            options.append("option features = { enforce_naming_style: STYLE_LEGACY };")
         return "\n".join([head + " { // a comment", *options, *statements, "}"])
 
     def field(self, depth: int, is_in_oneof: bool = False) -> str:
         rng, number, options = self.rng, self.next(), self.options("Field")
         labels = ["optional", "repeated", "required" if self.is_proto2 else ""]
-        label = "" if is_in_oneof else rng.choice(labels)
+        label = "" if is_in_oneof else rng.choice(labels[1:] if self.edition else labels)
         of = rng.choice(rng.choice([list(SCALARS), self.types]))
         if self.is_proto2 and depth and rng.random() < 0.1:
             return self.block(f"{label} group Group{number} = {number}", "Message", [self.field(depth - 1)])
         if not is_in_oneof and rng.random() < 0.2:
             label, of = "", f"map<{rng.choice(['string', 'sint64', 'bool'])}, {of}>"
+            if self.edition and "string" in of:
+                options.append("features.utf8_validation = NONE")
+        elif self.edition:
+            options += rng.choice([[], self.features(label, of, is_in_oneof)])
         elif self.is_proto2 and label != "repeated" and of in SCALARS:
             options.append(f"default = {rng.choice(SCALARS[of])}")
         elif label == "repeated" and "int" in of and of in SCALARS:
@@ -91,10 +106,22 @@ class Generator:
         options += rng.choice([[], [], [], [f"json_name = 'j{number}'"]])
         return f"{label} {of} the_field{number} = {number} {bracketed(options)};"
 
+    def features(self, label: str, of: str, is_in_oneof: bool) -> list[str]:
+        choose = self.rng.choice
+        if of not in SCALARS:
+            return [f"features.message_encoding = {choose(['DELIMITED', 'LENGTH_PREFIXED'])}"]
+        if label:
+            return ["features = { repeated_field_encoding: EXPANDED }"]
+        presence = [f"features.field_presence = {choose(['EXPLICIT', 'LEGACY_REQUIRED'])}"]
+        return [f"default = {choose(SCALARS[of])}"] + presence * (not is_in_oneof)
+
+    def reserved(self, *names: str) -> str:
+        return f"reserved {', '.join(names if self.edition else map(repr, names))};"
+
     def enum(self) -> str:
         name = f"E{self.next()}"
         values = [f"{name}_{n % 9} = {n} {bracketed(self.options('EnumValue'))};" for n in [0, 5, -2]]
-        return self.block(f"enum {name}", "Enum", [*values, "reserved 7, 10 to max; reserved 'GONE';"])
+        return self.block(f"enum {name}", "Enum", [*values, "reserved 7, 10 to max;", self.reserved("GONE")])
 
     def message(self, scope: str, depth: int) -> str:
         name, statements = f"M{self.next()}", []
@@ -107,17 +134,26 @@ class Generator:
                 statements.append(self.message(f"{scope}{name}.", depth - 1))
             else:
                 statements.append(self.enum() if kind == "enum" else self.field(depth))
-        statements.append(self.rng.choice(["", "reserved 2000, 1500 to 1600; reserved 'z', 'a';"]))
+        statements.append(self.rng.choice(["", "reserved 2000, 1500 to 1600;" + self.reserved("z", "a")]))
         if self.is_proto2 and self.rng.random() < 0.3:
             of = self.rng.choice(["int32 x = 3000;", "group X = 3000 {}"])
             statements.append(f"extend {name} {{ optional {of} }} extensions 3000 to max;")
+        elif self.edition and self.rng.random() < 0.3:
+            statements.append(f"extend {name} {{ int32 x = 3000; }}")
+            statements.append("extensions 3000 to max [verification = UNVERIFIED];")
         return self.block(f"message {name}", "Message", statements)
 
     def file(self) -> str:
-        lines = [f"syntax = 'proto{2 if self.is_proto2 else 3}'; package {self.package};"]
+        syntax = f"syntax = 'proto{2 if self.is_proto2 else 3}';"
+        lines = [f"edition = '{self.edition}';" if self.edition else syntax, f"package {self.package};"]
         lines += [f"import {self.rng.choice(['', 'public'])} 'opt.proto';"]
         lines += ["import 'google/protobuf/timestamp.proto'; option optimize_for = CODE_SIZE;"]
         lines += [f"option {each};" for each in [*self.options("File"), "go_package = 'example.com/p'"]]
+        if self.edition:
+            lines += [f"import {'option' * (self.edition == 2024)} 'google/protobuf/cpp_features.proto';"]
+            features = [*self.rng.sample(FEATURES, 2), "features.(pb.cpp).string_type = VIEW"]
+            features += ["features.enforce_naming_style = STYLE_LEGACY"] * (self.edition == 2024)
+            lines += [f"option {each};" for each in features]
         lines += [self.message("", 2), self.enum(), self.message("", 1)]
         method = self.block(f"rpc Call(stream {self.types[-1]}) returns (opt.Note)", "Method", [])
         return "\n".join([*lines, self.block("service S", "Service", [method])])
@@ -133,6 +169,7 @@ def protoc(folder: Path, texts: dict[str, str], *flags: str) -> Any:
     for name, text in texts.items():
         (folder / name).write_text(text)
     command = [sys.executable, "-m", "grpc_tools.protoc", "-I.", f"-I{PACKAGES}", "--include_imports"]
+    command.append("--retain_options")
     done = subprocess.run([*command, "-oall.pb", *flags, *texts], cwd=folder, capture_output=True, text=True)
     assert done.returncode == 0, [line for line in done.stderr.splitlines() if "warning" not in line]
     return descriptor_pb2.FileDescriptorSet.FromString((folder / "all.pb").read_bytes()).file
@@ -140,11 +177,11 @@ def protoc(folder: Path, texts: dict[str, str], *flags: str) -> Any:
 
 def install_generators() -> list[str]:
     """Returns the flags that make protoc generate code for Go and with protobuf-es."""
-    folder = servers.CACHE / "protobuf-generators"
+    folder = servers.CACHE / "protobuf-generators-2024"
     if not (folder / "protoc-gen-go").exists():
         npm = ["npm", "install", "--silent", "--no-audit", "--no-fund", "--prefix", str(folder)]
         subprocess.run([*npm, "@bufbuild/protoc-gen-es@2.17.0"], check=True)
-        go = ["go", "install", "google.golang.org/protobuf/cmd/protoc-gen-go@v1.36.5"]
+        go = ["go", "install", "google.golang.org/protobuf/cmd/protoc-gen-go@v1.36.10"]
         subprocess.run(go, env=os.environ | {"GOBIN": str(folder), "GOTOOLCHAIN": "local"}, check=True)
     plugins = [f"--plugin={folder}/protoc-gen-go", f"--plugin={folder}/node_modules/.bin/protoc-gen-es"]
     return [*plugins, "--go_out=paths=source_relative:.", "--es_out=target=js:."]
@@ -182,7 +219,7 @@ def indexes(messages: Any) -> list[Any]:
 def check_texts(url: str, rng: Random, is_long: bool) -> None:
     registry = Registry(url, "PROTOBUF")
     references = [registry.reference("opt.proto", OPTIONS)]
-    texts = {f"f{index}.proto": Generator(rng, index).file() for index in range(100 if is_long else 15)}
+    texts = {f"f{index}.proto": Generator(rng, index).file() for index in range(100 if is_long else 24)}
     subjects = {name: registry.register(text, references) for name, text in texts.items()}
     base = {"opt.proto": registry.text(references[0]["subject"])}
     served = {name: registry.text(subject) for name, (subject, _) in subjects.items()}

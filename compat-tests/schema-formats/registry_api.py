@@ -42,8 +42,8 @@ class Registry:
 
 
 @contextlib.contextmanager
-def start_registry() -> Iterator[str]:
-    """Starts a node that has a registry, and gives its URL."""
+def start_registry() -> Iterator[tuple[str, str]]:
+    """Starts a node that has a registry, and gives the registry's URL and the broker's address."""
     address = f"127.0.0.1:{servers.free_ports(1)[0]}"
 
     def is_ready() -> bool:
@@ -51,6 +51,8 @@ def start_registry() -> Iterator[str]:
             return bool(Registry(f"http://{address}").register('"null"'))
         return False
 
-    with servers.Server("kavka", extra_properties=f"kavka.schema.registry.listener={address}\n"):
+    # The libraries judge what is truly safe, which is what the strict verdicts promise.
+    settings = f"kavka.schema.registry.listener={address}\nkavka.schema.registry.compatibility.strict=true\n"
+    with servers.Server("kavka", extra_properties=settings) as server:
         wait_for("the registry", is_ready)
-        yield f"http://{address}"
+        yield f"http://{address}", server.bootstrap

@@ -4,10 +4,12 @@ import argparse
 import functools
 import os
 import random
+from collections.abc import Callable
 
 import avro_oracle
 import json_oracle
 import protobuf_oracle
+import protobuf_records
 from registry_api import start_registry
 
 from results import check, finish
@@ -22,14 +24,15 @@ def main() -> None:
     if os.environ.get("COMPAT_AGAINST", "kavka") != "kavka":
         print("RESULT\tschema-formats\tregistry\tabsent\tApache Kafka has no schema registry")
         return
-    checks = {
-        "avro-texts": avro_oracle.check_texts,
-        "avro-verdicts": avro_oracle.check_verdicts,
-        "protobuf-texts": protobuf_oracle.check_texts,
-        "protobuf-imports": protobuf_oracle.check_imports,
-        "json-verdicts": json_oracle.check_verdicts,
-    }
-    with start_registry() as url:
+    with start_registry() as (url, bootstrap):
+        checks: dict[str, Callable[[str, random.Random, bool], None]] = {
+            "avro-texts": avro_oracle.check_texts,
+            "avro-verdicts": avro_oracle.check_verdicts,
+            "protobuf-texts": protobuf_oracle.check_texts,
+            "protobuf-imports": protobuf_oracle.check_imports,
+            "protobuf-records": functools.partial(protobuf_records.check_records, bootstrap),
+            "json-verdicts": json_oracle.check_verdicts,
+        }
         for name, test in checks.items():
             if name.startswith(arguments.only):
                 rng = random.Random(arguments.seed)

@@ -29,6 +29,17 @@ pub(super) const PROTOBUF: &str = r#"syntax = "proto2"; package a.b; import "con
   enum E { option allow_alias = true; ONE = 1; TWO = -2; UNO = 1 [deprecated = true]; }
   service S { rpc Call(stream M) returns (M.First) { option idempotency_level = IDEMPOTENT; } }"#;
 
+pub(super) const EDITION: &str = r#"edition = "2024"; import option "google/protobuf/go_features.proto";
+  option features = { message_encoding: DELIMITED enforce_naming_style: STYLE_LEGACY };
+  option features.(pb.go).api_level = API_OPEN;
+  message M {
+    int32 a = 1 [default = 7]; int32 b = 2 [features.field_presence = IMPLICIT];
+    repeated int32 c = 3 [features.repeated_field_encoding = EXPANDED]; repeated E d = 4; N e = 5;
+    map<int32, N> f = 6 [features.repeated_field_encoding = EXPANDED]; map<int32, E> g = 7; E h = 8;
+    export message N { reserved gone; }
+  }
+  local enum E { option features.enum_type = CLOSED; ZERO = 0; ONE = 1; }"#;
+
 pub(super) fn parse(kind: SchemaType, text: &str) -> Schema {
     check_text(kind, text)
         .unwrap_or_else(|| panic!("{text}: {:?}", Schema::parse(kind, text, &[], New).err()))
@@ -40,8 +51,12 @@ pub(super) fn refusal(kind: SchemaType, text: &str) -> String {
 
 /// The kinds of the incompatibilities, with spaces between them.
 pub(super) fn kinds(reader: &Schema, writer: &Schema) -> String {
+    kinds_if(Strictness::Strict, reader, writer)
+}
+
+pub(super) fn kinds_if(strictness: Strictness, reader: &Schema, writer: &Schema) -> String {
     let messages = reader
-        .incompatibilities(writer, true, &mut Budget::default())
+        .incompatibilities(writer, true, &mut Budget::default().with(strictness))
         .unwrap();
     Vec::from_iter(messages.iter().map(|message| message.split('\'').nth(1).unwrap())).join(" ")
 }
@@ -68,6 +83,7 @@ fn mutated_schemas_keep_all_promises() {
         (SchemaType::Avro, AVRO),
         (SchemaType::Json, JSON),
         (SchemaType::Protobuf, PROTOBUF),
+        (SchemaType::Protobuf, EDITION),
     ] {
         let original = parse(kind, text);
         let descriptor = original

@@ -20,7 +20,8 @@ pub enum Strictness {
     /// Only those after which the reader takes all data of the writer.
     #[default]
     Strict,
-    /// Also some that are not truly safe, but that Confluent's registry accepts.
+    /// Also some that are not truly safe, but that Confluent's registry accepts. Like that registry, it
+    /// refuses one that `Strict` takes: a Protobuf field that leaves its oneof.
     Lenient,
 }
 

@@ -8,12 +8,14 @@
 //! where a keyword matters but yields no node, an opaque one that nothing refers to makes the lists differ.
 
 use std::collections::HashMap;
+use std::mem::take;
 use std::ptr;
 
 use indexmap::IndexMap;
 
 use super::super::value::Value;
-use super::super::{Budget, Dependency, NAME_BYTES_MAX, Outcome, check_size, invalid};
+use super::super::{Budget, Dependency, NAME_BYTES_MAX, Outcome, SchemaError, check_size, invalid};
+use super::constants::join_constants;
 use super::number::Number;
 use super::{
     ALL_TYPES, ANYTHING, ARRAY, BOOLEAN, Count, INTEGER, Json, NOTHING, NULL, NUMBER, Node, OBJECT, Rules,
@@ -61,9 +63,11 @@ impl Json {
         }
         // The dependencies are stored schemas, so only the schema itself can need validation.
         compiler.validates = is_new;
+        compiler.is_in_own_text = true;
         let no_name = "";
         let root = compiler.document(no_name, &document)?;
-        let nodes = compiler.nodes;
+        let mut nodes = compiler.nodes;
+        join_constants(&mut nodes);
         Ok(Self {
             document,
             nodes,
@@ -100,6 +104,8 @@ impl Scope {
 struct Part<'a> {
     value: &'a Value,
     scope: Scope,
+    /// The scope without its own `$id`.
+    outer: Scope,
     /// True in a new schema, and false in a stored one.
     validates: bool,
 }
@@ -108,6 +114,11 @@ impl<'a> Part<'a> {
     fn get(&self, keyword: &str) -> Option<&'a Value> {
         let value = self.value.get(keyword)?;
         self.scope.knows(keyword).then_some(value)
+    }
+
+    /// Up to draft 7, the keywords beside a reference do not count.
+    fn is_only_reference(&self) -> bool {
+        self.scope.draft.is_some_and(|draft| draft <= 7) && self.get("$ref").is_some()
     }
 
     /// A keyword of the wrong type is refused in a new schema, and passed over in a stored one.
@@ -173,7 +184,6 @@ impl<'a> Part<'a> {
         let is_positive = |text: &&str| text.parse().is_ok_and(|number: f64| number > 0.0);
         let required = self.read("required", Value::texts)?.unwrap_or_default();
         Ok(Box::new(Rules {
-            forbidden_types: self.read("type", types)?.map_or(0, |types| ALL_TYPES & !types),
             minimum: self.bounds("minimum", "exclusiveMinimum")?,
             maximum: self.bounds("maximum", "exclusiveMaximum")?,
             multiple_of: self
@@ -198,9 +208,13 @@ struct Compiler<'a> {
     compiled: HashMap<*const Value, usize>,
     /// The schemas that have a URI or an anchor.
     resources: HashMap<String, (&'a Value, Scope)>,
+    /// The scope around each object that was met, for a `$ref` that leads there from elsewhere.
+    scopes: HashMap<*const Value, Scope>,
     /// The nodes that wait for the target of their `$ref`.
-    references: Vec<(usize, &'a str, Scope)>,
+    references: Vec<(usize, &'a str, Part<'a>)>,
     budget: Budget,
+    /// False while a dependency is compiled.
+    is_in_own_text: bool,
     /// True while a new schema is compiled, and false for a stored one.
     validates: bool,
 }
@@ -220,6 +234,8 @@ impl<'a> Compiler<'a> {
         };
         // The root's own `$id` may change the base for the references in it.
         let inner = self.register_part(value, &scope)?.scope;
+        self.resources
+            .insert(inner.base.to_string(), (value, inner.clone()));
         self.resources.insert(name.to_owned(), (value, inner));
         let root = self.schema(value, &scope)?;
         self.resolve_references()?;
@@ -228,10 +244,17 @@ impl<'a> Compiler<'a> {
 
     /// Fills in the node of each `$ref`. Compiling a target may add further ones to the list.
     fn resolve_references(&mut self) -> Outcome<()> {
-        while let Some((index, reference, scope)) = self.references.pop() {
+        while let Some((index, reference, part)) = self.references.pop() {
             // Nothing is ever downloaded, so a reference to a draft's own schema is accepted as opaque.
             let is_meta_schema = reference.contains("://json-schema.org/");
-            let node = match self.target(reference, &scope) {
+            // Many schemas rely on an `$id` that their draft ignores, so it is still the second choice.
+            let by_draft = if part.is_only_reference() {
+                &part.outer
+            } else {
+                &part.scope
+            };
+            let target = self.target(reference, by_draft);
+            let node = match target.or_else(|| self.target(reference, &part.scope)) {
                 Some((target, scope)) => Node::All(vec![self.schema(target, &scope)?]),
                 None if self.validates && !is_meta_schema => {
                     return Err(invalid(format!(
@@ -272,9 +295,11 @@ impl<'a> Compiler<'a> {
 
     /// Notes the names under which a `$ref` finds the schema.
     fn register_part(&mut self, value: &'a Value, outer: &Scope) -> Outcome<Part<'a>> {
+        let outer = self.scopes.entry(value).or_insert_with(|| outer.clone());
         let mut part = Part {
             value,
             scope: outer.clone(),
+            outer: outer.clone(),
             validates: self.validates,
         };
         let id = part
@@ -284,21 +309,67 @@ impl<'a> Compiler<'a> {
             .unwrap_or("");
         let (path, fragment) = id.split_once('#').unwrap_or((id, ""));
         if !path.is_empty() {
-            part.scope.base = join(&outer.base, path).into();
+            part.scope.base = join(&part.outer.base, path).into();
             check_size("An $id", part.scope.base.len(), NAME_BYTES_MAX)?;
-            self.resources
-                .insert(part.scope.base.to_string(), (value, part.scope.clone()));
+            self.register_name(part.scope.base.to_string(), &part);
         }
         let anchor_in = |keyword: &str| part.get(keyword).and_then(Value::text).unwrap_or_default();
         // The fragment of an id is an anchor too.
         let anchors = [anchor_in("$anchor"), anchor_in("$dynamicAnchor"), fragment];
         for anchor in anchors.into_iter().filter(|name| !name.is_empty()) {
-            self.resources.insert(
-                format!("{}#{anchor}", part.scope.base),
-                (value, part.scope.clone()),
-            );
+            self.register_name(format!("{}#{anchor}", part.scope.base), &part);
         }
         Ok(part)
+    }
+
+    fn register_name(&mut self, uri: String, part: &Part<'a>) {
+        if !(part.is_only_reference() && self.resources.contains_key(&uri)) {
+            self.resources.insert(uri, (part.value, part.scope.clone()));
+        }
+    }
+
+    /// Notes the names in a value that has no effect, and need not be a schema, unless a `$ref` leads there.
+    fn register_unused(&mut self, value: &'a Value, scope: &Scope) -> Outcome<()> {
+        if self.scopes.contains_key(&ptr::from_ref(value)) {
+            return Ok(());
+        }
+        // A dependency is not validated, and its references must be resolved before later texts add names.
+        let outcome = if self.is_in_own_text {
+            let mut scout = Compiler {
+                resources: take(&mut self.resources),
+                scopes: take(&mut self.scopes),
+                ..Compiler::default()
+            };
+            let outcome = scout.schema(value, scope);
+            (self.resources, self.scopes) = (scout.resources, scout.scopes);
+            outcome
+        } else {
+            self.schema(value, scope)
+        };
+        match outcome {
+            Ok(_) | Err(SchemaError::Invalid(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Definitions demand nothing of the value. Compiling them checks them and registers their names.
+    fn definitions(&mut self, part: &Part<'a>) -> Outcome<()> {
+        self.children(part, "definitions")?;
+        if part.scope.draft >= Some(2019) {
+            self.children(part, "$defs")?;
+        } else {
+            for (_, value) in part.get("$defs").and_then(Value::members).into_iter().flatten() {
+                match part.scope.draft {
+                    None if is_schema(value) => _ = self.schema(value, &part.scope)?,
+                    _ => self.register_unused(value, &part.scope)?,
+                }
+            }
+        }
+        // Beside an `if`, these have been compiled already.
+        let mut branches = ["then", "else"]
+            .into_iter()
+            .filter_map(|keyword| part.get(keyword));
+        branches.try_for_each(|value| self.register_unused(value, &part.scope))
     }
 
     fn add(&mut self, node: Node) -> usize {
@@ -317,9 +388,6 @@ impl<'a> Compiler<'a> {
         }
         let part = self.register_part(value, outer)?;
         let mut rules = part.scalar_rules()?;
-        if let Some(values) = part.read("enum", Value::items)? {
-            rules.values = Some(self.by_text(values)?);
-        }
         self.array_rules(&part, &mut rules)?;
         self.object_rules(&part, &mut rules)?;
         // A value must fulfil all of these nodes.
@@ -329,21 +397,16 @@ impl<'a> Compiler<'a> {
         let (_, other_items_keyword) = part.item_keywords();
         let others = &mut rules.other_items;
         all.extend(self.unevaluated(&part, "unevaluatedItems", other_items_keyword, others)?);
-        if *rules != Rules::default() {
-            all.push(self.add(Node::Rules(rules)));
-        }
-        // Definitions demand nothing of the value. Compiling them checks them and registers their names.
-        self.children(&part, "definitions")?;
-        self.children(&part, "$defs")?;
+        all.extend(self.add_rules(&part, rules)?);
+        self.definitions(&part)?;
         if let Some(reference) = part.read("$ref", Value::text)? {
-            // Up to draft 7, the keywords beside a reference do not count.
-            if part.scope.draft.is_some_and(|draft| draft <= 7) {
+            if part.is_only_reference() {
                 all.clear();
             }
             // `resolve_references` replaces this node.
             let placeholder = self.add(Node::All(Vec::new()));
             all.push(placeholder);
-            self.references.push((placeholder, reference, part.scope));
+            self.references.push((placeholder, reference, part));
         }
         let index = match all.as_slice() {
             [] => ANYTHING,
@@ -352,6 +415,18 @@ impl<'a> Compiler<'a> {
         };
         self.compiled.insert(value, index);
         Ok(index)
+    }
+
+    /// Completes the rules with `type` and `enum`. They get a node unless they allow all values.
+    fn add_rules(&mut self, part: &Part<'a>, mut rules: Box<Rules>) -> Outcome<Option<usize>> {
+        rules.is_only_type_and_values = *rules == Rules::default();
+        rules.forbidden_types = part.read("type", types)?.map_or(0, |types| ALL_TYPES & !types);
+        if let Some(values) = part.read("enum", Value::items)? {
+            rules.values = Some(self.by_text(values)?);
+        }
+        let allows_all =
+            rules.is_only_type_and_values && rules.forbidden_types == 0 && rules.values.is_none();
+        Ok((!allows_all).then(|| self.add(Node::Rules(rules))))
     }
 
     /// Copies the values of `enum` or `const`, each under a text that equal values share. This spends the
@@ -419,6 +494,9 @@ impl<'a> Compiler<'a> {
 
     fn object_rules(&mut self, part: &Part<'a>, rules: &mut Rules) -> Outcome<()> {
         rules.properties = self.children(part, "properties")?;
+        let default = |name: &str| part.get("properties")?.get(name)?.get("default");
+        let with_default = rules.required.iter().filter(|name| default(name).is_some());
+        rules.defaults.0.extend(with_default.cloned());
         rules.pattern_properties = self.children(part, "patternProperties")?;
         rules.other_properties = self.child(part, "additionalProperties")?.unwrap_or(ANYTHING);
         rules.property_names = self.child(part, "propertyNames")?.unwrap_or(ANYTHING);
@@ -443,6 +521,7 @@ impl<'a> Compiler<'a> {
             let values = Some(self.by_text(std::slice::from_ref(value))?);
             nodes.push(Node::Rules(Box::new(Rules {
                 values,
+                is_only_type_and_values: true,
                 ..Rules::default()
             })));
         }

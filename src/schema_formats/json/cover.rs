@@ -16,8 +16,8 @@ use std::mem::replace;
 
 use super::super::value::Value;
 use super::super::walk::Walk;
-use super::super::{Budget, Outcome, invalid};
-use super::{ALL_TYPES, ANYTHING, Json, NUMBER, Node, OBJECT, Rules, type_of};
+use super::super::{Budget, Outcome, Strictness, invalid};
+use super::{ALL_TYPES, ANYTHING, FEW_BRANCHES, Json, NUMBER, Node, OBJECT, Rules, type_of};
 
 /// How many properties and branches deep the search for a contradiction goes.
 const CONTRADICTION_DEPTH: usize = 4;
@@ -65,6 +65,8 @@ pub(super) struct Given {
     pub types: u8,
     /// The node of an enum and the place in it, if the value itself is known.
     value: Option<(usize, usize)>,
+    /// True for a case of an `Any` that has become a `One`. Even a lenient comparison allows no overlap then.
+    was_any: bool,
 }
 
 pub(super) struct Prover<'a> {
@@ -84,6 +86,11 @@ impl<'a> Prover<'a> {
             .nodes
             .get(index)
             .ok_or_else(|| invalid("A schema is not defined"))
+    }
+
+    /// Below a negation, to accept more would be to forbid more, so nothing is excused there.
+    pub(super) fn is_lenient(&self, given: &Given) -> bool {
+        self.walk.budget.strictness == Strictness::Lenient && !given.is_swapped
     }
 
     fn nodes(&self, given: &Given) -> Vec<(usize, &'a Node)> {
@@ -138,6 +145,7 @@ impl<'a> Prover<'a> {
             chosen: Vec::new(),
             types: ALL_TYPES,
             value: None,
+            was_any: false,
         };
         self.and(nothing, nodes)
     }
@@ -265,7 +273,19 @@ impl<'a> Prover<'a> {
             return Ok(known);
         }
         let node = self.node(!given.is_swapped, wanted)?;
-        let fits = if self.may_need_cases(node, given) {
+        let fits = if let Node::One(branches) = node
+            && self.trial(|own| own.is_long_and_unchanged(branches, given))?
+        {
+            true
+        } else if has_many_branches(node)
+            && self
+                .nodes(given)
+                .iter()
+                .any(|(_, known)| has_many_branches(known))
+        {
+            // To try the whole first would divide it anew for each wanted branch.
+            self.covers_cases(wanted, given)?
+        } else if self.may_need_cases(node, given) {
             self.trial(|prover| prover.covers_whole(node, given))? || self.covers_cases(wanted, given)?
         } else {
             self.covers_whole(node, given)?
@@ -279,8 +299,12 @@ impl<'a> Prover<'a> {
             // Each of its parts is compared by `covers`, which divides where that part needs it.
             Node::All(_) => false,
             // For plain keywords, `given` is divided only by its branches or its enum, and not by type.
-            Node::Rules(_) => self.nodes(given).into_iter().any(|(_, node)| match node {
-                Node::Rules(rules) => rules.values.is_some() && given.value.is_none(),
+            Node::Rules(wanted) => self.nodes(given).into_iter().any(|(_, node)| match node {
+                Node::Rules(rules) => {
+                    rules.values.is_some()
+                        && given.value.is_none()
+                        && given.types & !wanted.forbidden_types != 0
+                }
                 Node::Any(_) | Node::One(_) => true,
                 _ => false,
             }),
@@ -290,16 +314,19 @@ impl<'a> Prover<'a> {
 
     fn covers_cases(&mut self, wanted: usize, given: &Given) -> Outcome<bool> {
         let cases = self.cases(given)?;
+        let node = self.node(!given.is_swapped, wanted)?;
         if cases.is_empty() {
             if self.walk.is_trial {
                 return Ok(false);
             }
             // The trial of the whole has failed in `covers`. It is repeated here only for its messages.
-            let node = self.node(!given.is_swapped, wanted)?;
             return self.covers_whole(node, given);
         }
-        for case in &cases {
-            if !self.covers(wanted, case)? {
+        let may_overlap = matches!(node, Node::One(_)) && self.is_lenient(given);
+        for mut case in cases {
+            // Only the division of an `Any` changes the nodes and chooses no branch.
+            case.was_any |= may_overlap && case.nodes != given.nodes && case.chosen == given.chosen;
+            if !self.covers(wanted, &case)? {
                 return Ok(false);
             }
         }
@@ -324,7 +351,8 @@ impl<'a> Prover<'a> {
                 fits
             }
             Node::Any(branches) | Node::One(branches) => {
-                let is_exclusive = matches!(node, Node::One(_));
+                let may_overlap = self.is_lenient(given) && !given.was_any;
+                let is_exclusive = matches!(node, Node::One(_)) && !may_overlap;
                 self.branches(branches, is_exclusive, given)?
             }
             Node::Not(inner) => {
@@ -348,20 +376,47 @@ impl<'a> Prover<'a> {
         })
     }
 
+    /// True if `given` has a `One` with the same many branches, which then need no test against each other.
+    fn is_long_and_unchanged(&mut self, branches: &[usize], given: &Given) -> Outcome<bool> {
+        if branches.len() <= FEW_BRANCHES {
+            return Ok(false);
+        }
+        for (_, node) in self.nodes(given) {
+            let Node::One(known) = node else { continue };
+            let (mut is_same, mut pairs) = (known.len() == branches.len(), branches.iter().zip(known));
+            while is_same && let Some((&wanted, &known)) = pairs.next() {
+                is_same = self.covers_node(wanted, given.is_swapped, known)?
+                    && self.covers_node(known, !given.is_swapped, wanted)?;
+            }
+            if is_same {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// True if one of the branches covers `given`. For a `oneOf`, no other may match any of those values.
     fn branches(&mut self, branches: &[usize], is_exclusive: bool, given: &Given) -> Outcome<bool> {
+        let mut overlaps = false;
         for (place, branch) in rotated(branches, self.next_branch) {
             if !self.trial(|own| own.covers(branch, given))? {
                 continue;
             }
             if is_exclusive && !self.excludes_all_but(place, branches, given)? {
-                let what = "a value of WRITER may match several branches of a oneOf in READER";
-                return Ok(self.walk.fail("COMBINED_TYPE_SUBSCHEMAS_CHANGED", what, "oneOf"));
+                overlaps = true;
+                // A branch that was only excused may come before the one that truly fits.
+                if self.is_lenient(given) {
+                    continue;
+                }
+                break;
             }
             self.next_branch = place + 1;
             return Ok(true);
         }
-        if !self.walk.is_trial {
+        if overlaps {
+            let what = "a value of WRITER may match several branches of a oneOf in READER";
+            self.walk.fail("COMBINED_TYPE_SUBSCHEMAS_CHANGED", what, "oneOf");
+        } else if !self.walk.is_trial {
             self.report_no_branch(branches, given)?;
         }
         Ok(false)
@@ -513,6 +568,10 @@ impl<'a> Prover<'a> {
         }
         Ok(!cases.is_empty())
     }
+}
+
+fn has_many_branches(node: &Node) -> bool {
+    matches!(node, Node::Any(branches) | Node::One(branches) if branches.len() > FEW_BRANCHES)
 }
 
 /// Each branch with its place, beginning at the place `start` and wrapping around.

@@ -1,5 +1,6 @@
 use super::super::SchemaAge::New;
-use super::super::tests::{kinds, parse, refusal};
+use super::super::Strictness::{Lenient, Strict};
+use super::super::tests::{kinds, kinds_if, parse, refusal};
 use super::super::{Budget, Dependency, Schema, SchemaError, SchemaType};
 
 fn json(text: &str) -> Schema {
@@ -117,5 +118,119 @@ fn chains_of_definitions_are_compared_once_or_refused() {
         let (reader, writer) = (chain(300, link, "number"), chain(300, link, "integer"));
         let outcome = reader.incompatibilities(&writer, true, &mut Budget::default());
         assert!(matches!(outcome, Err(SchemaError::TooLarge(_))), "{link}");
+    }
+}
+
+/// Each line has a reader, a writer, and the strict and the lenient verdict.
+const LENIENCIES: &str = "\
+{'properties':{'a':{'default':1}},'required':['a']} | {'additionalProperties':false} | REQUIRED_ATTRIBUTE_ADDED |
+{'properties':{'a':{},'b':{'default':1}},'required':['a']} | {} | REQUIRED_ATTRIBUTE_ADDED | REQUIRED_ATTRIBUTE_ADDED
+{'properties':{'a':{'const':1,'default':1}},'required':['a']} | {} | REQUIRED_ATTRIBUTE_ADDED PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL | PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL
+{'not':{'type':'object'}} | {'not':{'properties':{'a':{'default':1}},'required':['a']}} | NOT_TYPE_EXTENDED | NOT_TYPE_EXTENDED
+{'oneOf':[{'minimum':1},{'maximum':5},{'const':9}]} | {'oneOf':[{'minimum':1},{'maximum':5}]} | COMBINED_TYPE_SUBSCHEMAS_CHANGED |
+{'oneOf':[{'required':['a']},{'required':['b']}]} | {'required':['a']} | COMBINED_TYPE_SUBSCHEMAS_CHANGED |
+{'oneOf':[{'type':'object','required':['a'],'properties':{'a':{'default':1}}},{'type':'object'},{'type':'null'}]} | {'anyOf':[{'type':'object','additionalProperties':false},{'type':'null'}]} | |
+{'$dynamicRef':'#','required':['a'],'properties':{'a':{'default':1}}} | {'$dynamicRef':'#','required':['a'],'properties':{'a':{}}} | |";
+
+#[test]
+fn a_lenient_comparison_excuses_only_defaults_and_new_overlaps() {
+    for line in LENIENCIES.lines() {
+        let parts = Vec::from_iter(line.split('|').map(str::trim));
+        let (reader, writer) = (json(parts[0]), json(parts[1]));
+        assert_eq!(
+            [Strict, Lenient].map(|how| kinds_if(how, &reader, &writer)),
+            parts[2..],
+            "{line}"
+        );
+    }
+    for line in WIDENINGS.lines() {
+        let parts = Vec::from_iter(line.split(" | "));
+        assert_eq!(
+            kinds_if(Lenient, &json(parts[0]), &json(parts[1])),
+            parts[2],
+            "{line}"
+        );
+    }
+}
+
+/// A closed object whose `code` is a `oneOf` of `others` and of `count` branches, with a number for each `#`.
+fn codes(branch: &str, count: usize, others: &str, property: &str) -> Schema {
+    let all = Vec::from_iter((0..count).map(|code| branch.replace('#', &code.to_string()))).join(",");
+    let text = format!(
+        "{{'additionalProperties':false,'properties':{{{property}'code':{{'oneOf':[{others}{all}]}}}}}}"
+    );
+    Schema::parse(SchemaType::Json, &text.replace('\'', "\""), &[], New).unwrap()
+}
+
+#[test]
+fn a_one_of_with_thousands_of_constants_evolves_through_many_versions() {
+    for (branch, others) in [
+        ("{'const':'C#','title':'Name #'}", ""),
+        ("{'type':'integer','const':#}", "{'type':'null'},"),
+    ] {
+        let (old, new) = (
+            codes(branch, 5000, others, ""),
+            codes(branch, 5001, others, "'note':{},"),
+        );
+        for strictness in [Strict, Lenient] {
+            // A transitive level compares all versions with one budget.
+            let mut budget = Budget::default().with(strictness);
+            for _ in 0..40 {
+                assert!(new.incompatibilities(&old, true, &mut budget).unwrap().is_empty());
+            }
+            assert!(kinds_if(strictness, &old, &new).contains("COMBINED_TYPE_SUBSCHEMAS_CHANGED"));
+        }
+    }
+}
+
+#[test]
+fn the_branches_of_a_long_one_of_are_not_tried_against_each_other_without_need() {
+    let event = "{'type':'object','required':['e#']}";
+    let old = codes(event, 2000, "", "");
+    assert_eq!(kinds(&codes(event, 2000, "", "'note':{},"), &old), "");
+    assert_eq!(kinds_if(Lenient, &codes(event, 2001, "", ""), &old), "");
+}
+
+#[test]
+fn joined_constants_match_as_their_branches_do() {
+    let plain = codes("{'const':#}", 20, "", "");
+    for (other, refused, is_compatible) in [
+        ("{'const':3.0},", 3, false),
+        ("{'enum':[30,3]},", 3, false),
+        ("{'minimum':19},", 19, false),
+        ("{'const':30,'type':'string'},", 30, true),
+        ("{'enum':[30],'maximum':1},", 30, true),
+        ("{'const':30,'enum':[31]},", 30, true),
+    ] {
+        let schema = codes("{'const':#}", 20, other, "");
+        let takes = |code| schema.encode(&format!("{{\"code\":{code}}}"), None).is_ok();
+        assert!(takes(4) && !takes(refused), "{other}");
+        assert_eq!(kinds(&schema, &plain).is_empty(), is_compatible, "{other}");
+    }
+}
+
+#[test]
+fn what_draft_7_ignores_counts_only_where_a_reference_leads() {
+    let text = |draft, body: &str| format!("{{'$schema':'{draft}',{body}}}").replace('\'', "\"");
+    for body in [
+        "'type':'null','$defs':{'a':'text','b':{'type':1},'c':{'$ref':'nowhere'}},'else':{'allOf':[1]}",
+        "'type':'null','$defs':7",
+        "'allOf':[{'$ref':'urn:a'}],'else':{'$id':'urn:a','type':'null'}",
+        "'$ref':'x/a','$defs':{'a':{'$id':'x/a','allOf':[{'$ref':'b'}]},'b':{'$id':'x/b','type':'null'}}",
+        "'allOf':[{'$id':'x/','$ref':'a'}],'definitions':{'a':{'$id':'a','type':'null'},'b':{'$id':'x/a'}}",
+        "'$id':'http://h/x','$ref':'a','definitions':{'a':{'$id':'http://h/a','type':'null'}}",
+    ] {
+        let schema = json(&text("draft-07", body));
+        assert!(
+            schema.encode("null", None).is_ok() && schema.encode("1", None).is_err(),
+            "{body}"
+        );
+    }
+    for (draft, body) in [
+        ("2019-09", "'$defs':{'a':'text'}"),
+        ("draft-07", "'$ref':'#/$defs/a','$defs':{'a':{'type':1}}"),
+        ("draft-07", "'$ref':'#/$defs/a','$defs':{'a':{'$ref':'nowhere'}}"),
+    ] {
+        refusal(SchemaType::Json, &text(draft, body));
     }
 }

@@ -24,8 +24,6 @@ const COMPILE_STEPS: usize = 10_000;
 
 impl<'a> Prover<'a> {
     pub(super) fn keywords(&mut self, wanted: &'a Rules, given: &Given) -> Outcome<bool> {
-        let (known, values) = (self.rules(given), self.values(given)?);
-        let mut fits = true;
         if given.types & wanted.forbidden_types != 0 {
             let is_narrowed = given.types & !wanted.forbidden_types != 0;
             let kind = if is_narrowed {
@@ -37,6 +35,8 @@ impl<'a> Prover<'a> {
                 .walk
                 .fail(kind, "READER does not allow a type that WRITER allows", ""));
         }
+        let (known, values) = (self.rules(given), self.values(given)?);
+        let mut fits = true;
         if let Some(allowed) = &wanted.values {
             // `values` is `None` if the writer has no `enum` or `const`, and so may write anything.
             let lacking = values
@@ -322,7 +322,9 @@ impl<'a> Prover<'a> {
             self.walk
                 .budget
                 .spend((1 + known.len()) * (1 + name.len() / 64))?;
-            if !known.iter().any(|rules| rules.required.contains(name)) {
+            // Only some readers fill a default in before they validate.
+            let is_excused = self.is_lenient(given) && wanted.defaults.0.contains(name);
+            if !is_excused && !known.iter().any(|rules| rules.required.contains(name)) {
                 let what = "READER requires a property that WRITER does not require";
                 fits = self.walk.fail("REQUIRED_ATTRIBUTE_ADDED", what, name);
             }

@@ -2,9 +2,10 @@
 //!
 //! `compile` makes the list and removes the differences between the drafts. `cover` proves that one schema
 //! accepts all documents of another, and `keywords` has its rules for each type of value. What they cannot
-//! prove counts as incompatible. `validate` checks one document.
+//! prove counts as incompatible. `constants` shortens long lists of branches. `validate` checks one document.
 
 mod compile;
+mod constants;
 mod cover;
 mod keywords;
 mod number;
@@ -21,6 +22,9 @@ use super::{Outcome, hash};
 /// The indexes of the first two nodes of each schema: one accepts each value, and the other none.
 const ANYTHING: usize = 0;
 const NOTHING: usize = 1;
+
+/// So many branches are cheap to try against each other.
+const FEW_BRANCHES: usize = 8;
 
 // A set of types has one bit for each.
 const NULL: u8 = 1;
@@ -60,6 +64,8 @@ struct Rules {
     forbidden_types: u8,
     /// The values of `enum` or `const`, by a text that equal values share.
     values: Option<IndexMap<String, Value>>,
+    /// True if the two fields above are known to say all.
+    is_only_type_and_values: bool,
     /// The flag beside each bound is true if the bound is exclusive.
     minimum: Vec<(Number, bool)>,
     maximum: Vec<(Number, bool)>,
@@ -78,8 +84,20 @@ struct Rules {
     property_names: usize,
     property_count: Count,
     required: IndexSet<String>,
+    defaults: Defaults,
     /// What the whole object must fulfil if it has the property.
     dependencies: Vec<(String, usize)>,
+}
+
+/// The required properties that have a `default`.
+#[derive(Default)]
+struct Defaults(IndexSet<String>);
+
+/// Rules that differ only in their defaults accept the same values.
+impl PartialEq for Defaults {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 #[derive(Default, Clone, Copy, PartialEq)]

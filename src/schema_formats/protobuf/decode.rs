@@ -235,6 +235,16 @@ impl Decoder<'_, '_> {
     }
 
     fn message(&mut self, layout: &Layout, bytes: &[u8], level: usize) -> Fallible {
+        if !layout.holds_closed_enum {
+            return self.sifted(layout, bytes, &[], level);
+        }
+        self.work.spend(bytes.len())?;
+        let (kept, unknown) = self.layouts.sift(layout, bytes)?;
+        self.sifted(layout, &kept, &unknown, level)
+    }
+
+    /// `unknown` has the fields that closed enums have taken out of the message.
+    fn sifted(&mut self, layout: &Layout, bytes: &[u8], unknown: &[u8], level: usize) -> Fallible {
         let ordered = self.in_order(layout, bytes)?;
         let rest = &*ordered;
         if let (Special::Container | Special::Value, Some(first)) = (layout.special, layout.fields.first()) {
@@ -253,12 +263,13 @@ impl Decoder<'_, '_> {
                 self.object(
                     numbers.iter().filter_map(|number| layout.field(*number)),
                     rest,
+                    unknown,
                     level,
                 )
             }
             _ => {
                 self.work.spend(layout.fields.len() / 8)?;
-                self.object(layout.fields.iter(), rest, level)
+                self.object(layout.fields.iter(), rest, unknown, level)
             }
         }
     }
@@ -267,6 +278,7 @@ impl Decoder<'_, '_> {
         &mut self,
         fields: impl Iterator<Item = &'f Field>,
         mut rest: &[u8],
+        unknown: &[u8],
         level: usize,
     ) -> Fallible {
         let level = deeper(level)?;
@@ -292,10 +304,13 @@ impl Decoder<'_, '_> {
                 next = peek(rest);
             }
         }
-        if !rest.is_empty() {
+        if !rest.is_empty() || !unknown.is_empty() {
             self.out.separate();
             let _ = write!(self.out.text, "\"{UNKNOWN}\":");
-            self.out.base64(rest)?;
+            match unknown {
+                [] => self.out.base64(rest)?,
+                _ => self.out.base64(&[rest, unknown].concat())?,
+            }
         }
         self.out.text.push('}');
         Ok(())

@@ -172,7 +172,9 @@ impl Encoder<'_> {
     /// True if null is a value of the field's type. For any other field, null means that it is not set.
     fn takes_null(&self, field: &Field) -> Fallible<bool> {
         match field.ty {
-            FieldType::Message(index) | FieldType::Enum(index) if field.presence != Presence::Repeated => {
+            FieldType::Message(index) | FieldType::Group(index) | FieldType::Enum(index)
+                if field.presence != Presence::Repeated =>
+            {
                 let special = self.layouts.get(index)?.special;
                 Ok(matches!(special, Special::Value | Special::NullValue))
             }
@@ -306,7 +308,11 @@ impl Encoder<'_> {
                 }
             }
             (FieldType::Enum(_), Value::Number(text)) => {
-                Payload::Number(read_integer(Some(text), value, 32, true)? as u64)
+                let payload = Payload::Number(read_integer(Some(text), value, 32, true)? as u64);
+                if self.layouts.lacks(ty, payload) {
+                    return Err(DataError::needs("a value of its closed enum", value));
+                }
+                payload
             }
             (FieldType::Enum(index), _) => {
                 let layout = self.layouts.get(index)?;

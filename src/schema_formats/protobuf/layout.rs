@@ -36,6 +36,9 @@ pub(super) struct Layout {
     /// The number of a field or of an enum's value, by each of its names.
     pub numbers: HashMap<String, i32>,
     pub symbols: BTreeMap<i32, String>,
+    /// True for an enum that a feature closes. One of proto2 shows and takes any number.
+    pub is_closed: bool,
+    pub holds_closed_enum: bool,
 }
 
 /// The types that are not written as plain objects or names.
@@ -168,10 +171,16 @@ impl Protobuf {
                 .definitions
                 .iter()
                 .map(|(name, definition)| layout(name, definition, &indexes));
-            Layouts {
+            let mut layouts = Layouts {
                 all: all.collect(),
                 tree: nests(&self.file, &self.file.name, &indexes),
+            };
+            let holds = |layout: &Layout| layout.fields.iter().any(|field| layouts.holds_closed_enum(field));
+            let flags = Vec::from_iter(layouts.all.iter().map(holds));
+            for (layout, flag) in layouts.all.iter_mut().zip(flags) {
+                layout.holds_closed_enum = flag && layout.special == Special::Plain;
             }
+            layouts
         })
     }
 }
@@ -191,6 +200,7 @@ fn layout(name: &str, definition: &Definition, indexes: &HashMap<&str, usize>) -
     let mut layout = Layout {
         name: name.to_owned(),
         numbers: definition.numbers.clone(),
+        is_closed: definition.is_closed && definition.is_of_edition,
         ..Layout::default()
     };
     let mut oneofs = HashMap::new();

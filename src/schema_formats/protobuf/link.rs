@@ -11,6 +11,7 @@ use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
 use super::super::{Budget, Dependency, NAME_BYTES_MAX, Outcome, check_size, invalid};
+use super::features::Features;
 use super::lexer::is_identifier;
 use super::{
     Definition, EXTENDEE, FIELD_NUMBER_MAX, FIELD_TYPE, Item, Kind, Member, Protobuf, TypeName, camel_case,
@@ -63,9 +64,14 @@ pub(super) struct Linker {
     /// For each file, by its number, the files that it imports publicly.
     public_imports: Vec<Vec<usize>>,
     extension_ranges: HashMap<String, Vec<(i32, i32)>>,
+    /// The messages and enums that are declared `local`.
+    local: HashSet<String>,
     // The rest describes the file that was loaded last.
     pub role: Role,
     is_proto3: bool,
+    /// Those of the file, or of the item that is being resolved.
+    pub features: Features,
+    pub has_option_imports: bool,
     visible: HashSet<usize>,
     messages: Vec<String>,
 }
@@ -76,6 +82,11 @@ pub(super) fn qualify(scope: &str, name: &str) -> String {
     } else {
         format!("{scope}.{name}")
     }
+}
+
+fn built_in(name: &str) -> Option<&'static str> {
+    let mut sections = BUILT_IN.split("\n== ").skip(1);
+    sections.find_map(|section| section.strip_prefix(name)?.strip_prefix(" ==\n"))
 }
 
 impl Linker {
@@ -91,13 +102,12 @@ impl Linker {
         }
         // Each file follows a line such as `== google/protobuf/descriptor.proto ==`. It lacks the lines for
         // its syntax and its package, which is named after its folder: `google.protobuf`.
-        let mut sections = BUILT_IN.split("\n== ").skip(1);
-        let text = sections.find_map(|section| section.strip_prefix(name)?.strip_prefix(" ==\n"));
-        let text = text.ok_or_else(|| invalid(format!("The import {name} is not among the references")))?;
-        let package = name
-            .rsplit_once('/')
-            .map_or("", |(folder, _)| folder)
-            .replace('/', ".");
+        let text = built_in(name)
+            .ok_or_else(|| invalid(format!("The import {name} is not among the references")))?;
+        let package = match name.rsplit_once('/').unwrap_or_default() {
+            (_, file) if file.ends_with("_features.proto") => "pb".to_owned(),
+            (folder, _) => folder.replace('/', "."),
+        };
         self.load(
             name,
             &format!("syntax = 'proto3'; package {package}; {text}"),
@@ -112,6 +122,13 @@ impl Linker {
         let mut file = read(text, &mut self.budget)?;
         let (mut imported, mut public) = (Vec::new(), Vec::new());
         for import in file.each(Kind::Import) {
+            // Such an import gives no types. Generated code need not have its file, so clients may not send it.
+            if import.label == "option" {
+                if built_in(&import.name).is_some() {
+                    self.import(&import.name)?;
+                }
+                continue;
+            }
             let index = self.import(&import.name)?;
             imported.push(index);
             if import.label == "public" {
@@ -122,9 +139,10 @@ impl Linker {
         self.public_imports.push(public);
         self.files.insert(name.to_owned(), index);
         (self.role, self.is_proto3) = (role, file.label == "proto3");
+        self.features = Features::of_file(&file);
         (self.visible, self.messages) = (HashSet::from([index]), Vec::new());
-        // Only a new file is checked for types that it uses without an import.
-        if role == Role::New {
+        self.has_option_imports = file.each(Kind::Import).any(|import| import.label == "option");
+        if matches!(role, Role::New | Role::Stored) {
             self.make_visible(imported);
         }
         let mut package = String::new();
@@ -136,6 +154,9 @@ impl Linker {
         self.declare(&file, &package)?;
         self.resolve(&mut file, &package)?;
         self.add_extensions(&file, &package)?;
+        if role == Role::New && self.features.is_edition {
+            self.check_features(&file, Kind::File)?;
+        }
         Ok(file)
     }
 
@@ -148,8 +169,14 @@ impl Linker {
         }
     }
 
+    pub(super) fn is_visible(&self, full: &str) -> bool {
+        self.symbols
+            .get(full)
+            .is_some_and(|(_, file)| self.visible.contains(file))
+    }
+
     /// Refuses a new file unless the rule holds. Other files are not validated.
-    fn demand(&self, holds: bool, owner: &str, rule: &str) -> Outcome<()> {
+    pub(super) fn demand(&self, holds: bool, owner: &str, rule: &str) -> Outcome<()> {
         if holds || self.role != Role::New {
             Ok(())
         } else {
@@ -194,6 +221,9 @@ impl Linker {
                 continue;
             }
             let full = self.declare_name(scope, &item.name, item.kind)?;
+            if item.label == "local" {
+                self.local.insert(full.clone());
+            }
             // The values of an enum and the fields of a oneof lie beside it.
             let is_transparent = matches!(item.kind, Kind::Enum | Kind::Oneof);
             self.declare(item, if is_transparent { scope } else { &full })?;
@@ -233,6 +263,9 @@ impl Linker {
         let full = self.find(scope, &name.written, kinds)?.ok_or_else(undefined)?;
         let (kind, file) = self.symbols.get(&full).copied().unwrap_or_default();
         self.demand(self.visible.contains(&file), &full, "its file is not imported")?;
+        // The default visibility is not checked, because the descriptors in generated code do not have it.
+        let is_hidden = file != self.current_file() && self.local.contains(&full);
+        self.demand(!is_hidden, &full, "it is local to its file")?;
         name.full = full;
         Ok(kind)
     }
@@ -273,12 +306,15 @@ impl Linker {
         } else {
             scope
         };
+        let outer = self.features;
+        self.features = outer.within(item);
         for child in &mut item.items {
             self.resolve(child, inner)?;
         }
         if matches!(item.kind, Kind::Message | Kind::Enum) {
             self.define(item, inner)?;
         }
+        self.features = outer;
         Ok(())
     }
 
@@ -286,6 +322,8 @@ impl Linker {
         let is_map_entry = item.is_map_entry();
         let mut definition = Definition {
             is_enum: item.kind == Kind::Enum,
+            is_closed: item.kind == Kind::Enum && self.features.is_closed,
+            is_of_edition: self.features.is_edition,
             is_map_entry,
             is_built_in: self.role == Role::BuiltIn,
             ..Definition::default()
@@ -294,7 +332,7 @@ impl Linker {
         let allows_alias = item.kind == Kind::Enum && item.has_option(("allow_alias", "true"), (2, 1));
         for (field, oneof) in item.members() {
             self.budget.spend(oneof.map_or(0, |oneof| oneof.name.len() / 8))?;
-            let is_first = definition.add(field, field.name.clone(), oneof, self.is_proto3);
+            let is_first = definition.add(field.number, self.member(field, oneof, is_map_entry));
             self.demand(
                 is_first || allows_alias,
                 &field.name,
@@ -305,11 +343,45 @@ impl Linker {
             self.check_numbers(item, full, &definition)?;
             self.check_members(item, full, is_map_entry)?;
         }
+        // A client may register a descriptor.proto that is older than editions, or than some of their features.
+        let former = self
+            .definitions
+            .remove(full)
+            .filter(|_| full.starts_with("google.protobuf."));
+        for (number, member) in former.into_iter().flat_map(|former| former.members) {
+            if member.type_name.starts_with("google.protobuf.FeatureSet") {
+                self.budget.spend(2 + member.name.len() / 8)?;
+                definition.add(number, member);
+            }
+        }
         self.definitions.insert(full.to_owned(), definition);
         if item.kind == Kind::Message && !is_map_entry {
             self.messages.push(full.to_owned());
         }
         Ok(())
+    }
+
+    pub(super) fn is_map(&self, field: &Item) -> bool {
+        let definition = self.definitions.get(&field.types[FIELD_TYPE].full);
+        definition.is_some_and(|definition| definition.is_map_entry)
+    }
+
+    fn member(&self, field: &Item, oneof: Option<&Item>, is_in_entry: bool) -> Member {
+        let (features, is_labelled) = (self.features.within(field), !field.label.is_empty());
+        let keeps_label = is_labelled || oneof.is_some() || is_in_entry;
+        // A map and its values always have a length.
+        let is_group = features.is_delimited && field.ty == "message" && !is_in_entry && !self.is_map(field);
+        Member {
+            name: field.name.clone(),
+            label: if keeps_label { field.label } else { features.label },
+            ty: if is_group { "group" } else { field.ty },
+            is_labelled,
+            type_name: field.types[FIELD_TYPE].full.clone(),
+            oneof: oneof.map(|oneof| oneof.name.clone()),
+            json_name: field.json_name.clone(),
+            is_packed: features.is_packed,
+            is_source_only: field.has_option(("retention", "RETENTION_SOURCE"), (17, 2)),
+        }
     }
 
     /// Runs when all messages of the file are defined, because an extension may come before its message.
@@ -331,8 +403,13 @@ impl Linker {
             )?;
             let needs_no_label = false;
             self.check_field(field, needs_no_label)?;
+            let is_in_entry = false;
+            let member = Member {
+                name: format!("[{full}]"),
+                ..self.member(field, None, is_in_entry)
+            };
             let definition = self.definitions.entry(extended.clone()).or_default();
-            let is_first = definition.add(field, format!("[{full}]"), None, self.is_proto3);
+            let is_first = definition.add(field.number, member);
             self.demand(is_first, &full, "its number is already used")?;
         }
         Ok(())
@@ -367,11 +444,11 @@ impl Linker {
             let is_valid = item
                 .members()
                 .next()
-                .is_some_and(|(first, _)| first.number == 0 || !self.is_proto3);
+                .is_some_and(|(first, _)| first.number == 0 || self.features.is_closed);
             return self.demand(
                 is_valid,
                 full,
-                "an enum needs a value, and in proto3 the first must be 0",
+                "an enum needs a value, and in proto3 or an open enum the first must be 0",
             );
         }
         self.demand(
@@ -385,13 +462,14 @@ impl Linker {
             full,
             "proto3 has no extension ranges",
         )?;
+        let allows_conflicts = item.has_option(("deprecated_legacy_json_field_conflicts", "true"), (11, 1));
         let mut json_names = HashSet::new();
         for (field, oneof) in item.members() {
             self.check_field(field, oneof.is_some() || is_map_entry)?;
             let is_unique =
                 json_names.insert(field.json_name.clone().unwrap_or(camel_case(&field.name, false)));
             self.demand(
-                is_unique || !self.is_proto3,
+                is_unique || allows_conflicts || !self.features.has_unique_json_names,
                 &field.name,
                 "another field has its name in JSON",
             )?;
@@ -411,8 +489,7 @@ impl Linker {
         let is_bad_key = is_key && matches!(field.ty, "float" | "double" | "bytes" | "message" | "enum");
         self.demand(!is_bad_key, message, "a map cannot have keys of this type")?;
         let type_name = &field.types[FIELD_TYPE].full;
-        let definition = self.definitions.get(type_name);
-        if !definition.is_some_and(|definition| definition.is_map_entry) {
+        if !self.is_map(field) {
             return Ok(());
         }
         let is_own = field.label == "repeated" && *type_name == qualify(message, &entry_name(&field.name));
@@ -429,7 +506,8 @@ impl Linker {
             &field.name,
             "proto3 has no required, group or default",
         )?;
-        let has_label = self.is_proto3 || needs_no_label || !field.label.is_empty();
+        let has_label =
+            self.is_proto3 || self.features.is_edition || needs_no_label || !field.label.is_empty();
         self.demand(
             has_label,
             &field.name,
@@ -440,23 +518,10 @@ impl Linker {
 
 impl Definition {
     /// False if the number is taken. Its first member keeps it.
-    fn add(&mut self, field: &Item, name: String, oneof: Option<&Item>, is_proto3: bool) -> bool {
-        self.numbers.insert(name.clone(), field.number);
-        let is_first = !self.members.contains_key(&field.number);
-        self.members.entry(field.number).or_insert_with(|| Member {
-            name,
-            label: field.label,
-            ty: field.ty,
-            type_name: field.types[FIELD_TYPE].full.clone(),
-            oneof: oneof.map(|oneof| oneof.name.clone()),
-            json_name: field.json_name.clone(),
-            // `has_option` takes an option's name and value in a text, and their numbers in a descriptor.
-            is_packed: match is_proto3 {
-                true => !field.has_option(("packed", "false"), (2, 0)),
-                false => field.has_option(("packed", "true"), (2, 1)),
-            },
-            is_source_only: field.has_option(("retention", "RETENTION_SOURCE"), (17, 2)),
-        });
+    fn add(&mut self, number: i32, member: Member) -> bool {
+        self.numbers.insert(member.name.clone(), number);
+        let is_first = !self.members.contains_key(&number);
+        self.members.entry(number).or_insert(member);
         is_first
     }
 }

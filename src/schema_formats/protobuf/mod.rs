@@ -1,11 +1,14 @@
-//! Protobuf's files in the syntaxes proto2 and proto3, as one tree for both texts and descriptors. Pure.
+//! Protobuf's files in proto2, proto3 and the editions, as one tree for both texts and descriptors. Pure.
 //!
 //! `parse` and `print` read and write the text, and `wire` does so for a FileDescriptorProto. `link` resolves
 //! names, `options` gives each option one spelling, and `rules` compares two files. `decode` and `encode`
-//! convert records with the help of `layout`, and `raw` shows one without a schema.
+//! convert records with the help of `layout`, and `raw` shows one without a schema. `features` says what an
+//! edition means for each field, and `closed_enums` what one of its features means for a record.
 
+mod closed_enums;
 mod decode;
 mod encode;
+mod features;
 mod layout;
 mod lexer;
 mod link;
@@ -78,7 +81,8 @@ struct Item {
     number: i32,
     /// The last number of a range.
     last: i32,
-    /// The label as the text has it, the syntax of a file, or the word before the name of an import.
+    /// The label as the text has it, the syntax or edition of a file, the word before the name of an import,
+    /// or the `export` or `local` before a message or an enum.
     label: &'static str,
     /// The type of a field, as one of `TYPES`. For a named type, it may be empty until the file is linked.
     ty: &'static str,
@@ -102,14 +106,16 @@ struct TypeName {
     is_stream: bool,
 }
 
+#[derive(Clone)]
 struct Setting {
     /// The parts of the name. That of an extension stands in parentheses.
     path: Vec<String>,
     value: Literal,
-    /// True for an option with `RETENTION_SOURCE`, which the descriptors in generated code lack.
+    /// True for an option that the descriptors in generated code lack, such as one with `RETENTION_SOURCE`.
     is_source_only: bool,
 }
 
+#[derive(Clone)]
 enum Literal {
     /// A name or a number.
     Word(String),
@@ -122,6 +128,8 @@ enum Literal {
 #[derive(Default)]
 struct Definition {
     is_enum: bool,
+    is_closed: bool,
+    is_of_edition: bool,
     is_map_entry: bool,
     is_built_in: bool,
     members: BTreeMap<i32, Member>,
@@ -132,8 +140,11 @@ struct Definition {
 #[derive(Default)]
 struct Member {
     name: String,
+    /// In an edition, the label and the type are those that say the same in proto2 or proto3.
     label: &'static str,
     ty: &'static str,
+    /// True if the text has a label.
+    is_labelled: bool,
     type_name: String,
     oneof: Option<String>,
     json_name: Option<String>,
@@ -182,6 +193,12 @@ impl Protobuf {
 
     pub(super) fn serialized(&self) -> String {
         BASE64_STANDARD.encode(wire::encode(&self.file))
+    }
+}
+
+impl Setting {
+    fn is_feature(&self) -> bool {
+        self.path.first().is_some_and(|name| name == "features")
     }
 }
 

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::mem::take;
 
 use super::super::data::{unzigzag, zigzag};
-use super::super::{Budget, Outcome, check_depth, invalid, simple_name};
+use super::super::{Budget, Outcome, check_depth, invalid};
 use super::lexer::integer;
 use super::link::{Linker, Role, qualify};
 use super::wire::{self, Payload, malformed};
@@ -39,6 +39,9 @@ impl Linker {
         self.decode_options(item)?;
         self.anchor_hidden_names(item, scope)?;
         item.options.extend(unknown);
+        if self.has_option_imports {
+            self.mark_option_imports(item, scope)?;
+        }
         // `Codec` turns a spent budget into `None`, which looks like an unknown option. Spending nothing
         // fails only if the budget is used up, and so reports that case.
         self.budget.spend(0)
@@ -67,6 +70,8 @@ impl Linker {
             }
             let mut codec = self.codec();
             let is_standard = match path.as_slice() {
+                // These may name an edition that is not known yet.
+                [name] if name == "edition_defaults" || name == "feature_support" => false,
                 [name] if !name.starts_with('[') => codec.member(message, name).is_some(),
                 _ => false,
             };
@@ -90,11 +95,17 @@ impl Linker {
         for (member, values) in codec.decode(message, &item.encoded_options, 0)? {
             let name = member.name.replace('[', "(").replace(']', ")");
             let is_source_only = member.is_source_only;
-            item.options.extend(values.into_iter().map(|value| Setting {
-                path: vec![name.clone()],
-                value,
-                is_source_only,
-            }));
+            for value in values {
+                let setting = Setting {
+                    path: vec![name.clone()],
+                    value,
+                    is_source_only,
+                };
+                match name.as_str() {
+                    "features" => codec.spread(setting, member, &mut item.options),
+                    _ => item.options.push(setting),
+                }
+            }
         }
         Ok(())
     }
@@ -108,6 +119,22 @@ impl Linker {
             return Err(invalid(format!("{}: its default is not valid", item.name)));
         }
         item.default = spelled;
+        Ok(())
+    }
+
+    /// Generated code lacks the options that only an `import option` defines. Of those, features only steer
+    /// the generator. Others may hold tags, so they still tell two schemas apart.
+    fn mark_option_imports(&mut self, item: &mut Item, scope: &str) -> Outcome<()> {
+        for setting in item.options.iter_mut().filter(|setting| setting.is_feature()) {
+            for name in setting
+                .path
+                .iter()
+                .filter_map(|part| part.strip_prefix('(')?.strip_suffix(')'))
+            {
+                let full = self.find(scope, name, &[Kind::Extension])?;
+                setting.is_source_only |= !full.is_some_and(|full| self.is_visible(&full));
+            }
+        }
         Ok(())
     }
 
@@ -147,6 +174,33 @@ struct Codec<'a, 'b> {
 }
 
 impl<'a> Codec<'a, '_> {
+    /// Turns `features = { a: X, [b]: { c: Y } }` into `features.a = X` and `features.(b).c = Y`. That is how
+    /// people write them, and generated code lacks some features but not others.
+    fn spread(&mut self, setting: Setting, member: &Member, out: &mut Vec<Setting>) {
+        match setting.value {
+            Literal::Message(members) if setting.path.len() < 3 && member.label != "repeated" => {
+                for (name, value) in members {
+                    let Some((_, inner)) = self.member(&member.type_name, &name) else {
+                        continue;
+                    };
+                    let mut path = setting.path.clone();
+                    path.push(inner.name.replace('[', "(").replace(']', ")"));
+                    let is_source_only = setting.is_source_only || inner.is_source_only;
+                    self.spread(
+                        Setting {
+                            path,
+                            value,
+                            is_source_only,
+                        },
+                        inner,
+                        out,
+                    );
+                }
+            }
+            _ => out.push(setting),
+        }
+    }
+
     /// Respells a field's default by encoding and decoding it, so that `0x10` becomes `16`.
     fn default(&mut self, field: &Item, value: &Literal) -> Option<Literal> {
         let member = Member {
@@ -381,13 +435,13 @@ impl<'a> Codec<'a, '_> {
         for part in parts {
             let mut members = Vec::new();
             for (field, mut list) in self.decode(&member.type_name, part, depth + 1)? {
-                // The text format calls a group by the name of its type, unless the group is an extension.
-                let is_group = field.ty == "group" && !field.name.starts_with('[');
-                let name = if is_group {
-                    simple_name(&field.type_name)
-                } else {
-                    &field.name
-                };
+                // The text format calls a group by the name of its type, if the field is named after that type
+                // and declared beside it. An extension or a delimited field of an edition may not be.
+                let (scope, simple) = field.type_name.rsplit_once('.').unwrap_or_default();
+                let is_group = field.ty == "group"
+                    && scope == member.type_name
+                    && field.name == simple.to_ascii_lowercase();
+                let name = if is_group { simple } else { &field.name };
                 let only = if list.len() == 1 { list.pop() } else { None };
                 members.push((name.to_owned(), only.unwrap_or(Literal::List(list))));
             }

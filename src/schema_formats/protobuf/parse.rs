@@ -9,6 +9,7 @@
 use std::mem::replace;
 
 use super::super::{Budget, Outcome, SchemaError, check_depth, invalid};
+use super::features::EDITIONS;
 use super::lexer::{Lexer, Token, integer, is_identifier, unescape};
 use super::{
     DEPTH_MAX, EXTENDEE, FIELD_NUMBER_MAX, FIELD_TYPE, ITEM_STEPS, Item, Kind, Literal, Setting, TYPES,
@@ -32,16 +33,24 @@ pub(super) fn parse(text: &str, budget: &mut Budget) -> Outcome<Item> {
         lexer,
         budget,
         depth: 0,
+        edition: None,
     };
-    // The label of a file is its syntax.
+    // The label of a file is its syntax or its edition.
     let mut file = Item {
         label: "proto2",
         ..Item::default()
     };
-    if parser.token == Token::Word("edition") {
-        return Err(invalid(
-            "Editions are not supported. Use the syntax proto2 or proto3",
-        ));
+    if parser.take_keyword("edition") {
+        parser.expect(b'=')?;
+        let edition = parser.text()?;
+        parser.edition = EDITIONS
+            .iter()
+            .map(|(name, _)| *name)
+            .find(|name| *name == edition);
+        file.label = parser
+            .edition
+            .ok_or_else(|| parser.expected("the edition 2023 or 2024"))?;
+        parser.expect(b';')?;
     } else if parser.take_keyword("syntax") {
         parser.expect(b'=')?;
         let syntax = parser.text()?;
@@ -60,6 +69,7 @@ struct Parser<'a> {
     token: Token<'a>,
     budget: &'a mut Budget,
     depth: usize,
+    edition: Option<&'static str>,
 }
 
 impl<'a> Parser<'a> {
@@ -98,6 +108,17 @@ impl<'a> Parser<'a> {
             }
         }
         ""
+    }
+
+    /// Takes `export` or `local` if a message or an enum follows.
+    fn take_visibility(&mut self) -> &'static str {
+        if self.edition >= Some("2024")
+            && matches!(self.lexer.clone().next(), Token::Word("message" | "enum"))
+        {
+            self.take_label(&["export", "local"])
+        } else {
+            ""
+        }
     }
 
     fn expect(&mut self, sign: u8) -> Outcome<()> {
@@ -172,6 +193,11 @@ impl<'a> Parser<'a> {
         if parent.kind == File && self.take_sign(b';') {
             return Ok(());
         }
+        let visibility = if parent.kind == Enum {
+            ""
+        } else {
+            self.take_visibility()
+        };
         let word = match self.token {
             Token::Word(word) => word,
             _ => "",
@@ -204,13 +230,14 @@ impl<'a> Parser<'a> {
             _ => return Err(self.expected("a declaration")),
         };
         self.advance();
-        self.declaration(kind, parent)
+        self.declaration(kind, visibility, parent)
     }
 
     /// Reads the name and the body that follow a keyword such as `message`.
-    fn declaration(&mut self, kind: Kind, parent: &mut Item) -> Outcome<()> {
+    fn declaration(&mut self, kind: Kind, label: &'static str, parent: &mut Item) -> Outcome<()> {
         let name = self.name()?;
         let mut item = Item {
+            label,
             is_spelled_out: true,
             ..self.item(kind, name)?
         };
@@ -246,7 +273,12 @@ impl<'a> Parser<'a> {
             "package" if parent.name.is_empty() => parent.name = self.name()?,
             "package" => return Err(self.expected("only one package")),
             "import" => {
-                let label = self.take_label(&["public", "weak"]);
+                let other = if self.edition >= Some("2024") {
+                    "option"
+                } else {
+                    "weak"
+                };
+                let label = self.take_label(&["public", other]);
                 let name = self.text()?;
                 parent.items.push(Item {
                     label,
@@ -265,6 +297,11 @@ impl<'a> Parser<'a> {
             let mut item = self.item(kind, "")?;
             if kind == Kind::ReservedRange && matches!(self.token, Token::Text(_)) {
                 (item.kind, item.name) = (Kind::ReservedName, self.text()?);
+            } else if kind == Kind::ReservedRange
+                && self.edition.is_some()
+                && matches!(self.token, Token::Word(word) if is_identifier(word))
+            {
+                (item.kind, item.name) = (Kind::ReservedName, self.word()?.to_owned());
             } else {
                 item.number = self.number()?;
                 item.last = item.number;
@@ -347,6 +384,11 @@ impl<'a> Parser<'a> {
             entry.name = entry_name(&field.name);
             field.label = "repeated";
             field.types[FIELD_TYPE].written.clone_from(&entry.name);
+            // As in protoc's descriptors, the key and the value get the features of the map.
+            for part in &mut entry.items {
+                part.options
+                    .extend(field.options.iter().filter(|option| option.is_feature()).cloned());
+            }
             siblings.push(entry);
         }
         self.expect(b';')?;

@@ -10,7 +10,7 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 
 use super::super::simple_name;
-use super::lexer::escape;
+use super::lexer::{escape, is_identifier};
 use super::link::qualify;
 use super::{EXTENDEE, FIELD_NUMBER_MAX, FIELD_TYPE, Item, Kind, Literal, Setting, TypeName, entry_name};
 
@@ -29,9 +29,11 @@ pub(super) fn print(file: &Item, style: Style) -> String {
     let mut printer = Printer {
         out: String::new(),
         depth: 0,
+        is_edition: file.edition().is_some(),
         style,
     };
-    printer.line(&format!("syntax = \"{}\";", file.label));
+    let keyword = if printer.is_edition { "edition" } else { "syntax" };
+    printer.line(&format!("{keyword} = \"{}\";", file.label));
     if !file.name.is_empty() {
         printer.line(&format!("package {};", file.name));
     }
@@ -40,6 +42,8 @@ pub(super) fn print(file: &Item, style: Style) -> String {
     if style != Style::Canonical {
         imports.sort_unstable_by_key(|import| (&import.name, import.label));
     }
+    // The grammar wants these last.
+    imports.sort_by_key(|import| import.label == "option");
     for import in imports {
         printer.line(&format!(
             "import {}{};",
@@ -55,6 +59,7 @@ pub(super) fn print(file: &Item, style: Style) -> String {
 struct Printer {
     out: String,
     depth: usize,
+    is_edition: bool,
     style: Style,
 }
 
@@ -173,9 +178,10 @@ impl Printer {
     }
 
     fn definition(&mut self, keyword: &str, item: &Item, scope: &str) {
-        self.block(&format!("{keyword} {}", item.name), |printer| {
-            printer.body(item, &qualify(scope, &item.name))
-        });
+        self.block(
+            &format!("{}{keyword} {}", spaced(item.label), item.name),
+            |printer| printer.body(item, &qualify(scope, &item.name)),
+        );
     }
 
     fn body(&mut self, item: &Item, scope: &str) {
@@ -266,7 +272,10 @@ impl Printer {
             }
         }
         for name in self.sorted(item.each(Kind::ReservedName)) {
-            self.line(&format!("reserved {};", quoted(name.name.as_bytes())));
+            match self.is_edition && is_identifier(&name.name) {
+                true => self.line(&format!("reserved {};", name.name)),
+                false => self.line(&format!("reserved {};", quoted(name.name.as_bytes()))),
+            }
         }
     }
 

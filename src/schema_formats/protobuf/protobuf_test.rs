@@ -1,8 +1,9 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
-use super::super::tests::{PROTOBUF, kinds, parse, refusal};
-use super::super::{Dependency, Schema, SchemaAge, SchemaType};
+use super::super::Strictness::Lenient;
+use super::super::tests::{PROTOBUF, kinds, kinds_if, parse, refusal};
+use super::super::{Budget, Dependency, Schema, SchemaAge, SchemaType};
 
 fn proto3(text: &str) -> Schema {
     parse(SchemaType::Protobuf, &format!("syntax = 'proto3'; {text}"))
@@ -134,6 +135,7 @@ map<string, M> a = 1; | map<string, int32> a = 1; | FIELD_KIND_CHANGED
 oneof o { M a = 1; M b = 2; } | optional M a = 1; |
 oneof o { M a = 1; M b = 2; } | optional M a = 1; optional M b = 2; | MULTIPLE_FIELDS_MOVED_TO_ONEOF
 oneof o { M a = 1; M b = 2; } | oneof o { M a = 1; } optional M b = 2; | FIELD_MOVED_TO_EXISTING_ONEOF
+oneof renamed { M a = 1; M b = 2; } | oneof o { M a = 1; M b = 2; } |
 oneof o { M a = 1; } | oneof o { M a = 1; M b = 2; } | ONEOF_FIELD_REMOVED";
 
 #[test]
@@ -146,10 +148,30 @@ fn changes_are_judged_by_the_language_guide() {
     };
     for line in CHANGES.lines() {
         let parts = Vec::from_iter(line.split('|').map(str::trim));
-        assert_eq!(kinds(&file(parts[0]), &file(parts[1])), parts[2], "{line}");
+        let (reader, writer) = (file(parts[0]), file(parts[1]));
+        assert_eq!(kinds(&reader, &writer), parts[2], "{line}");
+        assert_eq!(kinds_if(Lenient, &reader, &writer), parts[2], "{line}");
     }
     assert_eq!(
         kinds(&proto3("package a;"), &proto3("package b;")),
         "PACKAGE_CHANGED"
     );
+}
+
+#[test]
+fn only_a_lenient_comparison_lets_a_list_read_a_number_and_none_the_reverse() {
+    let [one, list] = ["", "repeated"].map(|label| proto3(&format!("message M {{ {label} int64 a = 1; }}")));
+    assert_eq!(kinds_if(Lenient, &list, &one), "");
+    assert_eq!(kinds_if(Lenient, &one, &list), "FIELD_NUMERIC_LABEL_CHANGED");
+    assert_eq!(kinds(&list, &one), "FIELD_NUMERIC_LABEL_CHANGED");
+    let forward = list.incompatibilities(&one, false, &mut Budget::default().with(Lenient));
+    assert_eq!(forward.unwrap().len(), 1);
+}
+
+#[test]
+fn a_field_may_leave_its_oneof_only_by_the_strict_verdicts() {
+    let old = proto3("message M { oneof o { M a = 1; M b = 2; } }");
+    let new = proto3("message M { oneof o { M a = 1; } M b = 2; }");
+    assert_eq!(kinds_if(Lenient, &new, &old), "ONEOF_FIELD_REMOVED");
+    assert_eq!(kinds(&new, &old), "");
 }

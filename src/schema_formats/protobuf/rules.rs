@@ -19,6 +19,7 @@ pub(in super::super) fn compare(
     reader_is_new: bool,
     budget: &mut Budget,
 ) -> Outcome<Vec<String>> {
+    let allows_lists = reader_is_new && budget.strictness == Strictness::Lenient;
     let mut walk = Walk::<()>::new("#", reader_is_new, budget);
     if reader.file.name != writer.file.name {
         walk.fail(
@@ -52,7 +53,7 @@ pub(in super::super) fn compare(
                         continue;
                     };
                     let is_map = is_map(reader, field) || is_map(writer, other);
-                    match change(field, other, is_map, walk.budget.strictness) {
+                    match change(field, other, is_map, allows_lists) {
                         Some((kind, what)) => fail(&mut walk, *number, field, kind, what),
                         None if matches!(field.ty, "message" | "group") => {
                             waiting.push_back((&field.type_name, &other.type_name));
@@ -106,12 +107,13 @@ fn change(
     own: &Member,
     other: &Member,
     is_map: bool,
-    strictness: Strictness,
+    allows_lists: bool,
 ) -> Option<(&'static str, &'static str)> {
     let is_message = |field: &Member| matches!(field.ty, "message" | "group");
     let is_repeated = |field: &Member| field.label == "repeated";
-    // A list reads a single number, but a single number does not read a packed list.
-    let may_be_list = strictness == Strictness::Lenient && other.label.is_empty();
+    // A list reads a single number, but a single number does not read a packed list. Confluent's
+    // registry allows the change only for a field without a label.
+    let may_be_list = allows_lists && !other.is_labelled;
     if family(own.ty) != family(other.ty) {
         let kind = if is_message(own) || is_message(other) {
             "FIELD_KIND_CHANGED"
@@ -151,19 +153,19 @@ fn oneofs(message: &Definition) -> HashSet<&String> {
 
 /// The reader must not lack a required field, or a field of a oneof that it still has.
 fn check_removed(walk: &mut Walk<'_, ()>, own: &Definition, written: &Definition) {
+    // A field that only moves out of its oneof is still read, but Confluent's registry refuses that too.
+    let is_as_confluent = walk.budget.strictness == Strictness::Lenient;
     let own_oneofs = oneofs(own);
-    for (number, field) in written
-        .members
-        .iter()
-        .filter(|(number, _)| !own.members.contains_key(number))
-    {
-        if field.label == "required" {
+    for (number, field) in &written.members {
+        let kept = own.members.get(number);
+        if field.label == "required" && kept.is_none() {
             let what = "READER lacks a required field of WRITER";
             fail(walk, *number, field, "REQUIRED_FIELD_REMOVED", what);
         } else if field
             .oneof
             .as_ref()
             .is_some_and(|oneof| own_oneofs.contains(oneof))
+            && kept.is_none_or(|kept| is_as_confluent && kept.oneof != field.oneof)
         {
             let what = "a oneof in READER lacks a field of WRITER";
             fail(walk, *number, field, "ONEOF_FIELD_REMOVED", what);

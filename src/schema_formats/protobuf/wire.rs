@@ -8,6 +8,7 @@ use std::mem::take;
 
 use super::super::data::{put_varint, varint};
 use super::super::{Budget, Outcome, SchemaError, check_depth, invalid};
+use super::features::EDITIONS;
 use super::lexer::{escape, unescape};
 use super::{DEPTH_MAX, EXTENDEE, FIELD_TYPE, ITEM_STEPS, Item, Kind, LABELS, Literal, TYPES, camel_case};
 
@@ -19,6 +20,8 @@ const GROUP_START: u64 = 3;
 const GROUP_END: u64 = 4;
 pub(super) const FIXED32: u64 = 5;
 const SYNTAX_FIELD: i32 = 12;
+const EDITION_FIELD: i32 = 14;
+const VISIBILITIES: [&str; 3] = ["", "local", "export"];
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Payload<'a> {
@@ -137,6 +140,10 @@ enum Slot {
     IsOptional,
     Options,
     Syntax,
+    Edition,
+    Visibility,
+    /// The names after `import option`, which are not among those of the other imports.
+    OptionImports,
     /// The indexes of the imports that have this label.
     Imports(&'static str),
     Items(Kind),
@@ -152,12 +159,12 @@ fn slots(kind: Kind) -> &'static [(i32, Slot)] {
         Kind::File => &[
             (1, FileName), (2, Name), (3, Names(Kind::Import)), (4, Items(Kind::Message)), (5, Items(Kind::Enum)),
             (6, Items(Kind::Service)), (7, Items(Kind::Extension)), (8, Options), (10, Imports("public")),
-            (11, Imports("weak")), (SYNTAX_FIELD, Syntax),
+            (11, Imports("weak")), (SYNTAX_FIELD, Syntax), (EDITION_FIELD, Edition), (15, OptionImports),
         ],
         Kind::Message => &[
             (1, Name), (2, Items(Kind::Field)), (3, Items(Kind::Message)), (4, Items(Kind::Enum)),
             (5, Items(Kind::ExtensionRange)), (6, Items(Kind::Extension)), (7, Options), (8, Items(Kind::Oneof)),
-            (9, Items(Kind::ReservedRange)), (10, Names(Kind::ReservedName)),
+            (9, Items(Kind::ReservedRange)), (10, Names(Kind::ReservedName)), (11, Visibility),
         ],
         Kind::Field | Kind::Extension => &[
             (1, Name), (2, Type(EXTENDEE)), (3, Number), (4, Label), (5, TypeCode), (6, Type(FIELD_TYPE)),
@@ -168,7 +175,7 @@ fn slots(kind: Kind) -> &'static [(i32, Slot)] {
         Kind::ReservedRange => &[(1, Number), (2, End)],
         Kind::Enum => &[
             (1, Name), (2, Items(Kind::EnumValue)), (3, Options), (4, Items(Kind::ReservedRange)),
-            (5, Names(Kind::ReservedName)),
+            (5, Names(Kind::ReservedName)), (6, Visibility),
         ],
         Kind::EnumValue => &[(1, Name), (2, Number), (3, Options)],
         Kind::Service => &[(1, Name), (2, Items(Kind::Method)), (3, Options)],
@@ -181,6 +188,7 @@ fn slots(kind: Kind) -> &'static [(i32, Slot)] {
 #[derive(Clone, Copy, Default)]
 struct Place {
     is_proto3: bool,
+    is_edition: bool,
     /// For `reserved 5 to 9`, a descriptor has the end 9 in an enum, but 10 in a message. `Item::last` is 9
     /// in both.
     is_in_enum: bool,
@@ -189,21 +197,28 @@ struct Place {
 }
 
 pub(super) fn decode(bytes: &[u8], budget: &mut Budget) -> Outcome<Item> {
-    let syntax = fields(bytes)
-        .map_while(Result::ok)
-        .filter(|(number, _)| *number == SYNTAX_FIELD)
-        .last();
-    let label = match syntax.map(|(_, payload)| payload) {
+    let last = |wanted| {
+        let all = fields(bytes).map_while(Result::ok);
+        all.filter(|(number, _)| *number == wanted)
+            .last()
+            .map(|(_, payload)| payload)
+    };
+    let syntax = last(SYNTAX_FIELD);
+    let label = match syntax {
         None | Some(Payload::Bytes(b"" | b"proto2")) => "proto2",
         Some(Payload::Bytes(b"proto3")) => "proto3",
-        _ => {
-            return Err(invalid(
-                "Editions are not supported. Use the syntax proto2 or proto3",
-            ));
+        Some(Payload::Bytes(b"editions")) => {
+            let edition = last(EDITION_FIELD).map(Payload::number);
+            let known = EDITIONS.iter().find(|(_, number)| Some(*number) == edition);
+            known
+                .ok_or_else(|| invalid("The edition is neither 2023 nor 2024"))?
+                .0
         }
+        _ => return Err(malformed()),
     };
     let place = Place {
         is_proto3: label == "proto3",
+        is_edition: syntax == Some(Payload::Bytes(b"editions")),
         ..Place::default()
     };
     let file = decode_item(Kind::File, bytes, place, budget)?.item;
@@ -235,11 +250,11 @@ fn decode_item(kind: Kind, bytes: &[u8], place: Place, budget: &mut Budget) -> O
         let Some((_, slot)) = slots(kind).iter().find(|(known, _)| *known == number) else {
             continue;
         };
-        let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).map_err(|_| malformed());
         let word =
             |words: &[&'static str], value: u64| words.get(value as usize).copied().ok_or_else(malformed);
         match (*slot, payload) {
-            (Slot::FileName | Slot::Syntax, _) => {}
+            (Slot::FileName | Slot::Syntax | Slot::Edition, _) => {}
+            (Slot::Visibility, Payload::Number(value)) => item.label = word(&VISIBILITIES, value)?,
             (Slot::Name, Payload::Bytes(bytes)) => item.name = text(bytes)?,
             (Slot::Number, Payload::Number(value)) => item.number = value as i32,
             (Slot::End, Payload::Number(end)) => {
@@ -261,10 +276,9 @@ fn decode_item(kind: Kind, bytes: &[u8], place: Place, budget: &mut Budget) -> O
             (Slot::Items(kind), Payload::Bytes(bytes)) => {
                 children.push(decode_item(kind, bytes, inner, budget)?)
             }
-            (Slot::Names(kind), Payload::Bytes(bytes)) => {
-                budget.spend(ITEM_STEPS)?;
-                let item = Item::new(kind, text(bytes)?);
-                children.push(DecodedItem { item, oneof: None });
+            (Slot::Names(kind), Payload::Bytes(bytes)) => children.push(named(kind, "", bytes, budget)?),
+            (Slot::OptionImports, Payload::Bytes(bytes)) => {
+                children.push(named(Kind::Import, "option", bytes, budget)?)
             }
             _ => return Err(malformed()),
         }
@@ -272,7 +286,8 @@ fn decode_item(kind: Kind, bytes: &[u8], place: Place, budget: &mut Budget) -> O
     item.items = nest(children)?;
     label_imports(&mut item, imports)?;
     // A descriptor calls each single field optional, also where a text has no label.
-    let has_no_label_in_text = !is_proto3_optional && (place.is_proto3 || oneof.is_some());
+    let has_no_label_in_text =
+        !is_proto3_optional && (place.is_proto3 || place.is_edition || oneof.is_some());
     if item.label == "optional" && has_no_label_in_text {
         item.label = "";
     }
@@ -281,6 +296,19 @@ fn decode_item(kind: Kind, bytes: &[u8], place: Place, budget: &mut Budget) -> O
     let may_be_in_oneof = kind == Kind::Field && !is_proto3_optional;
     let oneof = if may_be_in_oneof { oneof } else { None };
     Ok(DecodedItem { item, oneof })
+}
+
+fn text(bytes: &[u8]) -> Outcome<String> {
+    String::from_utf8(bytes.to_vec()).map_err(|_| malformed())
+}
+
+fn named(kind: Kind, label: &'static str, name: &[u8], budget: &mut Budget) -> Outcome<DecodedItem> {
+    budget.spend(ITEM_STEPS)?;
+    let item = Item {
+        label,
+        ..Item::new(kind, text(name)?)
+    };
+    Ok(DecodedItem { item, oneof: None })
 }
 
 /// Each default is decoded as a word, because the field's type may come later in the descriptor. This turns
@@ -295,7 +323,8 @@ fn convert_text_default(item: &mut Item) {
 
 /// Each label comes with the index of its import.
 fn label_imports(file: &mut Item, labels: Vec<(u64, &'static str)>) -> Outcome<()> {
-    let mut imports = Vec::from_iter(file.items.iter_mut().filter(|item| item.kind == Kind::Import));
+    let is_counted = |item: &&mut Item| item.kind == Kind::Import && item.label != "option";
+    let mut imports = Vec::from_iter(file.items.iter_mut().filter(is_counted));
     for (index, label) in labels {
         imports.get_mut(index as usize).ok_or_else(malformed)?.label = label;
     }
@@ -337,6 +366,11 @@ pub(super) fn encode(file: &Item) -> Vec<u8> {
 
 fn encode_item(item: &Item, place: Place) -> Vec<u8> {
     let mut out = Vec::new();
+    let children = |kind, is_option| {
+        item.each(kind)
+            .filter(move |child| (child.label == "option") == is_option)
+    };
+    let name_of = |child: &Item| child.name.clone().into_bytes();
     for (number, slot) in slots(item.kind) {
         let (mut texts, mut values) = (Vec::<Vec<u8>>::new(), Vec::<i64>::new());
         let place_in =
@@ -370,8 +404,12 @@ fn encode_item(item: &Item, place: Place) -> Vec<u8> {
             Slot::IsOptional if place.is_proto3 && item.label == "optional" => values.push(1),
             Slot::Options if !item.encoded_options.is_empty() => texts.push(item.encoded_options.clone()),
             Slot::Syntax if place.is_proto3 => texts.push(item.label.into()),
+            Slot::Syntax if item.edition().is_some() => texts.push("editions".into()),
+            Slot::Edition => values.extend(item.edition().map(|number| number as i64)),
+            Slot::Visibility if !item.label.is_empty() => values.push(place_in(&VISIBILITIES, item.label)),
+            Slot::OptionImports => texts.extend(children(Kind::Import, true).map(name_of)),
             Slot::Imports(label) => {
-                let imports = item.each(Kind::Import).zip(0..);
+                let imports = children(Kind::Import, false).zip(0..);
                 values.extend(
                     imports
                         .filter(|(import, _)| import.label == label)
@@ -379,7 +417,7 @@ fn encode_item(item: &Item, place: Place) -> Vec<u8> {
                 );
             }
             Slot::Items(kind) => texts = encode_children(item, kind, place.is_proto3),
-            Slot::Names(kind) => texts.extend(item.each(kind).map(|child| child.name.clone().into())),
+            Slot::Names(kind) => texts.extend(children(kind, false).map(name_of)),
             _ => {}
         }
         texts
