@@ -34,6 +34,9 @@ const REFUSED: [(&str, &str); 10] = [
     ("listener.protocol.map", ""),
     ("websocket.servlet.initializor.classes", ""),
 ];
+/// These extensions keep nobody out. Confluent's stock file names the first.
+const KEYS_EXTENSION: &str = "io.confluent.dekregistry.DekRegistryResourceExtension";
+const RULES_EXTENSION: &str = "io.confluent.kafka.schemaregistry.rulehandler.RuleSetResourceExtension";
 
 pub struct LoneRegistry {
     ports: Vec<RegistryPort>,
@@ -205,6 +208,11 @@ fn registry_settings(unread: &mut Unread, identity: Identity) -> Result<Registry
     settings.topic.name = unread.take(&["kafkastore.topic"]).unwrap_or(settings.topic.name);
     settings.topic.replication_factor = unread.take_parsed(&["kafkastore.topic.replication.factor"], 3)?;
     settings.defaults.may_change_modes = unread.take_parsed(&["mode.mutability"], true)?;
+    let strict_keys = [
+        "schema.compatibility.strict",
+        "kavka.schema.registry.compatibility.strict",
+    ];
+    settings.defaults.is_strict = unread.take_parsed(&strict_keys, false)?;
     let level_keys = ["schema.compatibility.level", "avro.compatibility.level"];
     if let Some(text) = unread.take(&level_keys) {
         settings.defaults.level =
@@ -216,10 +224,11 @@ fn registry_settings(unread: &mut Unread, identity: Identity) -> Result<Registry
 /// Fails if the properties ask for a safeguard that kavka cannot give.
 fn refuse_safeguards(unread: &mut Unread) -> Result<(), ConfigError> {
     for (key, harmless) in REFUSED {
-        if let Some(value) = unread
-            .take(&[key])
-            .filter(|value| !value.eq_ignore_ascii_case(harmless))
-        {
+        let mut value = unread.take(&[key]);
+        if key.ends_with("resource.extension.class") {
+            value = value.as_deref().map(without_harmless_extensions);
+        }
+        if let Some(value) = value.filter(|value| !value.eq_ignore_ascii_case(harmless)) {
             return Err(ConfigError::Unsupported {
                 key: key.to_owned(),
                 value,
@@ -234,6 +243,17 @@ fn refuse_safeguards(unread: &mut Unread) -> Result<(), ConfigError> {
         ))),
         None => Ok(()),
     }
+}
+
+fn without_harmless_extensions(list: &str) -> String {
+    let mut classes = Vec::from_iter(list.split(',').map(str::trim));
+    if classes.contains(&KEYS_EXTENSION) {
+        warn!(
+            "{KEYS_EXTENSION} has no effect. Clients that encrypt fields will find no registry of keys here."
+        );
+    }
+    classes.retain(|class| !["", KEYS_EXTENSION, RULES_EXTENSION].contains(class));
+    classes.join(",")
 }
 
 /// Confluent's keys differ from a Kafka listener's only in how they ask for certificates. They say

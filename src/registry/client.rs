@@ -148,6 +148,9 @@ pub struct SchemaText {
     kind: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     references: Option<Vec<SchemaReference>>,
+    /// The metadata and the rules that came in an envelope.
+    #[serde(flatten, skip_deserializing)]
+    pub(super) contract: BTreeMap<String, Value>,
 }
 
 impl SchemaText {
@@ -158,6 +161,7 @@ impl SchemaText {
             text: text.trim_start_matches('\u{feff}').replace("\r\n", "\n"),
             kind: (kind != SchemaType::Avro).then(|| kind.name().to_owned()),
             references: Some(references).filter(|all| !all.is_empty()),
+            contract: BTreeMap::new(),
         }
     }
 
@@ -184,6 +188,8 @@ pub struct SubjectVersion {
 pub struct CompatibilityVerdict {
     pub is_compatible: bool,
     pub reasons: Vec<String>,
+    /// Why a compatible schema is not truly safe. Only kavka's registry tells that.
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone)]
@@ -280,12 +286,13 @@ impl RegistryClient {
         struct VerdictBody {
             is_compatible: bool,
             messages: Option<Vec<String>>,
+            warnings: Option<Vec<String>>,
         }
         let path = format!("/compatibility/subjects/{}/versions", in_path(subject)?);
         let query = if normalizes {
-            "?verbose=true&normalize=true"
+            "?verbose=true&warnings=true&normalize=true"
         } else {
-            "?verbose=true"
+            "?verbose=true&warnings=true"
         };
         let mut answer: RegistryCallResult<VerdictBody> = self
             .ask(Method::POST, &format!("{path}{query}"), Some(json!(schema)))
@@ -311,17 +318,15 @@ impl RegistryClient {
             return Ok(CompatibilityVerdict {
                 is_compatible: true,
                 reasons: Vec::new(),
+                warnings: Vec::new(),
             });
         }
         let body = answer?;
+        let lines = |texts: Option<Vec<String>>| texts.iter().flatten().map(|text| one_line(text)).collect();
         Ok(CompatibilityVerdict {
             is_compatible: body.is_compatible,
-            reasons: body
-                .messages
-                .iter()
-                .flatten()
-                .map(|text| one_line(text))
-                .collect(),
+            reasons: lines(body.messages),
+            warnings: lines(body.warnings),
         })
     }
 

@@ -20,6 +20,7 @@ pub(crate) enum Code {
     VersionNotSoftlyDeleted = 40407,
     NoConfig = 40408,
     NoMode = 40409,
+    WrongMethod = 405,
     Incompatible = 409,
     InvalidSchema = 42201,
     InvalidVersion = 42202,
@@ -50,7 +51,12 @@ impl Code {
     pub(super) fn depends_on_state(self) -> bool {
         !matches!(
             self,
-            Self::BadRequest | Self::NoSuchRoute | Self::Forbidden | Self::InvalidSubject | Self::TooLarge
+            Self::BadRequest
+                | Self::NoSuchRoute
+                | Self::WrongMethod
+                | Self::Forbidden
+                | Self::InvalidSubject
+                | Self::TooLarge
         )
     }
 

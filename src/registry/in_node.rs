@@ -71,6 +71,7 @@ impl NodeRegistry {
         // The first broker of a new cluster must not give the topic a single replica.
         settings.topic.replication_factor = config.offsets_topic_replication_factor;
         settings.topic.may_have_fewer_replicas = false;
+        settings.defaults.is_strict = config.get("kavka.schema.registry.compatibility.strict")?;
         let level: String = config.get(LEVEL)?;
         settings.defaults.level =
             Level::parse(&level).map_err(|error| ConfigError::invalid(LEVEL, level, error))?;

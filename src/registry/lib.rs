@@ -8,8 +8,9 @@
 //! cluster/         follows the topic, appends to it, and takes part in the election
 //! api/             what a request means, given the state (pure)
 //! state, records   the subjects in memory, and the JSON of the topic (pure)
-//! formats/         Avro, Protobuf and JSON Schema (pure)
+//! index            finds versions by their schemas, GUIDs and references (pure)
 //! client, remote   the typed calls of the tool and the console, and HTTP to another registry
+//! envelope         takes a schema out of the JSON of a request or an answer (pure)
 //! look_up          fetches the schema that a record names
 //! for_console      lets the console of the same node in, on the conditions of the port
 //! ```
@@ -28,10 +29,12 @@ pub mod alone;
 mod api;
 pub mod client;
 mod cluster;
+mod envelope;
 mod error;
 mod for_console;
 mod gate;
 mod in_node;
+mod index;
 mod json;
 mod look_up;
 mod port;

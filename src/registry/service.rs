@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use axum::http::Method;
 use futures_util::future::BoxFuture;
+use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
@@ -78,6 +79,7 @@ struct Decided {
 pub struct Registry {
     store: Store,
     member: Member,
+    group: String,
     defaults: Defaults,
     clock: Arc<dyn Clock>,
     forwarder: Forwarder,
@@ -106,6 +108,7 @@ impl Registry {
         Arc::new(Self {
             is_eligible: settings.identity.is_eligible,
             store: Store::new(cluster.clone(), settings.topic),
+            group: settings.group.clone(),
             member: Member::new(
                 cluster,
                 settings.group,
@@ -170,6 +173,12 @@ impl Registry {
     async fn answer(self: &Arc<Self>, request: ApiRequest, caller: Caller) -> RegistryResult<ApiResponse> {
         let has_login = caller.is_some();
         let call = Arc::new(Call::new(&request, caller)?);
+        if call.asks_for_cluster() {
+            let id = self.store.cluster_id().await?;
+            let clusters = json!({ "kafka-cluster": id, "schema-registry-cluster": self.group });
+            let answer = json!({ "id": "", "scope": { "path": [], "clusters": clusters } });
+            return Ok(Outcome::from(answer).response);
+        }
         let decided = self.decide_on_fresh_state(&request, &call).await?;
         if decided.outcome.records.is_empty() {
             return Ok(decided.outcome.response);

@@ -1,12 +1,12 @@
 //! The subjects in memory, as the records of the topic have made them. Pure.
 //!
-//! A clone is cheap, so each request works on a state that no longer changes. Applying a record parses no
-//! schema, which keeps the start quick, and lets a text be served even if kavka cannot parse it.
+//! A clone is cheap, so each request works on a state that no longer changes. Applying a record only scans
+//! its schema, which keeps the start quick, and lets a text be served even if kavka cannot parse it.
 //!
 //! Two writers may spell the JSON of one key differently, and compaction then takes them for two keys. So the
 //! state keeps all spellings of a key.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};
 
 use imbl::{OrdMap, OrdSet};
@@ -15,6 +15,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
+use super::index::Index;
+use super::json::essence;
 use super::records::{MARKER_KEY, Marker, RecordKey, Reference, SchemaValue, StoreRecord};
 use super::subject::{self, DEFAULT_CONTEXT};
 use kavka_schema_formats::SchemaType;
@@ -33,8 +35,8 @@ pub(super) struct StoredSchema {
     // These three are computed when they are first needed.
     guid: OnceLock<Uuid>,
     rough_fingerprint: OnceLock<u64>,
-    /// The hashes of the two forms in which schemas are compared: without `normalize=true`, and with it.
-    pub(super) hashes: OnceLock<[u64; 2]>,
+    /// The hash of each `Form` in which schemas are compared.
+    pub(super) hashes: OnceLock<[u64; 3]>,
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -66,7 +68,7 @@ impl StoredSchema {
         }
     }
 
-    /// The value of `schemaType`, which is left out for Avro.
+    /// The value of `schemaType` in a record, where it is left out for Avro.
     pub(super) fn type_name(&self) -> Option<&str> {
         match self.kind {
             Some(SchemaType::Avro) => None,
@@ -112,6 +114,25 @@ impl StoredSchema {
     pub(super) fn rough_fingerprint(&self) -> u64 {
         let compute = || kavka_schema_formats::rough_fingerprint(self.kind.unwrap_or_default(), &self.text);
         *self.rough_fingerprint.get_or_init(compute)
+    }
+
+    /// Its metadata and its rules, without the empty members that each client writes in its own way.
+    pub(super) fn contract(&self) -> [Option<Value>; 2] {
+        [self.metadata(), self.rule_set()].map(|part| essence(part?))
+    }
+
+    /// The name, the qualified subject and the version of each reference, if the schema lies in `context`.
+    pub(super) fn targets(&self, context: &str) -> BTreeSet<(&str, String, i32)> {
+        let references = self.references.iter();
+        references
+            .map(|each| {
+                (
+                    &*each.name,
+                    subject::qualified(context, &each.subject),
+                    each.version,
+                )
+            })
+            .collect()
     }
 
     fn has_content_of(&self, other: &Self) -> bool {
@@ -170,8 +191,8 @@ impl Version {
 
 #[derive(Debug, Clone, Default)]
 struct Context {
-    /// For each id, the subject and the number of each version that has it.
-    users: OrdMap<i32, Vec<(Arc<str>, i32)>>,
+    /// The subject and the number of each version, by its id and then in the order of their records.
+    users: OrdMap<(i32, u64), (Arc<str>, i32)>,
     highest_id: i32,
     /// True once a version was deleted for good. The topic's schemas may then not show the highest id.
     has_lost_ids: bool,
@@ -200,6 +221,7 @@ pub(crate) struct State {
     /// The versions of each subject, in the order of their numbers. No list is empty.
     subjects: OrdMap<Arc<str>, Arc<Vec<Version>>>,
     contexts: OrdMap<String, Context>,
+    index: Index,
     /// The values of the records `Config` and `Mode`, and of `DeleteSubject`.
     values: OrdMap<RecordKey, Arc<Fields>>,
     /// The keys that some writer has spelled otherwise than kavka does. The last is the newest.
@@ -331,6 +353,8 @@ impl State {
         match versions.binary_search_by_key(&number, |each| each.number) {
             // The version had the same id before, so the context already lists it.
             Ok(index) => {
+                self.index.remove(&name, &versions[index]);
+                self.index.add(&name, &version);
                 versions[index] = version;
                 return;
             }
@@ -339,22 +363,21 @@ impl State {
                 if versions.is_empty() {
                     versions.reserve_exact(1);
                 }
+                self.index.add(&name, &version);
                 versions.insert(index, version);
             }
         }
         let context = self.contexts.entry(context_name.to_owned()).or_default();
         context.highest_id = context.highest_id.max(id);
-        context
-            .users
-            .entry(id)
-            .or_insert_with(|| Vec::with_capacity(1))
-            .push((name, number));
+        context.users.insert((id, self.changes), (name, number));
     }
 
     fn remove(&mut self, name: &str, number: i32) {
-        let Some(id) = self.version(name, number).map(|version| version.id) else {
+        let Some(removed) = self.version(name, number).cloned() else {
             return;
         };
+        self.index.remove(&name.into(), &removed);
+        let id = removed.id;
         if let Some(versions) = self.subjects.get_mut(name).map(Arc::make_mut) {
             versions.retain(|version| version.number != number);
             if versions.is_empty() {
@@ -366,10 +389,12 @@ impl State {
             .entry(subject::context_of(name).to_owned())
             .or_default();
         context.has_lost_ids = true;
-        let mut users = context.users.remove(&id).unwrap_or_default();
-        users.retain(|(subject, version)| (&**subject, *version) != (name, number));
-        if !users.is_empty() {
-            context.users.insert(id, users);
+        let own = context
+            .users
+            .range((id, 0)..=(id, u64::MAX))
+            .find_map(|(key, user)| ((&*user.0, user.1) == (name, number)).then_some(*key));
+        if let Some(key) = own {
+            context.users.remove(&key);
         }
     }
 
@@ -430,9 +455,28 @@ impl State {
         let users = self
             .contexts
             .get(context)
-            .and_then(|context| context.users.get(&id));
+            .map(|context| context.users.range((id, 0)..=(id, u64::MAX)));
         (users.into_iter().flatten())
-            .filter_map(|(name, number)| Some((&**name, self.version(name, *number)?)))
+            .filter_map(|(_, (name, number))| Some((&**name, self.version(name, *number)?)))
+    }
+
+    /// One version for each id of the context that may name this schema.
+    pub(super) fn resembling(&self, context: &str, schema: &StoredSchema) -> impl Iterator<Item = &Version> {
+        let ids = self.index.ids_like(context, schema);
+        ids.filter_map(move |id| Some(self.users_of(context, id).next()?.1))
+    }
+
+    pub(super) fn users_of_guid(&self, guid: Uuid) -> impl Iterator<Item = (&str, &Version)> {
+        self.index
+            .with_guid(guid)
+            .filter_map(|(name, number)| Some((name, self.version(name, number)?)))
+    }
+
+    /// The versions that refer to this one, each with its subject.
+    pub(super) fn referrers(&self, subject: &str, number: i32) -> impl Iterator<Item = (&str, &Version)> {
+        self.index
+            .referrers(subject, number)
+            .filter_map(|(name, number)| Some((name, self.version(name, number)?)))
     }
 
     /// The default context, and those that have a subject.

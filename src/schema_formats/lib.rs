@@ -75,6 +75,8 @@ type Outcome<T> = Result<T, SchemaError>;
 pub struct Schema {
     parsed: Parsed,
     canonical: String,
+    /// True if two different dependencies have one name.
+    has_namesakes: bool,
 }
 
 /// What follows the magic byte and the id in a record.
@@ -129,7 +131,11 @@ impl Schema {
             // What is stored must be short enough to be parsed again.
             check_size("The canonical text", canonical.len(), SCHEMA_BYTES_MAX)?;
         }
-        Ok(Self { parsed, canonical })
+        Ok(Self {
+            parsed,
+            canonical,
+            has_namesakes: latest.len() < dependencies.len(),
+        })
     }
 
     pub fn kind(&self) -> SchemaType {
@@ -209,6 +215,30 @@ impl Schema {
         }
     }
 
+    /// A text that is equal for schemas that differ only in an order without a meaning. The order of Avro's
+    /// fields, symbols and branches has one, and so has that of Protobuf's messages. It is never stored.
+    pub fn unordered(&self) -> String {
+        match &self.parsed {
+            Parsed::Avro(_) => self.normalized(),
+            Parsed::Protobuf(schema) => schema.unordered(),
+            Parsed::Json(schema) => schema.unordered(),
+        }
+    }
+
+    /// True if two of its references define one name. The later one wins, so their order has a meaning.
+    pub fn has_rival_references(&self) -> bool {
+        self.has_namesakes || matches!(&self.parsed, Parsed::Avro(schema) if schema.defines_name_twice())
+    }
+
+    /// Fails if an Avro field has a default that does not fit its type. Other registries take such a schema,
+    /// and it works until a reader needs that default.
+    pub fn check_defaults(&self) -> Result<(), SchemaError> {
+        match &self.parsed {
+            Parsed::Avro(schema) => schema.check_defaults(),
+            _ => Ok(()),
+        }
+    }
+
     /// Protobuf's FileDescriptorProto in Base64, for `format=serialized`.
     pub fn serialized(&self) -> Option<String> {
         match &self.parsed {
@@ -246,8 +276,23 @@ impl Parsed {
     }
 }
 
-/// A hash that is equal for any two texts whose identity or normalized text may be equal, and different for
-/// most others. The text is only scanned, so that a look-up can find its candidates among all stored schemas.
+/// True if the text follows the grammar of JSON or of a .proto file, whatever it means.
+pub fn is_well_formed(kind: SchemaType, text: &str) -> bool {
+    text.len() <= SCHEMA_BYTES_MAX
+        && match kind {
+            SchemaType::Protobuf => protobuf::is_well_formed(text),
+            SchemaType::Avro | SchemaType::Json => value::Value::parse(text).is_ok(),
+        }
+}
+
+/// True if both texts are JSON, and differ only in their spaces and in the order of their keys.
+pub fn is_same_json(one: &str, other: &str) -> bool {
+    let read = |text| value::Value::parse(text).ok();
+    one.len().max(other.len()) <= SCHEMA_BYTES_MAX && read(one).is_some_and(|one| Some(one) == read(other))
+}
+
+/// A hash that is equal for any two texts whose identity, normalized or unordered text may be equal, and
+/// different for most others. The text is only scanned, so that all stored schemas can be indexed by it.
 pub fn rough_fingerprint(kind: SchemaType, text: &str) -> u64 {
     let fingerprint = match kind {
         SchemaType::Avro => avro::fingerprint(text),
@@ -310,3 +355,6 @@ impl Dependency<'_> {
 #[cfg(test)]
 #[path = "formats_test.rs"]
 mod tests;
+
+#[cfg(test)]
+mod order_test;

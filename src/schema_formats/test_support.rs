@@ -9,9 +9,17 @@ pub fn check_text(kind: SchemaType, text: &str) -> Option<Schema> {
     let stored = parse(text, SchemaAge::Stored);
     let Ok(schema) = parse(text, SchemaAge::New) else {
         // A text that is valid only as a stored schema must at least print without a panic.
-        let _ = stored.map(|stored| (stored.normalized(), stored.identity(), stored.serialized()));
+        let _ = stored.map(|stored| {
+            (
+                stored.normalized(),
+                stored.identity(),
+                stored.unordered(),
+                stored.serialized(),
+            )
+        });
         return None;
     };
+    let _ = (schema.check_defaults(), schema.unordered());
     let (canonical, normalized) = (schema.canonical(), schema.normalized());
     assert_eq!(
         stored.ok().map(|stored| stored.canonical()).as_ref(),

@@ -90,7 +90,11 @@ fn flags(command: Command) -> Command {
                 .args(offer.clone()),
             Command::new("check")
                 .about("Says whether a schema is compatible with a subject, and exits with 1 if not.")
-                .args(offer),
+                .args(offer)
+                .arg(switch(
+                    "allow-unsafe",
+                    "Passes what the registry accepts although it is not truly safe.",
+                )),
             Command::new("delete")
                 .about("Deletes a subject or a version softly, so that its ids still work.")
                 .args([
@@ -250,7 +254,28 @@ fn offered_schema(call: &Call) -> ToolResult<SchemaText> {
         "-" => files::read_stdin()?,
         _ => files::read_text(path)?,
     };
+    // Files of all sorts end in .json. An envelope that names no type has Avro.
+    let is_guess = kind == SchemaType::Json && call.flags.text("type")?.is_none();
+    let inner_kind = if is_guess { SchemaType::Avro } else { kind };
+    if let Some(inner) = SchemaText::from_envelope(inner_kind, &text, &references)? {
+        call.out.note(&format!(
+            "The input is an envelope, so the {} schema inside it is used.",
+            inner.type_name()
+        ));
+        return Ok(inner);
+    }
+    if is_guess && can_only_be_avro(&text) {
+        call.out
+            .note(&format!("{path} is no JSON Schema, so it is read as Avro."));
+        return Ok(SchemaText::new(SchemaType::Avro, &text, references));
+    }
     Ok(SchemaText::new(kind, &text, references))
+}
+
+fn can_only_be_avro(text: &str) -> bool {
+    let tree: Value = serde_json::from_str(text.trim_start_matches('\u{feff}')).unwrap_or_default();
+    let is_named = matches!(tree["type"].as_str(), Some("record" | "error" | "enum" | "fixed"));
+    is_named || tree.is_array() || tree.is_string()
 }
 
 async fn register(call: &Call, registry: &RegistryClient) -> ToolResult {
@@ -278,13 +303,24 @@ async fn check(call: &Call, registry: &RegistryClient) -> ToolResult {
             .note(&format!("{subject} has no versions, so nothing was compared."));
     }
     let not = if verdict.is_compatible { "" } else { "not " };
-    let reasons = joined(verdict.reasons.iter().map(|reason| format!("- {reason}\n")), "");
-    let document = json!({ "is_compatible": verdict.is_compatible, "reasons": verdict.reasons });
+    let is_safe = verdict.warnings.is_empty();
+    let but = if is_safe { "" } else { ", but it is not truly safe" };
+    let reasons = verdict.reasons.iter().chain(&verdict.warnings);
+    let reasons = joined(reasons.map(|reason| format!("- {reason}\n")), "");
+    let mut document = json!({ "is_compatible": verdict.is_compatible, "reasons": verdict.reasons });
+    if !is_safe {
+        document["warnings"] = json!(verdict.warnings);
+    }
     print(
         call,
         &document,
-        &format!("The schema is {not}compatible with {subject}.\n{reasons}"),
+        &format!("The schema is {not}compatible with {subject}{but}.\n{reasons}"),
     );
+    if !is_safe && !call.flags.has("allow-unsafe") {
+        call.out
+            .note("The registry would accept it. With --allow-unsafe, this check does so too.");
+        return Err(ToolError::Exit(1));
+    }
     match verdict.is_compatible {
         true => Ok(()),
         false => Err(ToolError::Exit(1)),

@@ -224,6 +224,36 @@ fn topic_that_would_lose_schemas_is_refused_with_the_reason() {
 }
 
 #[test]
+fn registry_names_its_cluster_and_can_be_strict_in_a_node_and_alone() {
+    let (node, port) = node_with_registry(&[("kavka.schema.registry.compatibility.strict", "true")]);
+    let alone = LoneRegistry::start(&node, &[("SCHEMA_REGISTRY_SCHEMA_COMPATIBILITY_STRICT", "true")]);
+    let loose = r#"{"type":"record","name":"R","fields":[{"name":"a","type":"int","default":null}]}"#;
+    for mut http in [&port, &alone.1].map(Http::to) {
+        let answer = http.ask("POST /subjects/s/versions", &json!({ "schema": loose }));
+        assert_eq!(answer["error_code"], 42201);
+        let clusters = &http.get("/v1/metadata/id")["scope"]["clusters"];
+        assert_eq!(clusters["kafka-cluster"].as_str().map(str::len), Some(22));
+        assert_eq!(clusters["schema-registry-cluster"], "schema-registry");
+        assert_eq!(
+            http.get("/v1/metadata/version")["version"],
+            env!("CARGO_PKG_VERSION")
+        );
+    }
+}
+
+#[test]
+fn only_extensions_that_keep_nobody_out_are_passed_over() {
+    const KEY: &str = "SCHEMA_REGISTRY_RESOURCE_EXTENSION_CLASS";
+    let harmless = "io.confluent.dekregistry.DekRegistryResourceExtension, \
+                    io.confluent.kafka.schemaregistry.rulehandler.RuleSetResourceExtension";
+    let node = Node::start(&[]);
+    let stock = LoneRegistry::start(&node, &[(KEY, harmless)]);
+    assert_eq!(Http::to(&stock.1).get("/subjects"), json!([]));
+    let mut guarded = LoneRegistry::start(&node, &[(KEY, &format!("{harmless},com.example.Guard"))]);
+    assert_eq!(guarded.0.wait().unwrap().code(), Some(1));
+}
+
+#[test]
 fn clients_that_start_together_are_served_and_bad_requests_refused() {
     let (_node, port) = node_with_registry(&[]);
     let mut clients = Vec::from_iter((0..200).map(|_| Http::to(&port)));

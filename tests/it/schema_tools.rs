@@ -246,6 +246,62 @@ fn tool_registers_shows_checks_and_deletes() {
 }
 
 #[test]
+fn json_file_is_read_as_what_it_holds() {
+    let (node, port) = node_with_registry(&[]);
+    let run = |line: &str| schemas(&node, &port, line, "");
+    let register = |subject: &str, text: &str, note: &str| {
+        save(&node, "a.json", text);
+        let done = run(&format!("register {subject} a.json"));
+        assert!(done.code == 0 && done.stderr.contains(note), "{done:?}");
+        Http::to(&port).get(&format!("/subjects/{subject}/versions/1"))
+    };
+    assert_eq!(register("a", &order(&[ID]), "as Avro")["schemaType"], "AVRO");
+    assert_eq!(
+        register("b", &run("show a --output json").stdout, "envelope")["id"],
+        1
+    );
+    let envelope = json!({
+        "schema": r#"["null","Order"]"#,
+        "references": [{ "name": "Order", "subject": "a", "version": 1 }],
+        "ruleSet": { "domainRules": [{ "name": "r" }] },
+    });
+    let stored = register("c", &envelope.to_string(), "envelope");
+    for (key, value) in envelope.as_object().unwrap() {
+        assert_eq!(&stored[key], value);
+    }
+    let no_envelope = r#"{"type":"object","schema":"sales"}"#;
+    let stored = register("d", no_envelope, "");
+    assert_eq!(stored["schema"], no_envelope);
+    assert_eq!(
+        register("e", &stored.to_string(), "JSON schema inside")["id"],
+        stored["id"]
+    );
+}
+
+#[test]
+fn tool_and_console_name_a_schema_that_is_accepted_but_unsafe() {
+    let console = Port::free();
+    let (node, port) = node_with_registry(&[("kavka.console.listener", &format!("127.0.0.1:{console}"))]);
+    let loose = order(&[r#"{"name":"note","type":"string","default":null}"#]);
+    for (flag, code) in [("", 1), (" --allow-unsafe", 0)] {
+        let checked = schemas(&node, &port, &format!("check s - --type avro{flag}"), &loose);
+        assert!(
+            checked.code == code && checked.stdout.contains("field note"),
+            "{checked:?}"
+        );
+    }
+    let mut visitor = Visitor::at(&console);
+    let form = visitor.get("schema-register");
+    let envelope = json!({ "schema": loose }).to_string();
+    let fields = [("subject", "s"), ("type", "AVRO"), ("schema", envelope.as_str())];
+    let checked = visitor
+        .submit("schema-register", &form, &fields)
+        .says(200, "not truly safe")
+        .says(200, "field note");
+    visitor.submit("schema-register", &checked, &fields).says(303, "");
+}
+
+#[test]
 fn console_checks_before_it_saves_and_previews_a_deletion() {
     const FORM: &str = "schema-register?subject=orders";
     const DELETION: &str = "schema-delete?subject=orders";

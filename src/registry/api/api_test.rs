@@ -10,6 +10,7 @@ struct Topic {
     state: State,
     records: Vec<StoreRecord>,
     caller: Caller,
+    defaults: Defaults,
 }
 
 impl Topic {
@@ -37,7 +38,7 @@ impl Topic {
         let decide = |call| {
             Decider {
                 state: &self.state,
-                defaults: &Defaults::default(),
+                defaults: &self.defaults,
                 call: &call,
             }
             .decide()
@@ -63,6 +64,15 @@ impl Topic {
     fn register(&mut self, subject: &str, body: Value) -> Value {
         let answer = self.ask(&format!("POST /subjects/{subject}/versions"), body);
         answer.get("id").unwrap_or(&answer).clone()
+    }
+
+    /// Adds a version as a former registry would, with its id as its number.
+    fn store(&mut self, subject: &str, id: i32, body: &Value) {
+        let key = json!({ "keytype": "SCHEMA", "subject": subject, "version": id });
+        self.append(
+            &key.to_string(),
+            Some(&with(body.clone(), json!({ "id": id })).to_string()),
+        );
     }
 
     /// What a new instance reads after compaction, when the tombstones are gone too.
@@ -132,7 +142,7 @@ fn one_schema_has_one_id_in_any_spelling_and_under_any_subject() {
     let schema = topic.get("/schemas/ids/1?fetchMaxId=true&subject=");
     assert_eq!(
         (&schema["schema"], &schema["maxId"], schema.get("schemaType")),
-        (&json!("\"string\""), &json!(1), None)
+        (&json!("\"string\""), &json!(1), Some(&json!("AVRO")))
     );
     let by_guid = format!("/schemas/guids/{}", schema["guid"].as_str().unwrap());
     assert_eq!(topic.get(&by_guid)["schema"], schema["schema"]);
@@ -469,11 +479,284 @@ fn version_that_a_former_registry_has_cleared_does_not_come_back() {
 }
 
 #[test]
-fn stored_config_with_rules_that_would_not_be_applied_forbids_new_versions() {
+fn stored_config_with_checks_that_would_not_be_made_forbids_new_versions() {
     let mut topic = Topic::default();
-    let config = r#"{"compatibilityLevel":"NONE","defaultRuleSet":{"domainRules":[{"name":"encrypt"}]}}"#;
+    let config = r#"{"compatibilityLevel":"NONE","validateFields":true}"#;
     topic.append(r#"{"keytype":"CONFIG","magic":0}"#, Some(config));
     assert_eq!(topic.register("s", avro(&[])), 42205);
     topic.delete("/config");
     assert_eq!(topic.compacted().register("s", avro(&[])), 1);
+}
+
+fn schema(kind: &str, text: &str) -> Value {
+    json!({ "schemaType": kind, "schema": text.replace('\'', "\"") })
+}
+
+#[test]
+fn reordered_schema_is_found_unless_another_matches_exactly() {
+    let row = |fields| format!("syntax = 'proto3'; message Row {{ {fields} }}");
+    let rows = [
+        "int32 b = 2; oneof by { int32 a = 1; }",
+        "oneof by { int32 a = 1; } int32 b = 2;",
+    ]
+    .map(row);
+    for (kind, stored, sent) in [
+        (
+            "AVRO",
+            "{'a':1,'b':2,'type':'long'}",
+            "{'type':'long','b':2,'a':1}",
+        ),
+        (
+            "JSON",
+            "{'minimum':0.0001,'type':'number'}",
+            "{'type':'number','minimum':1.0E-4}",
+        ),
+        ("PROTOBUF", &rows[0], &rows[1]),
+    ] {
+        let (mut topic, stored, sent) = (Topic::default(), schema(kind, stored), schema(kind, sent));
+        topic.store("s", 7, &stored);
+        assert_eq!(
+            topic.ask("POST /subjects/s", sent.clone()),
+            topic.get("/subjects/s/versions/7")
+        );
+        assert_eq!(topic.register("s", sent.clone()), 7);
+        assert_eq!(topic.records.len(), 1);
+        topic.ask("PUT /mode?force=true", json!({ "mode": "IMPORT" }));
+        assert_eq!(topic.register("s", with(sent.clone(), json!({ "id": 8 }))), 8);
+        topic.delete("/mode");
+        assert_eq!([topic.register("s", stored), topic.register("s", sent)], [7, 8]);
+    }
+}
+
+#[test]
+fn what_only_a_former_registry_accepts_is_imported_and_found() {
+    for (kind, text) in [
+        (
+            "AVRO",
+            "{'type':'record','name':'R','fields':[{'name':'a-b','type':'int'}]}",
+        ),
+        ("AVRO", "{'type':'fixed','name':'F','size':1,'aliases':'G'}"),
+        ("JSON", "{'required':true,'$ref':'other.json'}"),
+        (
+            "PROTOBUF",
+            "import 'unused.proto'; message M { int32 a = 19000; }",
+        ),
+    ] {
+        let (mut topic, body) = (Topic::default(), schema(kind, text));
+        assert_eq!(topic.register("s", body.clone()), 42201, "{text}");
+        topic.ask("PUT /mode", json!({ "mode": "IMPORT" }));
+        assert_eq!(
+            topic.register("s", with(schema(kind, "{"), json!({ "id": 6 }))),
+            42201
+        );
+        assert_eq!(
+            topic.register("s", with(body.clone(), json!({ "id": 7 }))),
+            7,
+            "{text}"
+        );
+        topic.delete("/mode");
+        assert_eq!(topic.get("/schemas/ids/7")["schema"], body["schema"]);
+        assert_eq!(topic.register("s", schema(kind, &format!(" {text}"))), 7);
+        assert_eq!(
+            topic.ask("POST /compatibility/subjects/s/versions", body)["is_compatible"],
+            true
+        );
+    }
+    let mut topic = Topic::default();
+    topic.ask("PUT /mode", json!({ "mode": "IMPORT" }));
+    for (id, kind, text) in [
+        (1, "AVRO", "{'items':'Unknown','type':'array'}"),
+        (3, "PROTOBUF", "message M { Unknown a = 1; }"),
+    ] {
+        assert_eq!(
+            topic.register("s", with(schema(kind, text), json!({ "id": id, "version": id }))),
+            id
+        );
+    }
+    topic.delete("/mode");
+    topic.store("s", 2, &schema("XML", "<a/>"));
+    assert_eq!(
+        topic.register("s", schema("AVRO", "{'type':'array','items':'Unknown'}")),
+        1
+    );
+    assert_eq!(topic.register("s", schema("XML", "<a/>")), 2);
+}
+
+#[test]
+fn unsafe_change_is_accepted_with_a_warning_unless_the_registry_is_strict() {
+    let loose = "{'type':'record','name':'R','fields':[{'name':'a','type':'string','default':null}]}";
+    let grown = "{'additionalProperties':false,'properties':{'a':{'default':1}},'required':['a']}";
+    for (old, new, refusal) in [
+        (avro(&[]), schema("AVRO", loose), 42201),
+        (
+            schema("JSON", "{'additionalProperties':false}"),
+            schema("JSON", grown),
+            409,
+        ),
+    ] {
+        let mut topic = Topic::default();
+        topic.register("s", old.clone());
+        let check = "POST /compatibility/subjects/s/versions?warnings=true";
+        assert_eq!(topic.ask(check, old)["warnings"], json!([]));
+        assert!(topic.ask(check, new.clone())["warnings"][0].is_string(), "{new}");
+        for (is_strict, answer) in [(true, refusal), (false, 2), (true, 2)] {
+            topic.defaults.is_strict = is_strict;
+            assert_eq!(topic.register("s", new.clone()), answer);
+        }
+    }
+}
+
+#[test]
+fn level_lasts_until_the_permanent_delete() {
+    for path in ["s", "s/versions/1"] {
+        let mut topic = Topic::default();
+        topic.register("s", avro(&[]));
+        topic.ask("PUT /config/s", json!({ "compatibility": "FULL" }));
+        topic.delete("/subjects/s");
+        assert_eq!(topic.compacted().get("/config/s")["compatibilityLevel"], "FULL");
+        topic.delete(&format!("/subjects/{path}?permanent=true"));
+        assert_eq!(topic.compacted().get("/config/s"), 40408);
+    }
+}
+
+#[test]
+fn new_version_inherits_each_part_that_it_leaves_out() {
+    let mut topic = Topic::default();
+    let numbered = |number: &str| json!({ "properties": { "major": "1", "confluent:version": number } });
+    let other = json!({ "properties": { "major": "2" } });
+    let rules = json!({ "domainRules": [{ "name": "r" }] });
+    let steps = [
+        (
+            json!({ "metadata": numbered("1"), "ruleSet": rules }),
+            json!([numbered("1"), rules]),
+        ),
+        (json!({}), json!([numbered("2"), rules])),
+        (json!({ "metadata": other }), json!([other, rules])),
+        (json!({ "metadata": {}, "ruleSet": {} }), json!([other, rules])),
+        (json!({ "ruleSet": { "domainRules": [] } }), json!([other, null])),
+    ];
+    // The second round finds what the first has made.
+    for (id, (stated, expected)) in (1..).zip(&steps).cycle().take(2 * steps.len()) {
+        let bare = avro(&[&format!("d{id}")]);
+        assert_eq!(topic.register("s", with(bare.clone(), stated.clone())), id);
+        let found = topic.ask("POST /subjects/s", bare);
+        assert_eq!(json!([found["metadata"], found["ruleSet"]]), *expected);
+    }
+    topic.ask(
+        "PUT /config",
+        json!({ "compatibilityGroup": "major", "defaultMetadata": other }),
+    );
+    assert_eq!(topic.register("s", avro(&["a"])), 409);
+    topic.ask("PUT /mode?force=true", json!({ "mode": "IMPORT" }));
+    assert_eq!(topic.register("s", with(avro(&["a"]), json!({ "id": 9 }))), 9);
+    assert_eq!(topic.get("/schemas/ids/9").get("metadata"), None);
+}
+
+#[test]
+fn contract_lies_between_the_default_and_the_override() {
+    let mut topic = Topic::default();
+    let rule = |name: &str, from: &str| json!({ "name": name, "doc": from });
+    let layer = |[one, two]: [&str; 2], from: &str, [metadata, rules]: [&str; 2]| {
+        json!({
+            metadata: { "properties": { one: from, two: from } },
+            rules: { "domainRules": [rule(one, from), rule(two, from)] },
+        })
+    };
+    topic.ask(
+        "PUT /config",
+        layer(["a", "b"], "low", ["defaultMetadata", "defaultRuleSet"]),
+    );
+    topic.ask(
+        "PUT /config/s",
+        layer(["c", "d"], "high", ["overrideMetadata", "overrideRuleSet"]),
+    );
+    let own = with(avro(&[]), layer(["b", "c"], "own", ["metadata", "ruleSet"]));
+    let expected = [("a", "low"), ("b", "own"), ("c", "high"), ("d", "high")];
+    for (body, id) in [(own.clone(), 1), (avro(&["d"]), 2), (own, 1)] {
+        assert_eq!(topic.register("s", body), id);
+        let found = topic.compacted().get(&format!("/schemas/ids/{id}"));
+        assert_eq!(found["metadata"]["properties"], Value::from_iter(expected));
+        assert_eq!(
+            found["ruleSet"]["domainRules"],
+            json!(expected.map(|(name, from)| rule(name, from)))
+        );
+    }
+    assert_eq!(topic.get("/subjects/s/versions"), json!([1, 2]));
+}
+
+#[test]
+fn odd_requests_get_the_answers_of_confluents_registry() {
+    let mut topic = Topic::default();
+    topic.register("s", avro(&[]));
+    let to_avro = json!({ "references": [{ "name": "R", "subject": "s", "version": 1 }] });
+    for (line, body, answer) in [
+        (
+            "POST /subjects/s",
+            schema("AVRO", "{'type':'no_such_type'}"),
+            json!(42201),
+        ),
+        ("POST /subjects/s", schema("AVRO", "'int'"), json!(40403)),
+        ("POST /subjects/s", schema("AVRO", ""), json!(40403)),
+        (
+            "POST /subjects/t/versions",
+            with(schema("JSON", "{'$ref':'R'}"), to_avro),
+            json!(42201),
+        ),
+        ("PUT /subjects/s", json!({}), json!(405)),
+        ("POST /mode", json!({}), json!(405)),
+        ("POST /associations", json!({}), json!(404)),
+        ("PUT /config", json!({}), json!({})),
+        ("PUT /config", json!({ "compatability": "NONE" }), json!(42203)),
+        ("GET /subjects?limit=0", Value::Null, json!(["s"])),
+        ("GET /schemas/ids/abc", Value::Null, json!(404)),
+    ] {
+        assert_eq!(topic.ask(line, body.clone()), answer, "{line} {body}");
+    }
+    assert_eq!(topic.records.len(), 1);
+}
+
+#[test]
+fn new_schema_is_compared_with_one_version_however_many_there_are() {
+    let mut topic = Topic::default();
+    for number in 0..50 {
+        let owned = json!({ "metadata": { "properties": { "owner": number } } });
+        topic.register(&format!("same{number}"), avro(&[]));
+        topic.register(&format!("owned{number}"), with(avro(&[]), owned));
+        topic.register(&format!("other{number}"), avro(&[&format!("f{number}")]));
+    }
+    let shared = topic.state.versions("same0")[0].schema.clone();
+    for number in 0..50 {
+        assert_eq!(topic.state.resembling(".", &shared).count(), 1);
+        topic.delete(&format!("/subjects/same{number}/versions/1"));
+        topic.delete(&format!("/subjects/same{number}?permanent=true"));
+    }
+    assert_eq!(topic.state.resembling(".", &shared).count(), 0);
+}
+
+#[test]
+fn earlier_rules_can_be_brought_back_beside_newer_metadata() {
+    let mut topic = Topic::default();
+    let rules = |name: &str| json!({ "ruleSet": { "domainRules": [{ "name": name }] } });
+    for name in ["a", "b"] {
+        let metadata = json!({ "metadata": { "properties": { "owner": name } } });
+        topic.register("s", with(with(avro(&[]), metadata), rules(name)));
+    }
+    assert_eq!([(); 2].map(|()| topic.register("s", rules("a"))), [3, 3]);
+}
+
+#[test]
+fn order_of_references_counts_only_if_they_define_one_name() {
+    for (other, ids) in [(schema("AVRO", "'int'"), [3, 3]), (avro(&["d2", "d1"]), [3, 4])] {
+        let mut topic = Topic::default();
+        topic.register("a", avro(&["d1", "d2"]));
+        topic.register("b", other);
+        let given = [["a", "b"], ["b", "a"]].map(|names| {
+            let references = names.map(|name| json!({ "name": name, "subject": name, "version": 1 }));
+            topic.register(
+                "s",
+                with(schema("AVRO", "['R']"), json!({ "references": references })),
+            )
+        });
+        assert_eq!(given, ids);
+    }
 }

@@ -90,11 +90,14 @@ impl Call {
             .is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// Applies the parameters `offset` and `limit`. A limit that is missing or negative is `limit_max`.
+    /// Applies the parameters `offset` and `limit`. A limit that is missing or below 1 is `limit_max`.
     pub(super) fn page<T>(&self, all: impl Iterator<Item = T>, limit_max: usize) -> Vec<T> {
         let number = |name| self.parameter(name).and_then(|text| text.parse::<usize>().ok());
         let offset = number("offset").unwrap_or(0);
-        let limit = number("limit").unwrap_or(limit_max).min(limit_max);
+        let limit = number("limit")
+            .filter(|limit| *limit > 0)
+            .unwrap_or(limit_max)
+            .min(limit_max);
         all.skip(offset).take(limit).collect()
     }
 

@@ -39,7 +39,7 @@ impl Decider<'_> {
         }
         // A serializer registers its schema at each start, and must get its id also in a mode that forbids
         // changes.
-        if let Some(known) = offer.find_among(&live)? {
+        if let Some(known) = offer.find_among(&live) {
             if id.is_some_and(|id| id != known.id) {
                 let reason = format!(
                     "Schema already registered with id {} instead of input id",
@@ -53,7 +53,7 @@ impl Decider<'_> {
         self.require_room_for_context(subject::context_of(subject))?;
         let version = match (is_import, id) {
             (true, Some(id)) => self.imported_version(subject, &offer, id, number)?,
-            (false, None) => self.next_version(subject, &offer, number)?,
+            (false, None) => self.next_version(subject, &offer.into_next_version()?, number)?,
             (true, None) => {
                 return Err(Code::NotPermitted.because(format!(
                     "Subject {subject} is in import mode, so a schema needs an id"
@@ -82,7 +82,7 @@ impl Decider<'_> {
         Ok(())
     }
 
-    fn next_number(self, subject: &str) -> RegistryResult<i32> {
+    pub(super) fn next_number(self, subject: &str) -> RegistryResult<i32> {
         let last = self
             .state
             .versions(subject)
@@ -107,10 +107,8 @@ impl Decider<'_> {
             )));
         }
         let context = subject::context_of(subject);
-        // If any subject of the context has this schema already, the new version shares its id. An empty name
-        // stands for all those subjects.
-        let whole_context = subject::join(context, "");
-        for (_, known) in self.state.versions_in(&whole_context) {
+        // If any subject of the context has this schema already, the new version shares its id.
+        for known in self.state.resembling(context, &offer.given) {
             if offer.is_same_as(&known.schema)? {
                 return Ok(known.under_number(number));
             }
@@ -167,7 +165,19 @@ impl Decider<'_> {
                 deleted.is_deleted = true;
                 vec![self.state.record_of_version(subject, &deleted)]
             }
-            (true, true) => self.permanent_deletion(subject, &[version]),
+            (true, true) => {
+                let mut records = self.permanent_deletion(subject, &[version]);
+                // This completes the deletion of a subject that was deleted softly as a whole.
+                if all.len() == 1
+                    && self
+                        .state
+                        .value(&RecordKey::DeleteSubject(subject.to_owned()))
+                        .is_some()
+                {
+                    records.extend(self.removal_of(RecordKey::Config, subject));
+                }
+                records
+            }
             (false, true) => {
                 return Err(Code::VersionSoftlyDeleted.because(format!(
                     "Subject '{subject}' Version {number} was soft deleted. Set permanent=true to delete permanently"
@@ -218,7 +228,11 @@ impl Decider<'_> {
             }
         };
         self.require_deletable(subject, &doomed)?;
-        records.extend(self.removal_of_settings(subject));
+        // A subject that comes back after a soft delete is checked by the level that it had.
+        if is_permanent {
+            records.extend(self.removal_of(RecordKey::Config, subject));
+        }
+        records.extend(self.removal_of(RecordKey::Mode, subject));
         records.extend(self.state.tombstones_of_cleared(subject));
         Ok(Outcome::after(
             records,
@@ -237,7 +251,9 @@ impl Decider<'_> {
     fn require_deletable(self, subject: &str, doomed: &[&Version]) -> RegistryResult<()> {
         self.require_writable(subject)?;
         let numbers = BTreeSet::from_iter(doomed.iter().map(|version| version.number));
-        let mut referrers = self.referrers(subject, |number| numbers.contains(&number));
+        let mut referrers = numbers
+            .iter()
+            .flat_map(|number| self.state.referrers(subject, *number));
         let is_in_the_way = |(name, referrer): &(&str, &Version)| {
             let is_doomed_too = *name == subject && numbers.contains(&referrer.number);
             // The id of a softly deleted referrer is still served, so what it refers to must not go for good.

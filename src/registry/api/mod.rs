@@ -4,6 +4,7 @@
 //! call       a request, taken apart, and what its sender may do
 //! reads      the answers that change nothing, with `views` for their JSON
 //! changes    registers and deletes versions
+//! contracts  the metadata and the rules that a new version gets
 //! scopes     the config and the mode of a subject or a context
 //! schemas    resolves references, finds the same schema again, and checks compatibility
 //! ```
@@ -13,6 +14,7 @@
 
 mod call;
 mod changes;
+mod contracts;
 mod reads;
 mod schemas;
 mod scopes;
@@ -105,6 +107,9 @@ impl Decider<'_> {
         let segments = Vec::from_iter(self.call.segments.iter().map(String::as_str));
         match (self.call.method.as_str(), segments.as_slice()) {
             ("GET", []) => Ok(json!({}).into()),
+            ("GET", ["v1", "metadata", "version"]) => {
+                Ok(json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "unknown" }).into())
+            }
             ("GET", ["contexts"]) => self.list_contexts(),
             ("DELETE", ["contexts", name]) => self.delete_context(name),
             ("GET", ["schemas"]) => self.list_schemas(),
@@ -136,15 +141,20 @@ impl Decider<'_> {
                     ("GET", "mode") => self.read_mode(&scope),
                     ("PUT", "mode") => self.set_mode(&scope),
                     ("DELETE", "mode") => self.delete_mode(&scope),
-                    _ => Err(no_such_route()),
+                    _ => Err(unserved(&segments)),
                 }
             }
-            _ => Err(no_such_route()),
+            _ => Err(unserved(&segments)),
         }
     }
 }
 
 impl Call {
+    /// True for the one request whose answer the brokers have, and not the state.
+    pub(super) fn asks_for_cluster(&self) -> bool {
+        self.method == Method::GET && self.segments == ["v1", "metadata", "id"]
+    }
+
     /// True for the look-ups that parse nothing and read one entry, so that they need no thread of their own.
     pub(super) fn is_quick(&self) -> bool {
         let segments = Vec::from_iter(self.segments.iter().map(String::as_str));
@@ -154,6 +164,26 @@ impl Call {
         );
         // A schema may have to be parsed to be shown in another `format`.
         self.method == Method::GET && reads_one && self.parameter("format").is_none()
+    }
+}
+
+/// The error for a request that no route has taken. Its path may exist for another method.
+fn unserved(segments: &[&str]) -> RegistryError {
+    match segments {
+        []
+        | ["config" | "contexts" | "mode" | "schemas" | "subjects"]
+        | ["config" | "contexts" | "mode" | "subjects", _]
+        | ["schemas", "types"]
+        | ["schemas", "ids" | "guids", _]
+        | ["schemas", "ids", _, "schema" | "subjects" | "versions"]
+        | ["schemas", "guids", _, "ids"]
+        | ["subjects", _, "metadata" | "versions"]
+        | ["subjects", _, "versions", _]
+        | ["subjects", _, "versions", _, "schema" | "referencedby"]
+        | ["compatibility", "subjects", _, "versions"]
+        | ["compatibility", "subjects", _, "versions", _]
+        | ["v1", "metadata", "id" | "version"] => Code::WrongMethod.because("HTTP 405 Method Not Allowed"),
+        _ => no_such_route(),
     }
 }
 

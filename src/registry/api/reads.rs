@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use super::schemas::SchemaRequest;
 use super::views::{choose, version_number};
 use super::{Decider, Outcome, no_such_route};
 use crate::error::{Code, RegistryError, RegistryResult};
@@ -89,7 +90,9 @@ impl<'a> Decider<'a> {
 
     pub(super) fn read_id(self, text: &str, rest: &[&str]) -> RegistryResult<Outcome> {
         let missing = || Code::NoSuchSchema.because(format!("Schema {text} not found"));
-        let id = text.parse().map_err(|_| missing())?;
+        let id = text
+            .parse()
+            .map_err(|_| Code::NoSuchRoute.because(missing().message))?;
         let context = self.context_of_id(id);
         let users = || self.state.users_of(&context, id);
         let (subject, version) = self.first_readable(users(), missing)?;
@@ -154,18 +157,10 @@ impl<'a> Decider<'a> {
             .ok_or_else(|| Code::Forbidden.because(refusal))
     }
 
-    fn all_versions(self) -> impl Iterator<Item = (&'a str, &'a Version)> {
-        let subjects = self.state.subjects_from("");
-        subjects.flat_map(|(name, versions)| versions.iter().map(move |version| (name, version)))
-    }
-
     pub(super) fn read_guid(self, text: &str, rest: &[&str]) -> RegistryResult<Outcome> {
         let missing = || Code::NoSuchSchema.because(format!("Schema {text} not found"));
         let guid = Uuid::parse_str(text).map_err(|_| missing())?;
-        let users = || {
-            self.all_versions()
-                .filter(|(_, version)| version.schema.guid() == guid)
-        };
+        let users = || self.state.users_of_guid(guid);
         let (subject, version) = self.first_readable(users(), missing)?;
         match rest {
             [] => Ok(self.schema_json(subject, version)?.into()),
@@ -200,7 +195,7 @@ impl<'a> Decider<'a> {
             [] => Ok(self.version_json(subject, version)?.into()),
             ["schema"] => Ok(Outcome::of_text(self.text_of(subject, version)?)),
             ["referencedby"] => {
-                let referrers = self.referrers(subject, |referred| referred == version.number);
+                let referrers = self.state.referrers(subject, version.number);
                 let shown =
                     referrers.filter(|(name, referrer)| !referrer.is_deleted && self.call.may_read(name));
                 let ids = BTreeSet::from_iter(shown.map(|(_, referrer)| referrer.id));
@@ -208,21 +203,6 @@ impl<'a> Decider<'a> {
             }
             _ => Err(no_such_route()),
         }
-    }
-
-    /// The versions that refer to one of the chosen versions of `subject`.
-    pub(super) fn referrers(
-        self,
-        subject: &str,
-        is_chosen: impl Fn(i32) -> bool,
-    ) -> impl Iterator<Item = (&'a str, &'a Version)> {
-        self.all_versions().filter(move |(name, version)| {
-            let mut references = version.schema.references.iter();
-            references.any(|reference| {
-                is_chosen(reference.version)
-                    && subject::qualified(subject::context_of(name), &reference.subject) == subject
-            })
-        })
     }
 
     /// The latest version whose metadata has each `key` with the `value` that follows it.
@@ -244,8 +224,16 @@ impl<'a> Decider<'a> {
     pub(super) fn look_up(self, subject: &str) -> RegistryResult<Outcome> {
         self.call.require(AclOperation::Describe, subject)?;
         let versions = self.shown_versions(subject)?;
-        let found = self.offer(subject, &self.call.body()?)?.find_among(&versions)?;
-        let version = found.ok_or_else(|| Code::NoSuchSchema.because("Schema not found"))?;
+        let missing = || Code::NoSuchSchema.because("Schema not found");
+        let request: SchemaRequest = self.call.body()?;
+        if request.is_empty() {
+            return Err(missing());
+        }
+        let offer = self.offer(subject, &request)?;
+        let Some(version) = offer.find_among(&versions) else {
+            offer.require_valid()?;
+            return Err(missing());
+        };
         Ok(self.version_json(subject, version)?.into())
     }
 
@@ -265,10 +253,12 @@ impl<'a> Decider<'a> {
                 }
             }
         };
-        let messages = self
-            .offer(subject, &self.call.body()?)?
-            .incompatibilities(&earlier)?;
+        let offer = self.offer(subject, &self.call.body()?)?.into_next_version()?;
+        let messages = offer.incompatibilities(&earlier)?;
         let mut answer = json!({ "is_compatible": messages.is_empty() });
+        if self.call.has("warnings") && messages.is_empty() {
+            answer["warnings"] = json!(offer.warnings(&earlier)?);
+        }
         if self.call.has("verbose") {
             answer["messages"] = json!(messages);
         }

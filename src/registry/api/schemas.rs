@@ -1,9 +1,8 @@
 //! Resolves references, finds a stored schema again, and checks a new one against earlier ones. Pure.
 //!
 //! Two schemas are compared by forms that kavka computes for both, and never by the stored bytes alone,
-//! because a former registry has printed its texts in its own way. `form_of` returns a schema's `identity()`,
-//! a text that is equal for all spellings that must get one id. If normalization is asked for, the form is
-//! its normalized text instead. A schema's metadata and rules are its data contract.
+//! because a former registry has printed its texts in its own way. It may also have accepted what kavka
+//! refuses, so only a schema that is new to its subject, and is not imported, must pass all checks.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -15,13 +14,17 @@ use twox_hash::XxHash3_64;
 
 use super::Decider;
 use super::call::tree_of;
+use super::contracts::{Contract, unless_empty};
 use super::scopes::Level;
 use crate::error::{Code, RegistryError, RegistryResult};
 use crate::json::essence;
 use crate::records::{Reference, SchemaValue};
 use crate::state::{StoredSchema, Version};
 use crate::subject;
-use kavka_schema_formats::{Budget, Dependency, SCHEMA_BYTES_MAX, Schema, SchemaAge, SchemaType};
+use kavka_schema_formats::{
+    Budget, Dependency, SCHEMA_BYTES_MAX, Schema, SchemaAge, SchemaType, Strictness, is_same_json,
+    is_well_formed,
+};
 use kavka_security::acl::AclOperation;
 
 const REFERENCE_DEPTH_MAX: usize = 64;
@@ -32,6 +35,8 @@ const LATEST_VERSION: i32 = -1;
 const RESOLVED_BYTES_MAX: usize = 4 * SCHEMA_BYTES_MAX;
 /// The most text that is parsed for one check of compatibility.
 const COMPARED_BYTES_MAX: usize = 16 * SCHEMA_BYTES_MAX;
+/// The hashes of a stored schema that cannot be parsed.
+const UNREADABLE: [u64; 3] = [0; 3];
 
 /// The body of a request that brings a schema.
 #[derive(Debug, Default, Deserialize)]
@@ -46,20 +51,70 @@ pub(super) struct SchemaRequest {
     pub(super) version: Option<i32>,
 }
 
+impl SchemaRequest {
+    pub(super) fn is_empty(&self) -> bool {
+        let has_text = self.schema.as_ref().is_some_and(|text| !text.trim().is_empty());
+        !has_text && self.metadata.is_none() && self.rule_set.is_none()
+    }
+
+    fn contract(&self) -> RegistryResult<Contract> {
+        let [metadata, rules] = [&self.metadata, &self.rule_set].map(|part| part.as_deref().map(tree_of));
+        // Java's client sends an empty object for metadata or rules that it does not have.
+        let is_stated = |part: &Value| {
+            part.as_object()
+                .is_none_or(|members| !members.values().all(Value::is_null))
+        };
+        Ok([metadata.transpose()?, rules.transpose()?].map(|part| part.filter(is_stated)))
+    }
+}
+
 /// The schema of a request. It is parsed only if its text alone does not settle the matter.
 pub(super) struct Offer<'a> {
     decider: Decider<'a>,
     subject: &'a str,
-    kind: SchemaType,
-    given: StoredSchema,
+    pub(super) given: StoredSchema,
+    /// Unlike `given`, this tells `{"domainRules":[]}` from a part that the request leaves out.
+    stated: Contract,
     normalizes: bool,
     parsed: OnceCell<RegistryResult<ParsedOffer>>,
 }
 
 struct ParsedOffer {
     schema: Schema,
-    form: String,
-    form_hash: u64,
+    /// Why it would be refused as a new schema.
+    flaw: Option<RegistryError>,
+    forms: [OnceCell<(String, u64)>; 3],
+}
+
+impl ParsedOffer {
+    /// The text and its hash.
+    fn form(&self, form: Form) -> &(String, u64) {
+        self.forms[form as usize].get_or_init(|| {
+            let text = form.of(&self.schema);
+            let hash = hash_of(&text);
+            (text, hash)
+        })
+    }
+}
+
+/// A text by which schemas are compared.
+#[derive(Clone, Copy, PartialEq)]
+enum Form {
+    Identity,
+    Normalized,
+    Unordered,
+}
+
+impl Form {
+    const ALL: [Self; 3] = [Self::Identity, Self::Normalized, Self::Unordered];
+
+    fn of(self, schema: &Schema) -> String {
+        match self {
+            Self::Identity => schema.identity(),
+            Self::Normalized => schema.normalized(),
+            Self::Unordered => schema.unordered(),
+        }
+    }
 }
 
 /// The schemas that another one refers to, directly or not, each after those that it needs itself.
@@ -73,7 +128,8 @@ struct Resolved<'a> {
 
 impl<'a> Decider<'a> {
     pub(super) fn offer(self, subject: &'a str, request: &SchemaRequest) -> RegistryResult<Offer<'a>> {
-        let mut value = self.requested_schema(subject, request)?;
+        let stated = request.contract()?;
+        let mut value = self.requested_schema(subject, request, &stated)?;
         if value.references.len() > REFERENCES_MAX {
             return Err(too_many_references());
         }
@@ -91,21 +147,27 @@ impl<'a> Decider<'a> {
         Ok(Offer {
             decider: self,
             subject,
-            kind: kind_of(&given)?,
             given,
+            stated,
             normalizes,
             parsed: OnceCell::new(),
         })
     }
 
     /// A request with a contract but no text stands for the subject's latest schema with that contract.
-    fn requested_schema(self, subject: &str, request: &SchemaRequest) -> RegistryResult<SchemaValue> {
+    fn requested_schema(
+        self,
+        subject: &str,
+        request: &SchemaRequest,
+        stated: &Contract,
+    ) -> RegistryResult<SchemaValue> {
+        let [metadata, rule_set] = stated.clone().map(unless_empty);
         let mut value = SchemaValue {
             text: request.schema.clone().unwrap_or_default(),
             schema_type: request.schema_type.clone(),
             references: request.references.clone().unwrap_or_default(),
-            metadata: tree_unless_empty(request.metadata.as_deref())?,
-            rule_set: tree_unless_empty(request.rule_set.as_deref())?,
+            metadata,
+            rule_set,
             ..SchemaValue::default()
         };
         if value.text.trim().is_empty() {
@@ -121,16 +183,17 @@ impl<'a> Decider<'a> {
         Ok(value)
     }
 
-    /// The number of the version that a new schema refers to. That version must not be deleted.
+    /// The number of the version that an offered schema refers to.
     fn referred_version(self, referrer: &str, reference: &Reference) -> RegistryResult<i32> {
         let target = subject::qualified(subject::context_of(referrer), &reference.subject);
         // Otherwise the messages of a check could show the fields of a schema that the caller may not read.
         self.call.require(AclOperation::Describe, &target)?;
-        let mut live = self
-            .live_versions(&target)
-            .into_iter()
-            .map(|version| version.number);
-        live.rfind(|number| reference.version == LATEST_VERSION || reference.version == *number)
+        let found = match reference.version {
+            LATEST_VERSION => self.live_versions(&target).pop(),
+            number => self.state.version(&target, number),
+        };
+        found
+            .map(|version| version.number)
             .ok_or_else(|| no_such_reference(reference))
     }
 
@@ -192,23 +255,63 @@ impl<'a> Decider<'a> {
 impl<'a> Offer<'a> {
     fn parsed(&self) -> RegistryResult<&ParsedOffer> {
         let parse = || {
-            let (schema, _) = self.decider.parse(self.subject, &self.given, SchemaAge::New)?;
-            let form = self.form_of(&schema);
+            let parse_as = |age| self.decider.parse(self.subject, &self.given, age);
+            let ((schema, _), flaw) = match parse_as(SchemaAge::New) {
+                Err(flaw) if flaw.code == Code::InvalidSchema => {
+                    (parse_as(SchemaAge::Stored).map_err(|_| flaw.clone())?, Some(flaw))
+                }
+                parsed => (parsed?, None),
+            };
             Ok(ParsedOffer {
-                form_hash: hash_of(&form),
-                form,
                 schema,
+                flaw,
+                forms: Default::default(),
             })
         };
         self.parsed.get_or_init(parse).as_ref().map_err(Clone::clone)
     }
 
-    fn form_of(&self, schema: &Schema) -> String {
+    /// The form that decides whether two schemas share an id.
+    fn exact_form(&self) -> Form {
         if self.normalizes {
-            schema.normalized()
+            Form::Normalized
         } else {
-            schema.identity()
+            Form::Identity
         }
+    }
+
+    /// Makes the checks that only a new schema must pass.
+    pub(super) fn require_valid(&self) -> RegistryResult<()> {
+        for reference in &self.given.references {
+            let target = subject::qualified(subject::context_of(self.subject), &reference.subject);
+            let version = self.decider.state.version(&target, reference.version);
+            let live = version.filter(|version| !version.is_deleted);
+            if live.ok_or_else(|| no_such_reference(reference))?.schema.kind != Some(kind_of(&self.given)?) {
+                let reason = format!("Invalid schema: it refers to {target}, which has another schema type.");
+                return Err(Code::InvalidSchema.because(reason));
+            }
+        }
+        let parsed = self.parsed()?;
+        if self.decider.defaults.is_strict {
+            parsed.schema.check_defaults()?;
+        }
+        parsed.flaw.clone().map_or(Ok(()), Err)
+    }
+
+    /// Validates the schema unless its subject has it already, and completes its contract.
+    pub(super) fn into_next_version(mut self) -> RegistryResult<Self> {
+        if let Err(flaw) = self.require_valid() {
+            let live = self.decider.live_versions(self.subject);
+            if !live
+                .iter()
+                .any(|version| self.has_schema_of(&version.schema, Form::Unordered))
+            {
+                return Err(flaw);
+            }
+        }
+        let contract = self.decider.next_contract(self.subject, self.stated.clone());
+        self.given = self.with(self.given.text.to_string(), contract);
+        Ok(self)
     }
 
     pub(super) fn to_stored(&self) -> RegistryResult<StoredSchema> {
@@ -220,100 +323,130 @@ impl<'a> Offer<'a> {
     }
 
     /// An import keeps the text, so that the schema's GUID, a digest of its content, stays the same. A
-    /// Protobuf schema, which may have come as a descriptor in Base64, is always stored as a printed text.
+    /// Protobuf schema is printed, since it may have come as a descriptor in Base64. But a .proto text with a
+    /// flaw is kept too, because printing might not preserve it.
     pub(super) fn to_imported(&self) -> RegistryResult<StoredSchema> {
-        if self.normalizes || self.kind == SchemaType::Protobuf {
+        if self
+            .parsed()
+            .is_err_and(|error| error.code == Code::InvalidSchema)
+            && is_well_formed(kind_of(&self.given)?, &self.given.text)
+        {
+            // The former registry has made sense of it, and so do its clients.
+            return Ok(self.with_text(self.given.text.to_string()));
+        }
+        let is_flawed_text = self.parsed()?.flaw.is_some() && self.given.text.contains([';', '{']);
+        if self.normalizes || (self.given.kind == Some(SchemaType::Protobuf) && !is_flawed_text) {
             return self.to_stored();
         }
-        self.parsed()?;
         Ok(self.with_text(self.given.text.to_string()))
     }
 
     fn with_text(&self, text: String) -> StoredSchema {
+        self.with(
+            text,
+            [self.given.metadata().cloned(), self.given.rule_set().cloned()],
+        )
+    }
+
+    fn with(&self, text: String, [metadata, rule_set]: Contract) -> StoredSchema {
         StoredSchema::new(SchemaValue {
             schema_type: self.given.type_name().map(str::to_owned),
             references: self.given.references.to_vec(),
-            metadata: self.given.metadata().cloned(),
-            rule_set: self.given.rule_set().cloned(),
+            metadata,
+            rule_set,
             text,
             ..SchemaValue::default()
         })
     }
 
-    /// The newest of these versions of its subject that has this schema. An offer without a contract, as
-    /// serializers send it, matches a version with any contract.
-    pub(super) fn find_among<'v>(&self, versions: &[&'v Version]) -> RegistryResult<Option<&'v Version>> {
-        let is_bare = self.given.metadata().is_none() && self.given.rule_set().is_none();
-        for version in versions.iter().rev() {
-            if self.has_schema_of(&version.schema)? && (is_bare || self.has_contract_of(&version.schema)) {
-                return Ok(Some(version));
+    /// The newest of these versions of its subject that has this schema. One that differs in its order counts
+    /// only if none matches exactly, so two such versions each keep their clients.
+    pub(super) fn find_among<'v>(&self, versions: &[&'v Version]) -> Option<&'v Version> {
+        [self.exact_form(), Form::Unordered].into_iter().find_map(|form| {
+            let newest_first = versions.iter().rev().copied();
+            self.choose_by_contract(newest_first.filter(|version| self.has_schema_of(&version.schema, form)))
+        })
+    }
+
+    /// An offer without a contract, as serializers send it, matches any. Otherwise a version must have the
+    /// same contract. The newest may also have what this request got by inheritance and from the config.
+    fn choose_by_contract<'v>(&self, mut versions: impl Iterator<Item = &'v Version>) -> Option<&'v Version> {
+        let given = self.given.contract();
+        if given == [None, None] {
+            return versions.next();
+        }
+        let completed = self.decider.next_contract(self.subject, self.stated.clone());
+        let completed = completed.map(|part| essence(&part?));
+        let mut second_best = None;
+        for (age, version) in versions.enumerate() {
+            let stored = version.schema.contract();
+            if stored == given {
+                return Some(version);
+            }
+            if age == 0
+                && (0..stored.len())
+                    .all(|part| self.stated[part].is_none() || stored[part] == completed[part])
+            {
+                second_best = Some(version);
             }
         }
-        Ok(None)
+        second_best
     }
 
     /// True if one id may name both. `stored` must lie in the same context. With normalization, the stored
     /// text must itself be the normalized one.
     pub(super) fn is_same_as(&self, stored: &StoredSchema) -> RegistryResult<bool> {
-        Ok(self.has_schema_of(stored)?
-            && self.has_contract_of(stored)
-            && (!self.normalizes || *stored.text == *self.parsed()?.form))
+        Ok(self.has_schema_of(stored, self.exact_form())
+            && self.given.contract() == stored.contract()
+            && (!self.normalizes || *stored.text == *self.parsed()?.form(Form::Normalized).0))
     }
 
-    fn has_contract_of(&self, stored: &StoredSchema) -> bool {
-        // `essence` drops the members that are null or empty, which each client writes in its own way.
-        let contract =
-            |schema: &StoredSchema| [schema.metadata(), schema.rule_set()].map(|part| essence(part?));
-        contract(&self.given) == contract(stored)
-    }
-
-    /// The cheap comparisons come first, because a registration asks this of every schema in its context. A
-    /// rough fingerprint is a hash that needs no parsing, and is equal for any texts whose forms may be
-    /// equal.
-    fn has_schema_of(&self, stored: &StoredSchema) -> RegistryResult<bool> {
-        let own = &self.given;
-        if stored.kind != own.kind || stored.references.len() != own.references.len() {
-            return Ok(false);
-        }
+    /// The cheap comparisons come first, because a look-up asks this of every version of its subject.
+    fn has_schema_of(&self, stored: &StoredSchema, form: Form) -> bool {
+        let (own, context) = (&self.given, subject::context_of(self.subject));
         let has_same_text = stored.text == own.text;
-        if !has_same_text && stored.rough_fingerprint() != own.rough_fingerprint() {
-            return Ok(false);
-        }
-        if self.targets_of(stored) != self.targets_of(own) {
-            return Ok(false);
-        }
-        if has_same_text {
-            return Ok(true);
-        }
-        self.has_form_of(stored)
+        stored.type_name() == own.type_name()
+            && stored.references.len() == own.references.len()
+            && (has_same_text || stored.rough_fingerprint() == own.rough_fingerprint())
+            && stored.targets(context) == own.targets(context)
+            && (has_same_text || self.has_form_of(stored, form))
+            && !self.differs_by_order_of_references(stored)
     }
 
-    /// The name, the qualified subject and the version of each of the schema's references.
-    fn targets_of(&self, schema: &StoredSchema) -> BTreeSet<(String, String, i32)> {
-        let context = subject::context_of(self.subject);
-        let target = |reference: &Reference| {
-            let subject = subject::qualified(context, &reference.subject);
-            (reference.name.clone(), subject, reference.version)
+    fn differs_by_order_of_references(&self, stored: &StoredSchema) -> bool {
+        let target = |each: &Reference| {
+            (
+                subject::qualified(subject::context_of(self.subject), &each.subject),
+                each.version,
+            )
         };
-        schema.references.iter().map(target).collect()
+        stored
+            .references
+            .iter()
+            .map(target)
+            .ne(self.given.references.iter().map(target))
+            && self
+                .parsed()
+                .is_ok_and(|parsed| parsed.schema.has_rival_references())
     }
 
-    /// `stored` caches the hashes of both its forms, so it is parsed again only if the hash matches, to
-    /// rule out a collision. A stored schema that cannot be parsed matches nothing.
-    fn has_form_of(&self, stored: &StoredSchema) -> RegistryResult<bool> {
-        let offered = self.parsed()?;
+    /// `stored` caches the hashes of its forms, so it is parsed again only if the hash matches, to rule out
+    /// a collision. A schema that kavka cannot parse is compared as plain JSON.
+    fn has_form_of(&self, stored: &StoredSchema, form: Form) -> bool {
         let parse = || self.decider.parse_stored(self.subject, stored);
-        let [identity_hash, normalized_hash] = *stored.hashes.get_or_init(|| match parse() {
-            Ok(schema) => [hash_of(&schema.identity()), hash_of(&schema.normalized())],
-            Err(_) => [0; 2],
+        let hashes = stored.hashes.get_or_init(|| match parse() {
+            Ok(schema) => Form::ALL.map(|form| hash_of(&form.of(&schema))),
+            Err(_) => UNREADABLE,
         });
-        let stored_hash = if self.normalizes {
-            normalized_hash
-        } else {
-            identity_hash
-        };
-        Ok(stored_hash == offered.form_hash
-            && parse().is_ok_and(|schema| self.form_of(&schema) == offered.form))
+        if *hashes == UNREADABLE {
+            return form == Form::Unordered
+                && stored.kind.is_some()
+                && is_same_json(&stored.text, &self.given.text);
+        }
+        self.parsed().is_ok_and(|offered| {
+            let (text, hash) = offered.form(form);
+            hashes[form as usize] == *hash && parse().is_ok_and(|schema| form.of(&schema) == *text)
+        })
     }
 
     /// The versions of `earlier` that `level` asks to check, newest first.
@@ -337,13 +470,34 @@ impl<'a> Offer<'a> {
     /// The reasons why the subject's compatibility level forbids this schema after the `earlier` versions,
     /// whose last is the newest. There are none if it is compatible.
     pub(super) fn incompatibilities(&self, earlier: &[&'a Version]) -> RegistryResult<Vec<String>> {
+        match self.decider.defaults.is_strict {
+            true => self.compare(earlier, Strictness::Strict),
+            false => self.compare(earlier, Strictness::Lenient),
+        }
+    }
+
+    /// Why a compatible schema is not truly safe. A strict registry would refuse it for these reasons.
+    pub(super) fn warnings(&self, earlier: &[&'a Version]) -> RegistryResult<Vec<String>> {
+        let compared = self.compare(earlier, Strictness::Strict);
+        let mut warnings = compared.unwrap_or_else(|error| vec![error.message]);
+        warnings.extend(
+            self.parsed()?
+                .schema
+                .check_defaults()
+                .err()
+                .map(|flaw| flaw.to_string()),
+        );
+        Ok(warnings)
+    }
+
+    fn compare(&self, earlier: &[&'a Version], strictness: Strictness) -> RegistryResult<Vec<String>> {
         let new = &self.parsed()?.schema;
         let level = self.decider.level_of(self.subject)?;
         if level == Level::NONE {
             return Ok(Vec::new());
         }
         // Both the steps of the comparisons and the parsed text have a limit for the whole check.
-        let (mut budget, mut bytes) = (Budget::default(), 0);
+        let (mut budget, mut bytes) = (Budget::default().with(strictness), 0);
         for version in self.versions_to_compare(earlier, level) {
             let number = version.number;
             let parsed = self
@@ -376,12 +530,6 @@ impl<'a> Offer<'a> {
         }
         Ok(Vec::new())
     }
-}
-
-/// Java's client sends an empty object for metadata or rules that it does not have.
-fn tree_unless_empty(part: Option<&RawValue>) -> RegistryResult<Option<Value>> {
-    let tree: Option<Value> = part.map(tree_of).transpose()?;
-    Ok(tree.filter(|tree| essence(tree).is_some()))
 }
 
 fn kind_of(schema: &StoredSchema) -> RegistryResult<SchemaType> {

@@ -7,6 +7,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::call::{context_named, tree_of};
+use super::contracts::{is_metadata, is_rule_set};
 use super::views::no_such_subject;
 use super::{Decider, Outcome};
 use crate::error::{Code, RegistryResult};
@@ -20,21 +21,18 @@ const DEFAULT_CONTEXT_SCOPE: &str = "";
 const LEVEL_FIELD: &str = "compatibilityLevel";
 type TypeTest = fn(&Value) -> bool;
 /// The further fields of a config that kavka acts on, each with the test of its type.
-const CONFIG_FIELDS: [(&str, TypeTest); 3] = [
+const CONFIG_FIELDS: [(&str, TypeTest); 7] = [
     ("alias", Value::is_string),
     ("compatibilityGroup", Value::is_string),
     ("normalize", Value::is_boolean),
+    ("defaultMetadata", is_metadata),
+    ("overrideMetadata", is_metadata),
+    ("defaultRuleSet", is_rule_set),
+    ("overrideRuleSet", is_rule_set),
 ];
-/// The fields of a config that kavka does not implement. They would change or refuse schemas, so a config
+/// The fields of a config that kavka does not implement. They would refuse schemas, so a config
 /// that sets one is refused instead of being ignored.
-const UNSUPPORTED_FIELDS: [&str; 6] = [
-    "defaultMetadata",
-    "defaultRuleSet",
-    "overrideMetadata",
-    "overrideRuleSet",
-    "validateFields",
-    "validateRules",
-];
+const UNSUPPORTED_FIELDS: [&str; 2] = ["validateFields", "validateRules"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Level {
@@ -119,6 +117,8 @@ pub(crate) struct Defaults {
     pub(crate) level: Level,
     /// Confluent's `mode.mutability`.
     pub(crate) may_change_modes: bool,
+    /// True if a change is refused that Confluent's registry accepts although it is not truly safe.
+    pub(crate) is_strict: bool,
 }
 
 impl Default for Defaults {
@@ -130,6 +130,7 @@ impl Default for Defaults {
                 ..Level::NONE
             },
             may_change_modes: true,
+            is_strict: false,
         }
     }
 }
@@ -212,7 +213,7 @@ impl<'a> Decider<'a> {
     }
 
     /// Fails if the subject's config sets an unsupported field, which a former registry may have stored. A
-    /// new version would go without the rules of that config, and those may demand an encryption.
+    /// new version would go without the checks that this config demands.
     pub(super) fn require_known_config(self, subject: &str) -> RegistryResult<()> {
         match unsupported_field(|name| self.config_field(subject, name)) {
             None => Ok(()),
@@ -295,6 +296,13 @@ impl<'a> Decider<'a> {
             answer.insert(name.to_owned(), value.clone());
         }
         if answer.is_empty() {
+            if given
+                .keys()
+                .all(|name| UNSUPPORTED_FIELDS.contains(&name.as_str()))
+            {
+                return Ok(json!({}).into());
+            }
+            // A misspelled field must not look like a success.
             return Err(
                 Code::InvalidConfig.because("The request sets nothing. Give a field such as compatibility.")
             );
@@ -401,17 +409,20 @@ impl<'a> Decider<'a> {
         if self.state.versions_in(&scope).next().is_some() {
             return Err(Code::ContextNotEmpty.because(format!("The context '{name}' is not empty")));
         }
-        let records = self.removal_of_settings(&scope);
+        let records = [RecordKey::Config, RecordKey::Mode]
+            .map(|key| self.removal_of(key, &scope))
+            .concat();
         Ok(Outcome {
             records,
             ..Outcome::of_text(String::new())
         })
     }
 
-    pub(super) fn removal_of_settings(self, scope: &str) -> Vec<StoreRecord> {
-        let keys = [RecordKey::Config, RecordKey::Mode].map(|key| key(scope.to_owned()));
-        let set = keys.iter().filter(|key| self.state.value(key).is_some());
-        set.flat_map(|key| self.state.tombstones(key)).collect()
+    pub(super) fn removal_of(self, setting: fn(String) -> RecordKey, scope: &str) -> Vec<StoreRecord> {
+        let key = setting(scope.to_owned());
+        self.state
+            .value(&key)
+            .map_or_else(Vec::new, |_| self.state.tombstones(&key))
     }
 
     fn setting_record(self, key: fn(String) -> RecordKey, scope: &str, mut value: Value) -> StoreRecord {

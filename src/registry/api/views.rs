@@ -33,7 +33,10 @@ impl<'a> Decider<'a> {
         let mut shown =
             json!({ "schema": self.text_of(subject, version)?, "guid": schema.guid().to_string() });
         for (name, value) in [
-            ("schemaType", json!(schema.type_name())),
+            (
+                "schemaType",
+                json!(schema.type_name().unwrap_or(SchemaType::Avro.name())),
+            ),
             (
                 "references",
                 json!(Some(references).filter(|all| !all.is_empty())),

@@ -361,6 +361,10 @@ impl Store {
             .unwrap_or_else(|| Err(ClusterError::left_out(&self.partition)))
     }
 
+    pub(crate) async fn cluster_id(&self) -> RegistryResult<String> {
+        Ok(self.in_time(self.cluster.registrations()).await?.cluster_id)
+    }
+
     /// Waits for a state for which `is_wanted` holds, however long that takes.
     pub(super) async fn state_where(&self, is_wanted: impl Fn(&State) -> bool) -> Arc<State> {
         let mut states = self.state.subscribe();

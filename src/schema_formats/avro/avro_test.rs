@@ -49,7 +49,7 @@ fn a_referenced_type_stays_a_name() {
 }
 
 #[test]
-fn invalid_schemas_are_refused_but_stored_defaults_are_not_checked() {
+fn invalid_schemas_are_refused_and_defaults_are_checked_apart() {
     let bad_default = record("R", "{'name':'a','type':'int','default':'x'}").replace('\'', "\"");
     for (text, why) in [
         ("'Other'", "Undefined name"),
@@ -57,7 +57,6 @@ fn invalid_schemas_are_refused_but_stored_defaults_are_not_checked() {
         ("[[]]", "Nested union"),
         ("[\n'int',]", "not valid JSON near line 2, column"),
         (&record("1R", ""), "Illegal name"),
-        (&bad_default, "Invalid default"),
     ] {
         assert!(
             refusal(SchemaType::Avro, &text.replace('\'', "\"")).contains(why),
@@ -65,6 +64,8 @@ fn invalid_schemas_are_refused_but_stored_defaults_are_not_checked() {
         );
     }
     assert!(Schema::parse(SchemaType::Avro, &bad_default, &[], Stored).is_ok());
+    let flaw = avro(&bad_default).check_defaults().unwrap_err();
+    assert!(flaw.to_string().contains("Invalid default"));
 }
 
 #[test]

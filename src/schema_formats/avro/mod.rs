@@ -69,6 +69,13 @@ struct Field {
 }
 
 impl Avro {
+    pub(super) fn defines_name_twice(&self) -> bool {
+        let mut names = IndexSet::new();
+        self.types
+            .iter()
+            .any(|each| !each.name.is_empty() && !names.insert(&each.name))
+    }
+
     fn get(&self, index: usize) -> Outcome<&Type> {
         self.types
             .get(index)

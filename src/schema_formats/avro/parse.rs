@@ -46,21 +46,17 @@ impl Avro {
         }
         parser.validates = is_new;
         let root = parser.document(text)?;
-        let schema = Self {
+        Ok(Self {
             types: parser.types,
             first_own: parser.first_own,
             root,
             forms: Default::default(),
-        };
-        if is_new {
-            schema.check_defaults()?;
-        }
-        Ok(schema)
+        })
     }
 
     /// Checks the defaults of the schema's own fields. The budget counts steps of work, and fails a check
     /// that takes too many.
-    fn check_defaults(&self) -> Outcome<()> {
+    pub(in super::super) fn check_defaults(&self) -> Outcome<()> {
         let mut budget = Budget::default();
         for each in self.types.iter().skip(self.first_own) {
             let Shape::Record(fields) = &each.shape else {
@@ -234,7 +230,8 @@ impl Parser {
         let mut new = Type {
             kind,
             name: name.clone(),
-            aliases: aliases(value)?
+            aliases: self
+                .aliases(value)?
                 .iter()
                 .map(|alias| full_name(alias, namespace))
                 .collect(),
@@ -299,7 +296,7 @@ impl Parser {
                 doc,
                 default,
                 order,
-                aliases: aliases(value)?,
+                aliases: self.aliases(value)?,
                 properties,
             };
             if fields.insert(name.to_owned(), field).is_some() {
@@ -320,6 +317,14 @@ impl Parser {
             return Some(Value::Number(format!("{number:e}")));
         }
         Some(default.clone())
+    }
+
+    /// Avro's library for Python does not check aliases, so a stored schema may have anything there.
+    fn aliases(&self, value: &Value) -> Outcome<IndexSet<String>> {
+        match required(value, "aliases", Value::texts) {
+            Err(error) if self.validates && value.get("aliases").is_some() => Err(error),
+            found => Ok(found.into_iter().flatten().map(str::to_owned).collect()),
+        }
     }
 
     fn check_name(&self, name: &str) -> Outcome<()> {
@@ -365,16 +370,6 @@ fn required_value<'a>(value: &'a Value, key: &str) -> Outcome<&'a Value> {
 
 fn text_of(value: &Value, key: &str) -> Option<String> {
     value.get(key)?.text().map(str::to_owned)
-}
-
-fn aliases(value: &Value) -> Outcome<IndexSet<String>> {
-    if value.get("aliases").is_none() {
-        return Ok(IndexSet::new());
-    }
-    Ok(required(value, "aliases", Value::texts)?
-        .into_iter()
-        .map(str::to_owned)
-        .collect())
 }
 
 fn properties(value: &Value, known: &[&str]) -> Members {

@@ -114,6 +114,29 @@ impl Json {
         self.document.write(&mut out, normalize, str::to_owned);
         out
     }
+
+    pub(super) fn unordered(&self) -> String {
+        let mut out = String::new();
+        self.document.write(&mut out, true, one_spelling);
+        out
+    }
+}
+
+/// A registry that sorts keys also prints fractions anew, such as `1.0E-4` as `0.0001`. The digits follow the
+/// float here, since two long numbers may round to one.
+fn one_spelling(number: &str) -> String {
+    let mantissa = number
+        .split(['e', 'E'])
+        .next()
+        .unwrap_or(number)
+        .replace(['-', '.'], "");
+    let digits = mantissa.trim_matches('0');
+    match number.parse::<f64>() {
+        Ok(float) if number.contains(['.', 'e', 'E']) && (float.is_normal() || digits.is_empty()) => {
+            format!("{float:e}~{digits}")
+        }
+        _ => number.to_owned(),
+    }
 }
 
 fn type_of(value: &Value) -> u8 {
@@ -146,7 +169,11 @@ fn scan(scanner: &mut Scanner<'_>, members: &mut Vec<HashedMember>) -> Outcome<u
     let mut sum = 0u64;
     match scanner.next()? {
         Token::Text(text) => sum = hash(1, &text),
-        Token::Word(word) => sum = hash(2, word),
+        Token::Word(word) => {
+            sum = word
+                .parse()
+                .map_or_else(|_| hash(2, word), |number: f64| hash(number.to_bits(), "0"));
+        }
         Token::List => {
             while scanner.has_more(b']')? {
                 sum = hash(sum ^ scan(scanner, members)?, "]");

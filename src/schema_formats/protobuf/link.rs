@@ -10,7 +10,7 @@
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 
-use super::super::{Budget, Dependency, NAME_BYTES_MAX, Outcome, check_size, invalid};
+use super::super::{Budget, Dependency, NAME_BYTES_MAX, Outcome, SchemaError, check_size, invalid};
 use super::features::Features;
 use super::lexer::is_identifier;
 use super::{
@@ -129,7 +129,13 @@ impl Linker {
                 }
                 continue;
             }
-            let index = self.import(&import.name)?;
+            let index = match self.import(&import.name) {
+                // Karapace takes an import without a reference. That does no harm unless a type is missing.
+                Err(SchemaError::Invalid(_)) if matches!(role, Role::Stored | Role::Dependency) => {
+                    continue;
+                }
+                index => index?,
+            };
             imported.push(index);
             if import.label == "public" {
                 public.push(index);

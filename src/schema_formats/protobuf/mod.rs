@@ -191,6 +191,10 @@ impl Protobuf {
         print::print(&self.file, Style::Identity)
     }
 
+    pub(super) fn unordered(&self) -> String {
+        print::print(&self.file, Style::Unordered)
+    }
+
     pub(super) fn serialized(&self) -> String {
         BASE64_STANDARD.encode(wire::encode(&self.file))
     }
@@ -249,6 +253,10 @@ fn is_descriptor(text: &str) -> bool {
     text.trim()
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte))
+}
+
+pub(super) fn is_well_formed(text: &str) -> bool {
+    parse::parse(text, &mut Budget::default()).is_ok()
 }
 
 fn read(text: &str, budget: &mut Budget) -> Outcome<Item> {

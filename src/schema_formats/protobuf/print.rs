@@ -22,6 +22,14 @@ pub(super) enum Style {
     Identity,
     /// The names of types are full, and what has no order of its own is sorted.
     Normalized,
+    /// What `Identity` has, with everything sorted that a record does not depend on.
+    Unordered,
+}
+
+impl Style {
+    fn sorts(self) -> bool {
+        matches!(self, Self::Normalized | Self::Unordered)
+    }
 }
 
 /// The `name` of a file's `Item` is its package, and the `label` is its syntax.
@@ -101,7 +109,7 @@ impl Printer {
 
     fn sorted<'a>(&self, items: impl Iterator<Item = &'a Item>) -> Vec<&'a Item> {
         let mut items = Vec::from_iter(items);
-        if self.style == Style::Normalized {
+        if self.style.sorts() {
             items.sort_by_cached_key(|item| {
                 // A oneof is sorted by its lowest field, and a reserved name, which has no number, by itself.
                 let lowest = item.items.iter().map(|field| field.number).min();
@@ -111,6 +119,14 @@ impl Printer {
                 };
                 (lowest.unwrap_or(item.number), name)
             });
+        }
+        items
+    }
+
+    fn declared<'a>(&self, parent: &'a Item, kind: Kind) -> Vec<&'a Item> {
+        let mut items = Vec::from_iter(parent.each(kind));
+        if self.style == Style::Unordered {
+            items.sort_by_key(|item| &item.name);
         }
         items
     }
@@ -189,6 +205,13 @@ impl Printer {
             self.line(&format!("option {option};"));
         }
         self.ranges(item);
+        if self.style == Style::Unordered {
+            // Sorting moves a group with its field, and so would hide that it has another index.
+            let indexed = item.each(Kind::Message).enumerate();
+            for (index, message) in indexed.filter(|(_, message)| !message.is_map_entry()) {
+                self.line(&format!("// {index}: {}", message.name));
+            }
+        }
         let mut messages = self.messages(item, scope);
         self.members(item, &mut messages);
         self.extensions(item, &mut messages);
@@ -197,11 +220,14 @@ impl Printer {
                 self.definition("message", message, scope);
             }
         }
-        item.each(Kind::Enum)
-            .for_each(|each| self.definition("enum", each, scope));
-        item.each(Kind::Service)
-            .for_each(|each| self.definition("service", each, scope));
-        item.each(Kind::Method).for_each(|each| self.method(each));
+        for (kind, keyword) in [(Kind::Enum, "enum"), (Kind::Service, "service")] {
+            for each in self.declared(item, kind) {
+                self.definition(keyword, each, scope);
+            }
+        }
+        for each in self.declared(item, Kind::Method) {
+            self.method(each);
+        }
     }
 
     fn members(&mut self, item: &Item, messages: &mut Messages<'_>) {
@@ -213,9 +239,21 @@ impl Printer {
         {
             self.field(first, messages);
         }
-        for member in self.sorted(members) {
+        let written = Vec::from_iter(members.clone().map(|each| (each, Vec::from_iter(&each.items))));
+        let sorted = self.sorted(members).into_iter();
+        let sorted = Vec::from_iter(sorted.map(|each| (each, self.sorted(each.items.iter()))));
+        // A group moves with its field, so the fields keep their order if one would get another index.
+        let inline_order = |members: &[(&Item, Vec<&Item>)]| {
+            let fields = members
+                .iter()
+                .flat_map(|(member, inner)| inner.iter().chain([member]));
+            let inline = fields.filter(|field| messages.inline.contains_key(&*field.name));
+            Vec::from_iter(inline.map(|field| (field.ty == "group").then_some(field.number)))
+        };
+        let moves_group = self.style == Style::Normalized && inline_order(&written) != inline_order(&sorted);
+        for (member, fields) in if moves_group { written } else { sorted } {
             if member.kind == Kind::Oneof {
-                let (head, fields) = (format!("oneof {}", member.name), self.sorted(member.items.iter()));
+                let head = format!("oneof {}", member.name);
                 self.fields_in(&head, self.options(member), &fields, messages);
             } else {
                 self.earlier_messages(messages, &[member]);
@@ -227,7 +265,7 @@ impl Printer {
     /// Neighbours that extend one message share a block. But a group begins a new one, because earlier
     /// messages may have to be printed before it, and an `extend` block cannot hold them.
     fn extensions(&mut self, item: &Item, messages: &mut Messages<'_>) {
-        let extensions = Vec::from_iter(item.each(Kind::Extension));
+        let extensions = self.declared(item, Kind::Extension);
         let shares_block = |one: &&Item, next: &&Item| {
             one.types[EXTENDEE].full == next.types[EXTENDEE].full && next.ty != "group"
         };
@@ -332,9 +370,10 @@ impl Printer {
     }
 
     fn options(&self, item: &Item) -> Vec<String> {
-        let is_kept = |setting: &&Setting| !(setting.is_source_only && self.style == Style::Identity);
+        let is_stored = matches!(self.style, Style::Canonical | Style::Normalized);
+        let is_kept = |setting: &&Setting| is_stored || !setting.is_source_only;
         let mut settings = Vec::from_iter(item.options.iter().filter(is_kept));
-        if self.style == Style::Normalized {
+        if self.style.sorts() {
             settings.sort_by_key(|setting| &setting.path);
         }
         let text = |setting: &Setting| format!("{} = {}", setting.path.join("."), literal(&setting.value));

@@ -55,7 +55,7 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
         (widgets::notice(Tone::Warn, html! {
             strong { "Producers that look up a deleted schema fail." }
             " Consumers can still read it by its id. New versions are no longer checked against it."
-            @if doomed.version.is_none() { " The subject also loses its own level of compatibility." }
+            @if doomed.version.is_none() { " The subject keeps its own level of compatibility." }
         }))
         (forms::confirm(title, &link("schema", &doomed.subject)))
     };

@@ -44,7 +44,8 @@ impl SchemaDraft {
             .map(str::trim)
             .filter(|line| !line.is_empty());
         let references = lines.map(SchemaReference::parse).collect::<Result<Vec<_>, _>>()?;
-        Ok(SchemaText::new(kind, &self.text, references))
+        let inner = SchemaText::from_envelope(kind, &self.text, &references)?;
+        Ok(inner.unwrap_or_else(|| SchemaText::new(kind, &self.text, references)))
     }
 }
 
@@ -108,18 +109,24 @@ async fn attempt(visit: &Visit, draft: &SchemaDraft) -> ConsoleResult {
 
 /// Shows the result of the check, and how the schema differs from the latest version.
 fn findings(verdict: &CompatibilityVerdict, latest: Option<&SubjectVersion>, schema: &SchemaText) -> Markup {
-    let good_news = match latest {
-        Some(_) => "The schema is compatible.",
-        None => "The subject is new.",
+    let is_safe = verdict.warnings.is_empty();
+    let (tone, news) = match latest {
+        _ if !is_safe => (
+            Tone::Warn,
+            "The registry accepts this schema, but it is not truly safe: a consumer may fail on some records.",
+        ),
+        Some(_) => (Tone::Good, "The schema is compatible."),
+        None => (Tone::Good, "The subject is new."),
     };
-    let reasons = verdict.reasons.iter().take(REASONS_MAX);
+    let reasons = verdict.reasons.iter().chain(&verdict.warnings).take(REASONS_MAX);
     html! {
         @if verdict.is_compatible {
-            (widgets::notice(Tone::Good, html! {
-                strong { (good_news) }
+            (widgets::notice(tone, html! {
+                strong { (news) }
                 " Nothing is saved yet. If you change the form, it is checked again first."
             }))
-        } @else {
+        }
+        @if !verdict.is_compatible || !is_safe {
             (widgets::card("Reasons", html! {
                 .padded { ul { @for reason in reasons { li { (text::name(reason)) } } } }
             }))

@@ -31,6 +31,8 @@ pub struct Version {
     id: Id,
     /// The name of its one field, by which the schemas of a run differ.
     schema: String,
+    /// Two texts of one schema differ in an order without a meaning.
+    text: String,
     is_deleted: bool,
 }
 
@@ -95,6 +97,7 @@ pub fn version_in(json: &Value) -> (Place, Version) {
     let version = Version {
         id: id_in(subject, json["id"].as_i64().unwrap()),
         schema: schema_in(json),
+        text: text_of(&json["schema"]),
         is_deleted: json["deleted"].as_bool() == Some(true),
     };
     (place, version)
@@ -158,7 +161,14 @@ impl Judge {
                 self.levels.insert(subject.clone(), level.clone());
                 self.changes.insert(Change::Configured(subject, level), offset);
             }
-            ("CONFIG", None) => drop(self.levels.remove(&text_of(&key["subject"]))),
+            ("CONFIG", None) => {
+                let subject = text_of(&key["subject"]);
+                assert!(
+                    self.versions.keys().all(|(other, _)| *other != subject),
+                    "offset {offset} removes the level of {subject}, which was not deleted for good"
+                );
+                self.levels.remove(&subject);
+            }
             _ => {}
         }
     }
@@ -180,6 +190,7 @@ impl Judge {
             is_new || self.versions.values().any(|other| other.id == id),
             "offset {offset} brings the erased id {id:?} back"
         );
+        self.check_against_others(&place, &version);
         let is_deleted = version.is_deleted;
         let former = self.versions.insert(place.clone(), version);
         if is_deleted {
@@ -190,6 +201,20 @@ impl Judge {
         } else {
             assert_eq!(former, None, "offset {offset} overwrites {place:?}");
             self.changes.insert(Change::Registered(place, id), offset);
+        }
+    }
+
+    /// A text has one id in its context, and a subject has a schema once, in whichever order.
+    fn check_against_others(&self, place: &Place, version: &Version) {
+        for (other_place, other) in self.versions.iter().filter(|(other, _)| *other != place) {
+            assert!(
+                other.id.0 != version.id.0 || (other.id == version.id) == (other.text == version.text),
+                "the ids and the texts of {version:?} and {other:?} do not go together"
+            );
+            assert!(
+                other_place.0 != place.0 || other.is_deleted || other.schema != version.schema,
+                "{place:?} repeats {other_place:?}"
+            );
         }
     }
 

@@ -151,8 +151,16 @@ impl User {
 
     /// Returns the version and the id. All schemas are compatible, because their one field has a default.
     async fn register(&self, subject: &str, schema: &str) -> Result<(i64, Id), Unanswered> {
+        // The order of these properties has no meaning. It varies only in ordinary requests, since the others
+        // count on one id for a schema under several subjects.
+        let is_reordered = !self.claims_forwarding && fastrand::bool();
+        let order = if is_reordered {
+            r#""b":2,"a":1"#
+        } else {
+            r#""a":1,"b":2"#
+        };
         let field = json!({ "name": schema, "type": "int", "default": 0 });
-        let text = json!({ "type": "record", "name": "R", "fields": [field] }).to_string();
+        let text = format!(r#"{{"type":"record","name":"R","fields":[{field}],{order}}}"#);
         let (target, body) = (format!("/subjects/{subject}/versions"), json!({ "schema": text }));
         let answer = self.demand(Method::POST, target, body).await?;
         let number = answer["version"].as_i64().unwrap();
