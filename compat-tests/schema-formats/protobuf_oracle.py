@@ -150,8 +150,8 @@ class Generator:
         lines += ["import 'google/protobuf/timestamp.proto'; option optimize_for = CODE_SIZE;"]
         lines += [f"option {each};" for each in [*self.options("File"), "go_package = 'example.com/p'"]]
         if self.edition:
-            lines += [f"import {'option' * (self.edition == 2024)} 'google/protobuf/cpp_features.proto';"]
-            features = [*self.rng.sample(FEATURES, 2), "features.(pb.cpp).string_type = VIEW"]
+            lines += [f"import {'option' * (self.edition == 2024)} 'google/protobuf/go_features.proto';"]
+            features = [*self.rng.sample(FEATURES, 2), "features.(pb.go).api_level = API_OPEN"]
             features += ["features.enforce_naming_style = STYLE_LEGACY"] * (self.edition == 2024)
             lines += [f"option {each};" for each in features]
         lines += [self.message("", 2), self.enum(), self.message("", 1)]
@@ -187,14 +187,23 @@ def install_generators() -> list[str]:
     return [*plugins, "--go_out=paths=source_relative:.", "--es_out=target=js:."]
 
 
+def go_bytes(literals: str) -> bytes:
+    """Go's strings differ from Python's in that a hexadecimal escape is a byte, and not a letter."""
+    parts = re.findall(r"\\x..|\\u.{4}|\\U.{8}|\\.|.", "".join(re.findall(r'"(.*)"', literals)))
+    return b"".join(
+        bytes.fromhex(part[2:]) if part.startswith("\\x") else ast.literal_eval(f'"{part}"').encode()
+        for part in parts
+    )
+
+
 def embedded(folder: Path, original: Any) -> list[bytes]:
     """The descriptors that generated code holds."""
     stem = folder / original.name.removesuffix(".proto")
     python = Path(f"{stem}_pb2.py").read_text()
     found = [ast.literal_eval(re.findall(r"AddSerializedFile\((b'.*')\)", python)[0])]
     if Path(f"{stem}.pb.go").exists():
-        go = Path(f"{stem}.pb.go").read_text().partition("_rawDesc = ")[2].partition("}")[0]
-        found.append(bytes.fromhex("".join(re.findall(r"0x(\w\w)", go))))
+        go = Path(f"{stem}.pb.go").read_text().partition("_rawDesc = ")[2].partition("\n\n")[0]
+        found.append(go_bytes(go))
         script = re.findall(r'fileDesc\("(.*?)"', Path(f"{stem}_pb.js").read_text())[0]
         # protobuf-es adds the imports when it loads the file.
         imports = descriptor_pb2.FileDescriptorProto(dependency=original.dependency).SerializeToString()

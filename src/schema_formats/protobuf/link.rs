@@ -122,7 +122,7 @@ impl Linker {
         let mut file = read(text, &mut self.budget)?;
         let (mut imported, mut public) = (Vec::new(), Vec::new());
         for import in file.each(Kind::Import) {
-            // Such an import gives no types. Generated code need not have its file, so clients may not send it.
+            // Such an import gives no types. Generated code lacks its file, so clients do not send it.
             if import.label == "option" {
                 if built_in(&import.name).is_some() {
                     self.import(&import.name)?;
@@ -349,7 +349,7 @@ impl Linker {
             self.check_numbers(item, full, &definition)?;
             self.check_members(item, full, is_map_entry)?;
         }
-        // A client may register a descriptor.proto that is older than editions, or than some of their features.
+        // A client may register a descriptor.proto that is older than some or all features.
         let former = self
             .definitions
             .remove(full)

@@ -435,7 +435,7 @@ impl<'a> Codec<'a, '_> {
         for part in parts {
             let mut members = Vec::new();
             for (field, mut list) in self.decode(&member.type_name, part, depth + 1)? {
-                // The text format calls a group by the name of its type, if the field is named after that type
+                // The text format calls a group by the name of its type, if the field is named after it
                 // and declared beside it. An extension or a delimited field of an edition may not be.
                 let (scope, simple) = field.type_name.rsplit_once('.').unwrap_or_default();
                 let is_group = field.ty == "group"
