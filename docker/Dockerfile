@@ -101,7 +101,7 @@ FROM base AS default
 COPY --from=shell-layer /layer /
 COPY --from=default-layer /layer /
 USER 1000:1000
-ENV PATH=/usr/local/bin:/usr/bin:/bin
+ENV PATH=/usr/local/bin:/usr/bin:/bin KAVKA_SECOND_HOME=/home/appuser
 VOLUME ["/var/lib/kafka/data", "/mnt/shared/config"]
 ENTRYPOINT ["kavka-entrypoint"]
 CMD ["kavka-start"]

@@ -160,6 +160,7 @@ def s3_finds_and_reads_a_profile_as_amazons_library_does() -> None:
     (home / ".aws").mkdir()
     (home / ".aws/credentials").write_text(profile_with("of-home"))
     check_login("=of-home/", {"HOME": ""}, jvm=f"-Duser.home={home}")
+    check_login("=of-home/", {"KAVKA_SECOND_HOME": str(home)})
 
 
 def s3_keeps_the_identity_with_which_a76a609_reached_the_bucket() -> None:

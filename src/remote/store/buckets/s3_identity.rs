@@ -129,8 +129,8 @@ fn credential_of([id, secret, token]: [Option<&str>; 3]) -> Result<Option<AwsCre
     }
 }
 
-/// Returns the source, and another one for the requests that the store refuses to the first. The other is that
-/// of the literal `Reading`, so that a node which has always reached its bucket as that identity still does.
+/// Returns the source, and another one for the requests that the store refuses to the first. The other is
+/// that of the literal `Reading`, so that a node which has reached its bucket as that identity still does.
 pub(super) fn sources_of(recipe: &Recipe) -> Result<(Source, Option<Source>), ConfigError> {
     let source = source_of(recipe, Reading::Amazon);
     if !matches!(source, Ok(Source::Keys(_, Some(_))) | Err(_)) {

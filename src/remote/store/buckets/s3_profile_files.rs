@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use super::clients::{CredentialsFile, Recipe};
 
-/// The home in Apache Kafka's image, where credentials are mounted. In kavka's image the home is `/`.
-const HOME_IN_KAFKA_IMAGE: &str = "/home/appuser";
+/// kavka's image sets this to the home in Apache Kafka's, where credentials are mounted. Its own home is `/`.
+const SECOND_HOME: &str = "KAVKA_SECOND_HOME";
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Reading {
@@ -31,11 +31,9 @@ impl Reading {
             return read(&named?);
         }
         let of_jvm = || recipe.property("user.home").map(PathBuf::from);
-        let home = named.or_else(of_jvm).or_else(std::env::home_dir)?;
-        match read(&home) {
-            None if home == Path::new("/") => read(Path::new(HOME_IN_KAFKA_IMAGE)),
-            found => found,
-        }
+        let home = named.or_else(of_jvm).or_else(std::env::home_dir);
+        home.and_then(|home| read(&home))
+            .or_else(|| read(Path::new(recipe.variable(SECOND_HOME)?)))
     }
 
     /// Returns the value of a key in the section `[heading]`.
