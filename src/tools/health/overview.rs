@@ -41,6 +41,7 @@ pub struct Answers {
     pub(crate) expiring_topics: Vec<ExpiringTopic>,
     pub(crate) bootstrap: Vec<(Address, ClusterResult<Registrations>)>,
     pub(crate) lagging_partitions: Vec<LaggingPartition>,
+    pub(crate) unassigned_groups: Vec<String>,
 }
 
 /// One of the cluster's own topics, whose configs let it lose records that are still needed.
@@ -138,6 +139,7 @@ pub struct Overview {
     /// What each bootstrap address has said, if there are several.
     pub(crate) bootstrap: Vec<(Address, ClusterResult<Registrations>)>,
     pub(crate) lagging_partitions: Vec<LaggingPartition>,
+    pub(crate) unassigned_groups: Vec<String>,
     /// What could not be read, and why.
     pub unread: Vec<(Part, String)>,
 }
@@ -216,6 +218,7 @@ impl Overview {
             expiring_topics: answers.expiring_topics,
             bootstrap: answers.bootstrap,
             lagging_partitions: answers.lagging_partitions,
+            unassigned_groups: answers.unassigned_groups,
             ..Self::default()
         };
         overview.add_brokers(answers.brokers, answers.registrations, answers.reports_of_fenced);

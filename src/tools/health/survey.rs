@@ -62,13 +62,17 @@ pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
         expiring_topics(cluster, &metadata),
         ask_fenced_brokers(cluster, &registrations)
     );
-    let lagging_partitions = match (&metadata, &lags) {
-        (Ok(metadata), Ok(lags)) => stuck_partitions::ask(cluster, metadata, lags).await,
-        _ => Vec::new(),
+    let (lagging_partitions, unassigned_groups) = match (&metadata, &lags) {
+        (Ok(metadata), Ok(lags)) => tokio::join!(
+            stuck_partitions::ask(cluster, metadata, lags),
+            unassigned_groups(cluster, lags)
+        ),
+        _ => Default::default(),
     };
     Ok(Answers {
         bootstrap,
         lagging_partitions,
+        unassigned_groups,
         brokers,
         registrations,
         reports_of_fenced,
@@ -112,6 +116,30 @@ async fn ask_of_topics(
         cluster.hidden_topics(metadata, log_dirs),
         cluster.lags(commits, metadata, has_answered),
     )
+}
+
+/// The groups that have committed nothing, and none of whose members has a partition.
+async fn unassigned_groups(cluster: &Cluster, lags: &[GroupLag]) -> Vec<String> {
+    const GROUPS_MAX: usize = 200;
+    let quiet = lags
+        .iter()
+        .filter(|it| it.state == "Stable" && it.partitions == 0 && !it.is_streams_group);
+    let ids = Vec::from_iter(quiet.take(GROUPS_MAX).map(|it| it.group_id.clone()));
+    if ids.is_empty() {
+        return ids;
+    }
+    let described = cluster.describe_consumer_groups(&ids).await.into_iter();
+    let unassigned = described.filter_map(|(id, group)| {
+        let group = group
+            .ok()
+            .filter(|it| it.state == "Stable" && it.protocol_type == "consumer")?;
+        group
+            .members
+            .iter()
+            .all(|it| it.assignment.is_empty())
+            .then_some(id)
+    });
+    unassigned.collect()
 }
 
 /// A topic whose configs cannot be read is left out. Many who may watch a cluster may not read them.

@@ -1,14 +1,14 @@
 //! Groups whose offsets lie outside the log, or that keep rebalancing.
 
-use kavka::protocol::messages::LeaveGroupRequest;
 use kavka::protocol::messages::leave_group_request::MemberIdentity;
+use kavka::protocol::messages::{ConsumerGroupHeartbeatRequest, LeaveGroupRequest, TopicName};
 use kavka::record::BatchBuilder;
 
 use super::Operator;
 use crate::groups::{find_coordinator, group, join_alone};
 use crate::offsets::commit;
 use crate::support::client::Client;
-use crate::support::node::Node;
+use crate::support::node::{Node, wait_until};
 use crate::support::topic;
 
 #[test]
@@ -69,7 +69,31 @@ fn group_whose_member_keeps_crashing_is_named_until_it_is_stopped() {
     let member = join_alone(&mut client, "restless");
     assert_eq!(operator.sees("group_rebalances", "restless").exit_code, 0);
     leave(&mut client, member.member_id);
+    operator.sees("group_rebalances", "restless");
     operator.sees_it_go("group_rebalances");
+}
+
+#[test]
+fn group_whose_subscription_matches_nothing_is_named() {
+    let node = Node::start(&[]);
+    let (mut client, operator) = (Client::connect(node.address()), Operator::at(&node));
+    find_coordinator(&mut client, "readers");
+    let join = ConsumerGroupHeartbeatRequest::default()
+        .with_group_id(group("readers"))
+        .with_member_id("only".into())
+        .with_rebalance_timeout_ms(60_000)
+        .with_subscribed_topic_names(Some(vec![TopicName("oders".into())]))
+        .with_topic_partitions(Some(Vec::new()));
+    wait_until("it has joined", || client.call(1, &join).error_code == 0);
+    assert_eq!(operator.sees("group_without_partitions", "readers").exit_code, 0);
+    topic::create(&mut client, "oders", 1, &[]);
+    wait_until("it has the partition", || {
+        client
+            .call(1, &join)
+            .assignment
+            .is_some_and(|it| !it.topic_partitions.is_empty())
+    });
+    operator.sees_it_go("group_without_partitions");
 }
 
 #[test]

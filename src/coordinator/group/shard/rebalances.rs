@@ -22,6 +22,8 @@ use kavka_protocol::StrBytes;
 const REBALANCES_MIN: usize = 10;
 const WINDOW_MS: i64 = 300_000;
 const CALM_MS: i64 = 60_000;
+/// A group whose only member crashes at its first record is nearly always empty. It counts for this long.
+const RESTART_MS: i64 = 15_000;
 /// A shard keeps the histories of at most this many groups.
 const GROUPS_MAX: usize = 1000;
 /// A history keeps the times of at most this many rebalances.
@@ -120,7 +122,7 @@ impl RecentRebalances {
 }
 
 impl GroupShard {
-    /// Returns the groups with members that keep rebalancing, each with the time since when.
+    /// Returns the groups that keep rebalancing, each with the time since when.
     pub(in crate::group) fn restless_groups(&self, now_ms: i64) -> Vec<(i64, TroubleKind)> {
         let restless = self.rebalances.groups.iter().filter_map(|(group_id, history)| {
             let (since_ms, count) = history.trouble(now_ms)?;
@@ -128,8 +130,11 @@ impl GroupShard {
                 group: group_id.to_string(),
                 rebalances: count as u32,
             };
-            let has_members = self.groups.get(group_id)?.member_count() > 0;
-            has_members.then_some((since_ms, kind))
+            let has_members = self
+                .groups
+                .get(group_id)
+                .is_some_and(|group| group.member_count() > 0);
+            (has_members || is_within(RESTART_MS, history.last_ms, now_ms)).then_some((since_ms, kind))
         });
         restless.collect()
     }

@@ -88,6 +88,7 @@ pub(super) enum Kind {
     InternalTopicUnderprotected,
     MinIsrAboveReplicas,
     StreamsGroupUnready,
+    GroupWithoutPartitions,
     StuckPartition,
     GroupRebalances,
     DeadLetterTopicUnfit,

@@ -24,6 +24,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
             findings.push(unready(group, cause).since(reported.age_ms));
         }
     }
+    findings.extend(case.overview.unassigned_groups.iter().map(|id| unassigned(id)));
     let lagging = case.overview.lagging_partitions.iter();
     findings.extend(lagging.filter(|it| case.is_overdue(Some(it.age_ms))).map(stuck));
     for group in case.overview.groups.iter().flatten() {
@@ -39,6 +40,15 @@ fn unready(group: &str, cause: &str) -> Finding {
     Finding::new(Kind::StreamsGroupUnready, Level::Advice, title, effect).step(
         "Create the topic that is missing, or give the topics the numbers of partitions that it expects. If an \
          input has got more partitions, its keys have moved, and the application may need a reset.",
+    )
+}
+
+fn unassigned(group: &str) -> Finding {
+    let title = format!("No member of the group {} has a partition.", name(group));
+    let effect = "It reads nothing, and its clients may get no error.";
+    Finding::new(Kind::GroupWithoutPartitions, Level::Advice, title, effect).step(
+        "Correct its subscription. The topics must exist, and its user must be allowed to describe them. With \
+         group.protocol=consumer, a pattern must match a topic's whole name.",
     )
 }
 
@@ -75,7 +85,8 @@ fn keeps_rebalancing(coordinator: i32, group: &str, rebalances: u32) -> Finding 
     let effect = "Each time its members pause, and they may process records twice.";
     Finding::new(Kind::GroupRebalances, Level::Advice, title, effect).step(format!(
         "Stop or mend the member that keeps leaving; the log of broker {coordinator} names it. It may crash \
-         again and again, or need longer than max.poll.interval.ms for the records of one poll."
+         again and again, as at a record that it cannot read, or need longer than max.poll.interval.ms for \
+         the records of one poll."
     ))
 }
 

@@ -183,6 +183,10 @@ fn remedy(error: ErrorCode) -> &'static str {
         NotEnoughReplicas | NotEnoughReplicasAfterAppend => {
             "Bring replicas in sync, or lower min.insync.replicas."
         }
+        NotLeaderOrFollower | NotCoordinator => {
+            "The client keeps arriving at the wrong broker. See whether each address in advertised.listeners leads \
+             to its own broker from where the client runs, also through a load balancer, NAT or DNS."
+        }
         RequestTimedOut => {
             "Look for a slow follower, disk or controller, or raise the client's request.timeout.ms."
         }
