@@ -148,9 +148,10 @@ pub struct SchemaText {
     kind: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     references: Option<Vec<SchemaReference>>,
-    /// The metadata and the rules that came in an envelope.
-    #[serde(flatten, skip_deserializing)]
-    pub(super) contract: BTreeMap<String, Value>,
+    #[serde(default, skip_serializing_if = "Value::is_null")]
+    pub metadata: Value,
+    #[serde(default, rename = "ruleSet", skip_serializing_if = "Value::is_null")]
+    pub rules: Value,
 }
 
 impl SchemaText {
@@ -161,7 +162,8 @@ impl SchemaText {
             text: text.trim_start_matches('\u{feff}').replace("\r\n", "\n"),
             kind: (kind != SchemaType::Avro).then(|| kind.name().to_owned()),
             references: Some(references).filter(|all| !all.is_empty()),
-            contract: BTreeMap::new(),
+            metadata: Value::Null,
+            rules: Value::Null,
         }
     }
 

@@ -67,11 +67,8 @@ impl SchemaText {
         // People also write the schema itself in place of a string.
         let text: String = serde_json::from_str(inner.get()).unwrap_or_else(|_| inner.get().to_owned());
         let mut schema = Self::new(kind, &text, references);
-        for key in ["metadata", "ruleSet"] {
-            schema
-                .contract
-                .extend(member(&members, key)?.map(|part| (key.to_owned(), part)));
-        }
+        schema.metadata = member(&members, "metadata")?.unwrap_or_default();
+        schema.rules = member(&members, "ruleSet")?.unwrap_or_default();
         Ok(Some(schema))
     }
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use serde::Deserialize;
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -58,14 +57,6 @@ pub struct FoundSchema {
     pub write_rule: Option<String>,
 }
 
-#[derive(Deserialize)]
-struct SchemaWithRules {
-    #[serde(flatten)]
-    schema: SchemaText,
-    #[serde(default, rename = "ruleSet")]
-    rules: Value,
-}
-
 /// The third kind, `migrationRules`, runs only in deserializers.
 fn write_rule_of(rules: &Value) -> Option<String> {
     let kinds = ["domainRules", "encodingRules"].into_iter();
@@ -104,7 +95,7 @@ impl RegistryClient {
     /// Asks as Confluent's deserializers do: by `subject`, the registry finds the context of a number. The
     /// call blocks.
     pub fn look_up(&self, id: SchemaId, subject: &str) -> RegistryCallResult<FoundSchema> {
-        let SchemaWithRules { schema, rules } = self.fetch(id, subject)?;
+        let schema = self.fetch(id, subject)?;
         let mut referenced = Referenced::default();
         self.collect_references(&schema, &mut referenced)?;
         let unusable = |reason: &dyn fmt::Display| {
@@ -120,7 +111,7 @@ impl RegistryClient {
         );
         let parsed = Schema::parse(kind, &schema.text, &dependencies, SchemaAge::Stored)
             .map_err(|error| unusable(&error))?;
-        let (write_rule, mut hasher) = (write_rule_of(&rules), DefaultHasher::new());
+        let (write_rule, mut hasher) = (write_rule_of(&schema.rules), DefaultHasher::new());
         (schema.type_name(), &schema.text, &referenced.texts, &write_rule).hash(&mut hasher);
         Ok(FoundSchema {
             schema: parsed,
@@ -130,7 +121,7 @@ impl RegistryClient {
         })
     }
 
-    fn fetch(&self, id: SchemaId, subject: &str) -> RegistryCallResult<SchemaWithRules> {
+    fn fetch(&self, id: SchemaId, subject: &str) -> RegistryCallResult<SchemaText> {
         if let SchemaId::Guid(guid) = id {
             return match self.get_blocking(&format!("/schemas/guids/{guid}")) {
                 // This is no outage: a registry without the route still knows numbers.

@@ -217,6 +217,10 @@ async fn show(call: &Call, registry: &RegistryClient) -> ToolResult {
         for reference in schema.references() {
             call.out.note(&format!("refers to {reference}"));
         }
+        if !schema.metadata.is_null() || !schema.rules.is_null() {
+            call.out
+                .note("has metadata or rules, which only --output json shows and copies");
+        }
     }
     let (subject, version) = subject_and_version.unzip();
     let document = json!({
@@ -225,6 +229,8 @@ async fn show(call: &Call, registry: &RegistryClient) -> ToolResult {
         "id": id,
         "type": schema.type_name(),
         "references": schema.references(),
+        "metadata": schema.metadata,
+        "ruleSet": schema.rules,
         "schema": schema.text,
     });
     // A byte-order mark would be spelled out, and the text could then not be registered again.

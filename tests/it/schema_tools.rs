@@ -269,6 +269,9 @@ fn json_file_is_read_as_what_it_holds() {
     for (key, value) in envelope.as_object().unwrap() {
         assert_eq!(&stored[key], value);
     }
+    let copy = register("copy", &run("show c --output json").stdout, "envelope");
+    assert_eq!(copy["ruleSet"], envelope["ruleSet"]);
+    assert!(run("show c").stderr.contains("has metadata or rules"));
     let no_envelope = r#"{"type":"object","schema":"sales"}"#;
     let stored = register("d", no_envelope, "");
     assert_eq!(stored["schema"], no_envelope);
