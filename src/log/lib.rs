@@ -10,6 +10,7 @@
 //! | `segment/` | one `.log` file, its indexes and its damaged ranges |
 //! | `dirs/` | one log directory: offline or full, file names, open files |
 //! | `validator.rs` | the checks of a producer's batch |
+//! | `copied_batches.rs` | the checks of the batches that a mirror sends |
 //! | `leader_epoch_cache.rs` | the offset at which each leader epoch starts |
 //! | `checkpoint.rs`, `meta_properties.rs` | the formats of the small text files |
 //!
@@ -30,6 +31,7 @@ pub mod validator;
 
 pub mod checkpoint;
 mod cleaner;
+mod copied_batches;
 mod dirs;
 mod error;
 pub mod leader_epoch_cache;
@@ -41,6 +43,8 @@ mod types;
 mod unified_log;
 
 pub use cleaner::LogCleanerConfig;
+#[doc(hidden)]
+pub use copied_batches::CopiedBatches;
 pub use dirs::folder::{Folder, FolderKind};
 pub use dirs::reserve::Reserve;
 pub use error::LogError;
@@ -63,6 +67,8 @@ pub use types::{
 };
 pub use unified_log::append::ValidatedAppend;
 pub use unified_log::copy::{SegmentCopy, SegmentIndexes};
+#[doc(hidden)]
+pub use unified_log::marked::CopyError;
 pub use unified_log::scrub::ScrubStats;
 pub use unified_log::search::search_batch;
 pub use unified_log::tier_state::TIER_MARK;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -16,6 +16,7 @@ use crate::metrics::ReplicaCounters;
 use crate::throttle::ReplicationThrottle;
 use crate::tiering::Tiering;
 use crate::{PartitionKey, ReplicaError, ReplicaManagerConfig};
+use kavka_concepts::copy_append::MARK_KEY;
 use kavka_config::KafkaConfig;
 use kavka_io::clock::Clock;
 use kavka_log::{LogManager, TopicPartition};
@@ -104,6 +105,8 @@ pub(crate) struct ReplicationContext {
     /// What heartbeats tell the controller about the logs of partitions that have no leader.
     pub log_reports: Arc<LogReportBoard>,
     pub counters: ReplicaCounters,
+    /// The number of tickets for copy appends that this process has made.
+    pub tickets_given: AtomicU64,
     pub(crate) tiering: OnceLock<Arc<Tiering>>,
 }
 
@@ -114,6 +117,8 @@ impl ReplicationContext {
         metadata: MetadataCache,
         clock: Arc<dyn Clock>,
     ) -> Self {
+        let cache = metadata.clone();
+        logs.set_own_limits(move |topic| cache.load().configs.topic_overrides(topic).contains_key(MARK_KEY));
         let replication = &config.replication;
         let throttle = || Mutex::new(ReplicationThrottle::new(replication.throttle_window_ms));
         Self {
@@ -139,6 +144,7 @@ impl ReplicationContext {
             follower_throttle: throttle(),
             log_reports: Arc::default(),
             counters: ReplicaCounters::default(),
+            tickets_given: AtomicU64::new(0),
             tiering: OnceLock::new(),
         }
     }

@@ -92,6 +92,12 @@ impl ClientTraffic {
         .map(Meter::total)
     }
 
+    pub fn count_copy(&self, bytes: usize, records: usize) {
+        self.produces.count(None);
+        self.bytes_in.add(bytes);
+        self.messages_in.add(records);
+    }
+
     pub fn count_append(&self, info: &LogAppendInfo, converted_records: usize) {
         if converted_records > 0 {
             self.conversions.add(converted_records);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::isr::handover::STALL_MS_MIN;
 use super::{Partition, ReplicaManager};
+use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::trouble_list::TroubleList;
 use kavka_log::label_of;
@@ -57,6 +58,8 @@ impl ReplicaManager {
 fn add_open_transaction(list: &mut TroubleList, partition: &Partition, patience: Duration) {
     if let Some(producer) = partition.log().oldest_open_transaction(patience).flatten()
         && let Some(first_offset) = producer.current_txn_first_offset()
+        // A copied transaction has no coordinator here, and is ended by its mirror.
+        && !(producer.producer_id >= PRODUCER_ID_SHIFT && partition.log().is_marked())
     {
         let kind = TroubleKind::OpenTransaction {
             partition: partition.topic_partition().into(),

@@ -12,7 +12,7 @@ use crate::support::client::Client;
 use crate::support::node::{Node, wait_until};
 use crate::support::topic::{self, batch, produce};
 
-const TOPIC: i8 = 2;
+pub const TOPIC: i8 = 2;
 pub const BROKER: i8 = 4;
 const BROKER_LOGGER: i8 = 8;
 const GROUP: i8 = 32;

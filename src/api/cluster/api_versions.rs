@@ -13,6 +13,7 @@ use kavka_metadata::metadata_version::KRAFT_VERSION;
 use kavka_metadata::{MetadataImage, MetadataVersion};
 use kavka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kavka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use kavka_protocol::private_tags::COPY_TAG;
 use kavka_protocol::{ApiKey, ErrorCode, StrBytes};
 
 pub async fn handle(
@@ -30,6 +31,12 @@ pub async fn handle(
     // two calls add the answers to `response`, and do nothing for a request without those fields.
     super::founding::answer(context, &request, &mut response);
     super::health::answer(context, &request, &mut response);
+    // A mirror asks whether this node knows copy appends.
+    if request.unknown_tagged_fields.contains_key(&COPY_TAG) {
+        response
+            .unknown_tagged_fields
+            .insert(COPY_TAG, Default::default());
+    }
     Ok(Reply::Value(response))
 }
 

@@ -41,7 +41,7 @@ impl ListenerView {
     pub(crate) fn count_errors(&self, key: ApiKey, version: i16, request: &[u8], response: &ResponseFrame) {
         let mut failures = Vec::new();
         layout::visit_failures(key, version, response.walkable(), |failure| {
-            if !is_normal_answer(key, failure.error) {
+            if !is_normal_answer(key, failure.error) && !is_normal_for_mirror(key, &failure) {
                 keep_if_new(&mut failures, failure);
             }
         });
@@ -153,6 +153,16 @@ fn is_normal_answer(key: ApiKey, error: ErrorCode) -> bool {
         GroupIdNotFound if key == ApiKey::OffsetFetch => true,
         _ => only_looks(key) && !error.name().ends_with("AUTHORIZATION_FAILED"),
     }
+}
+
+/// A mirror tries its appends to learn of a log's end and mark. No producer gets these codes with a message.
+fn is_normal_for_mirror(key: ApiKey, failure: &Failure<'_>) -> bool {
+    key == ApiKey::Produce
+        && matches!(
+            failure.error,
+            ErrorCode::OffsetOutOfRange | ErrorCode::InvalidTopicException
+        )
+        && failure.message.is_some_and(|message| !message.is_empty())
 }
 
 /// True for an error that a moved leader or a rebalance causes for a moment.

@@ -3,6 +3,7 @@
 //! Some files are no handlers. `produce_request` and `fetch_request` read the usual requests by hand, and
 //! `produce_response` and `fetch_response` make their responses. `current_leader` tells a client where a
 //! partition has gone, and `produce_transaction` verifies transactional batches.
+//! `produce_copies` serves the appends of a mirror.
 
 pub mod current_leader;
 pub mod delete_records;
@@ -13,6 +14,7 @@ pub mod fetch_response;
 pub mod list_offsets;
 pub mod offset_for_leader_epoch;
 pub mod produce;
+mod produce_copies;
 mod produce_request;
 mod produce_response;
 pub(super) mod produce_transaction;

@@ -29,7 +29,7 @@ use uuid::Uuid;
 use super::current_leader::CurrentLeaders;
 use super::produce_request::{FIRST_VERSION_WITH_TOPIC_IDS, ProduceFields, SentTopic};
 use super::produce_response::{AnsweredTopic, PartitionOutcome, ResponseLayout};
-use super::produce_transaction;
+use super::{produce_copies, produce_transaction};
 use crate::error_map::replica_error;
 use crate::pipeline::dispatch;
 use crate::reply::{EncodeError, ResponseHead};
@@ -57,6 +57,13 @@ pub async fn handle(
     context: &RequestContext,
     request: ProduceRequest,
 ) -> Result<Reply<ProduceResponse>, ApiError> {
+    if request
+        .topic_data
+        .iter()
+        .any(|topic| topic.partition_data.iter().any(produce_copies::is_copy))
+    {
+        return Box::pin(produce_copies::handle(context, request)).await;
+    }
     let mut owed = match append(context, request.into()).await? {
         FirstStage::Owed(owed) => owed,
         FirstStage::Nothing => return Ok(Reply::Nothing),
@@ -313,7 +320,7 @@ impl BatchCollector<'_> {
     }
 }
 
-fn writable_topic<'a>(
+pub(super) fn writable_topic<'a>(
     context: &RequestContext,
     image: &'a MetadataImage,
     topic: &SentTopic,

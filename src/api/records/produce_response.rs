@@ -10,11 +10,13 @@ use smallvec::SmallVec;
 use uuid::Uuid;
 
 use super::current_leader::CurrentLeaders;
+use super::produce_copies::is_copy;
 use super::produce_request::FIRST_VERSION_WITH_TOPIC_IDS;
 use super::produce_transaction::Refusals;
 use crate::error_map::replica_error;
 use crate::reply::{EncodeError, ResponseHead};
 use crate::{ApiError, ErrorResponse, RequestContext, ResponseFrame};
+use kavka_concepts::copy_append::CopyAnswer;
 use kavka_log::TopicPartition;
 use kavka_protocol::by_hand::MessageWriter;
 use kavka_protocol::messages::produce_response::{
@@ -256,12 +258,12 @@ impl ErrorResponse<ProduceRequest> for ProduceResponse {
             topic.topic_id = requested.topic_id;
             for requested in &requested.partition_data {
                 let message = error.message.as_deref();
-                topic.partition_responses.push(refused(
-                    context.api_version,
-                    requested.index,
-                    error.code,
-                    message,
-                ));
+                let mut partition = refused(context.api_version, requested.index, error.code, message);
+                // Without the tag, a mirror would take this broker for one that knows no copies.
+                if is_copy(requested) {
+                    partition.unknown_tagged_fields = CopyAnswer::default().to_tags();
+                }
+                topic.partition_responses.push(partition);
             }
             response.responses.push(topic);
         }

@@ -10,10 +10,11 @@ use parking_lot::Mutex;
 use super::LogDir;
 use super::open_file_cache::OpenFileCache;
 use crate::{LogConfig, LogError, LogManagerConfig, RecoveryProgress, Reserve, TopicPartition};
+use kavka_concepts::copy_append::MARK;
 use kavka_config::tiering::TierPolicy;
 use kavka_io::clock::Clock;
 use kavka_io::disk::Disk;
-use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
 
 /// How many different configurations are remembered for sharing.
 const RECENT_CONFIGS_MAX: usize = 32;
@@ -25,6 +26,9 @@ pub(crate) type Checkpointer = Box<dyn Fn(&LogDir, &TopicPartition) -> Result<()
 /// Says how the topic of this name is tiered now, if it is.
 pub type TierPolicies = Box<dyn Fn(&str) -> Option<TierPolicy> + Send + Sync>;
 
+/// Says whether the topic of this name has a `max.message.bytes` of its own.
+pub type OwnLimits = Box<dyn Fn(&str) -> bool + Send + Sync>;
+
 pub struct LogContext {
     pub disk: Arc<dyn Disk>,
     pub clock: Arc<dyn Clock>,
@@ -35,6 +39,7 @@ pub struct LogContext {
     pub reserve: OnceLock<Reserve>,
     /// It is set before the logs are loaded, if the node has tiered storage.
     pub tier_policies: OnceLock<TierPolicies>,
+    pub own_limits: OnceLock<OwnLimits>,
     pub recovery: Arc<RecoveryProgress>,
     checkpointer: Checkpointer,
     recent_configs: Mutex<VecDeque<Arc<LogConfig>>>,
@@ -67,6 +72,7 @@ impl LogContext {
             producer_id_expiration_ms: AtomicI32::new(config.producer_id_expiration_ms),
             reserve: OnceLock::new(),
             tier_policies: OnceLock::new(),
+            own_limits: OnceLock::new(),
             recovery: Arc::default(),
             checkpointer,
             recent_configs: Mutex::default(),
@@ -93,6 +99,15 @@ impl LogContext {
         recent.truncate(RECENT_CONFIGS_MAX - 1);
         recent.push_front(Arc::clone(&shared));
         shared
+    }
+
+    /// A default of the broker marks no topic, and the topics that brokers write cannot be marked.
+    pub fn is_marked(&self, partition: &TopicPartition, config: &LogConfig) -> bool {
+        let topic = &*partition.topic;
+        config.max_message_bytes == MARK
+            && !is_internal(topic)
+            && topic != REMOTE_LOG_METADATA_TOPIC
+            && self.own_limits.get().is_some_and(|has_own| has_own(topic))
     }
 
     pub fn has_tiers(&self) -> bool {

@@ -172,6 +172,12 @@ impl LogManager {
         self.context.tier_policies.get_or_init(|| policies);
     }
 
+    /// `has_own` says whether a topic sets `max.message.bytes` itself. Until this call, no log is marked.
+    #[doc(hidden)]
+    pub fn set_own_limits(&self, has_own: impl Fn(&str) -> bool + Send + Sync + 'static) {
+        self.context.own_limits.get_or_init(|| Box::new(has_own));
+    }
+
     pub fn recovery_progress(&self) -> Arc<RecoveryProgress> {
         Arc::clone(&self.context.recovery)
     }

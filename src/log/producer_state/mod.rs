@@ -173,6 +173,13 @@ impl ProducerState {
             .is_some_and(|entry| entry.current_txn_first_offset().is_some())
     }
 
+    /// The producers of the open transactions, the oldest first.
+    pub(crate) fn open_transactions(&self) -> impl Iterator<Item = &ProducerStateEntry> {
+        self.ongoing_txns
+            .values()
+            .filter_map(|txn| self.entry(txn.producer_id))
+    }
+
     /// The producer of the oldest open transaction.
     pub(crate) fn oldest_open_transaction(&self) -> Option<&ProducerStateEntry> {
         self.entry(self.ongoing_txns.values().next()?.producer_id)
@@ -188,7 +195,7 @@ impl ProducerState {
         let late_after_ms = self.max_transaction_timeout_ms + LATE_TRANSACTION_BUFFER_MS;
         self.oldest_open_transaction().is_some_and(|entry| {
             let has_timestamp = entry.last_timestamp > 0;
-            has_timestamp && now_ms - entry.last_timestamp > late_after_ms
+            has_timestamp && now_ms.saturating_sub(entry.last_timestamp) > late_after_ms
         })
     }
 
@@ -270,7 +277,7 @@ impl ProducerState {
 
     fn is_expired(&self, now_ms: i64, entry: &ProducerStateEntry) -> bool {
         entry.current_txn_first_offset().is_none()
-            && now_ms - entry.last_timestamp >= self.producer_id_expiration_ms
+            && now_ms.saturating_sub(entry.last_timestamp) >= self.producer_id_expiration_ms
     }
 
     pub fn set_producer_id_expiration_ms(&mut self, producer_id_expiration_ms: i32) {

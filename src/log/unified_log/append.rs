@@ -152,6 +152,9 @@ impl UnifiedLog {
             validated.raise_log_append_time(now_ms);
         }
         let mut writer = self.lock_to_grow()?;
+        if self.is_marked() {
+            return self.turn_away(&writer, &records, origin);
+        }
         self.log_dir().check_space(&*self.files.context.clock)?;
         let (first_offset, mut validated) = (self.log_end_offset(), outcome?);
         validated.assign_first_offset(first_offset);
@@ -199,7 +202,7 @@ impl UnifiedLog {
         writer.producer_state.start_verification(request, now_ms)
     }
 
-    fn nothing_appended(&self) -> LogAppendInfo {
+    pub(super) fn nothing_appended(&self) -> LogAppendInfo {
         LogAppendInfo {
             first_offset: -1,
             last_offset: -1,
@@ -243,9 +246,9 @@ impl UnifiedLog {
         self.drop_empty_epoch_above(&mut writer, first.partition_leader_epoch, expected)?;
         let parts = [&records[..info.valid_bytes]];
         let now_ms = self.files.context.clock.now_ms();
-        if origin == AppendOrigin::Replication {
+        if origin == AppendOrigin::Replication && !self.is_marked() {
             // A follower distrusts a jump ahead of its own clock, which would expire producers early. The
-            // leader's timestamps show how late it really is.
+            // leader's timestamps show how late it really is, unless they were copied from another cluster.
             self.files.context.on_replicated_timestamp(info.max_timestamp);
         }
         let check = TransactionCheck::default();
@@ -336,7 +339,7 @@ impl UnifiedLog {
     /// Steps 2 to 5 of the list above. `parts` are the bytes of `batches` as they are to be stored.
     /// This sets the new log end in `info`. For a duplicate, it writes no batch and makes `info` describe the
     /// first copy.
-    fn append(
+    pub(super) fn append(
         &self,
         writer: &mut WriterState,
         batches: &[AppendedBatch],

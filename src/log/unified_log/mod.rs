@@ -12,7 +12,7 @@
 //!
 //! | offset | raised by (a truncation can lower each of them) |
 //! | --- | --- |
-//! | log_start_offset | DeleteRecords, retention, and the leader's answer to a follower |
+//! | log_start_offset | DeleteRecords, retention, a copy append, and the leader's answer to a follower |
 //! | last_stable_offset | the high watermark, unless an open or unreplicated transaction holds it back |
 //! | high_watermark | the replica layer, once the replicas have the records |
 //! | log_end_offset | appends |
@@ -48,6 +48,7 @@ mod duplicates;
 pub(super) mod epochs;
 mod flush;
 mod gaps;
+pub(super) mod marked;
 mod published;
 mod read;
 mod replace;
@@ -173,6 +174,8 @@ pub struct UnifiedLog {
     truncations: Arc<AtomicU64>,
     is_closed: AtomicBool,
     is_follower: AtomicBool,
+    /// See `marked`.
+    is_marked: AtomicBool,
     /// While this is false, no segment needs to be asked for damaged ranges.
     has_seen_damage: AtomicBool,
     // The five locks of the table above.
@@ -211,6 +214,7 @@ impl UnifiedLog {
             .context
             .share_config(&loaded.topic_partition, loaded.config);
         let log = Arc::new_cyclic(|weak| UnifiedLog {
+            is_marked: AtomicBool::new(loaded.files.context.is_marked(&loaded.topic_partition, &config)),
             settings: ArcSwap::from_pointee(Settings::new(&loaded.topic_partition, config)),
             tiers: TierState::new(&loaded.topic_partition, loaded.files.has_tier_mark()),
             topic_partition: loaded.topic_partition,
@@ -353,8 +357,11 @@ impl UnifiedLog {
 
     pub fn update_config(&self, config: LogConfig) {
         let config = self.files.context.share_config(&self.topic_partition, config);
+        let is_marked = self.files.context.is_marked(&self.topic_partition, &config);
         self.settings
             .store(Arc::new(Settings::new(&self.topic_partition, config)));
+        // This comes last, so that producers can write as soon as copies are refused.
+        self.is_marked.store(is_marked, Ordering::Release);
     }
 
     /// A follower's log does not let a jump of this node's clock delete anything, because it would pass the

@@ -28,7 +28,11 @@ impl UnifiedLog {
         self.increment_log_start_offset(&mut *self.lock_open()?, offset)
     }
 
-    fn increment_log_start_offset(&self, writer: &mut WriterState, offset: i64) -> Result<bool, LogError> {
+    pub(super) fn increment_log_start_offset(
+        &self,
+        writer: &mut WriterState,
+        offset: i64,
+    ) -> Result<bool, LogError> {
         if offset > self.high_watermark() {
             return Err(self.out_of_range(offset));
         }

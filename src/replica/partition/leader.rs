@@ -158,7 +158,11 @@ impl Partition {
     }
 
     /// Returns the leader epoch if this broker leads and enough replicas are in sync.
-    fn epoch_for_append(&self, required_acks: i16, expected_epoch: Option<i32>) -> Result<i32, ReplicaError> {
+    pub(super) fn epoch_for_append(
+        &self,
+        required_acks: i16,
+        expected_epoch: Option<i32>,
+    ) -> Result<i32, ReplicaError> {
         let state = self.leader_state_in_epoch(expected_epoch)?;
         let required = self.log.load().min_insync_replicas();
         if required_acks == ACKS_ALL && state.is_under_min_isr(required) {

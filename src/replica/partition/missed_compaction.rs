@@ -32,6 +32,30 @@ pub(super) fn has_gap(records: &Bytes, mut offset: i64) -> bool {
     false
 }
 
+/// True if the leader's cleaner cannot have made any gap in these batches, so that all came with a mirror's
+/// copy. `last_epoch` is that of the record before `offset`.
+///
+/// The cleaner stays below the high watermark, but a restart can set that back. So a gap must also have been
+/// written in the present epoch. One between batches was written together with the batch before it.
+pub(super) fn has_only_copied_gaps(
+    records: &Bytes,
+    (mut offset, mut last_epoch): (i64, Option<i32>),
+    high_watermark: i64,
+    leader_epoch: i32,
+) -> bool {
+    let is_uncleaned = |offset, epoch| offset >= high_watermark && epoch == Some(leader_epoch);
+    for (header, _) in Batches::of_bytes(records).map_while(Result::ok) {
+        let epoch = Some(header.partition_leader_epoch);
+        if (header.base_offset > offset && !is_uncleaned(offset, last_epoch))
+            || (is_thinned(&header) && !is_uncleaned(header.base_offset, epoch))
+        {
+            return false;
+        }
+        (offset, last_epoch) = (header.next_offset(), epoch);
+    }
+    true
+}
+
 /// True if a batch lacks some of its records. That proves compaction, whereas a gap between batches may also
 /// be damage.
 pub(super) fn has_thinned_batch(records: &Bytes) -> bool {
@@ -89,6 +113,22 @@ mod missed_compaction_test {
     use super::*;
 
     const DAY_MS: i64 = 86_400_000;
+
+    #[test]
+    fn gap_is_copied_only_above_the_high_watermark_and_in_the_present_epoch() {
+        let options = kavka_record::BatchOptions {
+            base_offset: 10,
+            partition_leader_epoch: 3,
+            ..Default::default()
+        };
+        let thinned = kavka_record::empty_batch(options, 12, 0).unwrap();
+        assert!(has_only_copied_gaps(&thinned, (5, Some(3)), 5, 3));
+        assert!(!has_only_copied_gaps(&thinned, (5, Some(3)), 6, 3));
+        assert!(!has_only_copied_gaps(&thinned, (5, Some(2)), 5, 3));
+        assert!(has_only_copied_gaps(&thinned, (10, Some(2)), 10, 3));
+        assert!(!has_only_copied_gaps(&thinned, (10, Some(2)), 13, 3));
+        assert!(!has_only_copied_gaps(&thinned, (10, Some(2)), 10, 4));
+    }
 
     #[test]
     fn large_log_is_kept_after_a_short_absence() {

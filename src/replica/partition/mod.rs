@@ -5,6 +5,7 @@
 //! | file | job |
 //! | --- | --- |
 //! | `leader` | appends, the high watermark, changes of the ISR, DeleteRecords |
+//! | `copies` | the copy appends of `kavka mirror`, and their tickets |
 //! | `unsynced_appends` | keeps the high watermark below what `flush.messages` has yet to sync |
 //! | `refused_batches` | answers the batches that were in flight behind a refused one |
 //! | `read` | Fetch, for consumers and followers |
@@ -30,9 +31,11 @@
 //! 2. `updating` is held while a fetcher checks and applies a response. A partition that has changed its
 //!    fetcher can get responses from both for a moment.
 //! 3. `mirror` is held while records are copied to a future log that has to stay complete.
-//! 4. The other locks are never held during file work, so any thread may take them.
+//! 4. `ticket` is held while a copy append is written.
+//! 5. The other locks are never held during file work, so any thread may take them.
 
 mod confirmation;
+pub(crate) mod copies;
 mod follower;
 mod future_log;
 mod health;
@@ -109,6 +112,7 @@ pub struct Partition {
     role: RwLock<()>,
     updating: Mutex<Following>,
     mirror: Mutex<Option<Mirror>>,
+    ticket: Mutex<copies::Ticket>,
     state: Mutex<PartitionState>,
     unsynced: UnsyncedAppends,
     handover: Mutex<Handover>,
@@ -147,6 +151,7 @@ impl Partition {
             log: ArcSwap::from(log),
             role: RwLock::default(),
             mirror: Mutex::default(),
+            ticket: Mutex::default(),
             state: Mutex::new(PartitionState::new(context.lag_time_max_ms)),
             unsynced: UnsyncedAppends::default(),
             handover: Mutex::default(),

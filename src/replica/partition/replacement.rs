@@ -16,7 +16,9 @@ use bytes::Bytes;
 
 use super::Partition;
 use super::follower::Following;
-use super::missed_compaction::{FirstCopy, has_gap, has_thinned_batch, may_hide_deletions};
+use super::missed_compaction::{
+    FirstCopy, has_gap, has_only_copied_gaps, has_thinned_batch, may_hide_deletions,
+};
 use crate::ReplicaError;
 use crate::fetcher::{LogChange, LogUpdate};
 use kavka_log::UnifiedLog;
@@ -89,7 +91,11 @@ impl Partition {
             has_thinned_batch(records) || cleaned_to.is_ok_and(|offset| offset.is_some())
         };
         let is_first_copy = first_copy.on_response(leader, now_ms, config.delete_retention_ms);
-        let has_suspect_gap = !is_first_copy && has_gap(records, end_offset);
+        let is_copied = || {
+            let end = (end_offset, log.epoch_for_offset(end_offset - 1));
+            log.is_marked() && has_only_copied_gaps(records, end, *high_watermark, self.leader_epoch())
+        };
+        let has_suspect_gap = !is_first_copy && has_gap(records, end_offset) && !is_copied();
         // `may_hide_deletions` is always true for a small log. For a large one it is true only if its last
         // write is old enough for a tombstone to have expired since.
         let has_missed = has_suspect_gap

@@ -22,6 +22,7 @@ use crate::log_dirs::disk_gate::PooledJob;
 use crate::partition::DueSync;
 use crate::waiting::purgatory::{Watermark, wait_for_all};
 use crate::{ACKS_ALL, Partition, ReplicaError, ReplicaManager, TopicIdPartition};
+use kavka_concepts::copy_append::MARK;
 use kavka_log::validator::{RECORD_ERRORS_MAX, ValidationError};
 use kavka_log::{AppendOrigin, LogAppendInfo, LogError, TopicPartition, TransactionCheck, VerificationGuard};
 use kavka_protocol::internal_topics;
@@ -74,8 +75,26 @@ impl AppendResult {
         }
     }
 
+    fn read_only(name: &TopicPartition) -> Self {
+        let (topic, partition) = (&name.topic, name.to_string());
+        Self {
+            error_message: Some(format!(
+                "Topic {topic} is a read-only mirror. `kavka mirror promote` makes it writable."
+            )),
+            ..Self::failed(ReplicaError::PolicyViolation { partition })
+        }
+    }
+
     /// Kafka adds the log start offset to most errors, and a message only to errors of single records.
     fn refused(error: ReplicaError, partition: Option<&Partition>) -> Self {
+        // This is how a marked log refuses. Any other limit is enforced by the validator.
+        if let ReplicaError::Log(LogError::RecordTooLarge {
+            topic_partition, max, ..
+        }) = &error
+            && *max == MARK as usize
+        {
+            return Self::read_only(topic_partition);
+        }
         let has_log_start_offset = !omits_log_start_offset(&error);
         let mut result = Self::failed(error);
         if has_log_start_offset {

@@ -2,6 +2,8 @@
 //!
 //! `purgatory` wakes a request when a partition has an event. Each other file is one kind of request.
 
+#[doc(hidden)]
+pub mod delayed_copy;
 pub mod delayed_delete_records;
 pub mod delayed_fetch;
 pub mod delayed_produce;

@@ -1,0 +1,108 @@
+//! Sends copy appends, and finds out whether a broker takes them. This is an extension of kavka.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::{ByPartition, Cluster, ClusterError, ClusterResult, Route, by_topic, check, completed, text};
+use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
+use kavka_concepts::{HealthQuestion, TopicPartition};
+use kavka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kavka_protocol::messages::produce_response::PartitionProduceResponse;
+use kavka_protocol::messages::{ApiVersionsRequest, ProduceRequest};
+use kavka_protocol::private_tags::COPY_TAG;
+use kavka_protocol::{ApiKey, ErrorCode};
+
+const LAST_PRODUCE_WITH_NAMES: i16 = 12;
+const FIRST_API_VERSIONS_WITH_TAGS: i16 = 3;
+const ACKS_ALL: i16 = -1;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CopySupport {
+    Present,
+    OldKavka,
+    /// The broker answers none of kavka's own questions.
+    Foreign,
+}
+
+impl Cluster {
+    /// Makes one attempt, and also returns for how long the leader throttles this client. The leader waits
+    /// for its followers up to `wait`, which must be shorter than the timeout of a request.
+    pub async fn copy_append(
+        &self,
+        leader: i32,
+        appends: &[(TopicPartition, CopyAppend)],
+        wait: Duration,
+    ) -> ClusterResult<(ByPartition<CopyAnswer>, Duration)> {
+        let build = |version| produce_request(version, appends, wait);
+        let response = self
+            .send_once(LAST_PRODUCE_WITH_NAMES, Route::Node(leader), build)
+            .await?;
+        let mut answers = ByPartition::new();
+        for topic in &response.responses {
+            for answer in &topic.partition_responses {
+                let partition = TopicPartition::new(topic.name.as_str(), answer.index);
+                answers.insert(partition, answer_of(leader, answer));
+            }
+        }
+        let asked = appends.iter().map(|(partition, _)| partition.clone());
+        let throttle = Duration::from_millis(u64::try_from(response.throttle_time_ms).unwrap_or(0));
+        Ok((completed(answers, asked), throttle))
+    }
+
+    /// Asks in ApiVersions, which needs no rights. An older kavka shows itself by telling its health.
+    pub async fn copy_support(&self, broker: i32) -> ClusterResult<CopySupport> {
+        let build = |version| {
+            if version < FIRST_API_VERSIONS_WITH_TAGS {
+                return ApiVersionsRequest::default();
+            }
+            let mut request = ApiVersionsRequest::default()
+                .with_client_software_name(text("kavka"))
+                .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
+            request.unknown_tagged_fields.insert(COPY_TAG, Bytes::new());
+            HealthQuestion::default().add_to(request)
+        };
+        let route = Route::Node(broker);
+        let response = self
+            .call_up_to(FIRST_API_VERSIONS_WITH_TAGS, route, build, Ok)
+            .await?;
+        check(response.error_code, None)?;
+        Ok(match HealthQuestion::answer_in(&response) {
+            _ if response.unknown_tagged_fields.contains_key(&COPY_TAG) => CopySupport::Present,
+            Some(_) => CopySupport::OldKavka,
+            None => CopySupport::Foreign,
+        })
+    }
+}
+
+fn produce_request(version: i16, appends: &[(TopicPartition, CopyAppend)], wait: Duration) -> ProduceRequest {
+    let entries = appends.iter().map(|(partition, append)| {
+        let mut data = PartitionProduceData::default()
+            .with_index(partition.partition)
+            .with_records(Some(Bytes::new()));
+        if ApiKey::Produce.is_flexible(version) {
+            data.unknown_tagged_fields = append.to_tags();
+        }
+        (partition, data)
+    });
+    let topics = by_topic(entries).map(|(name, entries)| {
+        TopicProduceData::default()
+            .with_name(name)
+            .with_partition_data(entries)
+    });
+    ProduceRequest::default()
+        .with_acks(ACKS_ALL)
+        .with_timeout_ms(i32::try_from(wait.as_millis()).unwrap_or(i32::MAX))
+        .with_topic_data(topics.collect())
+}
+
+fn answer_of(leader: i32, response: &PartitionProduceResponse) -> ClusterResult<CopyAnswer> {
+    match CopyAnswer::in_tags(&response.unknown_tagged_fields) {
+        Ok(Some(answer)) => check(response.error_code, response.error_message.as_ref()).map(|()| answer),
+        Ok(None) => Err(ClusterError::api(
+            ErrorCode::UnsupportedVersion,
+            format!("The leader, broker {leader}, takes no copies: it runs Apache Kafka or an older kavka."),
+        )),
+        Err(error) => Err(ClusterError::Invalid(error.to_string())),
+    }
+}
