@@ -24,8 +24,9 @@ const SIZE_PREFIX_BYTES: usize = 4;
 const READ_BYTES_MIN: usize = 4096;
 /// A size prefix makes the buffer grow by at most this much before the bytes have really arrived.
 const READ_BYTES_MAX: usize = 16 << 20;
-/// Version 4 (Kafka 3.9) is the first that lists features whose lowest level is 0. Older nodes get version 3.
-const API_VERSIONS_VERSIONS: [i16; 2] = [4, 3];
+/// Version 4 (Kafka 3.9) is the first that lists features whose lowest level is 0. Older nodes get version 3,
+/// and those before Kafka 2.4 version 2.
+const API_VERSIONS_VERSIONS: [i16; 3] = [4, 3, 2];
 /// From this version on, the request can name the cluster and the broker that the client expects (KIP-1242).
 const FIRST_API_VERSIONS_VERSION_WITH_IDS: i16 = 5;
 

@@ -10,19 +10,21 @@
 //! the settings tells the user about requests that are slow.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI16, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 
+use super::coordinators::{coordinators_in, find_request};
 use super::delays::SilenceWatch;
 use super::nodes::Nodes;
-use super::{ClientSettings, ClusterError, ClusterResult, Metadata, Node, Retry, check, text, topic_name};
+use super::{ClientSettings, ClusterError, ClusterResult, Metadata, Node, Retry, check, topic_name};
 use kavka_client::{Address, ClientError, Peer, PeerError};
 use kavka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kavka_protocol::messages::{
-    ApiVersionsResponse, DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest,
+    ApiVersionsResponse, DescribeClusterRequest, MetadataRequest, MetadataResponse,
 };
 use kavka_protocol::{ApiKey, ErrorCode, Request};
 
@@ -34,6 +36,8 @@ const SLOW_CONTACT: Duration = Duration::from_secs(2);
 /// The first contact repeats a refused login once, after this pause, because a user who was just created may
 /// be unknown for a moment. More attempts could lock an account.
 const SECOND_LOGIN_DELAY: Duration = Duration::from_millis(200);
+/// Older brokers may give outdated leader epochs during a reassignment (KAFKA-9212).
+const FIRST_METADATA_VERSION_WITH_TRUE_EPOCHS: i16 = 9;
 /// Makes DescribeCluster list the controllers.
 pub(super) const CONTROLLER_ENDPOINT_TYPE: i8 = 2;
 
@@ -344,8 +348,20 @@ impl Cluster {
     }
 
     async fn ask_for_metadata(&self, topics: Option<&[&str]>, creates: bool) -> ClusterResult<Metadata> {
-        let request = |_| metadata_request(topics, creates);
-        let read = |response| self.remember(Metadata::of(response)?);
+        // Only `request` learns the version, so it leaves this note for `read`.
+        let spoken = AtomicI16::new(0);
+        let request = |version| {
+            spoken.store(version, Ordering::Relaxed);
+            metadata_request(topics, creates)
+        };
+        let read = |mut response: MetadataResponse| {
+            if spoken.load(Ordering::Relaxed) < FIRST_METADATA_VERSION_WITH_TRUE_EPOCHS {
+                for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                    partition.leader_epoch = -1;
+                }
+            }
+            self.remember(Metadata::of(response)?)
+        };
         self.call(Route::Any, request, read).await
     }
 
@@ -402,12 +418,10 @@ impl Cluster {
         if let Some(node) = known {
             return Ok(node);
         }
-        let request = FindCoordinatorRequest::default()
-            .with_key_type(kind as i8)
-            .with_coordinator_keys(vec![text(key)]);
+        let request = |version| find_request(version, kind, key, &[]);
         let peer = self.connect_to_any().await?;
-        let response = self.exchange(peer, ANY_VERSION, |_| request).await?;
-        let found = response.coordinators.first();
+        let response = self.exchange(peer, ANY_VERSION, request).await?;
+        let found = coordinators_in(response, key).into_iter().next();
         let found = found.ok_or(ErrorCode::CoordinatorNotAvailable)?;
         check(found.error_code, found.error_message.as_ref())?;
         let node = Node::new(found.node_id, &found.host, found.port, None)?;

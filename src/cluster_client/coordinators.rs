@@ -4,13 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 
-use super::{Cluster, ClusterError, ClusterResult, Node, Route, check, text};
+use super::{Cluster, ClusterError, ClusterResult, CoordinatorKind, Node, Route, check, text};
 use kavka_collections::stable_sort::CollectByInsert;
+use kavka_protocol::messages::find_coordinator_response::Coordinator;
 use kavka_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse, GroupId};
-use kavka_protocol::{ErrorCode, Request};
+use kavka_protocol::{ApiKey, ErrorCode, Request};
 
 /// This bounds the size of a response, and the time for which a request occupies a coordinator.
 const GROUPS_PER_ROUND: usize = 500;
+/// Before Kafka 3.0, FindCoordinator takes one key.
+const FIRST_VERSION_WITH_MANY_KEYS: i16 = 4;
+pub(crate) const FIRST_OFFSET_FETCH_WITH_MANY_GROUPS: i16 = 8;
 
 pub type ByGroup<T> = BTreeMap<String, ClusterResult<T>>;
 
@@ -73,6 +77,17 @@ impl Cluster {
         take_group(&mut results.await, group)
     }
 
+    async fn find_coordinators(&self, mut groups: &[&str]) -> ClusterResult<ByGroup<Node>> {
+        let mut found = ByGroup::new();
+        while let [first, others @ ..] = groups {
+            let request = |version| find_request(version, CoordinatorKind::Group, first, others);
+            let response = self.call(Route::Any, request, Ok).await?;
+            groups = if has_one_answer(&response) { others } else { &[] };
+            found.extend(nodes_of(&coordinators_in(response, first)));
+        }
+        Ok(found)
+    }
+
     /// One attempt: looks up the coordinators of `groups`, and asks them all at once.
     async fn ask_coordinators<R: Request, T>(
         &self,
@@ -81,9 +96,7 @@ impl Cluster {
         build: &impl Fn(i16, Vec<GroupId>) -> R,
         read: &impl Fn(R::Response, &Node) -> ByGroup<T>,
     ) -> ClusterResult<ByGroup<T>> {
-        let keys = || groups.iter().map(|group| text(group)).collect();
-        let request = |_| FindCoordinatorRequest::default().with_coordinator_keys(keys());
-        let mut found = coordinators_of(&self.call(Route::Any, request, Ok).await?);
+        let mut found = self.find_coordinators(groups).await?;
         let mut answers = ByGroup::new();
         // Each coordinator with its groups, by node id.
         let mut by_node = BTreeMap::<i32, (Node, Vec<&str>)>::new();
@@ -98,14 +111,40 @@ impl Cluster {
                 }
             }
         }
-        let requests = by_node.values().map(|(node, groups)| {
-            let ids = groups.iter().map(|group| GroupId(text(group))).collect();
-            self.send_once(max_version, Route::Node(node.id), |version| build(version, ids))
-        });
-        let responses = join_all(requests).await;
-        for ((node, groups), response) in by_node.values().zip(responses) {
+        let requests = by_node
+            .values()
+            .map(|(node, groups)| self.ask_coordinator(max_version, node, groups, build, read));
+        answers.extend(join_all(requests).await.into_iter().flatten());
+        Ok(answers)
+    }
+
+    /// Sends one request, or one for each group if the version takes no more.
+    async fn ask_coordinator<R: Request, T>(
+        &self,
+        max_version: i16,
+        node: &Node,
+        mut groups: &[&str],
+        build: &impl Fn(i16, Vec<GroupId>) -> R,
+        read: &impl Fn(R::Response, &Node) -> ByGroup<T>,
+    ) -> ByGroup<T> {
+        let mut answers = ByGroup::new();
+        while let [first, others @ ..] = groups {
+            let mut takes_one = false;
+            let request = |version| {
+                takes_one =
+                    R::KEY == ApiKey::OffsetFetch.code() && version < FIRST_OFFSET_FETCH_WITH_MANY_GROUPS;
+                let asked = if takes_one { &groups[..1] } else { groups };
+                build(version, asked.iter().map(|group| GroupId(text(group))).collect())
+            };
+            let response = self.send_once(max_version, Route::Node(node.id), request).await;
             let mut results = response.map(|response| read(response, node));
-            for group in groups {
+            if takes_one && let Ok(results) = &mut results {
+                // Such a response does not name its group.
+                answers.insert((*first).to_owned(), take_group(results, ""));
+                groups = others;
+                continue;
+            }
+            for group in std::mem::take(&mut groups) {
                 let answer = match &mut results {
                     Ok(results) => take_group(results, group),
                     Err(error) => Err(error.clone()),
@@ -113,7 +152,7 @@ impl Cluster {
                 answers.insert((*group).to_owned(), answer);
             }
         }
-        Ok(answers)
+        answers
     }
 }
 
@@ -122,8 +161,41 @@ pub fn take_group<T>(results: &mut ByGroup<T>, group: &str) -> ClusterResult<T> 
     results.remove(group).ok_or_else(left_out)?
 }
 
-fn coordinators_of(response: &FindCoordinatorResponse) -> ByGroup<Node> {
-    let found = response.coordinators.iter().map(|it| {
+/// Asks about `first`, and also about `others` if the version can.
+pub(super) fn find_request(
+    version: i16,
+    kind: CoordinatorKind,
+    first: &str,
+    others: &[&str],
+) -> FindCoordinatorRequest {
+    let request = FindCoordinatorRequest::default().with_key_type(kind as i8);
+    if version < FIRST_VERSION_WITH_MANY_KEYS {
+        return request.with_key(text(first));
+    }
+    request.with_coordinator_keys([first].iter().chain(others).map(|key| text(key)).collect())
+}
+
+/// An old version has its only answer at the top, and does not repeat the key.
+fn has_one_answer(response: &FindCoordinatorResponse) -> bool {
+    response.error_code != 0 || response.port != 0
+}
+
+pub(super) fn coordinators_in(response: FindCoordinatorResponse, first_key: &str) -> Vec<Coordinator> {
+    if !has_one_answer(&response) {
+        return response.coordinators;
+    }
+    let only = Coordinator::default()
+        .with_key(text(first_key))
+        .with_node_id(response.node_id)
+        .with_host(response.host)
+        .with_port(response.port)
+        .with_error_code(response.error_code)
+        .with_error_message(response.error_message);
+    vec![only]
+}
+
+fn nodes_of(coordinators: &[Coordinator]) -> ByGroup<Node> {
+    let found = coordinators.iter().map(|it| {
         let node = match check(it.error_code, None) {
             Ok(()) => Node::new(it.node_id, &it.host, it.port, None),
             Err(error) if error.code() == ErrorCode::GroupAuthorizationFailed => {

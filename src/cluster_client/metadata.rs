@@ -38,6 +38,7 @@ pub struct Topic {
 pub struct Partition {
     pub index: i32,
     pub leader: Option<i32>,
+    /// It is -1 from a broker before Kafka 2.4.
     pub leader_epoch: i32,
     pub replicas: Vec<i32>,
     pub isr: Vec<i32>,

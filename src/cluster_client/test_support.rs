@@ -1,13 +1,13 @@
 //! A node on the loopback interface that answers as a test tells it to.
 
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use kavka_client::Address;
-use kavka_protocol::messages::ApiVersionsResponse;
 use kavka_protocol::messages::api_versions_response::ApiVersion;
-use kavka_protocol::{ApiKey, Encodable, HeaderVersion};
+use kavka_protocol::messages::{ApiVersionsResponse, RequestHeader};
+use kavka_protocol::{ApiKey, Decodable, Encodable, ErrorCode, HeaderVersion};
 
 /// The highest version that the fake node serves of any request.
 const VERSION: i16 = 8;
@@ -24,6 +24,12 @@ pub(super) struct Asked {
 }
 
 impl Asked {
+    pub(super) fn decode<R: Decodable + HeaderVersion>(&self) -> R {
+        let mut bytes = Bytes::from(self.request.clone());
+        RequestHeader::decode(&mut bytes, R::header_version(self.version)).unwrap();
+        R::decode(&mut bytes, self.version).unwrap()
+    }
+
     pub(super) fn answer<R: Encodable + HeaderVersion>(&self, response: R) -> Option<BytesMut> {
         let mut bytes = BytesMut::new();
         if R::header_version(self.version) > 0 {
@@ -48,26 +54,38 @@ where
 pub(super) async fn fake_node_of_many_apis(
     answer: impl Fn(&Asked) -> Option<BytesMut> + Clone + Send + 'static,
 ) -> Address {
+    fake_node_serving(SERVED.map(|key| (key, VERSION)).to_vec(), answer).await
+}
+
+/// `served` has the requests that the node knows, each with its highest version.
+pub(super) async fn fake_node_serving(
+    served: Vec<(ApiKey, i16)>,
+    answer: impl Fn(&Asked) -> Option<BytesMut> + Clone + Send + 'static,
+) -> Address {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = Address::new("127.0.0.1", listener.local_addr().unwrap().port());
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            tokio::spawn(serve(stream, answer.clone()));
+            tokio::spawn(serve(stream, served.clone(), answer.clone()));
         }
     });
     address
 }
 
 /// Answers requests until the connection ends. It always returns `None`: the `Option` only lets `?` close the
-/// connection after an I/O error, a request that is not in `SERVED`, or an `answer` of `None`.
-async fn serve(mut stream: TcpStream, answer: impl Fn(&Asked) -> Option<BytesMut>) -> Option<()> {
+/// connection after an I/O error, a request that is not in `served`, or an `answer` of `None`.
+async fn serve(
+    mut stream: TcpStream,
+    served: Vec<(ApiKey, i16)>,
+    answer: impl Fn(&Asked) -> Option<BytesMut>,
+) -> Option<()> {
     let (port, mut number) = (stream.local_addr().ok()?.port(), 0);
     loop {
         let mut request = vec![0; stream.read_u32().await.ok()? as usize];
         stream.read_exact(&mut request).await.ok()?;
         let mut header = &request[..];
         let (code, version, correlation_id) = (header.get_i16(), header.get_i16(), header.get_i32());
-        let key = SERVED.into_iter().find(|key| key.code() == code)?;
+        let (key, max_version) = *served.iter().find(|(key, _)| key.code() == code)?;
         let asked = Asked {
             key,
             request,
@@ -75,8 +93,12 @@ async fn serve(mut stream: TcpStream, answer: impl Fn(&Asked) -> Option<BytesMut
             number,
             version,
         };
-        let body = if key == ApiKey::ApiVersions {
-            asked.answer(api_versions())?
+        let body = if version > max_version {
+            let refusal =
+                ApiVersionsResponse::default().with_error_code(ErrorCode::UnsupportedVersion.code());
+            Asked { version: 0, ..asked }.answer(refusal)?
+        } else if key == ApiKey::ApiVersions {
+            asked.answer(api_versions(&served))?
         } else {
             number += 1;
             answer(&asked)?
@@ -108,11 +130,11 @@ const SERVED: [ApiKey; 16] = [
     ApiKey::WriteTxnMarkers,
 ];
 
-fn api_versions() -> ApiVersionsResponse {
+fn api_versions(served: &[(ApiKey, i16)]) -> ApiVersionsResponse {
     let mut response = ApiVersionsResponse::default();
-    for key in SERVED {
+    for (key, max_version) in served {
         let mut api = ApiVersion::default();
-        (api.api_key, api.max_version) = (key.code(), VERSION);
+        (api.api_key, api.max_version) = (key.code(), *max_version);
         response.api_keys.push(api);
     }
     response

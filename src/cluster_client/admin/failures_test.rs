@@ -41,12 +41,14 @@ use kavka_security::acl::AccessControlEntry;
 use kavka_security::sasl::scram::ScramMechanism;
 
 /// Broker 1 is the only one, and leads both partitions of the topic `t`.
-fn metadata(asked: &Asked) -> Option<BytesMut> {
+pub(super) fn metadata(asked: &Asked) -> Option<BytesMut> {
     let broker = MetadataResponseBroker::default()
         .with_node_id(BrokerId(1))
         .with_host(text("127.0.0.1"))
         .with_port(asked.port.into());
-    let led = MetadataResponsePartition::default().with_leader_id(BrokerId(1));
+    let led = MetadataResponsePartition::default()
+        .with_leader_id(BrokerId(1))
+        .with_leader_epoch(3);
     let topic = MetadataResponseTopic::default()
         .with_name(Some(topic_name("t")))
         .with_partitions(vec![led.clone(), led.with_partition_index(1)]);

@@ -5,12 +5,14 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::{join_all, try_join_all};
 
+use crate::coordinators::FIRST_OFFSET_FETCH_WITH_MANY_GROUPS;
 use crate::{
     ByGroup, ByPartition, Cluster, ClusterError, ClusterResult, CoordinatorKind, Node, Route, by_topic,
-    check, text,
+    check, completed, text,
 };
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
@@ -20,8 +22,12 @@ use kavka_protocol::messages::offset_commit_request::{
 use kavka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use kavka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-use kavka_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use kavka_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+};
+use kavka_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
+};
 use kavka_protocol::messages::{
     DeleteGroupsRequest, DeleteGroupsResponse, GroupId, ListGroupsRequest, ListGroupsResponse,
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest,
@@ -31,6 +37,7 @@ use kavka_protocol::messages::{
 const ANY_VERSION: i16 = i16::MAX;
 /// Later versions of OffsetFetch and OffsetCommit name topics by their ids.
 const LAST_VERSION_WITH_TOPIC_NAMES: i16 = 9;
+const FIRST_VERSION_WITH_REQUIRE_STABLE: i16 = 7;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedGroup {
@@ -46,7 +53,7 @@ pub struct ListedGroup {
 pub struct CommittedOffset {
     pub offset: i64,
     pub leader_epoch: i32,
-    pub(crate) metadata: String,
+    pub metadata: String,
 }
 
 /// What a group has stored for each of its partitions, in the order of the response.
@@ -95,7 +102,8 @@ impl Cluster {
     }
 
     /// The offsets of these partitions, or of all. Partitions without a commit are left out, and an error of
-    /// one fails the call. With `require_stable`, it waits for the transactions that commit offsets.
+    /// one fails the call. With `require_stable`, it waits for the transactions that commit offsets,
+    /// which brokers before Kafka 2.5 cannot.
     pub async fn committed_offsets(
         &self,
         group: &str,
@@ -105,12 +113,18 @@ impl Cluster {
         let wanted = OffsetFetchRequestGroup::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(partitions.map(topics_to_fetch));
-        let request = |_| offset_fetch_request(vec![wanted.clone()]).with_require_stable(require_stable);
+        // Only `request` learns the version, so it leaves this note for `read`.
+        let is_old = AtomicBool::new(false);
+        let request = |version| {
+            is_old.store(version < FIRST_OFFSET_FETCH_WITH_MANY_GROUPS, Ordering::Relaxed);
+            offset_fetch_request(version, vec![wanted.clone()], require_stable)
+        };
         let read = |response: OffsetFetchResponse| {
-            let found = response
-                .groups
-                .first()
-                .ok_or(ErrorCode::CoordinatorNotAvailable)?;
+            let groups = match is_old.load(Ordering::Relaxed) {
+                true => groups_in(response),
+                false => response.groups,
+            };
+            let found = groups.first().ok_or(ErrorCode::CoordinatorNotAvailable)?;
             let offsets = offsets_of(found)?;
             if let Some(partitions) = partitions {
                 require_answers(found, partitions)?;
@@ -132,16 +146,34 @@ impl Cluster {
 
     /// All offsets that each group has committed.
     pub async fn offsets_of_groups(&self, groups: &[String]) -> ByGroup<GroupOffsets<CommittedOffset>> {
+        self.fetch_offsets(groups, false).await
+    }
+
+    /// Like [`Self::offsets_of_groups`], but from Kafka 2.5 on, a partition for which a transaction is
+    /// committing an offset has the error UNSTABLE_OFFSET_COMMIT. This does not wait for the transaction.
+    pub async fn stable_offsets_of_groups(
+        &self,
+        groups: &[String],
+    ) -> ByGroup<GroupOffsets<CommittedOffset>> {
+        self.fetch_offsets(groups, true).await
+    }
+
+    async fn fetch_offsets(
+        &self,
+        groups: &[String],
+        require_stable: bool,
+    ) -> ByGroup<GroupOffsets<CommittedOffset>> {
         let wanted = |group| {
             OffsetFetchRequestGroup::default()
                 .with_group_id(group)
                 .with_topics(None)
         };
-        let request =
-            |_, groups: Vec<GroupId>| offset_fetch_request(groups.into_iter().map(wanted).collect());
+        let request = |version, groups: Vec<GroupId>| {
+            offset_fetch_request(version, groups.into_iter().map(wanted).collect(), require_stable)
+        };
         let read = |response: OffsetFetchResponse, _: &Node| {
-            let groups = response.groups.iter();
-            groups
+            groups_in(response)
+                .iter()
                 .map(|group| (group.group_id.to_string(), offsets_of(group)))
                 .collect()
         };
@@ -155,9 +187,23 @@ impl Cluster {
         group: &str,
         offsets: &[(TopicPartition, i64)],
     ) -> ClusterResult<ByPartition<()>> {
+        let plain = offsets
+            .iter()
+            .map(|(partition, offset)| (partition.clone(), *offset, String::new()));
+        let offsets: Vec<_> = plain.collect();
+        self.commit_with_metadata(group, &offsets).await
+    }
+
+    /// Like [`Self::alter_committed_offsets`], with the metadata of each offset. It commits no leader epoch.
+    pub async fn commit_with_metadata(
+        &self,
+        group: &str,
+        offsets: &[(TopicPartition, i64, String)],
+    ) -> ClusterResult<ByPartition<()>> {
         let request = |_| {
-            let entries = offsets.iter().map(|(partition, offset)| {
+            let entries = offsets.iter().map(|(partition, offset, metadata)| {
                 let entry = OffsetCommitRequestPartition::default().with_partition_index(partition.partition);
+                let entry = entry.with_committed_metadata(Some(text(metadata)));
                 (partition, entry.with_committed_offset(*offset))
             });
             let topics = by_topic(entries).map(|(name, entries)| {
@@ -183,7 +229,10 @@ impl Cluster {
                     }
                 }
             }
-            Ok(with_left_out(results, offsets))
+            Ok(completed(
+                results,
+                offsets.iter().map(|(partition, ..)| partition.clone()),
+            ))
         };
         self.call_coordinator(LAST_VERSION_WITH_TOPIC_NAMES, group, request, read)
             .await
@@ -289,8 +338,50 @@ fn topics_to_fetch(partitions: &[TopicPartition]) -> Vec<OffsetFetchRequestTopic
     topics.collect()
 }
 
-fn offset_fetch_request(groups: Vec<OffsetFetchRequestGroup>) -> OffsetFetchRequest {
-    OffsetFetchRequest::default().with_groups(groups)
+/// An old version must be given only one group.
+fn offset_fetch_request(
+    version: i16,
+    mut groups: Vec<OffsetFetchRequestGroup>,
+    require_stable: bool,
+) -> OffsetFetchRequest {
+    let request = OffsetFetchRequest::default()
+        .with_require_stable(require_stable && version >= FIRST_VERSION_WITH_REQUIRE_STABLE);
+    if version >= FIRST_OFFSET_FETCH_WITH_MANY_GROUPS {
+        return request.with_groups(groups);
+    }
+    let group = groups.pop().unwrap_or_default();
+    let old_form = |topic: OffsetFetchRequestTopics| {
+        OffsetFetchRequestTopic::default()
+            .with_name(topic.name)
+            .with_partition_indexes(topic.partition_indexes)
+    };
+    request.with_group_id(group.group_id).with_topics(
+        group
+            .topics
+            .map(|topics| topics.into_iter().map(old_form).collect()),
+    )
+}
+
+/// The answer of an old version becomes a group without a name.
+fn groups_in(response: OffsetFetchResponse) -> Vec<OffsetFetchResponseGroup> {
+    if !response.groups.is_empty() {
+        return response.groups;
+    }
+    let topics = response.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.into_iter().map(|answer| {
+            OffsetFetchResponsePartitions::default()
+                .with_partition_index(answer.partition_index)
+                .with_committed_offset(answer.committed_offset)
+                .with_committed_leader_epoch(answer.committed_leader_epoch)
+                .with_metadata(answer.metadata)
+                .with_error_code(answer.error_code)
+        });
+        OffsetFetchResponseTopics::default()
+            .with_name(topic.name)
+            .with_partitions(partitions.collect())
+    });
+    let group = OffsetFetchResponseGroup::default().with_error_code(response.error_code);
+    vec![group.with_topics(topics.collect())]
 }
 
 fn offsets_of(group: &OffsetFetchResponseGroup) -> ClusterResult<GroupOffsets<CommittedOffset>> {
