@@ -46,6 +46,12 @@ pub(super) struct Address {
     prefers_fallback: AtomicBool,
 }
 
+/// Which of an address's credentials a request was sent with.
+#[derive(Clone, Copy)]
+pub(super) struct Identity {
+    is_fallback: bool,
+}
+
 enum Style {
     Fixed(Store),
     /// The settings leave the style open, so the first requests choose it.
@@ -104,8 +110,21 @@ impl Address {
     where
         F: Future<Output = Result<T>>,
     {
+        Ok(self.send_as_any(path, request).await?.0)
+    }
+
+    /// Like [`Self::send`], but also returns the identity that the store has accepted.
+    pub(super) async fn send_as_any<T, F>(
+        &self,
+        path: &Path,
+        request: impl Fn(Store) -> F,
+    ) -> Result<(T, Identity)>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        let identity = |is_fallback| Identity { is_fallback };
         let Some(fallback) = &self.fallback else {
-            return self.style.send(path, &request).await;
+            return Ok((self.style.send(path, &request).await?, identity(false)));
         };
         let is_fallback_first = self.prefers_fallback.load(Ordering::Relaxed);
         let (first, second) = match is_fallback_first {
@@ -114,19 +133,19 @@ impl Address {
         };
         let error = match first.send(path, &request).await {
             Err(error) if is_refusal(&error) || is_fallback_first => error,
-            result => return result,
+            result => return Ok((result?, identity(is_fallback_first))),
         };
         let Ok(done) = second.send(path, &request).await else {
             return Err(error);
         };
         self.prefer_fallback(!is_fallback_first);
-        Ok(done)
+        Ok((done, identity(!is_fallback_first)))
     }
 
     /// The parts of an upload do not pass through `send`, and may need other permissions than its beginning.
-    pub(super) fn note_failed_upload(&self, error: &Error) {
+    pub(super) fn note_failed_upload(&self, begun_as: Identity, error: &Error) {
         if self.fallback.is_some() && is_refusal(error) {
-            self.prefer_fallback(!self.prefers_fallback.load(Ordering::Relaxed));
+            self.prefer_fallback(!begun_as.is_fallback);
         }
     }
 
@@ -142,7 +161,9 @@ impl Address {
 
 /// Stores refuse a login in many ways: with 400 for an empty key, and with 404 for one of another tenant.
 fn is_refusal(error: &Error) -> bool {
-    error.to_string().contains("status code: 4") && !has_code(error, NO_SUCH_KEY)
+    let text = error.to_string();
+    let is_busy = text.contains("status code: 408") || text.contains("status code: 429");
+    text.contains("status code: 4") && !is_busy && !has_code(error, NO_SUCH_KEY)
 }
 
 impl Style {
@@ -225,5 +246,47 @@ fn in_doubt(error: Error) -> Error {
     match error {
         Error::NotFound { source, .. } => Error::Generic { store: "S3", source },
         error => error,
+    }
+}
+
+#[cfg(test)]
+mod address_test {
+    use object_store::memory::InMemory;
+
+    use super::*;
+
+    fn with_two_identities() -> Address {
+        let address = || Address::fixed(Arc::new(InMemory::new()));
+        address().with_fallback(address())
+    }
+
+    fn answer(status: u16) -> Error {
+        let source = format!("Server returned non-2xx status code: {status}").into();
+        Error::Generic { store: "S3", source }
+    }
+
+    async fn begin(address: &Address) -> Identity {
+        let path = Path::from("key");
+        address.send_as_any(&path, |_| async { Ok(()) }).await.unwrap().1
+    }
+
+    #[tokio::test]
+    async fn uploads_that_are_refused_together_change_the_identity_once() {
+        let address = with_two_identities();
+        for is_fallback_next in [true, false] {
+            for upload in [begin(&address).await, begin(&address).await] {
+                address.note_failed_upload(upload, &answer(403));
+            }
+            assert_eq!(begin(&address).await.is_fallback, is_fallback_next);
+        }
+    }
+
+    #[tokio::test]
+    async fn busy_store_changes_no_identity() {
+        let address = with_two_identities();
+        for status in [408, 429, 503] {
+            address.note_failed_upload(begin(&address).await, &answer(status));
+            assert!(!begin(&address).await.is_fallback, "{status}");
+        }
     }
 }

@@ -9,6 +9,7 @@ use object_store::{GetOptions, MultipartUpload, PutPayload};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
+use super::address::Identity;
 use super::clients::Client;
 use crate::store::{StoreError, StoreResult, Upload, interrupted};
 use kavka_telemetry::warn;
@@ -27,6 +28,8 @@ pub(super) struct Multipart {
     gathered_bytes: usize,
     /// `None` before the first part is sent, and again once the object is complete.
     upload: Option<Box<dyn MultipartUpload>>,
+    /// The identity that has begun `upload`, and so sends its parts.
+    begun_as: Option<Identity>,
     sending: JoinSet<object_store::Result<()>>,
     runtime: Handle,
 }
@@ -41,13 +44,16 @@ impl Multipart {
             gathered: Vec::new(),
             gathered_bytes: 0,
             upload: None,
+            begun_as: None,
             sending: JoinSet::new(),
             runtime,
         }
     }
 
     fn failure(&self, error: &object_store::Error) -> StoreError {
-        self.client.address.note_failed_upload(error);
+        if let Some(identity) = self.begun_as {
+            self.client.address.note_failed_upload(identity, error);
+        }
         self.client.unavailable(error)
     }
 
@@ -78,10 +84,12 @@ impl Multipart {
             Some(upload) => upload,
             None => {
                 let (path, attributes) = (&self.path, &self.client.attributes);
-                let begun = self.client.address.send(path, |store| async move {
+                let begun = self.client.address.send_as_any(path, |store| async move {
                     store.put_multipart_opts(path, attributes.clone().into()).await
                 });
-                begun.await.map_err(|error| self.failure(&error))?
+                let (upload, identity) = begun.await.map_err(|error| self.failure(&error))?;
+                self.begun_as = Some(identity);
+                upload
             }
         };
         let part = upload.put_part(self.take_part());
