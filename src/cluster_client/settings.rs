@@ -9,7 +9,7 @@ use super::DelayReporter;
 use kavka_client::{Address, Connector};
 use kavka_config::listeners::parse_host_port;
 use kavka_config::{ConfigError, KafkaConfig, ListenerSettings, SecurityProtocol};
-use kavka_security::sasl::SaslClient;
+use kavka_security::sasl::{SaslClient, is_msk_login};
 use kavka_security::tls::TlsClient;
 
 /// The keys that name Java classes, which kavka cannot run. A class is accepted only if its name begins with
@@ -149,8 +149,10 @@ impl ClientSettings {
         }
         let mut login = None;
         if protocol.uses_sasl() {
-            refuse_foreign_classes(properties, &SASL_CLASS_KEYS)?;
             let mechanism = settings.text("sasl.mechanism").unwrap_or("GSSAPI");
+            if !is_msk_login(&settings, mechanism) {
+                refuse_foreign_classes(properties, &SASL_CLASS_KEYS)?;
+            }
             let client = SaslClient::new(&settings, mechanism)
                 .map_err(|error| ConfigError::rule(format!("with sasl.mechanism={mechanism}: {error}")))?;
             login = Some(client);

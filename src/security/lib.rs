@@ -1,6 +1,8 @@
 //! SECURITY: who a client is, what it may do, and how the bytes between two sockets are encrypted.
 
 pub mod acl;
+#[doc(hidden)]
+pub mod aws;
 pub mod https_client;
 pub mod java_regex;
 pub mod kubernetes;

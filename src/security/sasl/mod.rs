@@ -7,6 +7,7 @@ pub mod gssapi;
 pub mod jaas;
 pub mod mechanism;
 mod module_options;
+mod msk;
 pub mod oauthbearer;
 mod password;
 mod plain;
@@ -14,6 +15,8 @@ pub mod scram;
 mod settings;
 mod token_secret;
 
+#[doc(hidden)]
+pub use msk::is_msk_login;
 pub use password::secrets_are_equal;
 pub use settings::{
     EnabledMechanism, INTER_BROKER_MECHANISM, SaslClient, SaslServer, inter_broker_mechanism,

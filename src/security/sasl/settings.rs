@@ -7,7 +7,7 @@ use super::mechanism::{ClientMechanism, LoginModule, ServerMechanism};
 use super::password::PasswordLogin;
 use super::plain::{PlainClient, PlainServer};
 use super::scram::{CredentialStore, ScramClient, ScramMechanism, ScramServer, random_nonce};
-use super::{gssapi, jaas, oauthbearer};
+use super::{gssapi, jaas, msk, oauthbearer};
 use kavka_config::java::java_order::sort_as_java_hash_map;
 use kavka_config::{ConfigError, KafkaConfig, ListenerSettings, support, value};
 
@@ -174,6 +174,9 @@ pub struct SaslClient {
 impl SaslClient {
     /// Reads the settings of a command: `sasl.jaas.config`, or else the entry `KafkaClient` of the JAAS file.
     pub fn new(settings: &ListenerSettings<'_>, name: &str) -> Result<Self, ConfigError> {
+        if msk::is_msk_login(settings, name) {
+            return msk::client(settings, name);
+        }
         let (kind, settings) = (
             MechanismKind::parse("sasl.mechanism", name)?,
             settings.for_mechanism(name),

@@ -1,7 +1,6 @@
 //! What the clients of S3, GCS and Azure have in common: time limits, retries and the environment.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -11,6 +10,8 @@ use super::address::Address;
 use super::secrets::Secrets;
 use kavka_config::ConfigError;
 use kavka_config::store_settings::StoreSettings;
+use kavka_security::aws::environment::Environment;
+pub(super) use kavka_security::aws::profile::CredentialsFile;
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -32,22 +33,13 @@ pub(super) struct Client {
     pub(super) credentials_file: Option<CredentialsFile>,
 }
 
-#[derive(Clone, PartialEq, Eq)]
-pub(super) struct CredentialsFile {
-    pub(super) path: PathBuf,
-    pub(super) text: String,
-}
+impl Environment for Recipe {
+    fn variable(&self, name: &str) -> Option<&str> {
+        Recipe::variable(self, name)
+    }
 
-impl CredentialsFile {
-    pub(super) fn read(path: &Path) -> Result<Self, ConfigError> {
-        let path = path.to_owned();
-        match std::fs::read_to_string(&path) {
-            Ok(text) => Ok(Self { path, text }),
-            Err(error) => Err(ConfigError::File {
-                path,
-                reason: error.to_string(),
-            }),
-        }
+    fn property(&self, name: &str) -> Option<String> {
+        Recipe::property(self, name)
     }
 }
 

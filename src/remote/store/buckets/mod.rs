@@ -24,7 +24,6 @@ mod multipart;
 mod routes;
 mod s3;
 mod s3_identity;
-mod s3_profile_files;
 mod secrets;
 
 use std::sync::Arc;
@@ -55,12 +54,10 @@ pub(super) fn open(settings: &StoreSettings, runtime: &Handle) -> Result<Arc<dyn
         Backend::Gcs => gcs::build,
         Backend::Azure => azure::build,
     };
-    let variables = std::env::vars_os()
-        .filter_map(|(name, text)| Some((name.into_string().ok()?, text.into_string().ok()?)));
     let recipe = clients::Recipe {
         bucket: location.name.clone(),
         settings: settings.clone(),
-        environment: variables.filter(|(_, text)| !text.is_empty()).collect(),
+        environment: kavka_security::aws::environment::variables(),
         properties: system_property,
         build,
     };

@@ -10,15 +10,14 @@ use object_store::{Attribute, Attributes, ClientConfigKey};
 use super::address::Address;
 use super::clients::{Client, Recipe, flag_of, header_text, retries, unusable};
 use super::connector::Connector;
-use super::s3_identity::{Source, is_switched_on, sources_of};
+use super::s3_identity::{Source, sources_of};
 use super::secrets::Secrets;
 use kavka_config::ConfigError;
+use kavka_security::aws::environment::{domain_of, token_endpoint, wants_dual_stack, wants_fips};
 use kavka_telemetry::warn;
 
 const REGION: &str = "storage.s3.region";
 const ASSUMED_REGION: &str = "us-east-1";
-/// The regions that begin like this do not lie under `amazonaws.com`.
-const DOMAINS: [(&str, &str); 2] = [("cn-", "amazonaws.com.cn"), ("eusc-", "amazonaws.eu")];
 
 pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     let (source, fallback) = sources_of(recipe)?;
@@ -114,19 +113,6 @@ fn region_of(recipe: &Recipe) -> Result<&str, ConfigError> {
     Ok(region)
 }
 
-fn domain_of(region: &str) -> Option<&'static str> {
-    let row = DOMAINS.iter().find(|(start, _)| region.starts_with(start));
-    row.map(|(_, domain)| *domain)
-}
-
-fn wants_fips(recipe: &Recipe) -> bool {
-    is_switched_on(recipe, "aws.useFipsEndpoint", "AWS_USE_FIPS_ENDPOINT")
-}
-
-fn wants_dual_stack(recipe: &Recipe) -> bool {
-    is_switched_on(recipe, "aws.useDualstackEndpoint", "AWS_USE_DUALSTACK_ENDPOINT")
-}
-
 fn amazon_endpoint(recipe: &Recipe, region: &str) -> String {
     let service = if wants_fips(recipe) { "s3-fips" } else { "s3" };
     let stack = if wants_dual_stack(recipe) {
@@ -136,19 +122,6 @@ fn amazon_endpoint(recipe: &Recipe, region: &str) -> String {
     };
     let domain = domain_of(region).unwrap_or("amazonaws.com");
     format!("https://{service}{stack}.{region}.{domain}")
-}
-
-fn token_endpoint(recipe: &Recipe, region: &str) -> String {
-    let is_dual_stack = wants_dual_stack(recipe);
-    // GovCloud's ordinary endpoint is the one for FIPS.
-    let is_fips_anyway = region.starts_with("us-gov-") && !is_dual_stack;
-    let service = if wants_fips(recipe) && !is_fips_anyway {
-        "sts-fips"
-    } else {
-        "sts"
-    };
-    let domain = domain_of(region).unwrap_or(if is_dual_stack { "api.aws" } else { "amazonaws.com" });
-    format!("https://{service}.{region}.{domain}")
 }
 
 /// The styles of address that the settings allow (see `address`).

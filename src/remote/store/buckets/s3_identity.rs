@@ -20,17 +20,16 @@ use object_store::StaticCredentialProvider;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential};
 
 use super::clients::{CredentialsFile, Recipe, flag_of, header_text, is_endpoint};
-use super::s3_profile_files::Reading;
 use kavka_config::{ConfigError, properties};
+use kavka_security::aws::environment::{
+    CONTAINER_TOKEN_FILE, CREDENTIAL_PROPERTIES, CREDENTIAL_VARIABLES, FULL_URI, RELATIVE_URI,
+    is_switched_on, setting,
+};
+use kavka_security::aws::profile::{Profile, Reading};
 use kavka_telemetry::warn;
 
 const PROVIDER_CLASS: &str = "storage.aws.credentials.provider.class";
 const CREDENTIAL_KEYS: [&str; 3] = ["aws.access.key.id", "aws.secret.access.key", "aws.session.token"];
-const CREDENTIAL_VARIABLES: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
-const CREDENTIAL_PROPERTIES: [&str; 3] = ["aws.accessKeyId", "aws.secretAccessKey", "aws.sessionToken"];
-const RELATIVE_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
-const FULL_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
-const CONTAINER_TOKEN_FILE: &str = "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE";
 /// The property and the variable of the token's file, of the role, and of the session's name.
 const WEB_IDENTITY: [(&str, &str, Key); 3] = [
     (
@@ -44,15 +43,6 @@ const WEB_IDENTITY: [(&str, &str, Key); 3] = [
         "AWS_ROLE_SESSION_NAME",
         Key::RoleSessionName,
     ),
-];
-/// A profile with `role_arn` and one of these assumes that role.
-const ROLE_SOURCES: [&str; 3] = ["source_profile", "credential_source", "web_identity_token_file"];
-/// With one of these, a profile logs in by other means than an access key.
-const OTHER_LOGINS: [&str; 4] = [
-    "credential_process",
-    "sso_session",
-    "sso_role_name",
-    "login_session",
 ];
 
 #[derive(PartialEq)]
@@ -175,12 +165,12 @@ fn source_of(recipe: &Recipe, reading: Reading) -> Result<Source, ConfigError> {
         },
         Some("ProfileCredentialsProvider") => {
             let profile = Profile::of_variables(recipe, reading);
-            match profile.keys()? {
+            match keys_of(&profile)? {
                 Some(source) => {
                     warn_of_unused_properties(recipe);
                     Some(source)
                 }
-                None => profile.with_properties(recipe).source()?,
+                None => of_profile(&profile.with_properties(recipe))?,
             }
         }
         Some("ContainerCredentialsProvider") => of_container(recipe)?,
@@ -199,7 +189,7 @@ fn first_source(recipe: &Recipe, reading: Reading) -> Result<Source, ConfigError
     }
     let profile = Profile::of_variables(recipe, reading);
     let without_properties = match of_variables(recipe)?.or_else(|| of_web_variables(recipe)) {
-        None => profile.keys()?,
+        None => keys_of(&profile)?,
         found => found,
     };
     if without_properties.is_some() {
@@ -219,7 +209,7 @@ fn first_source(recipe: &Recipe, reading: Reading) -> Result<Source, ConfigError
         }
         return Ok(source);
     }
-    match profile.source()? {
+    match of_profile(&profile)? {
         Some(source) => Ok(source),
         None => of_container(recipe)?.map_or_else(|| of_instance(recipe), Ok),
     }
@@ -242,18 +232,6 @@ fn warn_of_unused_properties(recipe: &Recipe) {
             unused.join(" and -D")
         );
     }
-}
-
-/// As in Amazon's library for Java, a system property wins over its variable.
-fn setting(recipe: &Recipe, property: &str, variable: &str) -> Option<String> {
-    recipe
-        .property(property)
-        .or_else(|| recipe.variable(variable).map(str::to_owned))
-}
-
-/// Amazon's library takes no other word than `true` for a switch.
-pub(super) fn is_switched_on(recipe: &Recipe, property: &str, variable: &str) -> bool {
-    setting(recipe, property, variable).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
 }
 
 fn of_instance(recipe: &Recipe) -> Result<Source, ConfigError> {
@@ -330,101 +308,35 @@ fn of_credentials_file(path: &Path) -> Result<Source, ConfigError> {
     }
 }
 
-/// A profile has a section in `~/.aws/credentials`, in `~/.aws/config`, or in both.
-struct Profile {
-    reading: Reading,
-    name: String,
-    is_named_by_variable: bool,
-    credentials: Option<CredentialsFile>,
-    config: Option<CredentialsFile>,
+/// Returns the access key in the file of credentials, whose lines are named like the variables.
+fn keys_of(profile: &Profile) -> Result<Option<Source>, ConfigError> {
+    let credential = credential_of(CREDENTIAL_VARIABLES.map(|key| profile.in_credentials(key)))?;
+    Ok(credential.map(|credential| Source::Keys(credential, profile.credentials.clone())))
 }
 
-impl Profile {
-    fn of_variables(recipe: &Recipe, reading: Reading) -> Self {
-        let file = |variable: &str, name: &str| match recipe.variable(variable) {
-            Some(path) => reading.file_at(recipe, path),
-            None => reading.file_in_home(recipe, &format!(".aws/{name}")),
-        };
-        Self {
-            reading,
-            name: recipe.variable("AWS_PROFILE").unwrap_or("default").to_owned(),
-            is_named_by_variable: recipe.variable("AWS_PROFILE").is_some(),
-            credentials: file("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
-            config: file("AWS_CONFIG_FILE", "config"),
-        }
+/// Returns the profile's access key from either file. A broken key is an error in the file of
+/// credentials, but counts as missing in the file of configs. `None` lets the search go on.
+fn of_profile(profile: &Profile) -> Result<Option<Source>, ConfigError> {
+    if let Some(key) = profile.unusable_key() {
+        return Err(ConfigError::rule(format!(
+            "kavka cannot use the {key} of the AWS profile {:?}, and would act as another identity in the \
+             remote store. Give the node an access key or a web identity, or set AWS_CONFIG_FILE and \
+             AWS_SHARED_CREDENTIALS_FILE to files without that line.",
+            profile.name
+        )));
     }
-
-    /// The JVM's options may name another profile and other files than the variables do.
-    fn with_properties(self, recipe: &Recipe) -> Self {
-        let file = |property: &str, of_variables: Option<CredentialsFile>| match recipe.property(property) {
-            Some(path) => self.reading.file_at(recipe, &path),
-            None => of_variables,
-        };
-        Self {
-            name: recipe.property("aws.profile").unwrap_or(self.name),
-            reading: self.reading,
-            is_named_by_variable: self.is_named_by_variable,
-            credentials: file("aws.sharedCredentialsFile", self.credentials),
-            config: file("aws.configFile", self.config),
-        }
+    if let Some(source) = keys_of(profile)? {
+        return Ok(Some(source));
     }
-
-    fn in_credentials(&self, key: &str) -> Option<&str> {
-        self.reading
-            .value_in(&self.credentials.as_ref()?.text, &self.name, key)
+    if let Ok(Some(credential)) = credential_of(CREDENTIAL_VARIABLES.map(|key| profile.in_config(key))) {
+        return Ok(Some(Source::Keys(credential, profile.config.clone())));
     }
-
-    /// In this file, only the default profile may lack the word `profile` before its name.
-    fn in_config(&self, key: &str) -> Option<&str> {
-        let text = &self.config.as_ref()?.text;
-        match self
-            .reading
-            .value_in(text, &format!("profile {}", self.name), key)
-        {
-            None if self.name == "default" => self.reading.value_in(text, "default", key),
-            found => found,
-        }
+    // The profile of the variable must have keys, so that the node never acts as someone else.
+    if profile.is_named_by_variable {
+        return Err(ConfigError::rule("The profile of AWS_PROFILE has no access key."));
     }
-
-    /// Returns the key of a way to log in that kavka lacks. Amazon's library prefers each to an access key.
-    fn unusable_key(&self) -> Option<&'static str> {
-        let has = |key: &str| self.in_credentials(key).or(self.in_config(key)).is_some();
-        if has("role_arn") && ROLE_SOURCES.into_iter().any(has) {
-            return Some("role_arn");
-        }
-        OTHER_LOGINS.into_iter().find(|key| has(key))
+    if profile.name != "default" {
+        warn!("The remote store does not use -Daws.profile, because that profile has no access key.");
     }
-
-    /// Returns the access key in the file of credentials, whose lines are named like the variables.
-    fn keys(&self) -> Result<Option<Source>, ConfigError> {
-        let credential = credential_of(CREDENTIAL_VARIABLES.map(|key| self.in_credentials(key)))?;
-        Ok(credential.map(|credential| Source::Keys(credential, self.credentials.clone())))
-    }
-
-    /// Returns the profile's access key from either file. A broken key is an error in the file of
-    /// credentials, but counts as missing in the file of configs. `None` lets the search go on.
-    fn source(&self) -> Result<Option<Source>, ConfigError> {
-        if let Some(key) = self.unusable_key() {
-            return Err(ConfigError::rule(format!(
-                "kavka cannot use the {key} of the AWS profile {:?}, and would act as another identity in the \
-                 remote store. Give the node an access key or a web identity, or set AWS_CONFIG_FILE and \
-                 AWS_SHARED_CREDENTIALS_FILE to files without that line.",
-                self.name
-            )));
-        }
-        if let Some(source) = self.keys()? {
-            return Ok(Some(source));
-        }
-        if let Ok(Some(credential)) = credential_of(CREDENTIAL_VARIABLES.map(|key| self.in_config(key))) {
-            return Ok(Some(Source::Keys(credential, self.config.clone())));
-        }
-        // The profile of the variable must have keys, so that the node never acts as someone else.
-        if self.is_named_by_variable {
-            return Err(ConfigError::rule("The profile of AWS_PROFILE has no access key."));
-        }
-        if self.name != "default" {
-            warn!("The remote store does not use -Daws.profile, because that profile has no access key.");
-        }
-        Ok(None)
-    }
+    Ok(None)
 }

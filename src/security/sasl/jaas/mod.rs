@@ -34,27 +34,46 @@ pub(super) fn of_node(
     // `load` would refuse an unknown module with a message that quotes its name. In a dynamic config, a
     // config provider may have put a secret of the node there, so the name is hidden.
     if settings.is_dynamic(JAAS_KEY)
-        && line.is_some_and(|line| parse_line(line).is_ok_and(|module| is_foreign(&module)))
+        && line.is_some_and(|line| parse_line(line).is_ok_and(|module| is_foreign(&module, &KNOWN_MODULES)))
     {
-        return Err(foreign_module(&key, "[hidden]"));
+        return Err(foreign_module(&key, "[hidden]", &KNOWN_MODULES));
     }
-    load(&key, line, &[&format!("{listener}.KafkaServer"), "KafkaServer"])
+    load(
+        &key,
+        line,
+        &[&format!("{listener}.KafkaServer"), "KafkaServer"],
+        &KNOWN_MODULES,
+    )
 }
 
 pub(super) fn of_client(settings: &ListenerSettings<'_>) -> Result<Vec<LoginModule>, ConfigError> {
+    of_client_among(settings, &KNOWN_MODULES)
+}
+
+/// Refuses any module whose class is not one of `known`.
+pub(super) fn of_client_among(
+    settings: &ListenerSettings<'_>,
+    known: &[&str],
+) -> Result<Vec<LoginModule>, ConfigError> {
     load(
         &settings.name_in_force(JAAS_KEY),
         settings.text(JAAS_KEY),
         &["KafkaClient"],
+        known,
     )
 }
 
 /// Parses `line`, the value of `key`. Without one, it takes the first of `entry_names` that the JAAS file
 /// has.
-fn load(key: &str, line: Option<&str>, entry_names: &[&str]) -> Result<Vec<LoginModule>, ConfigError> {
+fn load(
+    key: &str,
+    line: Option<&str>,
+    entry_names: &[&str],
+    known: &[&str],
+) -> Result<Vec<LoginModule>, ConfigError> {
     if let Some(line) = line {
         let module = parse_line(line).map_err(|error| ConfigError::invalid(key, "[hidden]", error))?;
-        return refuse_foreign_modules(key, vec![module]);
+        return refuse_foreign_modules(key, vec![module], known);
     }
     let missing = |file: &str| {
         ConfigError::rule(format!(
@@ -79,27 +98,31 @@ fn load(key: &str, line: Option<&str>, entry_names: &[&str]) -> Result<Vec<Login
             }
         })?;
     let modules = entry_names.iter().find_map(|name| entries.remove(*name));
-    refuse_foreign_modules(path, modules.ok_or_else(|| missing(path))?)
+    refuse_foreign_modules(path, modules.ok_or_else(|| missing(path))?, known)
 }
 
-fn refuse_foreign_modules(source: &str, modules: Vec<LoginModule>) -> Result<Vec<LoginModule>, ConfigError> {
-    let Some(module) = modules.iter().find(|module| is_foreign(module)) else {
+fn refuse_foreign_modules(
+    source: &str,
+    modules: Vec<LoginModule>,
+    known: &[&str],
+) -> Result<Vec<LoginModule>, ConfigError> {
+    let Some(module) = modules.iter().find(|module| is_foreign(module, known)) else {
         return Ok(modules);
     };
     // A misplaced quote can pull the options into the name.
     let name = module.class.split([' ', '=']).next().unwrap_or_default();
-    Err(foreign_module(source, name))
+    Err(foreign_module(source, name, known))
 }
 
 /// A foreign module is a Java class whose work kavka has not built in.
-fn is_foreign(module: &LoginModule) -> bool {
-    !KNOWN_MODULES.contains(&module.class.as_str())
+fn is_foreign(module: &LoginModule, known: &[&str]) -> bool {
+    !known.contains(&module.class.as_str())
 }
 
-fn foreign_module(source: &str, name: &str) -> ConfigError {
+fn foreign_module(source: &str, name: &str, known: &[&str]) -> ConfigError {
     ConfigError::rule(format!(
         "{source} names the login module {name}, but kavka cannot run Java classes. Use one of {}",
-        KNOWN_MODULES.join(", ")
+        known.join(", ")
     ))
 }
 

@@ -1,0 +1,257 @@
+//! Gets credentials from the first source that has some: an access key in the variables or in the JVM's
+//! options, a web identity, a profile, the container, or the instance. A source that is set up and fails ends
+//! the search, because the next one would be another identity.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use serde_json::Value;
+use ureq::http::{Request, Uri, request};
+use ureq::{Agent, Proxy};
+
+use super::environment::{
+    CONTAINER_TOKEN_FILE, CREDENTIAL_PROPERTIES, CREDENTIAL_VARIABLES, Environment, FULL_URI, RELATIVE_URI,
+    is_switched_on, setting, token_endpoint,
+};
+use super::profile::{CredentialsFile, Profile};
+use super::signature::Call;
+use crate::https_client;
+use kavka_config::ConfigError;
+
+const STS: &str = "Amazon's token service";
+const STS_VERSION: (&str, &str) = ("Version", "2011-06-15");
+const SESSION_NAME: &str = "kavka";
+const CONTAINER: &str = "the container's service for credentials";
+const INSTANCE: &str = "no variable or profile has any, and the instance's metadata service";
+const TIMEOUT: Duration = Duration::from_secs(5);
+const ANSWER_BYTES_MAX: u64 = 1 << 20;
+
+/// It has no `Debug`, because it holds secrets.
+#[derive(Clone)]
+pub(crate) struct Credentials {
+    pub key_id: String,
+    pub secret: String,
+    pub token: Option<String>,
+    /// Only the credentials from a service have a known end.
+    pub expires_ms: Option<i64>,
+}
+
+/// No text in here may quote a URL or an answer, which hold secrets.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum CredentialsError {
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error("the id and the secret of an access key must be given together")]
+    HalfKey,
+    #[error("kavka cannot use the {1} of the AWS profile {0:?}")]
+    UnusableProfile(String, &'static str),
+    #[error("the AWS profile {0:?} has no access key")]
+    EmptyProfile(String),
+    #[error("no variable or profile has any, and AWS_EC2_METADATA_DISABLED forbids the instance's role")]
+    NoSource,
+    #[error("{0} cannot be asked: {1}")]
+    Request(&'static str, String),
+    #[error("{0} answered with the status {1} and the code {2:?}")]
+    Status(&'static str, u16, String),
+    #[error("{0} answered without credentials")]
+    Malformed(&'static str),
+}
+
+pub(crate) type Found<T = Credentials> = Result<T, CredentialsError>;
+
+pub(crate) fn of_first_source(environment: &dyn Environment, profile: &Profile, region: &str) -> Found {
+    if let Some(keys) = of_keys(CREDENTIAL_VARIABLES.map(|name| environment.variable(name)))? {
+        return Ok(keys);
+    }
+    let properties = CREDENTIAL_PROPERTIES.map(|name| environment.property(name));
+    if let Some(keys) = of_keys(properties.each_ref().map(Option::as_deref))? {
+        return Ok(keys);
+    }
+    if let Some(file) = setting(
+        environment,
+        "aws.webIdentityTokenFile",
+        "AWS_WEB_IDENTITY_TOKEN_FILE",
+    ) && let Some(role) = setting(environment, "aws.roleArn", "AWS_ROLE_ARN")
+    {
+        return of_web_identity(environment, &file, &role, region);
+    }
+    match of_profile(profile) {
+        Err(CredentialsError::EmptyProfile(name)) if name == "default" => {}
+        found => return found,
+    }
+    match (environment.variable(RELATIVE_URI), environment.variable(FULL_URI)) {
+        (Some(path), _) => of_container(environment, &format!("http://169.254.170.2{path}")),
+        (None, Some(url)) => of_container(environment, url),
+        (None, None) => of_instance(environment),
+    }
+}
+
+fn of_keys(texts: [Option<&str>; 3]) -> Found<Option<Credentials>> {
+    match texts.map(|text| Some(text?.trim().to_owned()).filter(|text| !text.is_empty())) {
+        [Some(key_id), Some(secret), token] => Ok(Some(Credentials {
+            key_id,
+            secret,
+            token,
+            expires_ms: None,
+        })),
+        [None, None, _] => Ok(None),
+        _ => Err(CredentialsError::HalfKey),
+    }
+}
+
+pub(crate) fn of_profile(profile: &Profile) -> Found {
+    if let Some(key) = profile.unusable_key() {
+        return Err(CredentialsError::UnusableProfile(profile.name.clone(), key));
+    }
+    if let Some(keys) = of_keys(CREDENTIAL_VARIABLES.map(|key| profile.in_credentials(key)))? {
+        return Ok(keys);
+    }
+    of_keys(CREDENTIAL_VARIABLES.map(|key| profile.in_config(key)))?
+        .ok_or_else(|| CredentialsError::EmptyProfile(profile.name.clone()))
+}
+
+fn of_web_identity(environment: &dyn Environment, file: &str, role: &str, region: &str) -> Found {
+    let session = setting(environment, "aws.roleSessionName", "AWS_ROLE_SESSION_NAME");
+    let token = CredentialsFile::read(file.as_ref())?.text;
+    let form = form_urlencoded::Serializer::new(String::new())
+        .extend_pairs([
+            ("Action", "AssumeRoleWithWebIdentity"),
+            STS_VERSION,
+            ("RoleArn", role),
+            ("RoleSessionName", session.as_deref().unwrap_or(SESSION_NAME)),
+            ("WebIdentityToken", token.trim()),
+        ])
+        .finish();
+    let request = Request::post(sts_url(environment, region))
+        .header("Content-Type", "application/x-www-form-urlencoded");
+    of_answer(STS, &ask(STS, request, Some(&form))?)
+}
+
+pub(crate) struct Role<'a> {
+    pub arn: &'a str,
+    pub session_name: Option<&'a str>,
+    pub external_id: Option<&'a str>,
+}
+
+impl Role<'_> {
+    pub fn assume(
+        &self,
+        environment: &dyn Environment,
+        own: &Credentials,
+        region: &str,
+        now_ms: i64,
+    ) -> Found {
+        let mut parameters = vec![
+            ("Action", "AssumeRole"),
+            STS_VERSION,
+            ("RoleArn", self.arn),
+            ("RoleSessionName", self.session_name.unwrap_or(SESSION_NAME)),
+        ];
+        parameters.extend(self.external_id.map(|id| ("ExternalId", id)));
+        let url = sts_url(environment, region);
+        let host = url.split('/').nth(2).unwrap_or_default();
+        let call = Call {
+            service: "sts",
+            region,
+            host,
+            parameters: &parameters,
+        };
+        let request = Request::get(format!("{url}/?{}", call.signed_query(own, now_ms)));
+        of_answer(STS, &ask(STS, request, None)?)
+    }
+}
+
+fn sts_url(environment: &dyn Environment, region: &str) -> String {
+    match environment.variable("AWS_ENDPOINT_URL_STS") {
+        Some(url) => url.trim_end_matches('/').to_owned(),
+        None => token_endpoint(environment, region),
+    }
+}
+
+fn of_container(environment: &dyn Environment, url: &str) -> Found {
+    let mut request = Request::get(url);
+    if let Some(file) = environment.variable(CONTAINER_TOKEN_FILE) {
+        request = request.header("Authorization", CredentialsFile::read(file.as_ref())?.text.trim());
+    } else if let Some(token) = environment.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN") {
+        request = request.header("Authorization", token.trim());
+    }
+    of_answer(CONTAINER, &ask(CONTAINER, request, None)?)
+}
+
+fn of_instance(environment: &dyn Environment) -> Found {
+    if is_switched_on(environment, "aws.disableEc2Metadata", "AWS_EC2_METADATA_DISABLED") {
+        return Err(CredentialsError::NoSource);
+    }
+    let names = ["AWS_METADATA_ENDPOINT", "AWS_EC2_METADATA_SERVICE_ENDPOINT"];
+    let named = names.iter().find_map(|name| environment.variable(name));
+    let url = named.unwrap_or("http://169.254.169.254").trim_end_matches('/');
+    let begin =
+        Request::put(format!("{url}/latest/api/token")).header("X-aws-ec2-metadata-token-ttl-seconds", "60");
+    let session = ask(INSTANCE, begin, Some(""))?;
+    let get = |role: &str| {
+        let request = Request::get(format!("{url}/latest/meta-data/iam/security-credentials/{role}"));
+        ask(
+            INSTANCE,
+            request.header("X-aws-ec2-metadata-token", session.trim()),
+            None,
+        )
+    };
+    let role = get("")?;
+    of_answer(INSTANCE, &get(role.trim())?)
+}
+
+fn ask(service: &'static str, request: request::Builder, body: Option<&str>) -> Found<String> {
+    let is_https = request.uri_ref().and_then(Uri::scheme_str) == Some("https");
+    let config = Agent::config_builder()
+        .timeout_global(Some(TIMEOUT))
+        .http_status_as_error(false)
+        .max_redirects(0)
+        // Without TLS, a proxy would see the credentials, or get those of its own machine.
+        .proxy(Proxy::try_from_env().filter(|_| is_https))
+        .user_agent("kavka")
+        .build();
+    let agent = https_client::agent(config, is_https.then_some(&[][..]))?;
+    let exchange = || -> Result<(u16, String), ureq::Error> {
+        let mut response = match body {
+            Some(body) => agent.run(request.body(body)?)?,
+            None => agent.run(request.body(())?)?,
+        };
+        let text = response
+            .body_mut()
+            .with_config()
+            .limit(ANSWER_BYTES_MAX)
+            .read_to_string()?;
+        Ok((response.status().as_u16(), text))
+    };
+    match exchange() {
+        Ok((200, text)) => Ok(text),
+        Ok((status, text)) => {
+            let code = element(&text, "Code").unwrap_or_default();
+            Err(CredentialsError::Status(service, status, format!("{code:.40}")))
+        }
+        Err(ureq::Error::BadUri(_)) => Err(CredentialsError::Request(
+            service,
+            "its URL is invalid".to_owned(),
+        )),
+        Err(error) => Err(CredentialsError::Request(service, error.to_string())),
+    }
+}
+
+/// The token service answers in XML, and the others in JSON.
+fn of_answer(service: &'static str, text: &str) -> Found {
+    let json: Value = serde_json::from_str(text).unwrap_or_default();
+    let field = |name: &str| json[name].as_str().or_else(|| element(text, name));
+    let read = || {
+        let end = humantime::parse_rfc3339(&field("Expiration")?.replace("+00:00", "Z")).ok()?;
+        Some(Credentials {
+            key_id: field("AccessKeyId")?.to_owned(),
+            secret: field("SecretAccessKey")?.to_owned(),
+            token: field("Token").or(field("SessionToken")).map(str::to_owned),
+            expires_ms: Some(i64::try_from(end.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()?),
+        })
+    };
+    read().ok_or(CredentialsError::Malformed(service))
+}
+
+fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+    Some(xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0.trim())
+}
