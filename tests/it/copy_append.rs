@@ -327,3 +327,46 @@ fn follower_takes_copied_gaps_and_every_answer_waits_for_it() {
         copier.take_ticket() == Err(ErrorCode::NotEnoughReplicas)
     });
 }
+
+#[test]
+fn tiered_copy_is_read_across_its_wide_gaps() {
+    const MIDDLE: i64 = 5_000_000_000;
+    let store = tempfile::tempdir().unwrap();
+    let (node, mut client, mut copier) = start(&[
+        ("kavka.remote.storage.url", store.path().to_str().unwrap()),
+        ("remote.log.manager.task.interval.ms", "200"),
+        ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
+        ("log.initial.task.delay.ms", "100"),
+        ("log.retention.check.interval.ms", "100"),
+        ("kavka.log.scrub.interval.ms", "100"),
+    ]);
+    copier
+        .copy(&[0, MIDDLE, MIDDLE + 9, FAR].map(|offset| record(at(offset))))
+        .unwrap();
+    // This leaves nothing of the first segment but its gap.
+    copier.next.log_start = 3_000_000_000;
+    copier.copy(&[]).unwrap();
+    let tiered = [
+        ("remote.storage.enable", configs::SET, "true"),
+        ("local.retention.bytes", configs::SET, "1"),
+    ];
+    assert_eq!(
+        configs::alter(&mut client, configs::TOPIC, "orders", &tiered),
+        configs::altered()
+    );
+    let segment = node.data().join(format!("orders-0/{MIDDLE:020}.log"));
+    wait_until("only the store has the segment", || !segment.exists());
+    for (offset, next) in [
+        (MIDDLE - 1, MIDDLE),
+        (MIDDLE + 1, MIDDLE + 9),
+        (MIDDLE + 10, FAR),
+        (FAR - 1, FAR),
+    ] {
+        wait_until(&format!("a fetch at {offset} gets {next}"), || {
+            let records = fetch_committed(&mut client, offset).records;
+            records.is_some_and(|records| records.starts_with(&next.to_be_bytes()))
+        });
+    }
+    let report = format!("{:?}", copier.runtime.block_on(copier.cluster.node_report()));
+    assert!(report.contains("troubles: []"), "{report}");
+}
