@@ -293,6 +293,16 @@ impl Injector<'_> {
             return false;
         }
         // Without the records that describe them, remote segments are lost, as in Kafka.
+        // With one replica, a second copy exists only during a move. The next move can end at this node while it
+        // is down but still in the ISR, and that deletes the other copy.
+        let image = self.world.metadata();
+        let mut partitions = image.topics.partitions();
+        if self.world.setup.replicas == 1
+            && partitions
+                .any(|(topic, _, it)| &*topic.name == REMOTE_LOG_METADATA_TOPIC && it.replicas.contains(&id))
+        {
+            return false;
+        }
         let matters = |topic: &str| self.is_careful || topic == REMOTE_LOG_METADATA_TOPIC;
         self.world
             .invariants

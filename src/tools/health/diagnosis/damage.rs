@@ -118,7 +118,8 @@ fn damaged(
     }
     if others.is_empty() {
         let finding = finding.step(format!(
-            "Neither another replica nor tiered storage has all of them. {seek}"
+            "There is no other replica, and the broker knows of no whole copy in tiered storage. Only if \
+             __remote_log_metadata has lost records can the store have one. {seek}"
         ));
         return case.with_deletion(finding, "Or", partition, offsets);
     }
