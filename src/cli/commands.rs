@@ -52,6 +52,7 @@ static TOOLS_BY_FOLDER: &[&[Tool]] = &[
     schemas::TOOLS,
     security::TOOLS,
     kavka_balance::TOOLS,
+    kavka_mirror::TOOLS,
     kavka_console::TOOLS,
 ];
 

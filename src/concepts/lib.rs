@@ -5,9 +5,13 @@
 //!
 //! A *refusal* is an error that a client gets, a throttle, or a failed connection or login. In a *rehearsal*
 //! a running node tries whether it could start again.
+//!
+//! A topic is *marked* while its own `max.message.bytes` is 27. It then takes only *copy appends*, by which a
+//! mirror writes batches at given offsets. A *copy ticket* is the number that lets one writer do that.
 
 pub mod client_quotas;
 mod config_resource;
+pub mod copy_append;
 mod delegation_token;
 pub mod embedded_protocol;
 pub mod failed_creation;

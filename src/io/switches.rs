@@ -31,6 +31,14 @@ pub enum Rule {
     CommitWithProof,
     /// A broker names the directories of its replicas only when the controller can judge them.
     AssignDirectoriesWhenKnown,
+    /// A mirror goes on only if its source still has the last record that was copied.
+    MatchCopiedEnd,
+    /// A mirror stops at a gap that may hide a tombstone or a marker.
+    StopAtLateGap,
+    /// A mirror publishes the positions of groups only when it has copied all that was written before.
+    AwaitCheckpoint,
+    /// A mirror aborts the transactions whose markers its source may have deleted.
+    AbortSkippedTransactions,
 }
 
 #[cfg(any(test, feature = "testing"))]

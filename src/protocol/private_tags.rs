@@ -17,3 +17,8 @@ pub const IN_FLIGHT_TAG: i32 = 27_483;
 pub const CLIENT_VERSION_TAG: i32 = 27_484;
 /// In DescribeCluster: the id of a node that is to rehearse its start, and the obstacles that it has met.
 pub const REHEARSAL_TAG: i32 = 27_485;
+/// In a partition of Produce: a copy append without its batches, and its answer. In ApiVersions: whether the
+/// broker takes copy appends.
+pub const COPY_TAG: i32 = 27_486;
+/// In a partition of Produce: the batches of a copy append.
+pub const COPIED_BATCHES_TAG: i32 = 27_487;

@@ -43,6 +43,7 @@ pub mod consume;
 pub mod groups;
 pub mod health;
 pub mod internal_retention;
+pub mod mirror_state;
 pub mod partitions;
 pub mod produce;
 pub mod record_json;

@@ -5,6 +5,7 @@
 
 pub(crate) mod acls;
 pub mod configs;
+pub mod copies;
 #[cfg(test)]
 mod failures_test;
 pub mod features;
@@ -14,6 +15,8 @@ pub mod lag;
 pub mod log_dirs;
 pub(crate) mod node_reports;
 pub mod offsets;
+#[cfg(test)]
+mod old_brokers_test;
 pub mod quorum;
 pub mod quotas;
 pub mod reassignments;

@@ -44,7 +44,7 @@ const TYPO_EDITS_MAX: usize = 2;
 /// Web pages and word processors put these in place of straight quotes.
 pub(crate) const CURLY_QUOTES: [char; 5] = ['“', '”', '„', '‘', '’'];
 
-pub(super) fn mistakes(properties: &Properties) -> Vec<String> {
+pub fn mistakes(properties: &Properties) -> Vec<String> {
     let keys = properties.0.keys();
     let mut mistakes = Vec::from_iter(keys.filter_map(|key| ignored_key(properties, key)));
     let Some(login) = properties.text(JAAS).filter(|login| !login.is_empty()) else {

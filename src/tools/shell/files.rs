@@ -30,7 +30,7 @@ fn as_text(bytes: Vec<u8>, path: &str) -> ToolResult<String> {
 }
 
 /// Reads the properties of a client or of a topic.
-pub(crate) fn read_properties(path: impl AsRef<Path>) -> ToolResult<BTreeMap<String, String>> {
+pub fn read_properties(path: impl AsRef<Path>) -> ToolResult<BTreeMap<String, String>> {
     let path = path.as_ref();
     Ok(properties::parse_file(path, read(path)?)?)
 }

@@ -18,7 +18,7 @@
 //! table, units  columns of text; amounts of bytes, durations and counts
 //! ```
 
-pub(crate) mod client_keys;
+pub mod client_keys;
 pub mod connection;
 pub(crate) mod encoding;
 pub mod escapes;

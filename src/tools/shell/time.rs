@@ -41,7 +41,7 @@ pub fn parse_ms(text: &str) -> Option<i64> {
 }
 
 /// Writes the time in ISO 8601. A timestamp that is negative or too large is written as a plain number.
-pub(crate) fn iso(timestamp_ms: i64) -> String {
+pub fn iso(timestamp_ms: i64) -> String {
     match jiff::Timestamp::from_millisecond(timestamp_ms) {
         Ok(time) if timestamp_ms >= 0 => format!("{time:.3}"),
         _ => timestamp_ms.to_string(),

@@ -1,0 +1,250 @@
+//! The calls to the two clusters that several commands make.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::{LocalBoxFuture, join, join_all};
+
+use crate::error::{At, refuse};
+use crate::reading::Place;
+use crate::{Mirror, MirrorResult, Patterns};
+use kavka_cluster_client::admin::copies::CopySupport;
+use kavka_cluster_client::{ByPartition, Cluster, ClusterResult, Metadata, Route, check, topic_name};
+use kavka_concepts::TopicPartition;
+use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::create_topics_request::CreatableTopic;
+use kavka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, MetadataRequest};
+use kavka_tools::mirror_state::{
+    Change, GroupEntry, PartitionEntry, STATE_TOPIC, State, TopicEntry, of_topic, read_changes,
+};
+use kavka_tools::shell::units::listed;
+
+async fn cluster_id(cluster: &Cluster) -> ClusterResult<String> {
+    let request = |_| MetadataRequest::default().with_topics(Some(Vec::new()));
+    Ok(cluster
+        .call(Route::Any, request, Ok)
+        .await?
+        .cluster_id
+        .unwrap_or_default()
+        .to_string())
+}
+
+/// Removes what the state has under a topic's id.
+pub(crate) fn removal_of_parts(state: &State, id: &str) -> Vec<Change> {
+    let partitions = of_topic(&state.partitions, id)
+        .map(|(index, _)| Change::remove::<PartitionEntry>(&format!("{id}/{index}")));
+    let groups = of_topic(&state.positions, id)
+        .map(|(group, _)| Change::remove::<GroupEntry>(&format!("{id}/{group}")));
+    partitions.chain(groups).collect()
+}
+
+impl Mirror {
+    /// The client for a call about many partitions or groups, which must not wait long for one of them.
+    pub(crate) fn brief(&self, cluster: &Cluster) -> Cluster {
+        cluster.with_timeouts(self.seconds(10), cluster.settings().request_timeout)
+    }
+
+    /// The metadata of the source and of the destination.
+    pub(crate) fn both_sides(&self) -> LocalBoxFuture<'_, MirrorResult<(Metadata, Metadata)>> {
+        Box::pin(async {
+            let (source, copy) = join(self.source.metadata(None), self.destination.metadata(None)).await;
+            Ok((source.at_source()?, copy.at_destination()?))
+        })
+    }
+
+    /// Fails unless the destination can take a copy of the source. Returns the source's cluster id.
+    pub(crate) async fn check_clusters(&self) -> MirrorResult<String> {
+        let brokers = self.destination.nodes().await.at_destination()?;
+        let answers = join_all(
+            brokers
+                .iter()
+                .map(|broker| self.destination.copy_support(broker.id)),
+        )
+        .await;
+        let with = |support| {
+            Vec::from_iter(
+                brokers
+                    .iter()
+                    .zip(&answers)
+                    .filter(|(_, it)| **it == Ok(support))
+                    .map(|(it, _)| it.id),
+            )
+        };
+        if !with(CopySupport::OldKavka).is_empty() {
+            refuse!(
+                "The destination's brokers {} run a kavka that is too old for a mirror. Upgrade them first.",
+                listed(with(CopySupport::OldKavka))
+            );
+        }
+        if with(CopySupport::Present).is_empty() {
+            answers
+                .iter()
+                .cloned()
+                .try_for_each(|answer| answer.map(drop))
+                .at_destination()?;
+            refuse!(
+                "{} is not kavka, or one that is too old. Nothing else takes records at given offsets. MirrorMaker 2 can \
+                 copy to it, with other offsets.",
+                listed(&self.settings.destination.client.bootstrap)
+            );
+        }
+        // Two clusters can have one id, such as the default of an image.
+        let source_brokers = self.source.nodes().await.at_source()?;
+        if let Some(both) = brokers
+            .iter()
+            .find(|it| source_brokers.iter().any(|other| other.address == it.address))
+        {
+            refuse!(
+                "The source and the destination both advertise {}, so they are one cluster, or one of them has a wrong advertised.listeners.",
+                both.address
+            );
+        }
+        cluster_id(&self.source).await.at_source()
+    }
+
+    pub(crate) fn check_source_id(&self, state: &State, id: &str) -> MirrorResult {
+        let name = &self.settings.name;
+        match state.mirrors.get(name).map(|it| &it.source_cluster_id) {
+            Some(known) if known != id && state.topics_of(name).next().is_some() => {
+                refuse!(
+                    "The mirror {name} copies from the cluster {known}, but this source is {id}. Give this mirror another name."
+                )
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Brings up to date the state that the source has as the destination of other mirrors.
+    pub(crate) async fn read_upstream(&self, source: &Metadata, upstream: &mut State) -> MirrorResult {
+        if source.topic(STATE_TOPIC).is_err() {
+            return Ok(());
+        }
+        let from = upstream.next_offset;
+        let mut apply = |offset, key: &[u8], value: Option<&[u8]>| upstream.apply(offset, key, value);
+        match Box::pin(read_changes(&self.source, from, &mut apply)).await {
+            // Only the topics that need that state are refused then.
+            Err(error) if error.code() == ErrorCode::TopicAuthorizationFailed => Ok(()),
+            Ok(Some((_, end))) if end < from => {
+                *upstream = State::default();
+                refuse!("The source's {STATE_TOPIC} has lost records.")
+            }
+            read => read.map(drop).at_source(),
+        }
+    }
+
+    /// Reads the state, and returns the mirror's topics that `patterns` match. Each pattern must match one.
+    pub(crate) async fn chosen_topics(
+        &self,
+        patterns: &Patterns,
+    ) -> MirrorResult<BTreeMap<String, TopicEntry>> {
+        self.destination.make_first_contact().await.at_destination()?;
+        self.store.refresh().await?;
+        let (state, name) = (self.state(), &self.settings.name);
+        if !state.mirrors.contains_key(name) {
+            match state.mirrors.is_empty() {
+                true => refuse!(
+                    "No mirror has copied to the destination yet. {} begins that.",
+                    self.settings.command("run")
+                ),
+                false => refuse!(
+                    "The destination knows no mirror {name}, but {}. The name is that of the file, unless that sets one.",
+                    listed(state.mirrors.keys())
+                ),
+            }
+        }
+        let topics = state
+            .topics_of(name)
+            .filter(|(name, it)| it.id.is_some() && patterns.matches(name));
+        let topics = BTreeMap::from_iter(topics.map(|(name, it)| (name.clone(), it.clone())));
+        match patterns.unmatched(&Vec::from_iter(topics.keys().map(String::as_str))) {
+            None if !topics.is_empty() => Ok(topics),
+            pattern => refuse!(
+                "No topic of the mirror {name} matches '{}'.",
+                pattern.unwrap_or_default()
+            ),
+        }
+    }
+
+    /// The leader waits only briefly for its followers, so that one partition does not hold up the others.
+    pub(crate) async fn copy_append(
+        &self,
+        leader: i32,
+        appends: &[(TopicPartition, CopyAppend)],
+    ) -> MirrorResult<ByPartition<CopyAnswer>> {
+        let (answers, throttle) = Box::pin(self.destination.copy_append(leader, appends, self.seconds(2)))
+            .await
+            .at_destination()?;
+        if !throttle.is_zero() {
+            tokio::time::sleep(throttle).await;
+        }
+        Ok(answers)
+    }
+
+    /// Makes one attempt at the leaders that `copy` names.
+    pub(crate) async fn take_tickets(
+        &self,
+        copy: &Metadata,
+        names: &[TopicPartition],
+    ) -> MirrorResult<ByPartition<CopyAnswer>> {
+        let (mut by_leader, mut answers) = (BTreeMap::<_, Vec<_>>::new(), ByPartition::new());
+        for name in names {
+            match Place::of(copy, name) {
+                Ok(place) => by_leader
+                    .entry(place.leader)
+                    .or_default()
+                    .push((place.name, CopyAppend::for_ticket(place.topic_id))),
+                Err(error) => drop(answers.insert(name.clone(), Err(error))),
+            }
+        }
+        for taken in join_all(
+            by_leader
+                .iter()
+                .map(|(leader, appends)| self.copy_append(*leader, appends)),
+        )
+        .await
+        {
+            answers.extend(taken?);
+        }
+        Ok(answers)
+    }
+
+    /// Asks the destination's controller whether it would create this topic. A broker's view may be old.
+    pub(crate) async fn try_creation(&self, topic: CreatableTopic) -> ClusterResult<()> {
+        let request = |_| {
+            CreateTopicsRequest::default()
+                .with_topics(vec![topic.clone()])
+                .with_validate_only(true)
+        };
+        let read = |response: CreateTopicsResponse| {
+            response
+                .topics
+                .iter()
+                .try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
+        };
+        Box::pin(self.destination.call(Route::Any, request, read)).await
+    }
+
+    /// The copier begins a forgotten topic anew, if it is still chosen.
+    pub(crate) async fn forget_if_deleted(&self, name: &str, entry: &TopicEntry) -> MirrorResult {
+        let topic = CreatableTopic::default()
+            .with_name(topic_name(name))
+            .with_num_partitions(1)
+            .with_replication_factor(1);
+        match self.try_creation(topic).await {
+            Err(error) if error.code() == ErrorCode::TopicAlreadyExists => Ok(()),
+            Err(error) => Err(error).at_destination(),
+            Ok(()) => self.forget(name, entry).await,
+        }
+    }
+
+    pub(crate) async fn forget(&self, name: &str, entry: &TopicEntry) -> MirrorResult {
+        let remove = |state: &State| {
+            if state.topics.get(name).is_none_or(|it| it.id != entry.id) {
+                return Ok(Vec::new());
+            }
+            let parts = entry.id.iter().flat_map(|id| removal_of_parts(state, id));
+            Ok(parts.chain([Change::remove::<TopicEntry>(name)]).collect())
+        };
+        self.store.update(&remove).await
+    }
+}

@@ -1,0 +1,183 @@
+//! The command line of `kavka mirror`.
+
+use std::io::Write;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::{Arg, Command, ValueHint};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::{Mirror, MirrorError, Patterns, Promotion, Settings, metrics};
+use kavka_cluster_client::Properties;
+use kavka_io::clock::{Clock, SystemClock};
+use kavka_tools::shell::escapes::with_escapes;
+use kavka_tools::shell::flags::{switch, value};
+use kavka_tools::shell::{Call, Syntax, Tool, ToolError, ToolResult, client_keys, files, time};
+
+pub const TOOLS: &[Tool] = &[Tool {
+    name: "mirror",
+    classes: &[],
+    summary: "copies topics from any Kafka with their offsets, and moves applications over",
+    syntax: Syntax::Plain,
+    old_spellings: &[],
+    has_json: false,
+    flags,
+    main: |call| Box::pin(run(call)),
+}];
+
+const EXAMPLE: &str = "FILE has the settings of two clients, and may choose topics:
+  source.bootstrap.servers=old-kafka:9092
+  destination.bootstrap.servers=localhost:9092
+  topics=orders.*,payments
+docs/mirror.md goes from the check to the cut-over.";
+
+fn flags(command: Command) -> Command {
+    let file = Arg::new("file")
+        .value_name("FILE")
+        .value_hint(ValueHint::FilePath)
+        .help("The mirror's properties.")
+        .required(true);
+    let topics = value(
+        "topics",
+        "PATTERN,...",
+        "Names of topics, or regular expressions such as 'orders.*'.",
+    );
+    let reverse = switch(
+        "reverse",
+        "Acts on the way back, where the file's source is the destination.",
+    );
+    let named = |name, about: &'static str| Command::new(name).about(about).arg(file.clone());
+    command
+        .after_help(EXAMPLE)
+        .subcommand_required(true)
+        .subcommands([
+            named(
+                "check",
+                "Names what cannot be copied, and how long the copy may take.",
+            )
+            .arg(reverse.clone()),
+            named(
+                "run",
+                "Copies until it is stopped. It goes on where it has left off.",
+            ),
+            named("verify", "Compares the records and the positions of both sides.")
+                .args([topics.clone(), reverse.clone()]),
+            named("promote", "Ends the copy of topics, and makes them writable.").args([
+                topics.clone().required(true),
+                switch(
+                    "force",
+                    "Does not ask the source. What is not copied yet stays behind.",
+                ),
+                value(
+                    "wait",
+                    "SECONDS",
+                    "How long to wait for the source to come to rest. The default is 60.",
+                )
+                .conflicts_with("force"),
+                reverse.clone(),
+            ]),
+            named(
+                "reverse",
+                "Like run, but copies promoted topics back. The source must be kavka.",
+            ),
+            named(
+                "recopy",
+                "Lists what only the destination has of stopped topics, and copies them anew.",
+            )
+            .args([
+                topics.required(true),
+                switch(
+                    "execute",
+                    "Deletes the topics at the destination, with the records that were listed.",
+                ),
+                reverse,
+            ]),
+        ])
+}
+
+impl From<MirrorError> for ToolError {
+    fn from(error: MirrorError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+fn settings(call: &Call) -> ToolResult<Settings> {
+    kavka_config::java::jvm_options::check()?;
+    let (flags, path) = (&call.flags, Path::new(call.flags.required("file")?));
+    let name = path.file_stem().unwrap_or_default().to_string_lossy();
+    let settings = Settings::new(&name, &Properties(files::read_properties(path)?))?;
+    for (name, side) in [
+        ("source", &settings.source),
+        ("destination", &settings.destination),
+    ] {
+        for mistake in client_keys::mistakes(&side.properties) {
+            call.out
+                .note(&format!("Warning: In the settings of the {name}: {mistake}"));
+        }
+    }
+    if flags.subcommand() != Some("reverse") && !(flags.declares("reverse") && flags.has("reverse")) {
+        return Ok(settings);
+    }
+    let settings = settings.reversed();
+    let [source, destination] = [&settings.source, &settings.destination]
+        .map(|it| kavka_tools::shell::units::listed(&it.client.bootstrap));
+    call.out.line(&format!(
+        "On the way back, the source is {source} and the destination is {destination}."
+    ));
+    Ok(settings)
+}
+
+async fn run(call: &Call) -> ToolResult {
+    let flags = &call.flags;
+    let (is_lasting, clock) = (
+        matches!(flags.subcommand(), Some("run" | "reverse")),
+        SystemClock::new(),
+    );
+    let print = move |line: &str| {
+        let stamp = if is_lasting {
+            time::iso(clock.now_ms() / 1000 * 1000) + " "
+        } else {
+            String::new()
+        };
+        // A closed pipe must not end a copy or a promotion.
+        let _ = writeln!(std::io::stdout(), "{stamp}{}", with_escapes(line, &[]));
+    };
+    let mirror = Mirror::new(settings(call)?, Arc::new(SystemClock::new()), Box::new(print));
+    let topics = || match flags.texts("topics") {
+        [] => Patterns::new("--topics", ".*"),
+        lists => Patterns::new("--topics", &lists.join(",")),
+    };
+    match flags.subcommand() {
+        Some("check") => mirror.check().await?,
+        Some("verify") => mirror.verify(&topics()?).await?,
+        Some("recopy") => mirror.recopy(&topics()?, flags.has("execute")).await?,
+        Some("promote") => {
+            let patience = Duration::from_secs(flags.number("wait")?.unwrap_or(60));
+            mirror
+                .promote(&Promotion {
+                    topics: topics()?,
+                    is_forced: flags.has("force"),
+                    patience,
+                })
+                .await?;
+        }
+        _ => copy(&mirror).await?,
+    }
+    Ok(())
+}
+
+/// The copier may end at any moment. It handles the signals because a container's first process ignores them
+/// otherwise.
+async fn copy(mirror: &Mirror) -> ToolResult {
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    tokio::select! {
+        biased;
+        Err(error) = metrics::serve(mirror) => return Err(error.into()),
+        Err(error) = mirror.run() => return Err(error.into()),
+        _ = interrupt.recv() => {}
+        _ = terminate.recv() => {}
+    }
+    mirror.say("The mirror has ended. Its next start goes on from here.");
+    Ok(())
+}

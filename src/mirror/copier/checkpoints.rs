@@ -1,0 +1,321 @@
+//! Publishes the positions of groups so that they never run ahead of an application's output.
+//!
+//! A checkpoint reads the positions first, and then the ends of all logs. It closes when the copy has passed
+//! those ends and has the marker of each transaction that was open there. Whatever an application wrote
+//! before it committed is then at the destination too.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use tokio::time::Instant;
+
+use super::Copier;
+use crate::MirrorResult;
+use crate::error::{At, refuse};
+use crate::positions::{self, Group, Positions, TopicIds, is_own, offset_in};
+use crate::reading::{may_be, offsets, partitions_of};
+use kavka_concepts::TopicPartition;
+use kavka_io::switches::{Rule, is_off};
+use kavka_protocol::special_timestamps::LATEST;
+use kavka_tools::mirror_state::{Change, GroupEntry, Phase, State};
+
+/// So many groups can be committed well within the time that a promotion leaves for that.
+const GROUPS_AT_ONCE: usize = 200;
+
+pub(super) struct CheckpointMemory {
+    open: Option<Checkpoint>,
+    last_opening: Option<Instant>,
+    /// What has been published for `topics` since the last renewal.
+    published: Positions,
+    topics: TopicIds,
+    last_renewal: Instant,
+    outcome: MirrorResult,
+}
+
+impl Default for CheckpointMemory {
+    fn default() -> Self {
+        Self {
+            open: None,
+            last_opening: None,
+            published: Positions::new(),
+            topics: TopicIds::new(),
+            last_renewal: Instant::now(),
+            outcome: Ok(()),
+        }
+    }
+}
+
+/// A log's end, and a leader epoch that the source had afterwards.
+type Ends = BTreeMap<TopicPartition, (i64, i32)>;
+
+struct Checkpoint {
+    at_ms: i64,
+    /// Only the groups that have moved.
+    positions: Positions,
+    ends: Ends,
+    /// Why some groups are missing.
+    unread: MirrorResult,
+}
+
+impl Copier<'_> {
+    /// Between two checkpoints, it repeats the outcome of the last.
+    pub(super) async fn advance_checkpoint(&self, memory: &mut CheckpointMemory) -> MirrorResult {
+        let is_older = |seconds| {
+            memory
+                .last_opening
+                .is_none_or(|last| last.elapsed() >= self.mirror.seconds(seconds))
+        };
+        let (is_due, is_overdue) = (is_older(5), is_older(60));
+        if memory.open.is_none() && is_due {
+            memory.open = Some(Box::pin(self.open_checkpoint(memory)).await?);
+            memory.last_opening = Some(Instant::now());
+        } else if let Some(open) = memory.open.as_mut().filter(|_| is_overdue) {
+            // It stays open, or a copy that always lags a minute would never publish. But a log that has
+            // lost records may never reach its old end again.
+            let now = self.source_ends().await?;
+            open.ends = open
+                .ends
+                .iter()
+                .filter_map(|(name, old)| now.get(name).map(|new| (name.clone(), (old.0.min(new.0), new.1))))
+                .collect();
+            memory.last_opening = Some(Instant::now());
+            memory.outcome = self.explain_delay(open);
+        }
+        if let Some(closed) = memory.open.take_if(|open| self.holdup(open).is_none()) {
+            memory.outcome = Box::pin(self.publish(closed, memory)).await;
+        }
+        memory.outcome.clone()
+    }
+
+    async fn open_checkpoint(&self, memory: &mut CheckpointMemory) -> MirrorResult<Checkpoint> {
+        let (mirror, at_ms) = (self.mirror, self.mirror.clock.now_ms());
+        let topics = mirror.copied_topics(&mirror.state());
+        let groups = Vec::from_iter(
+            mirror
+                .groups_of(&mirror.source)
+                .await
+                .at_source()?
+                .iter()
+                .map(Group::from),
+        );
+        let read = positions::read(&mirror.brief(&mirror.source), &groups, &topics, false).await;
+        let (unread, mut positions) = (read.check().at_source(), read.positions);
+        // The destination lets the positions of a group without members expire.
+        let needs_renewal = memory.last_renewal.elapsed() > mirror.seconds(600);
+        if needs_renewal {
+            memory.last_renewal = Instant::now();
+            self.forget_expired(&topics, &groups).await?;
+        }
+        if needs_renewal || topics != memory.topics {
+            (memory.published, memory.topics) = (Positions::new(), topics);
+        }
+        positions.retain(|group, it| memory.published.get(group) != Some(it));
+        let mut ends = Ends::new();
+        if !positions.is_empty() {
+            // A forced promotion must know of these groups, or they would begin wherever their settings say.
+            let note = |state: &State| {
+                Ok(positions::changes(
+                    state,
+                    &self.still_copied(state, &memory.topics),
+                    &positions,
+                    |_, _, _, _| {},
+                ))
+            };
+            mirror.store.update(&note).await?;
+            ends = self.source_ends().await?;
+        }
+        Ok(Checkpoint {
+            at_ms,
+            positions,
+            ends,
+            unread,
+        })
+    }
+
+    fn still_copied(&self, state: &State, topics: &TopicIds) -> TopicIds {
+        let mut copied = self.mirror.copied_topics(state);
+        copied.retain(|name, id| topics.get(name) == Some(id));
+        copied
+    }
+
+    /// Topics that the mirror has yet to begin count too. One that was made anew has an end that no copy
+    /// reaches.
+    async fn source_ends(&self) -> MirrorResult<Ends> {
+        let mirror = self.mirror;
+        let before = mirror.source.metadata(None).await.at_source()?;
+        let is_chosen = |name: &str| match mirror.state().topics.get(name) {
+            Some(entry) => {
+                entry.mirror == mirror.settings.name && !matches!(entry.phase, Phase::Promoted { .. })
+            }
+            None => mirror.settings.has_topic(name),
+        };
+        let chosen = before
+            .known_topics()
+            .filter(|(name, it)| is_chosen(name) && !it.is_internal);
+        let names = Vec::from_iter(chosen.flat_map(|(name, it)| partitions_of(name, it)));
+        let ends = offsets(&mirror.brief(&mirror.source), &names, LATEST)
+            .await
+            .at_source()?;
+        let after = mirror.source.metadata(None).await.at_source()?;
+        let state = mirror.state();
+        let ends = ends.into_iter().map(|(name, end)| {
+            let (topic, epoch) = (after.topic(&name.topic)?, after.partition(&name)?.leader_epoch);
+            let is_original = state
+                .topics
+                .get(&*name.topic)
+                .is_none_or(|entry| may_be(topic, &entry.source_id));
+            Ok((name, (if is_original { end } else { i64::MAX }, epoch)))
+        });
+        ends.collect::<Result<_, _>>().at_source()
+    }
+
+    /// A partition for which the checkpoint waits.
+    fn holdup<'c>(&self, checkpoint: &'c Checkpoint) -> Option<&'c TopicPartition> {
+        let (state, partitions) = (self.mirror.state(), self.partitions.borrow());
+        let is_awaited = |topic: &str| match state.topics.get(topic) {
+            Some(entry) if entry.id.is_some() => {
+                entry.mirror == self.mirror.settings.name
+                    && matches!(entry.phase, Phase::Copying | Phase::Returning)
+            }
+            _ => {
+                !self.left_out.borrow().contains_key(topic) && !self.copied_from_here.borrow().contains(topic)
+            }
+        };
+        let found = checkpoint.ends.iter().find(|(name, (end, epoch))| {
+            let has_passed = partitions
+                .get(name)
+                .is_some_and(|it| it.decided_to.get() >= *end && it.matched_epoch.get() >= Some(*epoch));
+            !has_passed && is_awaited(&name.topic)
+        });
+        found
+            .map(|(name, _)| name)
+            .filter(|_| !is_off(Rule::AwaitCheckpoint))
+    }
+
+    /// Lag is no failure, and is reported by itself.
+    fn explain_delay(&self, checkpoint: &Checkpoint) -> MirrorResult {
+        if let Some(name) = self.holdup(checkpoint)
+            && let Some(progress) = self.partitions.borrow().get(name)
+            && (progress.decided_to.get() + 1..=progress.copied_to.get()).contains(&checkpoint.ends[name].0)
+        {
+            refuse!(
+                "They wait for the transaction that is open in {name} since offset {}.",
+                progress.decided_to.get()
+            );
+        }
+        Ok(())
+    }
+
+    async fn publish(&self, checkpoint: Checkpoint, memory: &mut CheckpointMemory) -> MirrorResult {
+        // The records that a stopped topic lacks may be the output for the new positions.
+        let is_whole = checkpoint.ends.keys().all(|name| {
+            let state = self.mirror.state();
+            !state.topics.get(&*name.topic).is_some_and(|it| {
+                matches!(
+                    it.phase,
+                    Phase::Stopped { .. } | Phase::Sealing | Phase::Opening { .. }
+                )
+            })
+        });
+        let (mut result, all) = (checkpoint.unread.clone(), Vec::from_iter(checkpoint.positions));
+        for groups in all.chunks(GROUPS_AT_ONCE) {
+            let mut wanted = Positions::from_iter(groups.iter().cloned());
+            for positions in wanted.values_mut() {
+                positions.retain(|name, (offset, _)| {
+                    checkpoint
+                        .ends
+                        .get(name)
+                        .inspect(|(end, _)| *offset = (*offset).min(*end))
+                        .is_some()
+                });
+            }
+            let mut outcomes = self
+                .publish_groups(wanted.clone(), &memory.topics, is_whole)
+                .await?;
+            for (group, positions) in wanted {
+                let outcome = outcomes.remove(&group).unwrap_or(Ok(()));
+                match outcome.is_ok() && is_whole {
+                    true => memory.published.insert(group, positions),
+                    false => memory.published.remove(&group),
+                };
+                result = result.and(outcome);
+            }
+        }
+        self.checkpoint_ms.set(Some(checkpoint.at_ms));
+        result
+    }
+
+    /// A group that needs no commit has no result.
+    async fn publish_groups(
+        &self,
+        mut wanted: Positions,
+        topics: &TopicIds,
+        is_whole: bool,
+    ) -> MirrorResult<BTreeMap<Group, MirrorResult>> {
+        let (mirror, groups) = (self.mirror, Vec::from_iter(wanted.keys().cloned()));
+        let here = positions::read(&mirror.brief(&mirror.destination), &groups, topics, false).await;
+        wanted.retain(|group, _| !here.failed.contains_key(group));
+        let decided = RefCell::new((Positions::new(), Instant::now()));
+        let note = |state: &State| {
+            let mut commits = Positions::new();
+            let mut changes = positions::changes(
+                state,
+                &self.still_copied(state, topics),
+                &wanted,
+                |group, name, new, stored| {
+                    let found = offset_in(&here.positions, group, name);
+                    if is_own(stored, found) {
+                        stored.previous = found;
+                        commits
+                            .entry(group.clone())
+                            .or_default()
+                            .insert(name.clone(), new.clone());
+                    }
+                    stored.offset = Some(new.0);
+                    if is_whole {
+                        stored.safe = Some(new.clone());
+                    }
+                },
+            );
+            decided.replace((commits, Instant::now()));
+            changes.extend(self.proof_of_ownership(state));
+            Ok(changes)
+        };
+        mirror.store.update(&note).await?;
+        let (commits, decided_at) = decided.into_inner();
+        let mut outcomes = mirror
+            .commit(
+                &commits,
+                Some(decided_at + mirror.seconds(positions::COMMIT_SECONDS)),
+            )
+            .await;
+        for (group, error) in here.failed {
+            let error = crate::reading::about(format_args!("the group {}", group.id), &error);
+            outcomes.insert(group, Err(error).at_destination());
+        }
+        Ok(outcomes)
+    }
+
+    /// Forgets the groups that neither cluster has any more.
+    async fn forget_expired(&self, topics: &TopicIds, at_source: &[Group]) -> MirrorResult {
+        let mut gone = positions::stored(&self.mirror.state(), topics);
+        let here = self
+            .mirror
+            .groups_of(&self.mirror.destination)
+            .await
+            .at_destination()?;
+        for group in here.iter().map(Group::from).chain(at_source.iter().cloned()) {
+            gone.remove(&group);
+        }
+        let keys = gone.iter().flat_map(|(group, positions)| {
+            positions
+                .keys()
+                .map(|name| format!("{}/{}", topics[&*name.topic], group.id))
+        });
+        let keys = std::collections::BTreeSet::from_iter(keys);
+        self.mirror
+            .store
+            .update(&|_| Ok(keys.iter().map(|key| Change::remove::<GroupEntry>(key)).collect()))
+            .await
+    }
+}

@@ -1,0 +1,207 @@
+//! The *copier* is the process of `kavka mirror run`. It is a set of jobs that run side by side.
+//!
+//! ```text
+//! topics        begins, grows and stops topics, and copies their configs
+//! routes        follows the leaders of both sides, and puts each partition into its track
+//! admission     lets a partition into its track
+//! track         fetches and appends
+//! checkpoints   publishes the positions of groups
+//! report        tells the state and the user how far the copy is
+//! ```
+//!
+//! A *track* has the partitions that have the same two leaders, so a broker that hangs holds up only its own.
+//! A *route* is a partition under two given leaders. After any error a route leaves its track, and must be
+//! *admitted* again. A *checkpoint* is the positions of all groups, and the source's log ends after them.
+
+mod admission;
+mod checkpoints;
+mod report;
+mod routes;
+mod topics;
+mod track;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::rc::Rc;
+
+use futures_util::future::{LocalBoxFuture, select_all};
+use tokio::time::{Instant, sleep};
+
+use crate::configs::Retention;
+use crate::positions::TopicIds;
+use crate::{Mirror, MirrorError, MirrorResult};
+use kavka_concepts::TopicPartition;
+use kavka_tools::mirror_state::{Change, MirrorEntry, Phase, State, TopicEntry};
+use routes::Progress;
+pub(crate) use routes::places;
+
+struct Copier<'a> {
+    mirror: &'a Mirror,
+    /// A topic is copied only once its configs have been read by this process.
+    retentions: RefCell<BTreeMap<String, Retention>>,
+    partitions: RefCell<BTreeMap<TopicPartition, Rc<Progress>>>,
+    needs_routes: Cell<bool>,
+    track_count: Cell<usize>,
+    /// Until then, the bytes that were fetched use up `bytes.per.second`.
+    rate_used_until: Cell<Instant>,
+    checkpoint_ms: Cell<Option<i64>>,
+    failures: RefCell<BTreeMap<String, String>>,
+    left_out: RefCell<BTreeMap<String, String>>,
+    /// The topics of the source that are themselves copies of the destination's.
+    copied_from_here: RefCell<BTreeSet<String>>,
+}
+
+impl Mirror {
+    /// Copies until another process takes over. Once it has begun, it outlasts any outage of the clusters.
+    pub fn run(&self) -> LocalBoxFuture<'_, MirrorResult<Infallible>> {
+        Box::pin(async move {
+            self.take_over().await?;
+            let checkpoint_ms = self
+                .state()
+                .reports
+                .get(&self.settings.name)
+                .and_then(|it| it.checkpoint_ms);
+            let copier = Copier {
+                mirror: self,
+                retentions: RefCell::default(),
+                partitions: RefCell::default(),
+                needs_routes: Cell::new(true),
+                track_count: Cell::new(1),
+                rate_used_until: Cell::new(Instant::now()),
+                checkpoint_ms: Cell::new(checkpoint_ms),
+                failures: RefCell::default(),
+                left_out: RefCell::default(),
+                copied_from_here: RefCell::default(),
+            };
+            Err(copier.run().await)
+        })
+    }
+
+    async fn take_over(&self) -> MirrorResult {
+        let source_cluster_id = self.check_clusters().await?;
+        self.store
+            .create_if_absent(self.settings.replication_factor)
+            .await?;
+        let entry = MirrorEntry {
+            owner: fastrand::u64(..1 << 53),
+            source_cluster_id,
+            is_reversed: self.settings.is_reversed,
+        };
+        let name = &self.settings.name;
+        let claim = |state: &State| {
+            self.check_source_id(state, &entry.source_cluster_id)?;
+            Ok(vec![Change::put(name, &entry)])
+        };
+        self.store.update(&claim).await?;
+        self.store.demand_owner(name, entry.owner);
+        self.say(format!("The mirror {name} has started."));
+        Ok(())
+    }
+
+    /// The topics that this mirror copies now.
+    pub(crate) fn copied_topics(&self, state: &State) -> TopicIds {
+        let topics = state
+            .topics_of(&self.settings.name)
+            .filter(|(_, it)| it.phase == Phase::Copying);
+        topics
+            .filter_map(|(name, it)| Some((name.clone(), it.id.clone()?)))
+            .collect()
+    }
+
+    /// Makes each change whose topic is still as the caller has seen it. `None` stands for no entry.
+    pub(crate) async fn replace_topics(
+        &self,
+        changes: &[(String, Option<TopicEntry>, TopicEntry)],
+    ) -> MirrorResult {
+        let replace = |state: &State| {
+            let current = changes
+                .iter()
+                .filter(|(name, old, _)| state.topics.get(name) == old.as_ref());
+            Ok(current.map(|(name, _, new)| Change::put(name, new)).collect())
+        };
+        self.store.update(&replace).await
+    }
+}
+
+impl Copier<'_> {
+    async fn run(&self) -> MirrorError {
+        let mirror = self.mirror;
+        let (mut topics, mut checkpoints, mut report) = Default::default();
+        let (mut acls, mut schemas) = Default::default();
+        let jobs = [
+            self.repeat("looking for topics", 10, async move || {
+                self.follow_topics(&mut topics).await
+            }),
+            self.repeat("copying the positions", 1, async move || {
+                self.advance_checkpoint(&mut checkpoints).await
+            }),
+            self.repeat("watching the source's compaction", 1, async || {
+                self.note_source_ends().await
+            }),
+            self.repeat("copying the ACLs", 5, async move || {
+                mirror.follow_acls(&mut acls).await
+            }),
+            self.repeat("copying the schemas", 5, async move || {
+                mirror.follow_schemas(&mut schemas).await
+            }),
+            self.repeat("writing the state", 5, async move || {
+                self.report(&mut report).await
+            }),
+            Box::pin(self.keep_routing()),
+        ];
+        select_all(jobs).await.0
+    }
+
+    /// Ends only with an error that is fatal.
+    fn repeat<'a>(
+        &'a self,
+        job: &'a str,
+        seconds: u32,
+        mut step: impl AsyncFnMut() -> MirrorResult + 'a,
+    ) -> LocalBoxFuture<'a, MirrorError> {
+        Box::pin(async move {
+            let mut has_failed = false;
+            loop {
+                match step().await {
+                    Err(error @ MirrorError::Fatal(_)) => return error,
+                    // One failure is normal while a leader moves.
+                    Err(_) if !has_failed => {
+                        has_failed = true;
+                        sleep(self.mirror.seconds(1)).await;
+                        continue;
+                    }
+                    result => {
+                        has_failed = result.is_err();
+                        self.note(job, result);
+                    }
+                }
+                sleep(self.mirror.seconds(seconds)).await;
+            }
+        })
+    }
+
+    fn note(&self, job: &str, result: MirrorResult) {
+        let mut failures = self.failures.borrow_mut();
+        match result {
+            Ok(()) if failures.remove(job).is_some() => self.mirror.say(format!("The mirror goes on {job}.")),
+            Ok(()) => {}
+            Err(error) => {
+                if failures.insert(job.to_owned(), error.to_string()) != Some(error.to_string()) {
+                    self.mirror
+                        .say(format!("The mirror fails in {job}, and keeps trying. {error}"));
+                }
+            }
+        }
+    }
+
+    /// Makes an update succeed only on the latest state, even if it has nothing else to write.
+    fn proof_of_ownership(&self, state: &State) -> Option<Change> {
+        let name = &self.mirror.settings.name;
+        Some(Change::put(name, state.mirrors.get(name)?))
+    }
+
+    fn tombstones_ms(&self, topic: &str) -> Option<i64> {
+        self.retentions.borrow().get(topic)?.tombstones_ms
+    }
+}

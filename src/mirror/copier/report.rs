@@ -1,0 +1,176 @@
+//! Tells the state and the user how far the copy is, and what holds it up.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Copier;
+use super::routes::Progress;
+use crate::MirrorResult;
+use kavka_tools::mirror_state::{Change, Phase, Report, TopicReport};
+use kavka_tools::shell::units::{bytes, counted, duration};
+
+/// This keeps a report below a hundred kilobytes.
+const TOPICS_MAX: usize = 200;
+
+#[derive(Default)]
+pub(super) struct ReportMemory {
+    /// The time of the last line of progress, and the bytes, the lag and the number of topics at that time.
+    last_line: Option<(Instant, u64, i64, usize)>,
+    /// What the user was last told of each topic.
+    told: BTreeMap<String, String>,
+}
+
+impl Progress {
+    fn lag(&self) -> Option<i64> {
+        Some(self.source_end.get()?.saturating_sub(self.copied_to.get()).max(0))
+    }
+
+    /// How long it has been waiting, or working towards one end of the source.
+    fn update_time_behind(&self) -> Duration {
+        let is_copying = self.matched_epoch.get().is_some() && self.obstacle.borrow().is_none();
+        match self.goal.get() {
+            Some((end, since))
+                if !is_copying || self.copied_to.get() < end.min(self.source_end.get().unwrap_or(end)) =>
+            {
+                since.elapsed()
+            }
+            _ => {
+                let end = self.source_end.get().unwrap_or(0);
+                self.goal
+                    .set((!is_copying || self.copied_to.get() < end).then(|| (end, Instant::now())));
+                Duration::ZERO
+            }
+        }
+    }
+}
+
+impl Copier<'_> {
+    pub(super) async fn report(&self, memory: &mut ReportMemory) -> MirrorResult {
+        let mirror = self.mirror;
+        let mut topics = Vec::from_iter(self.topic_reports());
+        let (count, lag) = (
+            topics.len(),
+            topics
+                .iter()
+                .fold(0, |sum: i64, (_, it)| sum.saturating_add(it.lag)),
+        );
+        topics.retain(|(_, it)| *it != TopicReport::default());
+        topics.sort_by_key(|(_, it)| Reverse((it.is_near_retention, it.obstacle.is_some(), it.lag)));
+        let report = Report {
+            at_ms: mirror.clock.now_ms(),
+            lag,
+            checkpoint_ms: self.checkpoint_ms.get(),
+            topics: topics.into_iter().take(TOPICS_MAX).collect(),
+            failures: self.failures.borrow().clone(),
+            left_out: self
+                .left_out
+                .borrow()
+                .clone()
+                .into_iter()
+                .take(TOPICS_MAX)
+                .collect(),
+        };
+        self.tell_of_topics(&report, &mut memory.told);
+        self.tell_of_progress(&report, count, memory);
+        mirror
+            .store
+            .update(&|_| Ok(vec![Change::put(&mirror.settings.name, &report)]))
+            .await
+    }
+
+    fn topic_reports(&self) -> BTreeMap<String, TopicReport> {
+        let (state, partitions) = (self.mirror.state(), self.partitions.borrow());
+        let last = state.reports.get(&self.mirror.settings.name);
+        let reports = self.mirror.copied_topics(&state).into_keys().map(|name| {
+            let first = kavka_concepts::TopicPartition::new(name.as_str(), 0);
+            let (mut report, mut is_known) = (TopicReport::default(), partitions.contains_key(&first));
+            for (_, progress) in partitions.range(first..).take_while(|(it, _)| *it.topic == *name) {
+                let behind = progress.update_time_behind();
+                is_known &= progress.lag().is_some();
+                report.lag = report.lag.saturating_add(progress.lag().unwrap_or(0));
+                report.behind_ms = report.behind_ms.max(behind.as_millis() as i64);
+                if report.obstacle.is_none() && !behind.is_zero() {
+                    report.obstacle = progress.obstacle.borrow().as_ref().map(ToString::to_string);
+                }
+            }
+            if !is_known {
+                report.lag = report
+                    .lag
+                    .max(last.and_then(|it| it.topics.get(&name)).map_or(0, |it| it.lag));
+                report.behind_ms = report.behind_ms.max(1);
+            }
+            if let Some(retention) = self.retentions.borrow().get(&name) {
+                let mut limits = retention
+                    .records_ms
+                    .into_iter()
+                    .chain(retention.tombstones_ms.map(|ms| ms / 2));
+                report.is_near_retention = limits.any(|ms| report.behind_ms > ms / 2 + 1);
+            }
+            (name, report)
+        });
+        reports.collect()
+    }
+
+    fn tell_of_topics(&self, report: &Report, told: &mut BTreeMap<String, String>) {
+        let (mirror, before) = (self.mirror, std::mem::take(told));
+        for (name, entry) in mirror.state().topics_of(&mirror.settings.name) {
+            let obstacle = report.topics.get(name).and_then(|it| it.obstacle.as_ref());
+            let line = match (&entry.phase, obstacle, &entry.loss) {
+                (Phase::Stopped { reason, .. }, ..) => {
+                    format!(
+                        "{name} is stopped, and keeps its records. {reason} {} copies it anew.",
+                        mirror.settings.command("recopy")
+                    )
+                }
+                (_, Some(obstacle), _) => format!("{name} waits. {obstacle}"),
+                (.., Some(loss)) => loss.text.clone(),
+                (Phase::Promoted { .. }, ..) => format!("{name} is promoted, and no longer copied."),
+                _ => continue,
+            };
+            if before.get(name) != Some(&line) {
+                mirror.say(&line);
+            }
+            told.insert(name.clone(), line);
+        }
+    }
+
+    /// It prints a line each time while the copy is behind, and each minute while it keeps up with new records.
+    fn tell_of_progress(&self, report: &Report, count: usize, memory: &mut ReportMemory) {
+        let (mirror, copied) = (self.mirror, self.mirror.copied_bytes.get());
+        let is_behind = report.topics.values().any(|it| it.behind_ms > 0);
+        let now = (
+            Instant::now(),
+            copied,
+            if is_behind { report.lag.max(1) } else { 0 },
+            count,
+        );
+        let Some((since, copied_before, lag_before, count_before)) = memory.last_line else {
+            memory.last_line = Some((now.0, copied, 0, usize::MAX));
+            return;
+        };
+        let has_news = (now.2, count) != (lag_before, count_before);
+        if !has_news && (copied == copied_before || since.elapsed() < mirror.seconds(60)) {
+            return;
+        }
+        memory.last_line = Some(now);
+        let seconds = since.elapsed().as_secs_f64().max(0.001);
+        let state = match (report.lag, lag_before - report.lag) {
+            (0, _) if is_behind => "some of which wait".to_owned(),
+            (0, _) => "with no lag".to_owned(),
+            (lag, gain @ 1..) if is_behind => {
+                let left = Duration::from_secs((lag as f64 / gain as f64 * seconds) as u64);
+                format!("{lag} records behind, about {} to go", duration(left))
+            }
+            (lag, _) => format!("{lag} records behind"),
+        };
+        let rate = bytes(((copied - copied_before) as f64 / seconds) as u64);
+        mirror.say(format!(
+            "Copying {}, {state}. {} so far, now {rate}/s.",
+            counted(count, "topic"),
+            bytes(copied)
+        ));
+    }
+}

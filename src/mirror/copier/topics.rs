@@ -1,0 +1,437 @@
+//! Keeps the mirror's topics in step with the source's: begins, grows, stops and forgets them, and copies
+//! their configs.
+//!
+//! A topic is claimed in the state before it is created with the mark. So a topic of somebody else's is never
+//! adopted, whenever the copier dies.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::{StreamExt, stream};
+use tokio::time::Instant;
+
+use super::Copier;
+use crate::configs::{self, TOPICS_AT_ONCE, TopicConfigs};
+use crate::cut_over::reversal::{Relation, relation};
+use crate::error::{At, refuse};
+use crate::reading::{about, id_of, may_be, partitions_of, some_offsets};
+use crate::{MirrorResult, SIDE_BY_SIDE, history};
+use kavka_cluster_client::admin::topics::{NewPartitions, NewTopic};
+use kavka_cluster_client::{Metadata, Topic};
+use kavka_concepts::copy_append::{MARK, MARK_KEY};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::special_timestamps::LATEST;
+use kavka_tools::mirror_state::{Change, Loss, Phase, SourceEnd, State, TopicEntry};
+
+const HOUR_MS: i64 = 3_600_000;
+
+#[derive(Default)]
+pub(super) struct TopicMemory {
+    upstream: State,
+    /// The topics that the source lacked at the last look. One look may come from a broker that lags.
+    missing: BTreeSet<String>,
+    /// When all configs were last copied.
+    last_full_pass: Option<Instant>,
+}
+
+type LeftOut = BTreeMap<String, String>;
+
+impl Copier<'_> {
+    pub(super) async fn follow_topics(&self, memory: &mut TopicMemory) -> MirrorResult {
+        let mirror = self.mirror;
+        // The state is taken first, so that the metadata is newer than what it is compared with.
+        let known = Vec::from_iter(
+            mirror
+                .state()
+                .topics_of(&mirror.settings.name)
+                .map(|(name, it)| (name.clone(), it.clone())),
+        );
+        let (source, copy) = mirror.both_sides().await?;
+        mirror.read_upstream(&source, &mut memory.upstream).await?;
+        let (mut left_out, upstream) = (LeftOut::new(), &memory.upstream);
+        // No step waits for the success of another.
+        let mut result = self.review(&known, &source, &copy, &mut memory.missing).await;
+        self.copied_from_here.take();
+        let (mut new, mut returning) = (Vec::new(), Vec::new());
+        for (name, original) in source
+            .known_topics()
+            .filter(|(name, it)| mirror.settings.has_topic(name) && !it.is_internal)
+        {
+            match relation(
+                &mirror.settings,
+                (name, original),
+                &copy,
+                &mirror.state(),
+                upstream,
+            ) {
+                Relation::New => new.push(name),
+                Relation::Returning => returning.push(name),
+                Relation::Taken(reason) => drop(left_out.insert(name.to_owned(), reason)),
+                Relation::CopiedFromHere => drop(self.copied_from_here.borrow_mut().insert(name.to_owned())),
+                Relation::Known => {}
+            }
+        }
+        for names in new.chunks(TOPICS_AT_ONCE) {
+            result = result.and(Box::pin(self.begin(names, &source, upstream, &mut left_out)).await);
+        }
+        for names in returning.chunks(TOPICS_AT_ONCE) {
+            result = result.and(Box::pin(mirror.take_back(names, &source, &copy, upstream)).await);
+        }
+        for (name, reason) in left_out
+            .iter()
+            .filter(|(name, _)| !self.left_out.borrow().contains_key(*name))
+        {
+            mirror.say(format!("{name} is left out. {reason}"));
+        }
+        self.left_out.replace(left_out);
+        let is_full = memory
+            .last_full_pass
+            .is_none_or(|last| last.elapsed() > mirror.seconds(25));
+        result = result.and(Box::pin(self.copy_configs(&source, upstream, is_full)).await);
+        if is_full {
+            result = result.and(Box::pin(self.watch_promoted(&known, &source, upstream)).await);
+            memory.last_full_pass = result.is_ok().then(Instant::now);
+        }
+        result
+    }
+
+    /// Compares the topics that the mirror has with both clusters.
+    async fn review(
+        &self,
+        known: &[(String, TopicEntry)],
+        source: &Metadata,
+        copy: &Metadata,
+        missing: &mut BTreeSet<String>,
+    ) -> MirrorResult {
+        let (mirror, was_missing) = (self.mirror, std::mem::take(missing));
+        let (mut changes, mut growth, mut result) = (Vec::new(), BTreeMap::new(), Ok(()));
+        for (name, entry) in known
+            .iter()
+            .filter(|(_, it)| matches!(it.phase, Phase::Copying | Phase::Stopped { .. }))
+        {
+            let original = source.topic(name).ok().filter(|it| may_be(it, &entry.source_id));
+            let Some(here) = copy.topic(name).ok().filter(|it| may_be(it, &entry.id)) else {
+                // A claim that is still wanted stays, because its topic may be on its way.
+                if entry.id.is_some() || original.is_none() || !mirror.settings.has_topic(name) {
+                    result = result.and(mirror.forget_if_deleted(name, entry).await);
+                }
+                continue;
+            };
+            let mut new = entry.clone();
+            match (&entry.phase, original) {
+                (Phase::Copying, Some(original)) => {
+                    new.source_id = new.source_id.or(id_of(original));
+                    if entry.id.is_some() && original.partitions.len() > here.partitions.len() {
+                        growth.insert(
+                            name.as_str(),
+                            NewPartitions {
+                                count: original.partitions.len() as i32,
+                                assignment: None,
+                            },
+                        );
+                    }
+                }
+                (Phase::Copying, None) if was_missing.contains(name) && entry.id.is_some() => {
+                    new.phase = source_gone(source.topic(name).is_ok())
+                }
+                (Phase::Copying, None) => drop(missing.insert(name.clone())),
+                (
+                    Phase::Stopped {
+                        is_source_gone: true, ..
+                    },
+                    Some(original),
+                ) if entry.source_id.is_some() && !original.id.is_nil() => {
+                    new.phase = Phase::Copying;
+                }
+                _ => {}
+            }
+            changes.extend((new != *entry).then(|| (name.clone(), Some(entry.clone()), new)));
+        }
+        mirror.replace_topics(&changes).await?;
+        if !growth.is_empty() {
+            self.needs_routes.set(true);
+            for (name, grown) in mirror
+                .destination
+                .create_partitions(&growth)
+                .await
+                .at_destination()?
+            {
+                grown.map_err(|error| about(name, &error)).at_destination()?;
+            }
+        }
+        result
+    }
+
+    async fn begin(
+        &self,
+        names: &[&str],
+        source: &Metadata,
+        upstream: &State,
+        left_out: &mut LeftOut,
+    ) -> MirrorResult {
+        let mirror = self.mirror;
+        let (mut wanted, mut claims) = (Vec::new(), Vec::new());
+        for (name, configs) in mirror.source_configs(names, upstream).await? {
+            match (configs, source.topic(&name).at_source()) {
+                (Ok(configs), Ok(original)) => {
+                    let claim = TopicEntry {
+                        mirror: mirror.settings.name.clone(),
+                        source_id: id_of(original),
+                        id: None,
+                        max_message_bytes: configs.max_message_bytes.clone(),
+                        reversals: upstream
+                            .topics
+                            .get(&name)
+                            .map_or(0, |it| it.reversals.saturating_add(1)),
+                        phase: Phase::Copying,
+                        loss: None,
+                    };
+                    claims.push((name.clone(), None, claim));
+                    wanted.push((name, original, configs));
+                }
+                (Err(error), _) | (_, Err(error)) => drop(left_out.insert(name, error.to_string())),
+            }
+        }
+        mirror.replace_topics(&claims).await?;
+        let creations = stream::iter(&wanted)
+            .map(async |(name, original, configs)| (name, self.create(name, original, configs).await));
+        let mut created = BTreeMap::new();
+        for (name, result) in creations
+            .buffer_unordered(4 * SIDE_BY_SIDE)
+            .collect::<Vec<_>>()
+            .await
+        {
+            match result {
+                Ok(claim) => drop(created.insert(name.as_str(), claim)),
+                Err(error) => drop(left_out.insert(name.clone(), error.to_string())),
+            }
+        }
+        mirror.destination.settle().await;
+        self.confirm(created, left_out).await
+    }
+
+    /// Returns the claim under which the topic was created.
+    async fn create(&self, name: &str, original: &Topic, configs: &TopicConfigs) -> MirrorResult<TopicEntry> {
+        let mirror = self.mirror;
+        let claim = mirror.state().topics.get(name).cloned();
+        let Some(claim) = claim.filter(|it| it.mirror == mirror.settings.name && it.id.is_none()) else {
+            refuse!("Another mirror has just begun to copy it.");
+        };
+        let mut topic = NewTopic {
+            name: name.to_owned(),
+            partitions: Some(original.partitions.len() as i32),
+            replication_factor: mirror
+                .settings
+                .replication_factor
+                .or(mirror.store.replication_factor()),
+            configs: configs.values.clone(),
+            ..NewTopic::default()
+        };
+        topic.configs.insert(MARK_KEY.to_owned(), MARK.to_string());
+        match mirror.destination.create_topic(&topic).await {
+            Err(error) if error.code() != ErrorCode::TopicAlreadyExists => Err(error).at_destination(),
+            _ => Ok(claim),
+        }
+    }
+
+    /// Stores the ids of the claimed topics that have the mark.
+    async fn confirm(&self, claims: BTreeMap<&str, TopicEntry>, left_out: &mut LeftOut) -> MirrorResult {
+        let (mirror, names) = (self.mirror, Vec::from_iter(claims.keys().copied()));
+        let copy = mirror.destination.metadata(Some(&names)).await.at_destination()?;
+        let mut changes = Vec::new();
+        for (name, values) in configs::describe(&mirror.destination, &names, &[MARK_KEY])
+            .await
+            .at_destination()?
+        {
+            match (values, copy.topic(&name), claims.get(name.as_str())) {
+                (Ok(values), Ok(here), Some(claim)) if configs::is_marked(&values) => {
+                    changes.push((
+                        name,
+                        Some(claim.clone()),
+                        TopicEntry {
+                            id: id_of(here),
+                            ..claim.clone()
+                        },
+                    ));
+                }
+                (Err(error), ..) | (_, Err(error), _) => {
+                    drop(left_out.insert(name, format!("At the destination: {error}")))
+                }
+                _ => drop(left_out.insert(
+                    name,
+                    "Somebody else has created it at the destination.".to_owned(),
+                )),
+            }
+        }
+        mirror.replace_topics(&changes).await
+    }
+
+    /// Unless the pass `is_full`, it takes only the topics that wait for it.
+    async fn copy_configs(&self, source: &Metadata, upstream: &State, is_full: bool) -> MirrorResult {
+        let (mirror, mut result) = (self.mirror, Ok(()));
+        let topics = mirror.copied_topics(&mirror.state());
+        self.retentions
+            .borrow_mut()
+            .retain(|name, _| topics.contains_key(name));
+        let is_original = |source: &Metadata, name: &str| {
+            let state = mirror.state();
+            source
+                .topic(name)
+                .ok()
+                .zip(state.topics.get(name))
+                .is_some_and(|(it, entry)| may_be(it, &entry.source_id))
+        };
+        let mut names = Vec::from_iter(topics.keys().map(String::as_str));
+        names.retain(|name| {
+            is_original(source, name) && (is_full || !self.retentions.borrow().contains_key(*name))
+        });
+        for names in names.chunks(TOPICS_AT_ONCE) {
+            let (described, mut wanted) = (mirror.source_configs(names, upstream).await?, BTreeMap::new());
+            // The retention of a topic that was made anew must not delete the records of the old one.
+            let source = mirror.source.metadata(Some(names)).await.at_source()?;
+            for (name, configs) in described
+                .into_iter()
+                .filter(|(name, _)| is_original(&source, name))
+            {
+                result = result.and(configs.map(|configs| drop(wanted.insert(name, configs))));
+            }
+            let retentions = Vec::from_iter(wanted.iter().map(|(name, it)| (name.clone(), it.retention)));
+            // Without ids, only the records show that it is still the same topic.
+            wanted.retain(|name, _| {
+                source
+                    .topic(name)
+                    .is_ok_and(|it| !it.id.is_nil() || self.is_matched(name, it))
+            });
+            result = result.and(mirror.apply_configs(&wanted).await);
+            for (name, retention) in retentions {
+                if self.retentions.borrow_mut().insert(name, retention).is_none() {
+                    self.needs_routes.set(true);
+                }
+            }
+        }
+        result
+    }
+
+    fn is_matched(&self, name: &str, original: &Topic) -> bool {
+        let partitions = self.partitions.borrow();
+        partitions_of(name, original).iter().all(|it| {
+            partitions
+                .get(it)
+                .is_some_and(|it| it.matched_epoch.get().is_some())
+        })
+    }
+
+    /// Reports the records that the source of a promoted topic has beyond the copy.
+    async fn watch_promoted(
+        &self,
+        known: &[(String, TopicEntry)],
+        source: &Metadata,
+        upstream: &State,
+    ) -> MirrorResult {
+        let mirror = self.mirror;
+        let (mut watched, mut partitions) = (BTreeMap::new(), Vec::new());
+        for (name, entry) in known {
+            let Phase::Promoted { at_ms } = entry.phase else {
+                continue;
+            };
+            let is_reported = entry.loss.as_ref().is_some_and(|loss| loss.at_ms > at_ms);
+            let is_reversed = upstream
+                .topics
+                .get(name)
+                .is_some_and(|it| it.reversals > entry.reversals);
+            if let (Ok(original), false) = (source.topic(name), is_reported || is_reversed) {
+                partitions.extend(partitions_of(name, original));
+                watched.insert(name.as_str(), entry);
+            }
+        }
+        let mut changes = Vec::new();
+        for (name, end) in some_offsets(&mirror.brief(&mirror.source), &partitions, LATEST)
+            .await
+            .at_source()?
+        {
+            let copy_end = mirror
+                .state()
+                .partition(&name)
+                .and_then(|it| it.copy_end)
+                .map_or(0, |it| it.offset);
+            if end.is_ok_and(|end| end > copy_end)
+                && let Some(entry) = watched.remove(&*name.topic)
+            {
+                let text = format!(
+                    "{name} is promoted, but the source has records from offset {copy_end} on. They are not copied."
+                );
+                let loss = Some(Loss {
+                    at_ms: mirror.clock.now_ms(),
+                    text,
+                });
+                changes.push((
+                    name.topic.to_string(),
+                    Some(entry.clone()),
+                    TopicEntry {
+                        loss,
+                        ..entry.clone()
+                    },
+                ));
+            }
+        }
+        mirror.replace_topics(&changes).await
+    }
+
+    /// Stores the ends of the source's compacted logs from time to time, by which later gaps are judged.
+    pub(super) async fn note_source_ends(&self) -> MirrorResult {
+        let (mirror, at_ms) = (self.mirror, self.mirror.clock.now_ms());
+        let mut due = Vec::new();
+        for (name, progress) in self
+            .partitions
+            .borrow()
+            .iter()
+            .filter(|(_, it)| it.next_source_end_ms.get() <= at_ms)
+        {
+            let retention_ms = self
+                .tombstones_ms(&name.topic)
+                .filter(|_| progress.matched_epoch.get().is_some());
+            due.extend(retention_ms.map(|ms| (name.clone(), progress.clone(), ms)));
+        }
+        let names = Vec::from_iter(due.iter().map(|(name, ..)| name.clone()));
+        let ends = some_offsets(&mirror.brief(&mirror.source), &names, LATEST)
+            .await
+            .at_source()?;
+        due.retain(|(name, ..)| ends.get(name).is_some_and(Result::is_ok));
+        let add = |state: &State| {
+            let changes = due.iter().filter_map(|(name, progress, _)| {
+                let (mut entry, offset) = (
+                    state.partitions.get(&progress.key)?.clone(),
+                    *ends.get(name)?.as_ref().ok()?,
+                );
+                history::add_source_end(
+                    &mut entry,
+                    SourceEnd {
+                        offset,
+                        at_ms,
+                        leader: None,
+                    },
+                    progress.copied_to.get(),
+                );
+                Some(Change::put(&progress.key, &entry))
+            });
+            Ok(changes.collect())
+        };
+        mirror.store.update(&add).await?;
+        for (_, progress, retention_ms) in due {
+            progress
+                .next_source_end_ms
+                .set(at_ms + (retention_ms / 16).min(HOUR_MS));
+        }
+        Ok(())
+    }
+}
+
+fn source_gone(is_made_anew: bool) -> Phase {
+    let reason = match is_made_anew {
+        true => "The topic was deleted and made anew at the source.",
+        false => "The topic was deleted at the source, or the mirror may no longer see it.",
+    };
+    Phase::Stopped {
+        reason: reason.to_owned(),
+        is_source_gone: true,
+    }
+}

@@ -1,0 +1,207 @@
+//! Finds out whether the source has come to rest on some topics, and whether the copy has all of it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::copier::places;
+use crate::error::{At, refuse};
+use crate::positions::{self, Group, Positions, TopicIds};
+use crate::reading::{Offsets, about, answer_for, offsets, partitions_of};
+use crate::{Mirror, MirrorError, MirrorResult};
+use kavka_cluster_client::admin::groups::ListedGroup;
+use kavka_cluster_client::admin::offsets::IsolationLevel;
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
+use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
+
+const REST_SECONDS: u32 = 10;
+
+/// The source at one time, with no open transaction and no active group.
+pub(super) struct Standstill {
+    pub ends: Offsets,
+    pub positions: Positions,
+}
+
+impl Standstill {
+    pub fn check_unchanged(&self, later: &Self) -> MirrorResult {
+        if let Some((name, _)) = later
+            .ends
+            .iter()
+            .find(|(name, end)| self.ends.get(name) != Some(end))
+        {
+            refuse!("Producers still write to {name} at the source.");
+        }
+        let mut groups = self.positions.keys().chain(later.positions.keys());
+        if let Some(group) = groups.find(|it| self.positions.get(it) != later.positions.get(it)) {
+            refuse!("The group {} still commits at the source.", group.id);
+        }
+        Ok(())
+    }
+}
+
+impl Mirror {
+    /// It gives up at the first obstacle after `patience`.
+    pub(super) async fn await_rest(&self, topics: &TopicIds, patience: Duration) -> MirrorResult<Standstill> {
+        self.say(format!(
+            "Waiting until the source has stood still for {REST_SECONDS} seconds, and all is copied."
+        ));
+        let (began, mut last, mut told) = (Instant::now(), None::<(Standstill, Instant)>, BTreeSet::new());
+        loop {
+            let looked_at = Instant::now();
+            let obstacle = match (Box::pin(self.standstill(topics)).await, last.take()) {
+                (Ok(now), Some((before, since))) if before.check_unchanged(&now).is_ok() => {
+                    let mut obstacle = None;
+                    if looked_at >= since + self.seconds(REST_SECONDS) {
+                        match self.check_all_copied(&now.ends).await {
+                            Ok(()) => return Ok(now),
+                            Err(error) => obstacle = Some(error),
+                        }
+                    }
+                    last = Some((now, since));
+                    obstacle
+                }
+                (Ok(now), before) => {
+                    let obstacle = before.and_then(|(before, _)| before.check_unchanged(&now).err());
+                    last = Some((now, Instant::now()));
+                    obstacle
+                }
+                (Err(error), _) => Some(error),
+            };
+            match obstacle {
+                Some(error @ MirrorError::Source(_)) if began.elapsed() >= patience => {
+                    refuse!(
+                        "{error}\nNothing was promoted. If the source is lost, --force promotes what was copied."
+                    )
+                }
+                Some(error) if began.elapsed() >= patience => refuse!("{error}\nNothing was promoted."),
+                Some(error) if told.len() < 20 && told.insert(error.to_string()) => {
+                    self.say(error.to_string())
+                }
+                _ => {}
+            }
+            sleep(self.seconds(1)).await;
+        }
+    }
+
+    pub(super) async fn standstill(&self, topics: &TopicIds) -> MirrorResult<Standstill> {
+        let ((source, copy), mut names) = (self.both_sides().await?, Vec::new());
+        for (topic, entry) in self
+            .state()
+            .topics
+            .iter()
+            .filter(|(name, _)| topics.contains_key(*name))
+        {
+            for name in partitions_of(
+                topic,
+                source
+                    .topic(topic)
+                    .map_err(|error| about(topic, &error))
+                    .at_source()?,
+            ) {
+                places(entry, &name, &source, &copy)?;
+                names.push(name);
+            }
+        }
+        if source
+            .topic(GROUP_METADATA_TOPIC)
+            .is_ok_and(|it| it.partitions.iter().any(|it| it.leader.is_none()))
+        {
+            refuse!("A coordinator of the source is down, so not all groups can be listed.");
+        }
+        let listed = self.groups_of(&self.source).await.at_source()?;
+        // A list can lack the groups whose coordinator is moving.
+        let mut groups = BTreeSet::from_iter(positions::stored(&self.state(), topics).into_keys());
+        groups.retain(|group| self.settings.has_group(&group.id));
+        groups.extend(listed.iter().map(Group::from));
+        let positions = positions::read(&self.source, &Vec::from_iter(groups), topics, true)
+            .await
+            .whole()
+            .at_source()?;
+        self.check_no_members(&listed, &positions, topics).await?;
+        let ends = offsets(&self.source, &names, LATEST).await.at_source()?;
+        let stable = self
+            .source
+            .list_offsets(names, LATEST, IsolationLevel::ReadCommitted)
+            .await
+            .at_source()?;
+        for (name, end) in &ends {
+            if answer_for(&stable, name).at_source()? < *end {
+                refuse!("A transaction is open in {name} at the source.");
+            }
+        }
+        Ok(Standstill { ends, positions })
+    }
+
+    async fn check_no_members(
+        &self,
+        listed: &[ListedGroup],
+        positions: &Positions,
+        topics: &TopicIds,
+    ) -> MirrorResult {
+        // An old broker lists no states.
+        let active = || {
+            listed
+                .iter()
+                .filter(|it| !["empty", "dead"].contains(&it.state.to_lowercase().as_str()))
+        };
+        let ids = |kinds: &[&str]| {
+            Vec::from_iter(
+                active()
+                    .filter(|it| kinds.contains(&it.protocol_type.as_str()))
+                    .map(|it| it.group_id.clone()),
+            )
+        };
+        let mut described = self
+            .source
+            .describe_consumer_groups(&ids(&["consumer", ""]))
+            .await;
+        described.extend(self.source.describe_share_groups(&ids(&["share"])).await);
+        for group in active() {
+            let has_positions = positions.contains_key(&group.into());
+            let reads_them = match described.remove(&group.group_id) {
+                Some(Ok(it)) => {
+                    let mut assigned = it.members.iter().flat_map(|member| &member.assignment);
+                    let is_rebalancing = !it.members.is_empty() && it.state != "Stable";
+                    assigned.any(|name| topics.contains_key(&*name.topic))
+                        || (has_positions && is_rebalancing)
+                }
+                Some(Err(error)) if error.code() == ErrorCode::GroupIdNotFound || !has_positions => false,
+                Some(Err(error)) => return Err(about(&group.group_id, &error)).at_source(),
+                None => has_positions && !group.state.is_empty(),
+            };
+            if reads_them {
+                refuse!("The group {} still has members at the source.", group.group_id);
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_all_copied(&self, ends: &Offsets) -> MirrorResult {
+        let names: Vec<TopicPartition> = ends.keys().cloned().collect();
+        let copied = offsets(&self.destination, &names, LATEST)
+            .await
+            .at_destination()?;
+        let starts = offsets(&self.source, &names, EARLIEST).await.at_source()?;
+        let copied_starts = offsets(&self.destination, &names, EARLIEST)
+            .await
+            .at_destination()?;
+        for name in &names {
+            if copied[name] > ends[name] {
+                refuse!(
+                    "The destination has more records of {name} than the source. {} lists them.",
+                    self.settings.command("verify")
+                );
+            }
+            if copied[name] < ends[name] || copied_starts[name] < starts[name] {
+                refuse!(
+                    "{name} is not copied to its end yet. {} must be running.",
+                    self.settings.command("run")
+                );
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,52 @@
+//! Why a step of the mirror has failed. Pure.
+
+use kavka_cluster_client::{ClusterError, ClusterResult};
+
+pub type MirrorResult<T = ()> = Result<T, MirrorError>;
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum MirrorError {
+    #[error("At the source: {0}")]
+    Source(ClusterError),
+    #[error("At the destination: {0}")]
+    Destination(ClusterError),
+    /// The step may be tried again.
+    #[error("{0}")]
+    Refused(String),
+    /// The topic cannot be copied rightly any further.
+    #[error("{0}")]
+    Stop(String),
+    /// The process must end.
+    #[error("{0}")]
+    Fatal(String),
+}
+
+/// Says which cluster an error comes from.
+pub(crate) trait At<T> {
+    fn at_source(self) -> MirrorResult<T>;
+    fn at_destination(self) -> MirrorResult<T>;
+}
+
+impl<T> At<T> for ClusterResult<T> {
+    fn at_source(self) -> MirrorResult<T> {
+        self.map_err(MirrorError::Source)
+    }
+
+    fn at_destination(self) -> MirrorResult<T> {
+        self.map_err(MirrorError::Destination)
+    }
+}
+
+macro_rules! refuse {
+    ($($message:tt)*) => {
+        return Err($crate::MirrorError::Refused(format!($($message)*)))
+    };
+}
+pub(crate) use refuse;
+
+macro_rules! stop {
+    ($($message:tt)*) => {
+        return Err($crate::MirrorError::Stop(format!($($message)*)))
+    };
+}
+pub(crate) use stop;

@@ -1,0 +1,99 @@
+//! `kavka mirror` copies topics from any Kafka, its *source*, into kavka, its *destination*, at their offsets.
+//!
+//! ```text
+//! command, settings   the command line and the mirror's file
+//! check, verify       what cannot be copied; what differs between the two sides
+//! copier/             the process that copies
+//! cut_over/           makes topics writable, and turns a mirror round
+//! configs, positions, acls, schemas    what is copied beside the records
+//! matching            whether the source still has the last record that was copied
+//! batches, history    turn fetched batches into copies; what is remembered of a partition (pure)
+//! reading/            fetches from Kafka 2.1 or later, and knows nothing of the destination
+//! clusters, metrics   the calls that several commands make; the copier's page for Prometheus
+//! store               writes the state, which `tools/mirror_state.rs` describes
+//! ```
+//!
+//! `concepts/copy_append.rs` defines the mark, the copy append and its ticket. To *promote* a topic is to end
+//! its copy and remove its mark. A group's *position* is its committed offset, or a share group's start offset.
+//! A *filler* is a batch without records, which stands for an offset that the source does not have.
+//!
+//! A copy is a prefix of its source because of this order: the copier takes a partition's ticket, matches the
+//! log's end with the source, writes to the state, and only then appends. That write fails if another copier
+//! or a promotion has taken over, and whoever takes over later takes the ticket too.
+//!
+//! Everything runs on one thread, and waits only through tokio, so the simulation runs it unchanged.
+
+mod acls;
+mod batches;
+mod check;
+mod clusters;
+mod command;
+mod configs;
+mod copier;
+mod cut_over;
+mod error;
+mod history;
+mod matching;
+mod metrics;
+mod positions;
+mod reading;
+mod schemas;
+mod settings;
+mod store;
+mod verify;
+
+use std::cell::{Cell, Ref};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use command::TOOLS;
+pub use cut_over::Promotion;
+pub use error::{MirrorError, MirrorResult};
+pub use settings::{Patterns, Settings};
+
+use kavka_cluster_client::Cluster;
+use kavka_io::clock::Clock;
+use kavka_tools::mirror_state::State;
+use store::Store;
+
+/// So many topics, partitions or groups are worked on side by side where each needs a request of its own.
+const SIDE_BY_SIDE: usize = 8;
+
+/// One value serves one command: `check`, `run`, `verify`, `promote` or `recopy`.
+pub struct Mirror {
+    settings: Settings,
+    source: Cluster,
+    destination: Cluster,
+    store: Store,
+    clock: Arc<dyn Clock>,
+    print: Box<dyn Fn(&str)>,
+    copied_bytes: Cell<u64>,
+}
+
+impl Mirror {
+    /// Nothing connects yet. `print` gets each line that is meant for the user.
+    pub fn new(settings: Settings, clock: Arc<dyn Clock>, print: Box<dyn Fn(&str)>) -> Self {
+        let destination = Cluster::new(settings.destination.client.clone());
+        Self {
+            source: Cluster::new(settings.source.client.clone()),
+            store: Store::new(destination.clone(), clock.clone()),
+            copied_bytes: Cell::new(0),
+            destination,
+            settings,
+            clock,
+            print,
+        }
+    }
+
+    fn say(&self, line: impl AsRef<str>) {
+        (self.print)(line.as_ref());
+    }
+
+    fn seconds(&self, count: u32) -> Duration {
+        self.settings.second * count
+    }
+
+    fn state(&self) -> Ref<'_, State> {
+        self.store.state()
+    }
+}

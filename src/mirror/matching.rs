@@ -1,0 +1,150 @@
+//! Finds out whether a source still has the last record that was copied, and so all before it.
+//!
+//! The source's leader epochs decide. Where it lacks them or topic ids, the two last records are compared.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+
+use crate::error::{At, stop};
+use crate::reading::records::RecordWalk;
+use crate::reading::session::fetch_alone;
+use crate::reading::{Place, answer_for, epoch_ends, some_offsets};
+use crate::{MirrorResult, SIDE_BY_SIDE};
+use kavka_cluster_client::{Cluster, ClusterResult};
+use kavka_concepts::TopicPartition;
+use kavka_concepts::copy_append::CopyAnswer;
+use kavka_io::switches::{Rule, is_off};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::special_timestamps::EARLIEST;
+use kavka_tools::mirror_state::CopyEnd;
+
+/// The end of a copy.
+pub(crate) struct Tail {
+    pub source: Place,
+    pub copy: Place,
+    pub end: i64,
+    pub source_epoch: Option<i32>,
+    pub is_compacted: bool,
+}
+
+pub(crate) fn end_of(answer: &CopyAnswer) -> CopyEnd {
+    CopyEnd {
+        offset: answer.log_end,
+        epoch: if answer.last_epoch < 0 {
+            answer.leader_epoch
+        } else {
+            answer.last_epoch
+        },
+    }
+}
+
+/// A tail that the source does not have gets the error `Stop`.
+pub(crate) async fn match_tails(
+    source: &Cluster,
+    copy: &Cluster,
+    tails: &[Tail],
+) -> BTreeMap<TopicPartition, MirrorResult> {
+    let mut questions = BTreeMap::<i32, Vec<_>>::new();
+    for tail in tails {
+        questions
+            .entry(tail.source.leader)
+            .or_default()
+            .extend(tail.source_epoch.map(|epoch| (&tail.source, epoch)));
+    }
+    let answers = questions
+        .iter()
+        .map(async |(leader, wanted)| (*leader, epoch_ends(source, wanted).await));
+    let answers = BTreeMap::from_iter(join_all(answers).await);
+    let verdicts = stream::iter(tails).map(async |tail| {
+        let (name, answers) = (&tail.source.name, answers[&tail.source.leader].as_ref());
+        let answer = tail
+            .source_epoch
+            .map(|_| answer_for(answers.map_err(Clone::clone)?, name));
+        (
+            name.clone(),
+            Box::pin(match_tail(source, copy, tail, answer)).await,
+        )
+    });
+    verdicts.buffer_unordered(SIDE_BY_SIDE).collect().await
+}
+
+async fn match_tail(
+    source: &Cluster,
+    copy: &Cluster,
+    tail: &Tail,
+    epoch_end: Option<ClusterResult<(i32, i64)>>,
+) -> MirrorResult {
+    if tail.end == 0 || is_off(Rule::MatchCopiedEnd) {
+        return Ok(());
+    }
+    let name = &tail.source.name;
+    let is_doubted = match epoch_end {
+        None => false,
+        // Before Kafka 2.3, only brokers may ask.
+        Some(Err(error))
+            if matches!(
+                error.code(),
+                ErrorCode::ClusterAuthorizationFailed | ErrorCode::UnsupportedVersion
+            ) =>
+        {
+            false
+        }
+        Some(Err(error)) => return Err(error).at_source(),
+        Some(Ok((_, end))) if (0..tail.end).contains(&end) => {
+            stop!(
+                "The source has lost the offsets {end} to {} of {name}, which were already copied.",
+                tail.end - 1
+            )
+        }
+        Some(Ok((epoch, _))) if Some(epoch) != tail.source_epoch => true,
+        Some(Ok(_)) if tail.source.topic_id.is_nil() => false,
+        Some(Ok(_)) => return Ok(()),
+    };
+    if !has_last_record(source, copy, tail, is_doubted).await? {
+        stop!(
+            "The source lacks the record that was copied to offset {} of {name}. It has lost records, or the topic was made anew.",
+            tail.end - 1
+        );
+    }
+    Ok(())
+}
+
+/// If retention or compaction has left nothing to compare, the answer is true unless the epochs `is_doubted`.
+async fn has_last_record(
+    source: &Cluster,
+    copy: &Cluster,
+    tail: &Tail,
+    is_doubted: bool,
+) -> MirrorResult<bool> {
+    let name = &tail.source.name;
+    match fetch_alone(source, &tail.source, tail.end, 1, Duration::ZERO).await {
+        Err(error) if error.code() == ErrorCode::OffsetOutOfRange => {
+            let starts = some_offsets(source, std::slice::from_ref(name), EARLIEST)
+                .await
+                .at_source()?;
+            return Ok(answer_for(&starts, name).at_source()? > tail.end);
+        }
+        Ok(fetched) if fetched.log_start >= tail.end => return Ok(true),
+        fetched => drop(fetched.at_source()?),
+    }
+    let last = tail.end - 1..tail.end;
+    let original = RecordWalk::new(source, &tail.source, last.clone(), tail.is_compacted)
+        .next()
+        .await
+        .at_source()?;
+    let copied = match RecordWalk::new(copy, &tail.copy, last, tail.is_compacted)
+        .next()
+        .await
+    {
+        Err(error) if error.code() == ErrorCode::OffsetOutOfRange => None,
+        copied => copied.at_destination()?,
+    };
+    Ok(match (original, copied) {
+        (Some(original), Some(copied)) => original == copied,
+        (None, Some(_)) => tail.is_compacted && !is_doubted,
+        (_, None) => !is_doubted,
+    })
+}

@@ -1,0 +1,142 @@
+//! Reads batches as they lie in a log, from Kafka 2.1 or later. Aborted records and markers come too.
+//!
+//! ```text
+//! session   fetches many partitions of one leader, again and again
+//! records   walks over the records of one partition
+//! ```
+
+pub(crate) mod records;
+pub(crate) mod session;
+
+use std::collections::BTreeMap;
+
+use uuid::Uuid;
+
+use kavka_cluster_client::admin::offsets::IsolationLevel;
+use kavka_cluster_client::{
+    ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Route, Topic, by_topic, check,
+};
+use kavka_concepts::TopicPartition;
+use kavka_concepts::ids::uuid_text;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use kavka_protocol::messages::{BrokerId, OffsetForLeaderEpochRequest};
+
+pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
+
+/// A partition under one leader. A request to it fails once that has changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Place {
+    pub name: TopicPartition,
+    /// An old broker gives the nil id, and the epoch -1.
+    pub topic_id: Uuid,
+    pub leader: i32,
+    pub epoch: i32,
+}
+
+impl Place {
+    pub fn of(metadata: &Metadata, name: &TopicPartition) -> ClusterResult<Self> {
+        let partition = metadata.partition(name).map_err(|error| about(name, &error))?;
+        let leaderless =
+            || ClusterError::api(ErrorCode::LeaderNotAvailable, format!("{name} has no leader."));
+        Ok(Self {
+            name: name.clone(),
+            topic_id: metadata.topic(&name.topic)?.id,
+            leader: partition.leader.ok_or_else(leaderless)?,
+            epoch: partition.leader_epoch,
+        })
+    }
+}
+
+pub(crate) fn about(subject: impl std::fmt::Display, error: &ClusterError) -> ClusterError {
+    ClusterError::api(error.code(), format!("{subject}: {error}"))
+}
+
+/// The id as the state holds it.
+pub(crate) fn id_of(topic: &Topic) -> Option<String> {
+    (!topic.id.is_nil()).then(|| uuid_text(topic.id))
+}
+
+/// False only if ids prove that this is another topic.
+pub(crate) fn may_be(topic: &Topic, id: &Option<String>) -> bool {
+    id.is_none() || topic.id.is_nil() || id_of(topic) == *id
+}
+
+pub(crate) fn partitions_of(name: &str, topic: &Topic) -> Vec<TopicPartition> {
+    let name = std::sync::Arc::<str>::from(name);
+    topic
+        .partitions
+        .iter()
+        .map(|it| TopicPartition::new(name.clone(), it.index))
+        .collect()
+}
+
+/// The answer for one partition, with its name in an error.
+pub(crate) fn answer_for<T: Clone>(answers: &ByPartition<T>, name: &TopicPartition) -> ClusterResult<T> {
+    let answer = answers.get(name).ok_or_else(|| ClusterError::left_out(name))?;
+    answer.clone().map_err(|error| about(name, &error))
+}
+
+/// `timestamp` is `EARLIEST` or `LATEST`.
+pub(crate) async fn some_offsets(
+    cluster: &Cluster,
+    names: &[TopicPartition],
+    timestamp: i64,
+) -> ClusterResult<ByPartition<i64>> {
+    Box::pin(cluster.list_offsets(names.to_vec(), timestamp, IsolationLevel::ReadUncommitted)).await
+}
+
+/// Like [`some_offsets`], but the error of one partition fails the call.
+pub(crate) async fn offsets(
+    cluster: &Cluster,
+    names: &[TopicPartition],
+    timestamp: i64,
+) -> ClusterResult<Offsets> {
+    let answers = some_offsets(cluster, names, timestamp).await?;
+    names
+        .iter()
+        .map(|name| Ok((name.clone(), answer_for(&answers, name)?)))
+        .collect()
+}
+
+/// Asks the one leader of these places where an epoch ends. An answer holds the highest epoch up to that one
+/// which the log has, and its end. Both are -1 if the leader does not know.
+pub(crate) async fn epoch_ends(
+    cluster: &Cluster,
+    wanted: &[(&Place, i32)],
+) -> ClusterResult<ByPartition<(i32, i64)>> {
+    let mut ends = ByPartition::new();
+    let Some((first, _)) = wanted.first() else {
+        return Ok(ends);
+    };
+    let entries = wanted.iter().map(|(place, epoch)| {
+        let entry = OffsetForLeaderPartition::default().with_partition(place.name.partition);
+        (
+            &place.name,
+            entry
+                .with_current_leader_epoch(place.epoch)
+                .with_leader_epoch(*epoch),
+        )
+    });
+    let topics = by_topic(entries).map(|(name, entries)| {
+        OffsetForLeaderTopic::default()
+            .with_topic(name)
+            .with_partitions(entries)
+    });
+    let request = OffsetForLeaderEpochRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_topics(topics.collect());
+    for topic in cluster
+        .send_once(i16::MAX, Route::Node(first.leader), |_| request)
+        .await?
+        .topics
+    {
+        for answer in &topic.partitions {
+            let end = check(answer.error_code, None).map(|()| (answer.leader_epoch, answer.end_offset));
+            ends.insert(TopicPartition::new(topic.topic.as_str(), answer.partition), end);
+        }
+    }
+    Ok(ends)
+}

@@ -1,0 +1,201 @@
+//! Fetches from one leader in a fetch session, so that idle partitions cost neither side anything.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use uuid::Uuid;
+
+use super::{Place, about};
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, topic_name};
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kavka_protocol::messages::{FetchRequest, FetchResponse};
+
+const LAST_VERSION_WITH_NAMES: i16 = 12;
+/// A request with this epoch lists all partitions, closes the session that it names, and opens another.
+const OPENING_EPOCH: i32 = 0;
+const NO_SESSION_EPOCH: i32 = -1;
+
+#[derive(Debug, Clone)]
+pub(crate) struct Fetched {
+    /// The last batch may be torn.
+    pub batches: Bytes,
+    pub log_start: i64,
+    pub high_watermark: i64,
+}
+
+#[derive(Default)]
+pub(crate) struct Response {
+    /// The partitions with news.
+    pub partitions: Vec<(TopicPartition, ClusterResult<Fetched>)>,
+    pub throttle: Duration,
+}
+
+#[derive(Default)]
+pub(crate) struct Session {
+    id: i32,
+    epoch: i32,
+    wanted: BTreeMap<TopicPartition, (Place, i64)>,
+    /// The partitions whose offset the leader does not know yet.
+    moved: BTreeSet<TopicPartition>,
+    names: BTreeMap<Uuid, Arc<str>>,
+    /// True if the last request has named its topics, so that it could not tell one that was made anew.
+    pub goes_by_name: bool,
+}
+
+impl Session {
+    /// All places must have one leader.
+    pub fn want(&mut self, place: &Place, offset: i64) {
+        if self
+            .wanted
+            .insert(place.name.clone(), (place.clone(), offset))
+            .is_none()
+        {
+            self.epoch = OPENING_EPOCH;
+        }
+        self.moved.insert(place.name.clone());
+    }
+
+    pub fn forget(&mut self, name: &TopicPartition) {
+        self.wanted.remove(name);
+        self.epoch = OPENING_EPOCH;
+    }
+
+    /// Makes one attempt. The first batch comes whole even if it is above `bytes_max`.
+    pub async fn fetch(
+        &mut self,
+        cluster: &Cluster,
+        bytes_max: i32,
+        wait: Duration,
+    ) -> ClusterResult<Response> {
+        let Some(leader) = self.wanted.values().next().map(|(place, _)| place.leader) else {
+            return Ok(Response::default());
+        };
+        let mut listed = Vec::from_iter(std::mem::take(&mut self.moved));
+        if self.epoch <= OPENING_EPOCH {
+            self.names = self
+                .wanted
+                .values()
+                .map(|(place, _)| (place.topic_id, place.name.topic.clone()))
+                .collect();
+            listed = self.wanted.keys().cloned().collect();
+            // A leader that grants no session serves in this order, so each partition must come first at times.
+            listed.rotate_left(fastrand::usize(..self.wanted.len()));
+        }
+        let max_version = match self.names.contains_key(&Uuid::nil()) {
+            true => LAST_VERSION_WITH_NAMES,
+            false => i16::MAX,
+        };
+        let epoch = std::mem::replace(&mut self.epoch, OPENING_EPOCH);
+        let build = |version| {
+            self.goes_by_name = version <= LAST_VERSION_WITH_NAMES;
+            FetchRequest::default()
+                .with_session_id(self.id)
+                .with_session_epoch(epoch)
+                .with_min_bytes(1)
+                .with_max_bytes(bytes_max)
+                .with_max_wait_ms(wait.as_millis() as i32)
+                .with_topics(self.topics(&listed, bytes_max))
+        };
+        let response = Box::pin(cluster.send_once(max_version, Route::Node(leader), build)).await?;
+        let is_evicted = [
+            ErrorCode::FetchSessionIdNotFound,
+            ErrorCode::InvalidFetchSessionEpoch,
+        ]
+        .contains(&ErrorCode::from_code(response.error_code));
+        if is_evicted && epoch > OPENING_EPOCH {
+            return Ok(Response::default());
+        }
+        check(response.error_code, None)?;
+        self.id = response.session_id;
+        if self.id != 0 {
+            self.epoch = epoch.checked_add(1).unwrap_or(1);
+        }
+        Ok(self.read(response))
+    }
+
+    fn topics(&self, listed: &[TopicPartition], bytes_max: i32) -> Vec<FetchTopic> {
+        let topics = listed.chunk_by(|one, next| one.topic == next.topic).map(|names| {
+            let mut topic = FetchTopic::default();
+            for (place, offset) in names.iter().filter_map(|name| self.wanted.get(name)) {
+                match self.goes_by_name {
+                    true => topic.topic = topic_name(&place.name.topic),
+                    false => topic.topic_id = place.topic_id,
+                }
+                let partition = FetchPartition::default()
+                    .with_partition(place.name.partition)
+                    .with_current_leader_epoch(place.epoch);
+                topic.partitions.push(
+                    partition
+                        .with_fetch_offset(*offset)
+                        .with_partition_max_bytes(bytes_max),
+                );
+            }
+            topic
+        });
+        topics.collect()
+    }
+
+    fn read(&self, response: FetchResponse) -> Response {
+        let mut partitions = Vec::new();
+        for topic in response.responses {
+            let known = self.names.get(&topic.topic_id).filter(|_| !self.goes_by_name);
+            let name = known.cloned().unwrap_or_else(|| topic.topic.as_str().into());
+            for answer in topic.partitions {
+                let partition = TopicPartition::new(name.clone(), answer.partition_index);
+                let checked = check(answer.error_code, None).map_err(|error| about(&partition, &error));
+                let fetched = checked.map(|()| Fetched {
+                    batches: answer.records.unwrap_or_default(),
+                    log_start: answer.log_start_offset,
+                    high_watermark: answer.high_watermark,
+                });
+                partitions.push((partition, fetched));
+            }
+        }
+        Response {
+            partitions,
+            throttle: Duration::from_millis(response.throttle_time_ms.max(0) as u64),
+        }
+    }
+}
+
+/// Fetches one partition without a session. An empty answer is not the work of a throttle.
+pub(crate) async fn fetch_alone(
+    cluster: &Cluster,
+    place: &Place,
+    offset: i64,
+    bytes_max: i32,
+    wait: Duration,
+) -> ClusterResult<Fetched> {
+    let mut retry = cluster.retry();
+    loop {
+        let mut session = Session::default();
+        session.want(place, offset);
+        session.epoch = NO_SESSION_EPOCH;
+        let mut response = session.fetch(cluster, bytes_max, wait).await?;
+        if !response.throttle.is_zero() {
+            tokio::time::sleep(response.throttle).await;
+        }
+        match response
+            .partitions
+            .pop()
+            .map(|(_, fetched)| fetched)
+            .transpose()?
+        {
+            Some(fetched) if response.throttle.is_zero() || !fetched.batches.is_empty() => {
+                return Ok(fetched);
+            }
+            _ => {
+                retry
+                    .pause(&ClusterError::Unanswered(format!(
+                        "the fetches of {} are throttled",
+                        place.name
+                    )))
+                    .await?
+            }
+        }
+    }
+}

@@ -1,0 +1,303 @@
+//! Reads the properties of a mirror.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use regex::Regex;
+
+use kavka_cluster_client::{ClientSettings, Properties};
+use kavka_concepts::copy_append::MARK_KEY;
+use kavka_config::ConfigError;
+use kavka_config::providers::{self, ConfigProviders};
+use kavka_tools::mirror_state::STATE_TOPIC;
+use kavka_tools::shell::units::parse_bytes;
+
+const KEYS: [&str; 9] = [
+    "name",
+    "topics",
+    "topics.exclude",
+    "groups",
+    "groups.exclude",
+    "acls",
+    "replication.factor",
+    "bytes.per.second",
+    "metrics.listener",
+];
+const PREFIXES: [&str; 4] = ["source.", "destination.", "topic.config.", providers::KEY];
+/// The topics that brokers and their vendors keep for themselves begin like this.
+const INTERNAL_PREFIXES: [&str; 4] = ["__", "_confluent-", "_confluent_", "_redpanda."];
+
+#[derive(Clone)]
+pub struct Settings {
+    pub(crate) name: String,
+    pub(crate) source: Side,
+    pub(crate) destination: Side,
+    pub(crate) is_reversed: bool,
+    topics: Choice,
+    groups: Choice,
+    pub(crate) acls: AclChoice,
+    pub(crate) replication_factor: Option<i16>,
+    /// These replace the source's.
+    pub(crate) topic_configs: BTreeMap<String, String>,
+    pub(crate) bytes_per_second: Option<u64>,
+    pub(crate) metrics_listener: Option<String>,
+    /// All periods of the mirror are multiples of this. The simulation shortens it.
+    pub second: Duration,
+}
+
+#[derive(Clone)]
+pub(crate) struct Side {
+    pub client: ClientSettings,
+    /// They are without their prefix, and may hold secrets.
+    pub properties: Properties,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AclChoice {
+    None,
+    /// Those that open nothing but the mirrored topics and their groups.
+    Mirrored,
+    All,
+}
+
+/// Regular expressions with commas between them, each of which stands for whole names.
+#[derive(Debug, Clone)]
+pub struct Patterns(Vec<(String, Regex)>);
+
+#[derive(Clone)]
+struct Choice {
+    included: Patterns,
+    excluded: Patterns,
+}
+
+impl Patterns {
+    /// `key` names the setting or the flag in an error.
+    pub fn new(key: &str, list: &str) -> Result<Self, ConfigError> {
+        // The comma of a count, as in `a{1,3}`, parts nothing.
+        let mut is_in_count = false;
+        let parts = list.split(|letter| {
+            is_in_count = letter == '{' || (is_in_count && letter != '}');
+            letter == ',' && !is_in_count
+        });
+        let texts = parts
+            .map(|part| part.trim().trim_matches(['"', '\'']))
+            .filter(|text| !text.is_empty());
+        let compile = |text: &str| {
+            // The names of topics are ASCII, and the program has no tables for these classes beyond that.
+            let expression = text.replace(r"\d", "[0-9]").replace(r"\w", "[0-9A-Za-z_]");
+            match Regex::new(&format!("^(?s:{expression})$")) {
+                Ok(regex) => Ok((text.to_owned(), regex)),
+                Err(_) => Err(ConfigError::invalid(
+                    key,
+                    text,
+                    "expected a name or a regular expression, such as orders.* or .*",
+                )),
+            }
+        };
+        texts.map(compile).collect::<Result<_, _>>().map(Self)
+    }
+
+    pub(crate) fn matches(&self, name: &str) -> bool {
+        self.0.iter().any(|(_, regex)| regex.is_match(name))
+    }
+
+    /// True if one of the expressions is this very name.
+    pub(crate) fn names(&self, name: &str) -> bool {
+        self.0.iter().any(|(text, _)| text == name)
+    }
+
+    /// The first expression that matches none of `names`.
+    pub(crate) fn unmatched(&self, names: &[&str]) -> Option<&str> {
+        let found = self
+            .0
+            .iter()
+            .find(|(_, regex)| !names.iter().any(|name| regex.is_match(name)));
+        found.map(|(text, _)| text.as_str())
+    }
+}
+
+impl Choice {
+    fn new(properties: &Properties, key: &str) -> Result<Self, ConfigError> {
+        let patterns = |key: &str, default| Patterns::new(key, properties.text(key).unwrap_or(default));
+        Ok(Self {
+            included: patterns(key, ".*")?,
+            excluded: patterns(&format!("{key}.exclude"), "")?,
+        })
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.included.matches(name) && !self.excluded.matches(name)
+    }
+}
+
+fn below(properties: &Properties, prefix: &str) -> BTreeMap<String, String> {
+    let entries = properties.0.iter();
+    entries
+        .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone())))
+        .collect()
+}
+
+impl Side {
+    fn new(all: &Properties, side: &str) -> Result<Self, ConfigError> {
+        // The providers may be declared once for the file, or for each side.
+        let mut given = all.0.clone();
+        given.retain(|key, _| key.starts_with(providers::KEY));
+        given.extend(below(all, &format!("{side}.")));
+        let mut properties = Properties(ConfigProviders::declared_in(&given)?.resolve(&given, |_| true)?);
+        // The client would otherwise resolve a secret that looks like a variable.
+        properties.0.remove(providers::KEY);
+        if properties.text("bootstrap.servers").is_none() {
+            return Err(ConfigError::rule(format!("{side}.bootstrap.servers is missing.")));
+        }
+        properties.set_if_absent("client.id", "kavka-mirror");
+        properties.set_if_absent("default.api.timeout.ms", 30_000);
+        let mut client = ClientSettings::new(&properties)
+            .map_err(|error| ConfigError::rule(format!("In the settings of the {side}: {error}")))?;
+        client.first_contact_timeout = client.call_timeout / 3;
+        Ok(Self { client, properties })
+    }
+}
+
+fn check_key(key: &str) -> Result<(), ConfigError> {
+    if KEYS.contains(&key) || PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
+        return Ok(());
+    }
+    let advice = match KEYS.iter().find(|known| strsim::levenshtein(known, key) <= 2) {
+        Some(known) => format!("Is {known} meant?"),
+        None => "A client's setting needs source. or destination. in front, and a value of several lines a \\ at each line's end.".to_owned(),
+    };
+    Err(ConfigError::rule(format!(
+        "{key} is no setting of a mirror. {advice}"
+    )))
+}
+
+impl Settings {
+    pub fn new(default_name: &str, properties: &Properties) -> Result<Self, ConfigError> {
+        properties.0.keys().try_for_each(|key| check_key(key))?;
+        let name = properties.text("name").unwrap_or(default_name);
+        if name.is_empty() || name.contains(|letter: char| letter == '/' || letter.is_control()) {
+            return Err(ConfigError::invalid(
+                "name",
+                name,
+                "expected a name without a slash",
+            ));
+        }
+        let acls = match properties.text("acls").map(str::to_ascii_lowercase).as_deref() {
+            None | Some("mirrored") => AclChoice::Mirrored,
+            Some("none") => AclChoice::None,
+            Some("all") => AclChoice::All,
+            Some(other) => {
+                return Err(ConfigError::invalid(
+                    "acls",
+                    other,
+                    "expected mirrored, all or none",
+                ));
+            }
+        };
+        let rate = properties.text("bytes.per.second").map(|text| {
+            let rate = parse_bytes(text).filter(|rate| *rate > 0);
+            rate.ok_or_else(|| {
+                ConfigError::invalid("bytes.per.second", text, "expected an amount such as 50MB")
+            })
+        });
+        let mut topic_configs = below(properties, "topic.config.");
+        topic_configs
+            .values_mut()
+            .for_each(|value| *value = value.trim().to_owned());
+        if topic_configs.contains_key(MARK_KEY) {
+            return Err(ConfigError::rule(format!(
+                "topic.config.{MARK_KEY} cannot be set, because it marks a mirrored topic. Change it after the promotion."
+            )));
+        }
+        Ok(Self {
+            name: name.to_owned(),
+            source: Side::new(properties, "source")?,
+            destination: Side::new(properties, "destination")?,
+            is_reversed: false,
+            topics: Choice::new(properties, "topics")?,
+            groups: Choice::new(properties, "groups")?,
+            acls,
+            replication_factor: properties.number("replication.factor")?,
+            topic_configs,
+            bytes_per_second: rate.transpose()?,
+            metrics_listener: properties.text("metrics.listener").map(str::to_owned),
+            second: Duration::from_secs(1),
+        })
+    }
+
+    /// The mirror in the other direction. What was set for the destination's topics does not apply to the
+    /// source's.
+    pub fn reversed(self) -> Self {
+        Self {
+            source: self.destination,
+            destination: self.source,
+            is_reversed: !self.is_reversed,
+            replication_factor: None,
+            topic_configs: BTreeMap::new(),
+            ..self
+        }
+    }
+
+    /// A vendor's topic is copied only if `topics` has its very name.
+    pub(crate) fn has_topic(&self, name: &str) -> bool {
+        use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
+        let is_kafkas =
+            is_internal(name) || [STATE_TOPIC, "_schemas", REMOTE_LOG_METADATA_TOPIC].contains(&name);
+        let is_vendors = INTERNAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+            && !name.starts_with("_confluent-ksql-");
+        !is_kafkas && self.topics.has(name) && (!is_vendors || self.topics.included.names(name))
+    }
+
+    pub(crate) fn topic_patterns(&self) -> &Patterns {
+        &self.topics.included
+    }
+
+    pub(crate) fn has_group(&self, name: &str) -> bool {
+        self.groups.has(name)
+    }
+
+    /// How the user calls one of the commands for this mirror.
+    pub(crate) fn command(&self, name: &str) -> String {
+        match (name, self.is_reversed) {
+            ("run", true) => "`kavka mirror reverse`".to_owned(),
+            (_, true) => format!("`kavka mirror {name} --reverse`"),
+            (_, false) => format!("`kavka mirror {name}`"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod settings_test {
+    use super::*;
+
+    fn settings(lines: &str) -> Result<Settings, String> {
+        let text = format!("source.bootstrap.servers=a:1\ndestination.bootstrap.servers=b:1\n{lines}");
+        let pairs = text.lines().filter_map(|line| line.split_once('='));
+        let properties = Properties(pairs.map(|(key, value)| (key.into(), value.into())).collect());
+        Settings::new("file", &properties).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn topics_are_chosen_by_whole_names() {
+        let chosen = settings("topics= \"orders.*\", a\\d{1,2} ,_.*,__mine,\ntopics.exclude=.*-tmp").unwrap();
+        let names =
+            "orders orders-tmp my-orders a12 a123 _own _schemas __amazon_msk_canary __mine _kavka_mirrors";
+        let found = Vec::from_iter(names.split(' ').filter(|name| chosen.has_topic(name)));
+        assert_eq!(found, ["orders", "a12", "_own", "__mine"]);
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        for (line, expected) in [
+            ("topic=a", "Is topics meant?"),
+            ("topics=*", "orders.* or .*"),
+            ("sasl.mechanism=PLAIN", "needs source. or destination."),
+            ("source.security.protocol=TLS", "of the source"),
+            ("bytes.per.second=0", "50MB"),
+            ("topic.config.max.message.bytes=5", "marks a mirrored topic"),
+        ] {
+            let error = settings(line).err().unwrap();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}
