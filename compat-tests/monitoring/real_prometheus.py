@@ -69,12 +69,14 @@ class Prometheus:
             assert self.api(f"label/{label}/values", **{"match[]": series.replace("$job", "kavka")}), menu
 
     def alerts(self) -> None:
+        self.expect_values("kavka_mirror_topics_copying", [2])
         rules = [rule for group in self.api("rules")["groups"] for rule in group["rules"]]
         tested = set(re.findall(r"alertname: (\w+)", (DEPLOY / "alerts-test.yml").read_text()))
         expect({rule["name"] for rule in rules}, tested, "the alerts that have a test")
         for rule in rules:
             for name in re.findall(r"\b(?:kafka|kavka|process)_\w+", rule["query"]):
-                self.expect_data(f'{name}{{job="kavka"}}')
+                job = "mirror" if name.startswith("kavka_mirror_") else "kavka"
+                self.expect_data(f'{name}{{job="{job}"}}')
             firing = self.values(rule["query"])
             if rule["name"] == "KavkaDiskNearlyFull":
                 # The nodes use this machine's disk. If that is nearly full, the alert is right to fire.
@@ -134,6 +136,23 @@ def started(directory: Path, jobs: dict[str, list[int]]) -> Iterator[Prometheus]
         process.wait()
 
 
+@contextlib.contextmanager
+def mirrored(source: Cluster, port: int) -> Iterator[None]:
+    with uniform_cluster(KAVKA, 1) as destination:
+        file = destination.directory / "mirror.properties"
+        file.write_text(
+            f"source.bootstrap.servers={source.bootstrap}\n"
+            f"destination.bootstrap.servers={destination.bootstrap}\n"
+            f"metrics.listener=127.0.0.1:{port}\n"
+        )
+        process = subprocess.Popen([servers.kavka_binary(), "mirror", "run", file], stdout=subprocess.DEVNULL)
+        try:
+            yield
+        finally:
+            process.kill()
+            process.wait()
+
+
 def prepare(cluster: Cluster) -> None:
     """The group's coordinator leads only a third of the partitions whose lag it reports."""
     for topic in ("orders", "still"):
@@ -176,8 +195,10 @@ def run() -> None:
         node.properties["kavka.remote.storage.url"] = store.name
         node.properties["kavka.metrics.listener"] = f"127.0.0.1:{own}"
         node.environment["EXTRA_ARGS"] = agent_option(f"127.0.0.1:{agent}", RULES)
-    with store, cluster, started(cluster.directory, jobs) as prometheus:
+    jobs["mirror"] = servers.free_ports(1)
+    with store, cluster, started(cluster.directory, jobs) as prometheus, contextlib.ExitStack() as stack:
         prepare(cluster)
+        stack.enter_context(mirrored(cluster, jobs["mirror"][0]))
         load = threading.Thread(target=keep_busy, args=(cluster, stop))
         load.start()
         for test in (

@@ -586,3 +586,110 @@ tests:
           - exp_labels: {job: kavka, instance: a, kind: min_isr_above_replicas, severity: warning}
             exp_annotations:
               summary: A topic of a has fewer replicas than its min ISR.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_mirror_topics_copying{job="m", instance="a", mirror="old"}'
+        values: 1x19 stale
+      - series: 'kavka_mirror_topics_copying{job="m", instance="a", mirror="promoted"}'
+        values: 1x9 stale
+      - series: 'kavka_mirror_topics_copying{job="m", instance="b", mirror="promoted"}'
+        values: _x10 1x4 0x4 stale
+      - series: 'kavka_mirror_topics_copying{job="m", instance="a", mirror="moved"}'
+        values: 1x9 stale
+      - series: 'kavka_mirror_topics_copying{job="m", instance="b", mirror="moved"}'
+        values: _x10 1x50
+    alert_rule_test:
+      - {alertname: KavkaMirrorDown, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaMirrorDown
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: m, mirror: old, severity: critical}
+            exp_annotations:
+              summary: The mirror old does not answer Prometheus.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_mirror_report_age_seconds{job="m", instance="a", mirror="old"}'
+        values: 5x19 900x40
+      - series: 'kavka_mirror_behind_seconds{job="m", instance="a", mirror="old"}'
+        values: 5x19 900x40
+      - series: 'kavka_mirror_checkpoint_age_seconds{job="m", instance="a", mirror="old"}'
+        values: 5x19 900x40
+      - series: 'kavka_mirror_topics_stopped{job="m", instance="a", mirror="old"}'
+        values: 0x19 1x40
+      - series: 'kavka_mirror_topics_near_retention{job="m", instance="a", mirror="old"}'
+        values: 0x19 1x40
+      - series: 'kavka_mirror_topics_with_loss{job="m", instance="a", mirror="old"}'
+        values: 0x19 1x40
+      - series: 'kavka_mirror_topics_waiting{job="m", instance="a", mirror="old"}'
+        values: 0x19 1x40
+      - series: 'kavka_mirror_failing_jobs{job="m", instance="a", mirror="old"}'
+        values: 0x19 1x40
+      - series: 'kavka_mirror_topics_left_out{job="m", instance="a", mirror="old"}'
+        values: 0x60
+      - series: 'kavka_mirror_topics_copying{job="m", instance="a", mirror="old"}'
+        values: 1x60
+      - series: 'kavka_mirror_topics_copying{job="m", instance="a", mirror="quick"}'
+        values: 1x60
+      - series: 'kavka_mirror_behind_seconds{job="m", instance="a", mirror="quick"}'
+        values: 0x60
+      - series: 'kavka_mirror_checkpoint_age_seconds{job="m", instance="a", mirror="quick"}'
+        values: 5x19 900x40
+    alert_rule_test:
+      - {alertname: KavkaMirrorSilent, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaMirrorSilent
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: m, instance: a, mirror: old, severity: critical}
+            exp_annotations:
+              summary: The mirror old cannot write to its destination.
+      - {alertname: KavkaMirrorTopicStopped, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaMirrorTopicStopped
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: m, instance: a, mirror: old, severity: critical}
+            exp_annotations:
+              summary: The mirror old has stopped a topic.
+      - {alertname: KavkaMirrorNearRetention, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaMirrorNearRetention
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: m, instance: a, mirror: old, severity: critical}
+            exp_annotations:
+              summary: The mirror old is so far behind that the source may delete what it needs.
+      - {alertname: KavkaMirrorMissedRecords, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaMirrorMissedRecords
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: m, instance: a, mirror: old, severity: warning}
+            exp_annotations:
+              summary: The mirror old has missed records within the last day.
+      - {alertname: KavkaMirrorBehind, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaMirrorBehind
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: m, instance: a, mirror: old, severity: warning}
+            exp_annotations:
+              summary: The mirror old is over five minutes behind.
+      - {alertname: KavkaMirrorTopicWaits, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaMirrorTopicWaits
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: m, instance: a, mirror: old, severity: warning}
+            exp_annotations:
+              summary: The mirror old cannot begin a topic, or cannot go on with one.
+      - {alertname: KavkaMirrorFails, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaMirrorFails
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: m, instance: a, mirror: old, severity: warning}
+            exp_annotations:
+              summary: The mirror old keeps failing in one of its jobs.
+      - {alertname: KavkaMirrorPositionsOld, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaMirrorPositionsOld
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: m, instance: a, mirror: quick, severity: warning}
+            exp_annotations:
+              summary: The mirror quick copies records, but not the positions of groups.

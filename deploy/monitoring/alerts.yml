@@ -308,3 +308,72 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The lag of {{ $labels.group }} on {{ $labels.topic }} keeps growing."
+
+  # These are for the pages of a mirror's metrics.listener.
+  - name: kavka-mirror
+    rules:
+      - alert: KavkaMirrorDown
+        # A mirror that starts elsewhere has another instance. One whose topics are all promoted may end.
+        expr: >-
+          max by (job, mirror) (last_over_time(kavka_mirror_topics_copying[1d])
+          and topk by (job, mirror) (1, max_over_time(timestamp(kavka_mirror_topics_copying)[1d:1m]))) > 0
+          unless on (job, mirror) kavka_mirror_topics_copying
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} does not answer Prometheus."
+
+      - alert: KavkaMirrorSilent
+        expr: kavka_mirror_report_age_seconds > 60
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} cannot write to its destination."
+
+      - alert: KavkaMirrorTopicStopped
+        expr: kavka_mirror_topics_stopped > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} has stopped a topic."
+
+      - alert: KavkaMirrorNearRetention
+        expr: kavka_mirror_topics_near_retention > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} is so far behind that the source may delete what it needs."
+
+      - alert: KavkaMirrorMissedRecords
+        expr: kavka_mirror_topics_with_loss > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} has missed records within the last day."
+
+      - alert: KavkaMirrorBehind
+        expr: kavka_mirror_behind_seconds > 300
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} is over five minutes behind."
+
+      - alert: KavkaMirrorTopicWaits
+        expr: kavka_mirror_topics_waiting + kavka_mirror_topics_left_out > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} cannot begin a topic, or cannot go on with one."
+
+      - alert: KavkaMirrorFails
+        expr: kavka_mirror_failing_jobs > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} keeps failing in one of its jobs."
+
+      - alert: KavkaMirrorPositionsOld
+        expr: >-
+          kavka_mirror_checkpoint_age_seconds > 600
+          and kavka_mirror_behind_seconds <= 300 and kavka_mirror_topics_copying > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The mirror {{ $labels.mirror }} copies records, but not the positions of groups."

@@ -1,5 +1,6 @@
 //! Tells whether retention may delete records that the cluster itself still needs. Pure.
 
+use crate::mirror_state::STATE_TOPIC;
 use kavka_config::value::split_list;
 use kavka_protocol::internal_topics::{
     GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
@@ -12,8 +13,9 @@ const SIZE_LIMIT: &str = "retention.bytes";
 pub const CONFIG_KEYS: &[&str] = &[POLICY, TIME_LIMIT, SIZE_LIMIT];
 
 /// Each topic whose old records are still needed, with what it holds.
-pub(crate) const GUARDED: [(&str, &str); 4] = [
+pub(crate) const GUARDED: [(&str, &str); 5] = [
     ("_schemas", "the schemas of the registry"),
+    (STATE_TOPIC, "the states of mirrors"),
     (GROUP_METADATA_TOPIC, "the committed offsets of groups"),
     (TRANSACTION_STATE_TOPIC, "the states of transactions"),
     (
@@ -73,6 +75,6 @@ mod internal_retention_test {
             );
             assert_eq!(what_expires("orders", &effective), None);
         }
-        assert!(is_guarded("_schemas") && !is_guarded("orders"));
+        assert!(is_guarded("_schemas") && is_guarded("_kavka_mirrors") && !is_guarded("orders"));
     }
 }

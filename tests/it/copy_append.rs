@@ -22,11 +22,11 @@ use crate::support::node::{Node, wait_until};
 use crate::support::topic;
 use crate::{acls, configs};
 
-const MARKED: (&str, &str) = (MARK_KEY, "27");
+pub const MARKED: (&str, &str) = (MARK_KEY, "27");
 const FAR: i64 = 10_000_000_000_000;
 
 /// Writes partition 0 of a topic at one broker, and keeps the ticket and the end of the last answer.
-struct Copier {
+pub struct Copier {
     runtime: tokio::runtime::Runtime,
     cluster: kavka_cluster_client::Cluster,
     partition: TopicPartition,
@@ -35,7 +35,7 @@ struct Copier {
 }
 
 impl Copier {
-    fn new(address: SocketAddr, name: &str) -> Self {
+    pub fn new(address: SocketAddr, name: &str) -> Self {
         let mut properties = Properties::default();
         properties.set("bootstrap.servers", address);
         let settings = ClientSettings::new(&properties).unwrap();
@@ -80,11 +80,11 @@ impl Copier {
         [(); 3].map(|()| self.send(append.clone()).unwrap_err())[2]
     }
 
-    fn take_ticket(&mut self) -> Result<CopyAnswer, ErrorCode> {
+    pub fn take_ticket(&mut self) -> Result<CopyAnswer, ErrorCode> {
         self.send(CopyAppend::for_ticket(self.next.topic_id))
     }
 
-    fn copy(&mut self, batches: &[Bytes]) -> Result<CopyAnswer, ErrorCode> {
+    pub fn copy(&mut self, batches: &[Bytes]) -> Result<CopyAnswer, ErrorCode> {
         self.send(CopyAppend {
             batches: batches.concat().into(),
             ..self.next.clone()

@@ -12,7 +12,7 @@ use super::support::node::{Node, PATIENCE, wait_until};
 use super::support::ports::Port;
 use super::support::topic::{self, produce};
 
-fn ask(port: u16, request: &[u8]) -> String {
+pub fn ask(port: u16, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], port))).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     // It may be closed before all is written.

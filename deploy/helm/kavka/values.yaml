@@ -117,6 +117,14 @@ external:
 schemaRegistry:
   enabled: false
 
+# A Deployment of `kavka mirror run` for each entry. An entry may also have env, resources and
+# serviceAccountName. With `reverse: true`, it runs `kavka mirror reverse`.
+mirrors: []
+#  # The mirror's topics belong to this name, so it cannot change.
+#  - name: msk
+#    # A Secret with the key mirror.properties. All its keys are files in /mnt/mirror.
+#    secretName: msk-mirror
+
 # The page of metrics on port 9404. It asks for no login.
 metrics:
   enabled: false

@@ -26,6 +26,7 @@ ENDPOINT = "rsm.config.storage.azure.endpoint.url"
 WITH_TOKEN = {"config": {ENDPOINT: "https://a.test?sp=rwd&sig=word"}}
 MOUNT = {"name": "shared", "mountPath": "/mnt/store"}
 CLAIM = {"name": "shared", "persistentVolumeClaim": {"claimName": "nfs"}}
+MIRROR = {"name": "msk", "secretName": "file"}
 SHARED = {"extraVolumes": [CLAIM], "extraVolumeMounts": [MOUNT]}
 
 # Values, and the digest of the StatefulSets that the chart of 0d84acc renders for them. With any other
@@ -145,6 +146,9 @@ OPTIONS: list[tuple[Values, list[str]]] = [
 
 REFUSALS: list[tuple[Values, str]] = [
     ({"image": ""}, "Set image"),
+    ({"mirrors": [MIRROR, MIRROR]}, "msk is there twice"),
+    ({"mirrors": [MIRROR | {"name": "a b"}]}, "does not match pattern"),
+    ({"mirrors": [{"name": "msk"}]}, "secretName"),
     ({"image": {"repository": "kavka", "tag": "1"}}, "image is one text"),
     ({"config": {"num": {"partitions": 6}}}, "config.num\\.partitions=6"),
     ({"replicas": 3}, "'replicas' not allowed"),
@@ -224,9 +228,9 @@ def _cluster_id(rendering: str) -> str:
 
 
 def _workloads(values: Values) -> dict[str, str]:
-    """The text of each StatefulSet and Job, by its name."""
+    """The text of each StatefulSet, Deployment and Job, by its name."""
     documents = _render(values).split("\n---\n")
-    heading = r"^kind: (?:StatefulSet|Job)\nmetadata:\n  name: (.*)"
+    heading = r"^kind: (?:StatefulSet|Deployment|Job)\nmetadata:\n  name: (.*)"
     return {found[1]: text for text in documents if (found := re.search(heading, text, re.MULTILINE))}
 
 
@@ -283,6 +287,23 @@ def _check_who_gets_what() -> None:
         assert _having(text, workloads) == everyone
 
 
+def _check_mirrors() -> None:
+    back = {"name": "back", "secretName": "other", "reverse": True, "serviceAccountName": "iam"}
+    base = EVERYTHING | {"metrics": {"enabled": True, "podMonitor": {"enabled": True}}}
+    values = base | {"mirrors": [MIRROR, back]}
+    assert _digest(values) == _digest(base), "A new mirror would roll the nodes."
+    assert _render({"mirrors": None}) == _render({})
+    assert _render(values).count("kind: PodMonitor") == 2
+    workloads = _workloads(values)
+    for text in ("mirror run /run/kavka/msk.properties", 'secretName: "file"'):
+        assert _having(text, workloads) == {"kavka-mirror-msk"}
+    for text in ("mirror reverse /run/kavka/back.properties", 'serviceAccountName: "iam"'):
+        assert _having(text, workloads) == {"kavka-mirror-back"}
+    assert "metrics.listener=:9404" in workloads["kavka-mirror-msk"]
+    for text in ("nodes-password", "tls.key", "component: node"):
+        assert text not in workloads["kavka-mirror-msk"]
+
+
 def _check_warnings() -> None:
     """Values that the released chart accepts get a warning at most."""
     for values, warning in (({"external": NODE_PORTS} | HIGH_IDS, "past 32767"), (WITH_TOKEN, ENDPOINT)):
@@ -300,6 +321,7 @@ def check_all() -> None:
     assert _render(EVERYTHING) == _render(EVERYTHING, "kavka", "--is-upgrade")
     _check_released_values()
     _check_who_gets_what()
+    _check_mirrors()
     _check_warnings()
 
     for values, texts in OPTIONS:

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::now_ms;
 use super::table::table;
 use super::transactions::{failed_to, producer_json};
+use crate::health::mirrors::marks;
 use crate::shell::java_style::{
     DEFAULT_CAPACITY, distinct, partition_hash, sort_as_java_hash_map, sort_by_hash,
 };
@@ -21,6 +22,7 @@ use kavka_cluster_client::admin::transactions::{ProducerState, TransactionFilter
 use kavka_cluster_client::{Cluster, ClusterResult};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
+use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
 use kavka_protocol::ErrorCode;
 
 const PARTITIONS_PER_REQUEST: usize = 500;
@@ -49,12 +51,28 @@ pub(super) async fn find(call: &Call, cluster: &Cluster) -> ToolResult {
     let written_before_ms = now_ms() - i64::from(minutes) * MINUTE_MS;
     let open = open_transactions(cluster, partitions, broker, written_before_ms).await;
     let mut open = open.map_err(failed_to("describe producers"))?;
+    remove_mirrored(cluster, &mut open)
+        .await
+        .map_err(failed_to("describe configs"))?;
     let producer_ids = distinct(open.iter().map(|(_, producer)| producer.producer_id.0).collect());
     let tracked = tracked_by_coordinators(cluster, &producer_ids)
         .await
         .map_err(failed_to("describe transactions"))?;
     open.retain(|(partition, producer)| !tracked.contains(&(producer.producer_id.0, partition.clone())));
     print(call, open, producer_ids);
+    Ok(())
+}
+
+/// A copied transaction has no coordinator here, and its mirror ends it. So it hangs only if its topic is
+/// known to have no mark.
+async fn remove_mirrored(cluster: &Cluster, open: &mut Vec<OpenTransaction>) -> ClusterResult<()> {
+    let is_copied = |(_, producer): &OpenTransaction| producer.producer_id.0 >= PRODUCER_ID_SHIFT;
+    let topics = open
+        .iter()
+        .filter(|it| is_copied(it))
+        .map(|(partition, _)| &*partition.topic);
+    let marks = marks(cluster, &distinct(topics.collect())).await?;
+    open.retain(|it| !is_copied(it) || marks.get(&*it.0.topic) == Some(&false));
     Ok(())
 }
 

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use uuid::Uuid;
 
+use super::mirrors::Mirrors;
 use super::routes::DeadEnd;
 use super::stuck_partitions::LaggingPartition;
 use kavka_client::Address;
@@ -42,6 +43,7 @@ pub struct Answers {
     pub(crate) bootstrap: Vec<(Address, ClusterResult<Registrations>)>,
     pub(crate) lagging_partitions: Vec<LaggingPartition>,
     pub(crate) unassigned_groups: Vec<String>,
+    pub(crate) mirrors: Mirrors,
 }
 
 /// One of the cluster's own topics, whose configs let it lose records that are still needed.
@@ -140,6 +142,7 @@ pub struct Overview {
     pub(crate) bootstrap: Vec<(Address, ClusterResult<Registrations>)>,
     pub(crate) lagging_partitions: Vec<LaggingPartition>,
     pub(crate) unassigned_groups: Vec<String>,
+    pub mirrors: Mirrors,
     /// What could not be read, and why.
     pub unread: Vec<(Part, String)>,
 }
@@ -150,6 +153,7 @@ pub enum Part {
     Quorum,
     Partitions,
     Groups,
+    Mirrors,
 }
 
 #[derive(Debug, Default)]
@@ -239,6 +243,12 @@ impl Overview {
         }
         overview.moves = moves;
         overview.add_groups(answers.lags, answers.coordinator_failures);
+        if let Some(error) = &answers.mirrors.error
+            && !answers.mirrors.is_denied()
+        {
+            overview.note_unread(Part::Mirrors, "the mirrors", error);
+        }
+        overview.mirrors = answers.mirrors;
         overview
     }
 

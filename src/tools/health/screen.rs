@@ -1,11 +1,14 @@
 //! Shows the findings and the overview of a cluster as text. Pure.
 
+use std::time::Duration;
+
 use super::ROWS_MAX;
 use super::diagnosis::{self, Finding, Level};
+use super::mirrors::Activity;
 use super::overview::{Broker, BrokerState, Overview, Part, Trouble};
 use crate::shell::java_style::joined;
 use crate::shell::table::aligned;
-use crate::shell::units::{bytes, counted};
+use crate::shell::units::{bytes, counted, duration};
 use kavka_cluster_client::admin::log_dirs::LogDir;
 use kavka_collections::stable_sort::StableSort;
 
@@ -37,12 +40,15 @@ pub(super) fn text(overview: &Overview, findings: &[Finding], shows_all: bool) -
             text.push_str(&format!("\n{}\n", more(left_out)));
         }
     }
-    for (part, section) in [
+    let sections = [
         (Part::Brokers, Some(brokers(overview))),
         (Part::Quorum, quorum(overview)),
         (Part::Partitions, partitions(overview)),
         (Part::Groups, groups(overview)),
-    ] {
+    ];
+    let has_mirrors = overview.mirrors.error.is_some() || !overview.mirrors.state.mirrors.is_empty();
+    let of_mirrors = has_mirrors.then(|| (Part::Mirrors, mirrors(overview)));
+    for (part, section) in sections.into_iter().chain(of_mirrors) {
         let (heading, rows) = section.unwrap_or(("unknown".to_owned(), Vec::new()));
         text.push_str(&format!("\n{part:?}: {heading}\n"));
         let mut lines = table_lines(&rows, rows_max);
@@ -251,4 +257,37 @@ fn groups(overview: &Overview) -> Option<Section> {
         ]
     });
     Some((heading, table(["GROUP", "STATE", "PARTITIONS", "LAG"], rows)))
+}
+
+fn mirrors(overview: &Overview) -> Option<Section> {
+    let all = overview
+        .mirrors
+        .error
+        .is_none()
+        .then(|| overview.mirrors.summaries())?;
+    let running = all.iter().filter(|it| it.state == Activity::Running).count();
+    let span = |ms: i64| duration(Duration::from_millis(ms.unsigned_abs()));
+    let rows = all.iter().map(|it| {
+        [
+            it.name.replace(char::is_control, " "),
+            it.state.name().to_owned(),
+            it.topics.to_string(),
+            it.stopped_topics.to_string(),
+            it.promoted_topics.to_string(),
+            or_unknown(it.lag),
+            or_unknown(it.behind_ms.map(span)),
+            or_unknown(it.checkpoint_ms_ago.map(|ms| span(ms) + " ago")),
+        ]
+    });
+    let names = [
+        "MIRROR",
+        "STATE",
+        "TOPICS",
+        "STOPPED",
+        "PROMOTED",
+        "LAG",
+        "BEHIND",
+        "POSITIONS",
+    ];
+    Some((format!("{running} of {} running", all.len()), table(names, rows)))
 }

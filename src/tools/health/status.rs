@@ -46,6 +46,7 @@ async fn run(call: &Call) -> ToolResult {
     // This client has short timeouts, because the tool is run when nodes are gone.
     let cluster = impatient_client(call)?;
     let depth = Depth {
+        mirrors: true,
         lags: true,
         transactions: true,
     };

@@ -7,13 +7,14 @@ use futures_util::future::{join, join_all};
 use tokio::time::Instant;
 
 use super::overview::{Answers, BrokerAnswers, ExpiringTopic};
-use super::{large_topics, open_transactions, routes, stuck_partitions};
+use super::{large_topics, mirrors, open_transactions, routes, stuck_partitions};
 use crate::internal_retention;
 use kavka_cluster_client::admin::lag::{Commits, GroupLag};
 use kavka_cluster_client::admin::registrations::Registrations;
 use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Node, Topic};
 use kavka_concepts::ConfigResource;
 use kavka_concepts::node_report::NodeReport;
+use kavka_io::clock::{Clock, SystemClock};
 use kavka_protocol::ErrorCode;
 
 /// The machine of a fenced broker is often gone, so it gets less time than the others.
@@ -24,6 +25,7 @@ const FENCED_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Depth {
     pub lags: bool,
     pub transactions: bool,
+    pub mirrors: bool,
 }
 
 pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
@@ -69,7 +71,9 @@ pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
         ),
         _ => Default::default(),
     };
+    let for_mirrors = metadata.as_ref().ok().filter(|_| depth.mirrors);
     Ok(Answers {
+        mirrors: mirrors::ask(cluster, for_mirrors, now_ms(&brokers)).await,
         bootstrap,
         lagging_partitions,
         unassigned_groups,
@@ -87,6 +91,12 @@ pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
         retentions,
         expiring_topics,
     })
+}
+
+/// A broker's clock is more likely to be right than that of the tool's machine.
+fn now_ms(brokers: &BTreeMap<i32, BrokerAnswers>) -> i64 {
+    let clock = brokers.values().find_map(|broker| broker.clock_ms.as_ref());
+    clock.map_or_else(|| SystemClock::new().now_ms(), |clock| clock.end)
 }
 
 type TopicAnswers = (

@@ -22,6 +22,7 @@ use kavka_tools::health::verdict::Verdict;
 
 pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     let depth = Depth {
+        mirrors: false,
         transactions: false,
         lags: false,
     };

@@ -4,12 +4,14 @@
 //! overview   the first page
 //! findings   shows what is wrong, and what to do about it
 //! graphs     throughput, latency and lag
+//! mirrors    the table of mirrors on the first page
 //! brokers    the list, and one broker with its disks, its configs and its restart check
 //! ```
 
 mod brokers;
 mod findings;
 mod graphs;
+mod mirrors;
 mod overview;
 
 use super::Route;

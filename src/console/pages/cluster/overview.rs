@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 
-use super::{findings, graphs};
+use super::{findings, graphs, mirrors};
 use crate::link::Link;
 use crate::reply::{ConsoleResult, Problem, ProblemKind};
 use crate::view::table::{TableColumn, sort_keys};
@@ -31,6 +31,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         listed.len()
     };
     let depth = Depth {
+        mirrors: true,
         transactions: true,
         lags: groups <= GROUPS_MAX,
     };
@@ -61,6 +62,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
             (figures(&overview, groups, lag))
             @if is_new_cluster { (first_steps(visit, &overview)) }
             (partitions_in_trouble(visit, &overview))
+            (mirrors::card(visit, &overview.mirrors.summaries()))
         }))
         (widgets::live("graphs", html! {
             .grid.pairs {

@@ -15,6 +15,8 @@ use crate::view::{Tone, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::Partition;
 use kavka_concepts::{ConfigResource, TopicPartition};
+use kavka_tools::health::mirrors::marks;
+use kavka_tools::mirror_state::STATE_TOPIC;
 
 /// The page reloads no more often, because the graph costs many requests and has at most one point a minute.
 const REFRESH_SECONDS: u32 = 60;
@@ -45,8 +47,10 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
             html! { "of all replicas" },
         ),
     ]);
+    let marks = marks(&visit.cluster, &[topic.name]).await;
+    let is_marked = marks.is_ok_and(|marks| marks.get(topic.name) == Some(&true));
     let body = html! {
-        (widgets::live("figures", figures))
+        (widgets::live("figures", html! { @if is_marked { (read_only_notice(topic.name)) } (figures) }))
         (widgets::live("graph", graph::card(visit, &topic, &measures).await))
         (widgets::live("partitions", partitions(visit, &topic, &measures)))
         @if visit.may_change() {
@@ -57,10 +61,24 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
             }
         }
     };
-    Ok(topic
-        .tab(visit, "Overview", body)
-        .refreshed_every(REFRESH_SECONDS)
-        .into())
+    let mut page = topic.tab(visit, "Overview", body);
+    if is_marked {
+        page = page.with_actions(html! {});
+    }
+    Ok(page.refreshed_every(REFRESH_SECONDS).into())
+}
+
+fn read_only_notice(topic: &str) -> Markup {
+    let text = html! {
+        strong { "This topic is read-only. " }
+        @if topic == STATE_TOPIC {
+            "Mirrors keep their state in it."
+        } @else {
+            "It is a " a href=(Link::to("")) { "mirror" } " of a topic in another cluster. "
+            code { "kavka mirror promote" } " makes it writable."
+        }
+    };
+    widgets::notice(Tone::Plain, text)
 }
 
 fn partitions(visit: &Visit, topic: &NamedTopic<'_>, measures: &Measures) -> Markup {

@@ -103,6 +103,7 @@ async fn work(client: &Client, disks: &[SimDisk], desk: &Desk) {
         let is_run_ending = desk.is_run_ending.get();
         let cluster = Cluster::new(ClientSettings::new(&properties).unwrap()).with_timeouts(TIMEOUT, TIMEOUT);
         let depth = Depth {
+            mirrors: true,
             lags: false,
             transactions: true,
         };

@@ -90,8 +90,17 @@ fn keeps_rebalancing(coordinator: i32, group: &str, rebalances: u32) -> Finding 
     ))
 }
 
+/// In a marked topic, a group without members has only what a mirror commits for its consumers at the source.
+fn own_positions<'a>(case: &Case<'a>, group: &'a GroupLag) -> impl Iterator<Item = &'a Position> {
+    let marks = &case.overview.mirrors.marks;
+    group
+        .positions
+        .iter()
+        .filter(move |it| group.state != "Empty" || marks.get(&*it.partition.topic) != Some(&true))
+}
+
 fn before_start(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
-    let outside = Vec::from_iter(group.positions.iter().filter(|it| it.is_before_start()));
+    let outside = Vec::from_iter(own_positions(case, group).filter(|it| it.is_before_start()));
     if outside.is_empty() {
         return None;
     }
@@ -114,7 +123,7 @@ fn before_start(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
 }
 
 fn beyond_end(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
-    let outside = Vec::from_iter(group.positions.iter().filter(|it| it.is_beyond_end()));
+    let outside = Vec::from_iter(own_positions(case, group).filter(|it| it.is_beyond_end()));
     if outside.is_empty() {
         return None;
     }

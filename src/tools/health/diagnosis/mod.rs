@@ -5,7 +5,7 @@
 //! finding        what a finding consists of, and the order of its kinds
 //! wording        names and lists in sentences
 //! nodes, routes, disks, damage, store, security, partitions, topics, internal_topics, transactions, groups,
-//! shares, moves, lopsided
+//! shares, mirrors, moves, lopsided
 //!                one subject each
 //! refusals, complaints
 //!                what nodes refuse and log, whatever the cause
@@ -22,6 +22,7 @@ mod gaps;
 mod groups;
 mod internal_topics;
 mod lopsided;
+mod mirrors;
 mod moves;
 mod nodes;
 mod partitions;
@@ -64,7 +65,7 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
         overview,
         circumstances,
     };
-    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 15] = [
+    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 16] = [
         nodes::findings,
         routes::findings,
         topics::findings,
@@ -77,6 +78,7 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
         transactions::findings,
         groups::findings,
         shares::findings,
+        mirrors::findings,
         moves::findings,
         lopsided::findings,
         gaps::findings,

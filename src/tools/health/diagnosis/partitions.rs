@@ -7,6 +7,7 @@ use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed, named, partitions_are};
 use crate::health::overview::Trouble;
 use crate::internal_retention::is_guarded;
+use crate::mirror_state::STATE_TOPIC;
 use kavka_cluster_client::admin::replica_sets::{MIN_ISR, ReplicaSet};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::TroubleKind;
@@ -91,6 +92,7 @@ pub(super) fn harm_beyond(topic: &str) -> &'static str {
         }
         TRANSACTION_STATE_TOPIC => ". Transactions in other topics may then hang, or be half visible",
         GROUP_METADATA_TOPIC | SHARE_GROUP_STATE_TOPIC => ". Groups may then repeat or skip records",
+        STATE_TOPIC => ". Mirrors may then forget their topics, or that those were promoted",
         _ if is_guarded(topic) => ". Records in other topics may then lose their schemas",
         _ => "",
     }

@@ -91,8 +91,8 @@ fn finding(case: &Case<'_>, refusal: &Refusal, sum: &Sum<'_>) -> Finding {
                 "{count}. The latest came from the client {} of {user} at {address}, which was told: {told}",
                 name(client_id)
             );
-            let finding =
-                Finding::new(Kind::RefusedRequests, Level::Advice, title, effect).step(remedy(error));
+            let step = remedy(request, error);
+            let finding = Finding::new(Kind::RefusedRequests, Level::Advice, title, effect).step(step);
             match way_to_look(case, error, refusal.subject.as_ref()) {
                 Some(command) => finding.step("If you need the present settings:").command(command),
                 None => finding,
@@ -156,9 +156,13 @@ fn way_to_look(case: &Case<'_>, error: ErrorCode, subject: Option<&Subject>) -> 
 }
 
 /// Names the setting behind an error, where there is one.
-fn remedy(error: ErrorCode) -> &'static str {
+fn remedy(request: &str, error: ErrorCode) -> &'static str {
     use ErrorCode::*;
     match error {
+        PolicyViolation if request == "Produce" => {
+            "The topic is a read-only mirror. Make it writable with `kavka mirror promote`, or send the producer to \
+             the source."
+        }
         MessageTooLarge => {
             "Raise the topic's max.message.bytes, or lower the producer's batch.size or its records."
         }

@@ -1,0 +1,62 @@
+//! The table of the mirrors that copy into the cluster. The findings above it say what holds one up.
+
+use maud::{Markup, html};
+
+use crate::view::table::{TableColumn, sort_keys};
+use crate::view::{Tone, text, widgets};
+use crate::visit::Visit;
+use kavka_tools::health::mirrors::{Activity, MirrorSummary};
+
+pub(super) fn card(visit: &Visit, mirrors: &[MirrorSummary<'_>]) -> Markup {
+    if mirrors.is_empty() {
+        return html! {};
+    }
+    let columns = [
+        TableColumn::text("Mirror"),
+        TableColumn::text("State"),
+        TableColumn::number("Topics"),
+        TableColumn::number("Stopped"),
+        TableColumn::number("Promoted"),
+        TableColumn::number("Lag"),
+        TableColumn::number("Behind"),
+        TableColumn::number("Positions"),
+    ];
+    let keys = |it: &&MirrorSummary<'_>| {
+        sort_keys![
+            it.name,
+            it.state.name(),
+            it.topics,
+            it.stopped_topics,
+            it.promoted_topics,
+            it.lag,
+            it.behind_ms,
+            it.checkpoint_ms_ago
+        ]
+    };
+    let table = visit.table(columns).named("mirrors").already_sorted_by("Mirror");
+    widgets::card(
+        "Mirrors",
+        table.whole(Vec::from_iter(mirrors), keys, |it| row(it)),
+    )
+}
+
+fn row(mirror: &MirrorSummary<'_>) -> Markup {
+    let tone = match mirror.state {
+        Activity::Running if mirror.stopped_topics > 0 => Tone::Warn,
+        Activity::Running => Tone::Good,
+        Activity::Silent => Tone::Bad,
+        Activity::Ended => Tone::Plain,
+    };
+    html! {
+        tr {
+            td.wide { (text::name(mirror.name)) }
+            td { (widgets::badge(tone, mirror.state.name())) }
+            td.number { (text::number(mirror.topics)) }
+            td.number { (text::number(mirror.stopped_topics)) }
+            td.number { (text::number(mirror.promoted_topics)) }
+            td.number { (text::or_unknown(mirror.lag.map(text::number))) }
+            td.number { (text::or_unknown(mirror.behind_ms.map(text::duration))) }
+            td.number { (text::or_unknown(mirror.checkpoint_ms_ago.map(|ms| text::duration(ms) + " ago"))) }
+        }
+    }
+}
