@@ -80,7 +80,7 @@ impl RegistryCallError {
     }
 
     /// True if the subject is missing, or if this registry lacks the route.
-    fn is_not_found(&self) -> bool {
+    pub(super) fn is_not_found(&self) -> bool {
         matches!(self, Self::Refused { status, .. } | Self::Foreign(status) if [404, 405].contains(status))
     }
 
@@ -385,7 +385,7 @@ impl RegistryClient {
             .map(drop)
     }
 
-    async fn ask<T: DeserializeOwned>(
+    pub(super) async fn ask<T: DeserializeOwned>(
         &self,
         method: Method,
         target: &str,

@@ -10,6 +10,7 @@
 //! state, records   the subjects in memory, and the JSON of the topic (pure)
 //! index            finds versions by their schemas, GUIDs and references (pure)
 //! client, remote   the typed calls of the tool and the console, and HTTP to another registry
+//! copying          the further calls that a mirror makes
 //! envelope         takes a schema out of the JSON of a request or an answer (pure)
 //! look_up          fetches the schema that a record names
 //! for_console      lets the console of the same node in, on the conditions of the port
@@ -29,6 +30,7 @@ pub mod alone;
 mod api;
 pub mod client;
 mod cluster;
+pub mod copying;
 mod envelope;
 mod error;
 mod for_console;

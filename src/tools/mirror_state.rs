@@ -64,6 +64,10 @@ tables! {
     partitions: PartitionEntry = "partition",
     /// By the topic's id in this cluster, a slash and the group's id.
     positions: GroupEntry = "positions",
+    /// By the ACL's parts, as a JSON array.
+    acls: AclEntry = "acl",
+    /// By the subject's name.
+    subjects: SubjectEntry = "subject",
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -196,6 +200,19 @@ pub struct Position {
     pub previous: Option<i64>,
     /// The last offset, with its metadata, that was published while no topic was stopped.
     pub safe: Option<(i64, String)>,
+}
+
+/// An ACL that a mirror has made, and may delete.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AclEntry {
+    /// Those that need it.
+    pub mirrors: Vec<String>,
+}
+
+/// A subject of the schema registry that a mirror may have put into the mode IMPORT.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubjectEntry {
+    pub mirror: String,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -28,7 +28,7 @@ const TOOL: Tool = Tool {
     main: |call| Box::pin(run(call)),
 };
 
-pub(super) const URL: &str = "schema.registry.url";
+pub const URL: &str = "schema.registry.url";
 pub(super) const DEFAULT_URL: &str = "http://localhost:8081";
 /// In a serializer's properties, `LOGIN` may have this prefix, and the registry's `ssl.` keys must have it.
 const PREFIX: &str = "schema.registry.";
@@ -164,7 +164,7 @@ pub(super) fn url_of(flag: Option<&str>, properties: &Properties) -> Option<Stri
     flag.or(property).map(str::to_owned).or(variable)
 }
 
-pub(super) fn client_of(url: &str, properties: &Properties) -> ToolResult<RegistryClient> {
+pub fn client_of(url: &str, properties: &Properties) -> ToolResult<RegistryClient> {
     let property = |key: &str| properties.text(key).filter(|text| !text.is_empty());
     let ssl_keys = properties.0.iter().filter_map(|(key, text)| {
         let key = key.strip_prefix(PREFIX).filter(|key| key.starts_with("ssl."))?;

@@ -1,0 +1,157 @@
+//! Finds out where copied ACLs would open the destination's own groups, or shut out the mirror itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use regex::Regex;
+
+use super::rules::{Acls, CLUSTER, GROUP, Resources, TOPIC, allows};
+use crate::check::some_of;
+use crate::error::{At, refuse};
+use crate::{Mirror, MirrorResult};
+use kavka_cluster_client::{ClusterResult, Route, topic_name};
+use kavka_concepts::{ConfigResource, TopicPartition};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::MetadataRequest;
+use kavka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kavka_security::acl::{AccessControlEntry, AclOperation};
+
+const NEEDED_ON_TOPICS: i32 = 1 << AclOperation::Write as i32
+    | 1 << AclOperation::Delete as i32
+    | 1 << AclOperation::AlterConfigs as i32;
+
+fn partitions<T>(
+    (group, offsets): (String, ClusterResult<Vec<(TopicPartition, T)>>),
+) -> (String, ClusterResult<Vec<TopicPartition>>) {
+    (
+        group,
+        offsets.map(|all| all.into_iter().map(|(name, _)| name).collect()),
+    )
+}
+
+impl Mirror {
+    /// The groups among `followed` that the destination uses for something else. A user of the source can
+    /// commit under any name, and must not get hold of a group here by that.
+    pub(super) async fn local_groups(&self, followed: &Resources) -> MirrorResult<BTreeSet<String>> {
+        let mut groups = self.destination.list_groups().await.at_destination()?;
+        groups.retain(|it| followed.contains(&(GROUP, it.group_id.as_str().into())));
+        let ids = |shares| {
+            Vec::from_iter(
+                groups
+                    .iter()
+                    .filter(|it| (it.protocol_type == "share") == shares)
+                    .map(|it| it.group_id.clone()),
+            )
+        };
+        let mut used = BTreeMap::from_iter(
+            self.destination
+                .offsets_of_groups(&ids(false))
+                .await
+                .into_iter()
+                .map(partitions),
+        );
+        used.extend(
+            self.destination
+                .share_offsets(&ids(true))
+                .await
+                .into_iter()
+                .map(partitions),
+        );
+        let (state, mut local) = (self.state(), BTreeSet::new());
+        // Several mirrors may share the topics of one source.
+        let source_of = |mirror: &String| state.mirrors.get(mirror).map(|it| &it.source_cluster_id);
+        let is_mirrored = |name: &TopicPartition| {
+            state
+                .topics
+                .get(&*name.topic)
+                .is_some_and(|it| source_of(&it.mirror) == source_of(&self.settings.name))
+        };
+        for group in groups {
+            let names = match used.remove(&group.group_id) {
+                Some(Err(error)) if !error.code().is_retriable() => None,
+                names => names.transpose().at_destination()?,
+            };
+            let consumes = ["", "consumer", "share", "streams"].contains(&group.protocol_type.as_str());
+            let is_theirs = names
+                .is_some_and(|it| it.iter().all(is_mirrored) && (!it.is_empty() || group.state == "Empty"));
+            local.extend((!consumes || !is_theirs).then_some(group.group_id));
+        }
+        Ok(local)
+    }
+
+    /// No request tells a client who it is, so this knows only the name that goes with a password.
+    pub(super) fn own_principal(&self) -> Option<String> {
+        let login = self.settings.destination.properties.text("sasl.jaas.config")?;
+        let found = Regex::new(r#"[ \t\n]username *= *(?:"([^"]+)"|'([^']+)'|([^ ;]+))"#)
+            .ok()?
+            .captures(login)?;
+        Some(format!("User:{}", found.iter().flatten().last()?.as_str()))
+    }
+
+    /// The DENYs that may apply to the mirror's user at the destination.
+    pub(super) fn denials_of_own_user<'a>(
+        &self,
+        acls: &'a Acls,
+    ) -> impl Iterator<Item = &'a AccessControlEntry> {
+        let is_unknown = self.own_principal().is_none();
+        acls.iter()
+            .filter(move |acl| !allows(acl) && (is_unknown || &*acl.principal == "User:*"))
+    }
+
+    /// A broker shows that it has this setting, but may hide its value.
+    pub(super) async fn may_allow_everyone(&self) -> bool {
+        let configs = async {
+            let broker = self.destination.nodes().await.ok()?.first()?.id;
+            Box::pin(self.destination.configs_of(&ConfigResource::broker(broker)))
+                .await
+                .ok()
+        };
+        configs.await.is_none_or(|all| {
+            all.iter().any(|it| {
+                &*it.name == "allow.everyone.if.no.acl.found" && it.value.as_deref() != Some("false")
+            })
+        })
+    }
+
+    /// Whoever is shut out of the cluster cannot delete the ACL that has done it.
+    pub(super) async fn check_cluster_acls(&self, wanted: &Acls, here: &Acls) -> MirrorResult {
+        let is_clusters = |acl: &&AccessControlEntry| acl.resource_type == CLUSTER;
+        let new = Acls::from_iter(wanted.difference(here).filter(is_clusters).cloned());
+        let has_first = !new.is_empty() && !here.iter().any(|acl| is_clusters(&acl));
+        if self.denials_of_own_user(&new).next().is_some() || has_first && self.may_allow_everyone().await {
+            refuse!(
+                "The ACLs on the cluster are not copied, because they could shut out the destination's nodes and the mirror. \
+                 Create them there yourself, or set acls=mirrored."
+            );
+        }
+        Ok(())
+    }
+
+    /// The ACLs stay even if this fails, since the copy must not be more open than its source.
+    pub(super) async fn check_own_access(&self, followed: &Resources) -> MirrorResult {
+        let request = |_| {
+            let topics = followed.iter().filter(|(kind, _)| *kind == TOPIC);
+            let topics =
+                topics.map(|(_, name)| MetadataRequestTopic::default().with_name(Some(topic_name(name))));
+            MetadataRequest::default()
+                .with_topics(Some(topics.collect()))
+                .with_allow_auto_topic_creation(false)
+                .with_include_topic_authorized_operations(true)
+        };
+        let mut closed = Box::pin(self.destination.call(Route::Any, request, Ok))
+            .await
+            .at_destination()?
+            .topics;
+        closed.retain(|it| match ErrorCode::from_code(it.error_code) {
+            ErrorCode::None => it.topic_authorized_operations & NEEDED_ON_TOPICS != NEEDED_ON_TOPICS,
+            code => code == ErrorCode::TopicAuthorizationFailed,
+        });
+        if !closed.is_empty() {
+            refuse!(
+                "With the copied ACLs, the mirror's user lacks Write, Delete or AlterConfigs on {}. Grant them at the \
+                 destination, and remove any DENY for that user at the source. Or put it in super.users.",
+                some_of(closed.iter().flat_map(|it| &it.name).map(|name| name.to_string()))
+            );
+        }
+        Ok(())
+    }
+}

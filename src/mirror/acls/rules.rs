@@ -1,0 +1,155 @@
+//! Decides which ACLs the destination gets, and which it loses. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::MirrorResult;
+use crate::error::refuse;
+use kavka_security::acl::{AccessControlEntry, AclOperation, ResourceType, codes};
+
+pub(super) const TOPIC: i8 = ResourceType::Topic as i8;
+pub(super) const GROUP: i8 = ResourceType::Group as i8;
+pub(super) const CLUSTER: i8 = ResourceType::Cluster as i8;
+/// Each takes memory in the copier and in every node.
+const NARROWED_MAX: usize = 50_000;
+
+pub(super) type Acls = BTreeSet<AccessControlEntry>;
+/// The ACLs that mirrors have made, each with the mirrors that need it.
+pub(super) type Owners = BTreeMap<AccessControlEntry, Vec<String>>;
+/// The types and names of topics and groups.
+pub(super) type Resources = BTreeSet<(i8, Arc<str>)>;
+
+/// A group is in the set of each of its topics.
+#[derive(Default)]
+pub(super) struct Reach {
+    pub followed: Resources,
+    /// Their ACLs stay as they are for now, as those of a stopped topic do.
+    pub paused: Resources,
+    pub promoted: Resources,
+}
+
+pub(super) fn allows(acl: &AccessControlEntry) -> bool {
+    acl.permission_type == codes::ALLOW
+}
+
+pub(super) fn is_wide(acl: &AccessControlEntry) -> bool {
+    acl.pattern_type == codes::PREFIXED || &*acl.resource_name == "*"
+}
+
+pub(super) fn denies(acl: &AccessControlEntry, operation: AclOperation) -> bool {
+    !allows(acl) && [codes::ALL_OPERATIONS, operation as i8].contains(&acl.operation)
+}
+
+/// One literal ACL for each of the resources to which `acl` applies.
+pub(super) fn narrowed(
+    acl: &AccessControlEntry,
+    resources: &Resources,
+) -> impl Iterator<Item = AccessControlEntry> {
+    let is_wildcard = is_wide(acl) && acl.pattern_type != codes::PREFIXED;
+    let start = if is_wildcard {
+        "".into()
+    } else {
+        acl.resource_name.clone()
+    };
+    resources
+        .range((acl.resource_type, start.clone())..)
+        .take_while(move |(kind, name)| {
+            *kind == acl.resource_type && (*name == start || is_wide(acl) && name.starts_with(&*start))
+        })
+        // A group can have these names. The first would make a wildcard, and no ACL can have the second.
+        .filter(|(_, name)| !["*", ""].contains(&&**name))
+        .map(|(_, name)| AccessControlEntry {
+            resource_name: name.clone(),
+            pattern_type: codes::LITERAL,
+            ..acl.clone()
+        })
+}
+
+pub(super) fn touches(acl: &AccessControlEntry, resources: &Resources) -> bool {
+    narrowed(acl, resources).next().is_some()
+}
+
+impl Reach {
+    /// Nothing tells which application needs a transactional id or the cluster, so any promoted one may.
+    pub fn is_for_good(&self, acl: &AccessControlEntry) -> bool {
+        match acl.resource_type {
+            TOPIC | GROUP => touches(acl, &self.promoted),
+            _ => !self.promoted.is_empty(),
+        }
+    }
+
+    fn leaves_alone(&self, acl: &AccessControlEntry) -> bool {
+        !is_wide(acl)
+            && !touches(acl, &self.followed)
+            && (touches(acl, &self.paused) || touches(acl, &self.promoted))
+    }
+
+    pub fn all_of(&self, source: &Acls) -> Acls {
+        source
+            .iter()
+            .filter(|acl| !self.leaves_alone(acl))
+            .cloned()
+            .collect()
+    }
+
+    /// A wide DENY is narrowed too, or it would close the destination's own topics. A wide ACL that the
+    /// destination has of its own needs no copies, which would outlive it. That is so on the way back.
+    pub fn confined(&self, source: &Acls, here: &Acls, owners: &Owners) -> MirrorResult<Acls> {
+        let (mut wanted, is_local) = (Acls::new(), |acl: &AccessControlEntry| {
+            is_wide(acl) && here.contains(acl) && !owners.contains_key(acl)
+        });
+        for acl in source.iter().filter(|acl| !is_local(acl)) {
+            wanted.extend(narrowed(acl, &self.followed));
+            if wanted.len() > source.len() + NARROWED_MAX {
+                refuse!(
+                    "The source's prefixes and wildcards would make over {NARROWED_MAX} ACLs for single topics and groups. \
+                     Create the widest at the destination yourself, or set acls=all or acls=none."
+                );
+            }
+        }
+        for implied in here
+            .iter()
+            .filter(|acl| is_local(acl))
+            .flat_map(|acl| narrowed(acl, &self.followed))
+        {
+            wanted.remove(&implied);
+        }
+        Ok(wanted)
+    }
+}
+
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Plan {
+    pub to_claim: Vec<AccessControlEntry>,
+    pub to_create: Vec<AccessControlEntry>,
+    pub to_delete: Vec<AccessControlEntry>,
+    /// Another mirror still needs these.
+    pub to_leave: Vec<AccessControlEntry>,
+    /// These become the destination's own.
+    pub to_hand_over: Vec<AccessControlEntry>,
+}
+
+pub(super) fn plan(mirror: &String, reach: &Reach, wanted: &Acls, here: &Acls, owners: &Owners) -> Plan {
+    let mut plan = Plan {
+        to_create: wanted.difference(here).cloned().collect(),
+        ..Plan::default()
+    };
+    let lacks_claim = |acl: &&AccessControlEntry| match owners.get(*acl) {
+        Some(mirrors) => !mirrors.contains(mirror),
+        None => !here.contains(*acl),
+    };
+    plan.to_claim.extend(wanted.iter().filter(lacks_claim).cloned());
+    for (acl, mirrors) in owners.iter().filter(|(_, it)| it.contains(mirror)) {
+        match mirrors.len() {
+            _ if reach.is_for_good(acl) => plan.to_hand_over.push(acl.clone()),
+            _ if wanted.contains(acl) || reach.leaves_alone(acl) => {}
+            1 => plan.to_delete.push(acl.clone()),
+            _ => plan.to_leave.push(acl.clone()),
+        }
+    }
+    plan
+}
+
+#[cfg(test)]
+#[path = "rules_test.rs"]
+mod rules_test;

@@ -1,0 +1,303 @@
+//! Compares a subject in the two registries, and writes what the destination lacks.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+use super::rules::{is_held, is_open, is_shared, raised_floor};
+use super::{Registries, unless_hidden};
+use crate::error::{At, refuse};
+use crate::{Mirror, MirrorResult};
+use kavka_registry::client::{SchemaText, SubjectVersion};
+use kavka_registry::copying::{SubjectConfig, context_and_name};
+use kavka_schema_formats::SchemaType;
+use kavka_tools::mirror_state::{Change, STATE_TOPIC, State, SubjectEntry};
+
+const REFERENCE_DEPTH_MAX: usize = 64;
+
+#[derive(Default)]
+pub(super) struct Difference {
+    /// It stands for the source's config and the numbers of its versions.
+    pub fingerprint: u64,
+    pub highest_id: u32,
+    /// Their texts are fetched again, so that only few are in memory at a time.
+    missing: Vec<u32>,
+    to_delete: Vec<u32>,
+    config: SubjectConfig,
+    config_here: SubjectConfig,
+}
+
+/// It serves one pass over some subjects.
+pub(super) struct Importer<'a> {
+    mirror: &'a Mirror,
+    registries: &'a Registries,
+    /// For each context, the destination's floor and the source's highest id.
+    floors: RefCell<BTreeMap<String, (u32, u32)>>,
+    present: RefCell<BTreeSet<(String, i64)>>,
+}
+
+impl<'a> Importer<'a> {
+    pub fn new(mirror: &'a Mirror, registries: &'a Registries) -> Self {
+        Self {
+            mirror,
+            registries,
+            floors: RefCell::default(),
+            present: RefCell::default(),
+        }
+    }
+
+    /// It only reads, and returns `None` if the source still has the `known` fingerprint.
+    pub async fn compare(&self, subject: &str, known: Option<u64>) -> MirrorResult<Option<Difference>> {
+        let Registries { source, destination } = self.registries;
+        let versions = source.all_versions(subject).await.at_source()?;
+        let config = source.config_in_force(subject).await.at_source()?;
+        let is_held = is_held(&self.mirror.state(), subject);
+        let fingerprint = BuildHasherDefault::<DefaultHasher>::new().hash_one((&versions, &config, is_held));
+        if known == Some(fingerprint) || versions.is_empty() {
+            return Ok(None);
+        }
+        let here = destination.all_versions(subject).await.at_destination()?;
+        let config_here = destination.config_in_force(subject).await.at_destination()?;
+        let mut difference = Difference {
+            fingerprint,
+            config,
+            config_here,
+            ..Difference::default()
+        };
+        for (&number, &is_live) in &versions {
+            let original = self.original(subject, number.into()).await?;
+            difference.highest_id = difference.highest_id.max(original.id);
+            let is_deleted_here = here.get(&number) == Some(&false);
+            if !self.is_present(&original).await? || is_held && is_live && is_deleted_here {
+                difference.missing.push(number);
+            }
+            difference
+                .to_delete
+                .extend((!is_live && !is_deleted_here).then_some(number));
+        }
+        let (state, settings) = (self.mirror.state(), &self.mirror.settings);
+        if !is_shared(&state, subject) {
+            for (number, _) in here
+                .iter()
+                .filter(|(number, is_live)| **is_live && !versions.contains_key(number))
+            {
+                if !state.subjects.contains_key(subject) {
+                    refuse!("Only the destination has its version {number}. Delete that there.");
+                }
+                // The source has deleted it for good, but copied records may still have its id.
+                difference.to_delete.push(*number);
+            }
+        } else if difference.missing.is_empty()
+            && (settings.is_reversed || state.topics_of(&settings.name).any(|(_, it)| is_open(&it.phase)))
+        {
+            // Applications at the destination may depend on it by now.
+            difference.config = difference.config_here.clone();
+            difference.to_delete.clear();
+        }
+        Ok(Some(difference))
+    }
+
+    async fn original(&self, subject: &str, number: i64) -> MirrorResult<SubjectVersion> {
+        match self
+            .registries
+            .source
+            .any_version(subject, number)
+            .await
+            .at_source()?
+        {
+            Some(version) => Ok(SubjectVersion {
+                subject: subject.to_owned(),
+                ..version
+            }),
+            None => refuse!("The source does not show version {number} of {subject}."),
+        }
+    }
+
+    /// It fails if the destination uses the version's number or id for something else.
+    async fn is_present(&self, original: &SubjectVersion) -> MirrorResult<bool> {
+        let (
+            destination,
+            SubjectVersion {
+                subject,
+                version,
+                id,
+                schema,
+            },
+        ) = (&self.registries.destination, original);
+        let mut rival = destination
+            .any_version(subject, (*version).into())
+            .await
+            .at_destination()?;
+        let is_present = rival.is_some();
+        if !is_present
+            && let Some((user, number)) = destination
+                .users_of_id(context_and_name(subject).0, *id)
+                .await
+                .at_destination()?
+                .first()
+        {
+            rival = destination.any_version(user, *number).await.at_destination()?;
+        }
+        let Some(rival) = rival else { return Ok(false) };
+        if rival.id != *id {
+            refuse!(
+                "Version {version} of {subject} has the id {id}, but {} at the destination. Delete it there permanently, if no record needs it.",
+                rival.id
+            );
+        }
+        if !destination
+            .has_same_schema(&rival, schema)
+            .await
+            .at_destination()?
+        {
+            refuse!(
+                "The id {id} means another schema at the destination, in {}. Delete that permanently if no record needs it, or use an empty registry.",
+                rival.subject
+            );
+        }
+        Ok(is_present)
+    }
+
+    pub async fn write(&self, subject: &str, difference: &Difference) -> MirrorResult {
+        let (destination, mut config) = (&self.registries.destination, difference.config_here.clone());
+        self.raise_floor(context_and_name(subject).0, difference.highest_id)
+            .await?;
+        if is_held(&self.mirror.state(), subject) {
+            self.begin_import(subject).await?;
+        } else if !is_shared(&self.mirror.state(), subject) {
+            // Its topic was promoted during the pass.
+            return Ok(());
+        }
+        // The destination would change the texts, and then not know them under another subject.
+        if !difference.missing.is_empty()
+            && let Some(normalize) = config.get_mut("normalize")
+        {
+            *normalize = false.into();
+            destination
+                .replace_config(subject, config.clone())
+                .await
+                .at_destination()?;
+        }
+        for number in &difference.missing {
+            self.import(&self.original(subject, (*number).into()).await?, 0)
+                .await?;
+        }
+        if config != difference.config {
+            destination
+                .replace_config(subject, difference.config.clone())
+                .await
+                .at_destination()?;
+        }
+        for number in difference.to_delete.iter().rev() {
+            destination
+                .delete(subject, Some(*number), false)
+                .await
+                .at_destination()?;
+        }
+        Ok(())
+    }
+
+    async fn import(&self, original: &SubjectVersion, depth: usize) -> MirrorResult {
+        let (destination, subject) = (&self.registries.destination, &original.subject);
+        if depth > REFERENCE_DEPTH_MAX {
+            refuse!("Its references have over {REFERENCE_DEPTH_MAX} levels.");
+        }
+        for reference in original.schema.references() {
+            let target = (reference.subject_seen_from(subject), reference.version.into());
+            if !self.present.borrow().contains(&target) {
+                let referred = self.original(&target.0, target.1).await?;
+                if !self.is_present(&referred).await? {
+                    Box::pin(self.import(&referred, depth + 1)).await?;
+                }
+                self.present.borrow_mut().insert(target);
+            }
+        }
+        self.raise_floor(context_and_name(subject).0, original.id).await?;
+        self.begin_import(subject).await?;
+        let imported = destination.import(original).await;
+        if !is_held(&self.mirror.state(), subject) {
+            destination.end_import(subject).await.at_destination()?;
+        }
+        imported.at_destination()
+    }
+
+    async fn begin_import(&self, subject: &str) -> MirrorResult {
+        let destination = &self.registries.destination;
+        let mode = destination
+            .own_mode(subject)
+            .await
+            .at_destination()?
+            .unwrap_or_default();
+        let was_held = is_held(&self.mirror.state(), subject);
+        if mode == "IMPORT" && self.mirror.state().subjects.contains_key(subject) {
+            return Ok(());
+        }
+        if mode.starts_with("READONLY") && !was_held {
+            refuse!("{subject} has the mode {mode} at the destination.");
+        }
+        let entry = SubjectEntry {
+            mirror: self.mirror.settings.name.clone(),
+        };
+        let claim = |state: &State| match was_held && !is_held(state, subject) {
+            true => refuse!("Its topic was promoted meanwhile."),
+            false => Ok(vec![Change::put(subject, &entry)]),
+        };
+        self.mirror.store.update(&claim).await?;
+        destination.begin_import(subject).await.at_destination()
+    }
+
+    /// Makes sure that the destination's next ids are far from `id`, and from the source's next.
+    pub async fn raise_floor(&self, context: &str, id: u32) -> MirrorResult {
+        let known = self.floors.borrow().get(context).copied();
+        if known.is_some_and(|(floor, highest)| raised_floor(floor, id, highest).is_none()) {
+            return Ok(());
+        }
+        let (Registries { source, destination }, subject) =
+            (self.registries, format!("{context}{STATE_TOPIC}"));
+        let (mut floor, source_floor) = self.read_floors(&subject).await?;
+        let told = unless_hidden(source.highest_id(context, id.max(1)).await).at_source()?;
+        let highest = source_floor.max(told.unwrap_or(0));
+        if let Some(raised) = raised_floor(floor, id, highest) {
+            // By this, no two registries have the same floor.
+            floor = raised.saturating_add(fastrand::u32(..100_000));
+            if floor > i32::MAX as u32 {
+                refuse!("The source's ids are so high that they leave no room for the destination's.");
+            }
+            let text = format!(r#"{{"type":"fixed","name":"OwnIdsBeginAfter{floor}","size":1}}"#);
+            let schema = SchemaText::new(SchemaType::Avro, &text, Vec::new());
+            destination.begin_import(&subject).await.at_destination()?;
+            destination
+                .import(&SubjectVersion {
+                    subject: subject.clone(),
+                    version: floor,
+                    id: floor,
+                    schema,
+                })
+                .await
+                .at_destination()?;
+            destination.delete(&subject, None, false).await.at_destination()?;
+            self.read_floors(&subject).await?;
+        }
+        self.floors
+            .borrow_mut()
+            .insert(context.to_owned(), (floor, highest));
+        Ok(())
+    }
+
+    /// Returns the destination's and the source's, or 0 for none.
+    async fn read_floors(&self, subject: &str) -> MirrorResult<(u32, u32)> {
+        let here = self
+            .registries
+            .destination
+            .all_versions(subject)
+            .await
+            .at_destination()?;
+        let there = unless_hidden(self.registries.source.all_versions(subject).await).at_source()?;
+        if !here.is_empty() && here == there {
+            refuse!("Both URLs lead to one schema registry. Remove source.schema.registry.url.");
+        }
+        Ok([here, there]
+            .map(|it| it.into_keys().next_back().unwrap_or(0))
+            .into())
+    }
+}
