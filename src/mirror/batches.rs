@@ -44,7 +44,7 @@ fn shifted(producer_id: i64) -> i64 {
 }
 
 impl Copies {
-    fn at(offset: i64) -> Self {
+    pub fn at(offset: i64) -> Self {
         Self {
             offsets: offset..offset,
             ..Self::default()

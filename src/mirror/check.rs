@@ -36,6 +36,16 @@ pub(crate) struct Remarks {
     pub notes: Vec<String>,
 }
 
+/// Lists the first names, and counts the others.
+pub(crate) fn some_of(names: impl IntoIterator<Item = String>) -> String {
+    let mut names = names.into_iter();
+    let first = Vec::from_iter(names.by_ref().take(20)).join(", ");
+    match names.count() {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}
+
 #[derive(Default)]
 struct Size {
     offsets: i64,
@@ -58,22 +68,7 @@ impl Mirror {
                 counted(source.brokers.len(), "broker"),
                 copy.brokers.len()
             ));
-            let request =
-                |_| DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
-            if self
-                .destination
-                .call(Route::Any, request, Ok)
-                .await
-                .at_destination()?
-                .cluster_authorized_operations
-                & MAY_ALTER
-                == 0
-            {
-                remarks.problems.push(
-                    "The mirror's user lacks Alter on the destination's cluster, which each append needs."
-                        .to_owned(),
-                );
-            }
+            self.check_rights(&mut remarks).await?;
             let sizes = Box::pin(self.check_topics(&source, &copy, &mut remarks)).await?;
             let topics = TopicIds::from_iter(sizes.keys().map(|name| (name.clone(), String::new())));
             let groups = Vec::from_iter(
@@ -126,19 +121,37 @@ impl Mirror {
         })
     }
 
-    /// Returns the topics that can be copied.
-    async fn check_topics(
+    async fn check_rights(&self, remarks: &mut Remarks) -> MirrorResult {
+        let request = |_| DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
+        if self
+            .destination
+            .call(Route::Any, request, Ok)
+            .await
+            .at_destination()?
+            .cluster_authorized_operations
+            & MAY_ALTER
+            == 0
+        {
+            remarks.problems.push(
+                "The mirror's user lacks Alter on the destination's cluster, which each append needs."
+                    .to_owned(),
+            );
+        }
+        Ok(())
+    }
+
+    fn names_to_copy<'a>(
         &self,
-        source: &Metadata,
+        source: &'a Metadata,
         copy: &Metadata,
+        upstream: &State,
         remarks: &mut Remarks,
-    ) -> MirrorResult<BTreeMap<String, Size>> {
-        let (mut upstream, mut names, mut internal) = (State::default(), Vec::new(), Vec::new());
-        self.read_upstream(source, &mut upstream).await?;
+    ) -> Vec<&'a str> {
+        let (mut names, mut internal) = (Vec::new(), Vec::new());
         for (name, original) in source.known_topics().filter(|(_, it)| !it.is_internal) {
             let state = self.state();
             match (
-                relation(&self.settings, (name, original), copy, &state, &upstream),
+                relation(&self.settings, (name, original), copy, &state, upstream),
                 state.topics.get(name).map(|it| &it.phase),
             ) {
                 _ if !self.settings.has_topic(name) => internal.extend(
@@ -172,6 +185,19 @@ impl Mirror {
                 format!("'{it}' in topics matches no topic that the mirror's user can see and copy.")
             }),
         );
+        names
+    }
+
+    /// Returns the topics that can be copied.
+    async fn check_topics(
+        &self,
+        source: &Metadata,
+        copy: &Metadata,
+        remarks: &mut Remarks,
+    ) -> MirrorResult<BTreeMap<String, Size>> {
+        let mut upstream = State::default();
+        self.read_upstream(source, &mut upstream).await?;
+        let names = self.names_to_copy(source, copy, &upstream, remarks);
         let replicas = self
             .settings
             .replication_factor
@@ -320,7 +346,13 @@ impl Mirror {
                 .tombstones_ms
                 .filter(|ms| (*ms as u128) < 4 * time.as_millis().max(30_000))
             {
-                remarks.notes.push(format!("{name} stops if its copy is behind for half of delete.retention.ms={ms}. Raise that at the source."));
+                let is_too_short = size.offsets > 0 && (ms as u128) < 2 * time.as_millis();
+                let list = if is_too_short {
+                    &mut remarks.problems
+                } else {
+                    &mut remarks.notes
+                };
+                list.push(format!("{name} stops if its copy is behind for half of delete.retention.ms={ms}. Raise that at the source."));
             }
         }
     }

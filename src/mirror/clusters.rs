@@ -3,15 +3,19 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::{LocalBoxFuture, join, join_all};
+use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::error::{At, refuse};
 use crate::reading::Place;
-use crate::{Mirror, MirrorResult, Patterns};
+use crate::{Mirror, MirrorResult, Patterns, SIDE_BY_SIDE};
 use kavka_cluster_client::admin::copies::CopySupport;
-use kavka_cluster_client::{ByPartition, Cluster, ClusterResult, Metadata, Route, check, topic_name};
+use kavka_cluster_client::{
+    ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Route, check, topic_name,
+};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
 use kavka_protocol::ErrorCode;
+use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 use kavka_protocol::messages::create_topics_request::CreatableTopic;
 use kavka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, MetadataRequest};
 use kavka_tools::mirror_state::{
@@ -50,6 +54,29 @@ impl Mirror {
             let (source, copy) = join(self.source.metadata(None), self.destination.metadata(None)).await;
             Ok((source.at_source()?, copy.at_destination()?))
         })
+    }
+
+    /// Fails unless all brokers of the source know the leaders that `source` names. One that is cut off from
+    /// its controller still answers after it was deposed, with log ends that are too low.
+    pub(crate) async fn confirm_leaders(&self, source: &Metadata) -> MirrorResult {
+        let leaders = |view: &Metadata| {
+            let topics = view
+                .known_topics()
+                .filter(|(name, _)| *name == GROUP_METADATA_TOPIC || self.settings.has_topic(name));
+            Vec::from_iter(topics.flat_map(|(_, topic)| topic.partitions.iter().map(|it| it.leader)))
+        };
+        let expected = leaders(source);
+        let checks = stream::iter(&source.brokers).map(async |broker| {
+            let view = self.source.only_at(broker.address.clone()).metadata(None).await?;
+            if leaders(&view) == expected {
+                return Ok(());
+            }
+            let text = format!("Broker {} knows other leaders than the rest.", broker.id);
+            Err(ClusterError::api(ErrorCode::LeaderNotAvailable, text))
+        });
+        Box::pin(checks.buffer_unordered(SIDE_BY_SIDE).try_collect())
+            .await
+            .at_source()
     }
 
     /// Fails unless the destination can take a copy of the source. Returns the source's cluster id.
@@ -120,6 +147,13 @@ impl Mirror {
             return Ok(());
         }
         let from = upstream.next_offset;
+        if from == 0 {
+            // Elsewhere than on kavka, any producer can have written a topic of that name.
+            let answers = join_all(source.brokers.iter().map(|it| self.source.copy_support(it.id))).await;
+            if !answers.contains(&Ok(CopySupport::Present)) {
+                return answers.into_iter().try_for_each(|it| it.map(drop)).at_source();
+            }
+        }
         let mut apply = |offset, key: &[u8], value: Option<&[u8]>| upstream.apply(offset, key, value);
         match Box::pin(read_changes(&self.source, from, &mut apply)).await {
             // Only the topics that need that state are refused then.
@@ -186,13 +220,23 @@ impl Mirror {
         copy: &Metadata,
         names: &[TopicPartition],
     ) -> MirrorResult<ByPartition<CopyAnswer>> {
+        self.append_to_each(copy, names, &|place| CopyAppend::for_ticket(place.topic_id))
+            .await
+    }
+
+    pub(crate) async fn append_to_each(
+        &self,
+        copy: &Metadata,
+        names: &[TopicPartition],
+        append: &dyn Fn(&Place) -> CopyAppend,
+    ) -> MirrorResult<ByPartition<CopyAnswer>> {
         let (mut by_leader, mut answers) = (BTreeMap::<_, Vec<_>>::new(), ByPartition::new());
         for name in names {
             match Place::of(copy, name) {
                 Ok(place) => by_leader
                     .entry(place.leader)
                     .or_default()
-                    .push((place.name, CopyAppend::for_ticket(place.topic_id))),
+                    .push((name.clone(), append(&place))),
                 Err(error) => drop(answers.insert(name.clone(), Err(error))),
             }
         }

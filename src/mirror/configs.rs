@@ -38,7 +38,7 @@ const DEFAULT_MAX_MESSAGE_BYTES: &str = "1048588";
 /// The configs of so many topics are in memory at once.
 pub(crate) const TOPICS_AT_ONCE: usize = 500;
 
-type Values = BTreeMap<String, String>;
+pub(crate) type Values = BTreeMap<String, String>;
 
 pub(crate) struct TopicConfigs {
     /// What the copy gets. The mark is not among them.

@@ -1,11 +1,13 @@
-//! `kavka mirror` copies topics from any Kafka, its *source*, into kavka, its *destination*, at their offsets.
+//! `kavka mirror` copies topics from any Kafka, its *source*, into kavka, its *destination*, at their
+//! offsets.
 //!
 //! ```text
 //! command, settings   the command line and the mirror's file
 //! check, verify       what cannot be copied; what differs between the two sides
+//! recopy, comparison  gives up a stopped copy; compares two partitions record by record
 //! copier/             the process that copies
 //! cut_over/           makes topics writable, and turns a mirror round
-//! configs, positions, acls, schemas    what is copied beside the records
+//! configs, positions, acls/, schemas/  what is copied beside the records
 //! matching            whether the source still has the last record that was copied
 //! batches, history    turn fetched batches into copies; what is remembered of a partition (pure)
 //! reading/            fetches from Kafka 2.1 or later, and knows nothing of the destination
@@ -14,8 +16,8 @@
 //! ```
 //!
 //! `concepts/copy_append.rs` defines the mark, the copy append and its ticket. To *promote* a topic is to end
-//! its copy and remove its mark. A group's *position* is its committed offset, or a share group's start offset.
-//! A *filler* is a batch without records, which stands for an offset that the source does not have.
+//! its copy and remove its mark. A group's *position* is its committed offset, or a share group's start
+//! offset. A *filler* is a batch without records, which stands for an offset that the source does not have.
 //!
 //! A copy is a prefix of its source because of this order: the copier takes a partition's ticket, matches the
 //! log's end with the source, writes to the state, and only then appends. That write fails if another copier
@@ -28,6 +30,7 @@ mod batches;
 mod check;
 mod clusters;
 mod command;
+mod comparison;
 mod configs;
 mod copier;
 mod cut_over;
@@ -37,6 +40,7 @@ mod matching;
 mod metrics;
 mod positions;
 mod reading;
+mod recopy;
 mod schemas;
 mod settings;
 mod store;

@@ -1,6 +1,7 @@
 //! Finds out whether a source still has the last record that was copied, and so all before it.
 //!
-//! The source's leader epochs decide. Where it lacks them or topic ids, the two last records are compared.
+//! The source's leader epochs decide. The two last records are compared too where the source lacks epochs or
+//! topic ids, and where somebody else may have written the copy's last one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,9 +11,9 @@ use futures_util::{StreamExt, stream};
 
 use crate::error::{At, stop};
 use crate::reading::records::RecordWalk;
-use crate::reading::session::fetch_alone;
+use crate::reading::session::{fetch_alone, is_fetched_by_id};
 use crate::reading::{Place, answer_for, epoch_ends, some_offsets};
-use crate::{MirrorResult, SIDE_BY_SIDE};
+use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::{Cluster, ClusterResult};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::CopyAnswer;
@@ -26,6 +27,8 @@ pub(crate) struct Tail {
     pub source: Place,
     pub copy: Place,
     pub end: i64,
+    /// True if this process has seen the log end there before.
+    pub is_own: bool,
     pub source_epoch: Option<i32>,
     pub is_compacted: bool,
 }
@@ -100,12 +103,20 @@ async fn match_tail(
             )
         }
         Some(Ok((epoch, _))) if Some(epoch) != tail.source_epoch => true,
-        Some(Ok(_)) if tail.source.topic_id.is_nil() => false,
-        Some(Ok(_)) => return Ok(()),
+        Some(Ok(_)) if tail.is_own && is_fetched_by_id(source, &tail.source).await.at_source()? => {
+            return Ok(());
+        }
+        Some(Ok(_)) => false,
     };
-    if !has_last_record(source, copy, tail, is_doubted).await? {
+    let has_it = match has_last_record(source, copy, tail, is_doubted).await {
+        // The batch cannot be opened, as when it inflates too far. It would hold up the partition for ever.
+        Err(MirrorError::Source(error)) if error.code() == ErrorCode::InvalidRecord => !is_doubted,
+        has_it => has_it?,
+    };
+    if !has_it {
         stop!(
-            "The source lacks the record that was copied to offset {} of {name}. It has lost records, or the topic was made anew.",
+            "The source lacks the record at offset {} of {name}. It has lost records, or the topic \
+             was made anew, or somebody has written to the copy while its mark was off.",
             tail.end - 1
         );
     }

@@ -1,6 +1,6 @@
 //! Reads the properties of a mirror.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use regex::Regex;
@@ -60,9 +60,12 @@ pub(crate) enum AclChoice {
     All,
 }
 
-/// Regular expressions with commas between them, each of which stands for whole names.
+/// Names and regular expressions, with commas between them. An expression must match a whole name.
 #[derive(Debug, Clone)]
-pub struct Patterns(Vec<(String, Regex)>);
+pub struct Patterns {
+    names: BTreeSet<String>,
+    expressions: Vec<(String, Regex)>,
+}
 
 #[derive(Clone)]
 struct Choice {
@@ -94,25 +97,34 @@ impl Patterns {
                 )),
             }
         };
-        texts.map(compile).collect::<Result<_, _>>().map(Self)
+        let (names, expressions): (Vec<_>, Vec<_>) =
+            texts.partition(|text| text.chars().all(|it| it.is_alphanumeric() || "._-".contains(it)));
+        Ok(Self {
+            names: names.into_iter().map(str::to_owned).collect(),
+            expressions: expressions.into_iter().map(compile).collect::<Result<_, _>>()?,
+        })
     }
 
     pub(crate) fn matches(&self, name: &str) -> bool {
-        self.0.iter().any(|(_, regex)| regex.is_match(name))
+        self.names(name) || self.expressions.iter().any(|(_, regex)| regex.is_match(name))
     }
 
-    /// True if one of the expressions is this very name.
+    /// True if the list has this very name.
     pub(crate) fn names(&self, name: &str) -> bool {
-        self.0.iter().any(|(text, _)| text == name)
+        self.names.contains(name)
     }
 
-    /// The first expression that matches none of `names`.
+    /// An entry that matches none of `names`, which are sorted.
     pub(crate) fn unmatched(&self, names: &[&str]) -> Option<&str> {
         let found = self
-            .0
+            .expressions
             .iter()
             .find(|(_, regex)| !names.iter().any(|name| regex.is_match(name)));
-        found.map(|(text, _)| text.as_str())
+        let name = self
+            .names
+            .iter()
+            .find(|name| names.binary_search(&name.as_str()).is_err());
+        name.or(found.map(|(text, _)| text)).map(String::as_str)
     }
 }
 

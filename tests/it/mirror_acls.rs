@@ -1,16 +1,14 @@
 //! The ACLs that `kavka mirror` copies, and those that it must not.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::process::{Child, Command};
 
 use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
 use kavka::protocol::messages::DescribeAclsRequest;
 use kavka::security::acl::codes;
-use tempfile::TempDir;
 
 use crate::support::client::Client;
-use crate::support::node::{Node, kavka_command, wait_until};
+use crate::support::mirror::MirrorFile;
+use crate::support::node::{Node, wait_until};
 use crate::support::ports::Port;
 use crate::support::{tool, topic};
 
@@ -18,87 +16,6 @@ const SECURED: [(&str, &str); 2] = [
     ("authorizer.class.name", STANDARD_AUTHORIZER),
     ("super.users", "User:ANONYMOUS"),
 ];
-
-/// A mirror's file, and the copiers that run with it.
-pub struct MirrorFile {
-    folder: TempDir,
-    copiers: Vec<Child>,
-}
-
-impl MirrorFile {
-    pub fn new(source: &Node, destination: &Node, settings: &str) -> Self {
-        let (folder, from, to) = (
-            tempfile::tempdir().unwrap(),
-            source.address(),
-            destination.address(),
-        );
-        let text = format!("source.bootstrap.servers={from}\ndestination.bootstrap.servers={to}\n{settings}");
-        fs::write(folder.path().join("old.properties"), text).unwrap();
-        Self {
-            folder,
-            copiers: Vec::new(),
-        }
-    }
-
-    fn command(&self, line: &str) -> Command {
-        let mut command = kavka_command(&[]);
-        command
-            .arg("mirror")
-            .args(line.split(' '))
-            .arg(self.folder.path().join("old.properties"));
-        command
-    }
-
-    #[track_caller]
-    pub fn expect(&self, line: &str, code: i32, phrases: &[&str]) -> String {
-        let output = self.command(line).output().unwrap();
-        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert_eq!(output.status.code(), Some(code), "{printed}");
-        for phrase in phrases {
-            assert!(printed.contains(phrase), "'{phrase}' is not in:\n{printed}");
-        }
-        printed
-    }
-
-    pub fn start(&mut self, line: &str) {
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.folder.path().join("log"))
-            .unwrap();
-        self.copiers.push(
-            self.command(line)
-                .stderr(log.try_clone().unwrap())
-                .stdout(log)
-                .spawn()
-                .unwrap(),
-        );
-    }
-
-    pub fn kill(&mut self) {
-        for mut copier in self.copiers.drain(..) {
-            let _ = copier.kill();
-            let _ = copier.wait();
-        }
-    }
-
-    fn log(&self) -> String {
-        fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
-    }
-
-    pub fn wait_for(&self, phrase: &str) {
-        wait_until(phrase, || self.log().contains(phrase));
-    }
-}
-
-impl Drop for MirrorFile {
-    fn drop(&mut self) {
-        self.kill();
-        if std::thread::panicking() {
-            eprintln!("the copiers have printed:\n{}", self.log());
-        }
-    }
-}
 
 pub fn create_topics(node: &Node, names: &str) {
     for name in names.split(' ') {

@@ -132,7 +132,12 @@ impl Copier<'_> {
                 failures.push((candidate.route, error));
                 continue;
             }
-            let cursor = Rc::new(Cursor::new(candidate.route, &candidate.log, candidate.start));
+            let skipped_to = mirror
+                .state()
+                .partitions
+                .get(&candidate.route.progress.key)
+                .map_or(0, |it| it.skipped_to);
+            let cursor = Rc::new(Cursor::new(candidate.route, &candidate.log, skipped_to));
             loads.extend(copies.map(|copies| Load {
                 cursor: cursor.clone(),
                 copies,
@@ -187,6 +192,7 @@ impl Copier<'_> {
             source: route.source.clone(),
             copy: route.copy.clone(),
             end: log.log_end,
+            is_own: route.progress.copied_to.get() == log.log_end,
             source_epoch: state
                 .partitions
                 .get(&route.progress.key)
@@ -279,15 +285,22 @@ impl Copier<'_> {
 }
 
 fn may_append(Candidate { route, log, .. }: &Candidate, state: &State) -> MirrorResult {
-    if route.topic_in(state).is_none() {
+    let Some(topic) = route.topic_in(state) else {
         refuse!("{} is no longer copied.", route.name());
-    }
-    let last = state
-        .partitions
-        .get(&route.progress.key)
-        .and_then(|entry| entry.epochs.last());
+    };
+    let entry = state.partitions.get(&route.progress.key);
+    let last = entry.and_then(|entry| entry.epochs.last());
     if last.is_some_and(|last| last.leader_epoch > log.leader_epoch) {
         refuse!("{} has a new leader at the destination.", route.name());
+    }
+    // The marker would come back with a shifted producer id, and so never end the transaction.
+    let ends_before_reversal = topic.reversals > 0
+        && entry.is_some_and(|it| it.epochs.iter().all(|start| start.offset >= log.log_end));
+    if ends_before_reversal && !log.open_transactions.is_empty() {
+        stop!(
+            "{} lacks the end of a transaction that it had here before the reversal.",
+            route.name()
+        );
     }
     Ok(())
 }

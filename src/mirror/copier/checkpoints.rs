@@ -3,17 +3,22 @@
 //! A checkpoint reads the positions first, and then the ends of all logs. It closes when the copy has passed
 //! those ends and has the marker of each transaction that was open there. Whatever an application wrote
 //! before it committed is then at the destination too.
+//!
+//! The log starts wait for the checkpoint as well. Kafka Streams deletes the records that it has processed,
+//! and after a forced promotion it must find those again whose output was not copied.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use tokio::time::Instant;
 
 use super::Copier;
+use super::routes::Progress;
 use crate::MirrorResult;
 use crate::error::{At, refuse};
-use crate::positions::{self, Group, Positions, TopicIds, is_own, offset_in};
-use crate::reading::{may_be, offsets, partitions_of};
+use crate::positions::{self, Group, Positions, PositionsRead, TopicIds, is_own, offset_in};
+use crate::reading::{about, may_be, partitions_of, some_offsets};
 use kavka_concepts::TopicPartition;
 use kavka_io::switches::{Rule, is_off};
 use kavka_protocol::special_timestamps::LATEST;
@@ -53,6 +58,8 @@ struct Checkpoint {
     /// Only the groups that have moved.
     positions: Positions,
     ends: Ends,
+    /// The source's log starts that had risen before the positions were read.
+    starts: Vec<(Rc<Progress>, i64)>,
     /// Why some groups are missing.
     unread: MirrorResult,
 }
@@ -80,6 +87,9 @@ impl Copier<'_> {
                 .collect();
             memory.last_opening = Some(Instant::now());
             memory.outcome = self.explain_delay(open);
+            let topics = self.mirror.copied_topics(&self.mirror.state());
+            self.note_groups(&topics, &self.read_positions(&topics).await?.1.positions)
+                .await?;
         }
         if let Some(closed) = memory.open.take_if(|open| self.holdup(open).is_none()) {
             memory.outcome = Box::pin(self.publish(closed, memory)).await;
@@ -89,16 +99,15 @@ impl Copier<'_> {
 
     async fn open_checkpoint(&self, memory: &mut CheckpointMemory) -> MirrorResult<Checkpoint> {
         let (mirror, at_ms) = (self.mirror, self.mirror.clock.now_ms());
-        let topics = mirror.copied_topics(&mirror.state());
-        let groups = Vec::from_iter(
-            mirror
-                .groups_of(&mirror.source)
-                .await
-                .at_source()?
-                .iter()
-                .map(Group::from),
+        let starts = Vec::from_iter(
+            self.partitions
+                .borrow()
+                .values()
+                .filter(|it| it.source_start.get() > it.allowed_start.get())
+                .map(|it| (it.clone(), it.source_start.get())),
         );
-        let read = positions::read(&mirror.brief(&mirror.source), &groups, &topics, false).await;
+        let topics = mirror.copied_topics(&mirror.state());
+        let (groups, read) = self.read_positions(&topics).await?;
         let (unread, mut positions) = (read.check().at_source(), read.positions);
         // The destination lets the positions of a group without members expire.
         let needs_renewal = memory.last_renewal.elapsed() > mirror.seconds(600);
@@ -112,24 +121,43 @@ impl Copier<'_> {
         positions.retain(|group, it| memory.published.get(group) != Some(it));
         let mut ends = Ends::new();
         if !positions.is_empty() {
-            // A forced promotion must know of these groups, or they would begin wherever their settings say.
-            let note = |state: &State| {
-                Ok(positions::changes(
-                    state,
-                    &self.still_copied(state, &memory.topics),
-                    &positions,
-                    |_, _, _, _| {},
-                ))
-            };
-            mirror.store.update(&note).await?;
+            self.note_groups(&memory.topics, &positions).await?;
             ends = self.source_ends().await?;
         }
         Ok(Checkpoint {
             at_ms,
+            starts,
             positions,
             ends,
             unread,
         })
+    }
+
+    async fn read_positions(&self, topics: &TopicIds) -> MirrorResult<(Vec<Group>, PositionsRead)> {
+        let mirror = self.mirror;
+        let groups = Vec::from_iter(
+            mirror
+                .groups_of(&mirror.source)
+                .await
+                .at_source()?
+                .iter()
+                .map(Group::from),
+        );
+        let read = positions::read(&mirror.brief(&mirror.source), &groups, topics, false).await;
+        Ok((groups, read))
+    }
+
+    /// A forced promotion must know of these groups, or they would begin wherever their settings say.
+    async fn note_groups(&self, topics: &TopicIds, positions: &Positions) -> MirrorResult {
+        let note = |state: &State| {
+            Ok(positions::changes(
+                state,
+                &self.still_copied(state, topics),
+                positions,
+                |_, _, _, _| {},
+            ))
+        };
+        self.mirror.store.update(&note).await
     }
 
     fn still_copied(&self, state: &State, topics: &TopicIds) -> TopicIds {
@@ -143,22 +171,31 @@ impl Copier<'_> {
     async fn source_ends(&self) -> MirrorResult<Ends> {
         let mirror = self.mirror;
         let before = mirror.source.metadata(None).await.at_source()?;
+        mirror.confirm_leaders(&before).await?;
         let is_chosen = |name: &str| match mirror.state().topics.get(name) {
             Some(entry) => {
                 entry.mirror == mirror.settings.name && !matches!(entry.phase, Phase::Promoted { .. })
             }
-            None => mirror.settings.has_topic(name),
+            None => !self.left_out.borrow().contains_key(name),
         };
         let chosen = before
             .known_topics()
-            .filter(|(name, it)| is_chosen(name) && !it.is_internal);
+            .filter(|(name, it)| mirror.settings.has_topic(name) && is_chosen(name) && !it.is_internal);
         let names = Vec::from_iter(chosen.flat_map(|(name, it)| partitions_of(name, it)));
-        let ends = offsets(&mirror.brief(&mirror.source), &names, LATEST)
+        let ends = some_offsets(&mirror.brief(&mirror.source), &names, LATEST)
             .await
             .at_source()?;
         let after = mirror.source.metadata(None).await.at_source()?;
         let state = mirror.state();
         let ends = ends.into_iter().map(|(name, end)| {
+            if state
+                .topics
+                .get(&*name.topic)
+                .is_some_and(|it| matches!(it.phase, Phase::Stopped { .. }))
+            {
+                return Ok((name, (i64::MAX, -1)));
+            }
+            let end = end.map_err(|error| about(&name, &error))?;
             let (topic, epoch) = (after.topic(&name.topic)?, after.partition(&name)?.leader_epoch);
             let is_original = state
                 .topics
@@ -166,7 +203,8 @@ impl Copier<'_> {
                 .is_none_or(|entry| may_be(topic, &entry.source_id));
             Ok((name, (if is_original { end } else { i64::MAX }, epoch)))
         });
-        ends.collect::<Result<_, _>>().at_source()
+        ends.collect::<kavka_cluster_client::ClusterResult<_>>()
+            .at_source()
     }
 
     /// A partition for which the checkpoint waits.
@@ -194,16 +232,24 @@ impl Copier<'_> {
 
     /// Lag is no failure, and is reported by itself.
     fn explain_delay(&self, checkpoint: &Checkpoint) -> MirrorResult {
-        if let Some(name) = self.holdup(checkpoint)
-            && let Some(progress) = self.partitions.borrow().get(name)
-            && (progress.decided_to.get() + 1..=progress.copied_to.get()).contains(&checkpoint.ends[name].0)
+        let Some(name) = self.holdup(checkpoint) else {
+            return Ok(());
+        };
+        match self
+            .partitions
+            .borrow()
+            .get(name)
+            .filter(|it| it.obstacle.borrow().is_none())
         {
-            refuse!(
-                "They wait for the transaction that is open in {name} since offset {}.",
-                progress.decided_to.get()
-            );
+            None => refuse!("They wait for {name}, which is not being copied."),
+            Some(it) if (it.decided_to.get() + 1..=it.copied_to.get()).contains(&checkpoint.ends[name].0) => {
+                refuse!(
+                    "They wait for the transaction that is open in {name} since offset {}.",
+                    it.decided_to.get()
+                )
+            }
+            Some(_) => Ok(()),
         }
-        Ok(())
     }
 
     async fn publish(&self, checkpoint: Checkpoint, memory: &mut CheckpointMemory) -> MirrorResult {
@@ -211,10 +257,11 @@ impl Copier<'_> {
         let is_whole = checkpoint.ends.keys().all(|name| {
             let state = self.mirror.state();
             !state.topics.get(&*name.topic).is_some_and(|it| {
-                matches!(
-                    it.phase,
-                    Phase::Stopped { .. } | Phase::Sealing | Phase::Opening { .. }
-                )
+                it.id.is_none()
+                    || matches!(
+                        it.phase,
+                        Phase::Stopped { .. } | Phase::Sealing | Phase::Opening { .. }
+                    )
             })
         });
         let (mut result, all) = (checkpoint.unread.clone(), Vec::from_iter(checkpoint.positions));
@@ -241,7 +288,15 @@ impl Copier<'_> {
                 result = result.and(outcome);
             }
         }
-        self.checkpoint_ms.set(Some(checkpoint.at_ms));
+        if is_whole {
+            self.checkpoint_ms.set(Some(checkpoint.at_ms));
+            for (progress, start) in checkpoint.starts {
+                progress
+                    .allowed_start
+                    .set(progress.allowed_start.get().max(start));
+                self.starts_version.set(self.starts_version.get() + 1);
+            }
+        }
         result
     }
 
@@ -290,7 +345,7 @@ impl Copier<'_> {
             )
             .await;
         for (group, error) in here.failed {
-            let error = crate::reading::about(format_args!("the group {}", group.id), &error);
+            let error = about(format_args!("the group {}", group.id), &error);
             outcomes.insert(group, Err(error).at_destination());
         }
         Ok(outcomes)

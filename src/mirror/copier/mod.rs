@@ -6,6 +6,7 @@
 //! admission     lets a partition into its track
 //! track         fetches and appends
 //! checkpoints   publishes the positions of groups
+//! source_ends   stores where the source's compacted logs end
 //! report        tells the state and the user how far the copy is
 //! ```
 //!
@@ -17,6 +18,7 @@ mod admission;
 mod checkpoints;
 mod report;
 mod routes;
+mod source_ends;
 mod topics;
 mod track;
 
@@ -46,6 +48,8 @@ struct Copier<'a> {
     /// Until then, the bytes that were fetched use up `bytes.per.second`.
     rate_used_until: Cell<Instant>,
     checkpoint_ms: Cell<Option<i64>>,
+    /// It rises whenever a checkpoint has allowed higher log starts.
+    starts_version: Cell<u64>,
     failures: RefCell<BTreeMap<String, String>>,
     left_out: RefCell<BTreeMap<String, String>>,
     /// The topics of the source that are themselves copies of the destination's.
@@ -70,6 +74,7 @@ impl Mirror {
                 track_count: Cell::new(1),
                 rate_used_until: Cell::new(Instant::now()),
                 checkpoint_ms: Cell::new(checkpoint_ms),
+                starts_version: Cell::new(0),
                 failures: RefCell::default(),
                 left_out: RefCell::default(),
                 copied_from_here: RefCell::default(),
@@ -78,8 +83,24 @@ impl Mirror {
         })
     }
 
+    /// A mirror that has run before has the right address, so a source that does not answer may come back.
+    async fn await_source(&self) -> MirrorResult<String> {
+        loop {
+            let error = match self.check_clusters().await {
+                Err(error @ MirrorError::Source(_)) => error,
+                checked => return checked,
+            };
+            self.store.refresh().await?;
+            if !self.state().mirrors.contains_key(&self.settings.name) {
+                return Err(error);
+            }
+            self.say(format!("The mirror waits for its source. {error}"));
+            sleep(self.seconds(10)).await;
+        }
+    }
+
     async fn take_over(&self) -> MirrorResult {
-        let source_cluster_id = self.check_clusters().await?;
+        let source_cluster_id = self.await_source().await?;
         self.store
             .create_if_absent(self.settings.replication_factor)
             .await?;

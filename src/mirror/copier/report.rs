@@ -137,7 +137,8 @@ impl Copier<'_> {
         }
     }
 
-    /// It prints a line each time while the copy is behind, and each minute while it keeps up with new records.
+    /// It prints a line each time while the copy is behind, and each minute while it keeps up with new
+    /// records.
     fn tell_of_progress(&self, report: &Report, count: usize, memory: &mut ReportMemory) {
         let (mirror, copied) = (self.mirror, self.mirror.copied_bytes.get());
         let is_behind = report.topics.values().any(|it| it.behind_ms > 0);

@@ -30,6 +30,9 @@ pub(super) struct Progress {
     /// All transactions that begin below this offset have their markers at the destination.
     pub decided_to: Cell<i64>,
     pub source_end: Cell<Option<i64>>,
+    pub source_start: Cell<i64>,
+    /// The log start that the copy may have. It follows the source's with the checkpoints.
+    pub allowed_start: Cell<i64>,
     /// While it is in its track, the source's leader epoch under which the copy was found to be a prefix.
     pub matched_epoch: Cell<Option<i32>>,
     pub obstacle: RefCell<Option<MirrorError>>,

@@ -14,15 +14,13 @@ use crate::configs::{self, TOPICS_AT_ONCE, TopicConfigs};
 use crate::cut_over::reversal::{Relation, relation};
 use crate::error::{At, refuse};
 use crate::reading::{about, id_of, may_be, partitions_of, some_offsets};
-use crate::{MirrorResult, SIDE_BY_SIDE, history};
+use crate::{MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::admin::topics::{NewPartitions, NewTopic};
 use kavka_cluster_client::{Metadata, Topic};
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::LATEST;
-use kavka_tools::mirror_state::{Change, Loss, Phase, SourceEnd, State, TopicEntry};
-
-const HOUR_MS: i64 = 3_600_000;
+use kavka_tools::mirror_state::{Loss, Phase, State, TopicEntry};
 
 #[derive(Default)]
 pub(super) struct TopicMemory {
@@ -46,7 +44,7 @@ impl Copier<'_> {
                 .map(|(name, it)| (name.clone(), it.clone())),
         );
         let (source, copy) = mirror.both_sides().await?;
-        mirror.read_upstream(&source, &mut memory.upstream).await?;
+        let upstream_read = mirror.read_upstream(&source, &mut memory.upstream).await;
         let (mut left_out, upstream) = (LeftOut::new(), &memory.upstream);
         // No step waits for the success of another.
         let mut result = self.review(&known, &source, &copy, &mut memory.missing).await;
@@ -63,11 +61,26 @@ impl Copier<'_> {
                 &mirror.state(),
                 upstream,
             ) {
+                Relation::New | Relation::Returning if upstream_read.is_err() => {
+                    result = upstream_read.clone()
+                }
                 Relation::New => new.push(name),
                 Relation::Returning => returning.push(name),
                 Relation::Taken(reason) => drop(left_out.insert(name.to_owned(), reason)),
                 Relation::CopiedFromHere => drop(self.copied_from_here.borrow_mut().insert(name.to_owned())),
                 Relation::Known => {}
+            }
+        }
+        for name in left_out.keys().filter(|name| copy.topic(name).is_err()) {
+            // Another mirror, which may be long gone, has had a topic of that name.
+            let entry = mirror
+                .state()
+                .topics
+                .get(name)
+                .filter(|it| it.id.is_some())
+                .cloned();
+            if let Some(entry) = entry {
+                result = result.and(mirror.forget_if_deleted(name, &entry).await);
             }
         }
         for names in new.chunks(TOPICS_AT_ONCE) {
@@ -117,7 +130,14 @@ impl Copier<'_> {
                 continue;
             };
             let mut new = entry.clone();
+            let is_chosen = mirror.settings.has_topic(name);
             match (&entry.phase, original) {
+                _ if !is_chosen && entry.id.is_none() => {
+                    result = result.and(mirror.forget(name, entry).await)
+                }
+                (Phase::Copying, _) if !is_chosen => new.phase = no_longer_chosen(),
+                _ if !is_chosen => {}
+                (phase, _) if *phase == no_longer_chosen() => new.phase = Phase::Copying,
                 (Phase::Copying, Some(original)) => {
                     new.source_id = new.source_id.or(id_of(original));
                     if entry.id.is_some() && original.partitions.len() > here.partitions.len() {
@@ -375,53 +395,12 @@ impl Copier<'_> {
         }
         mirror.replace_topics(&changes).await
     }
+}
 
-    /// Stores the ends of the source's compacted logs from time to time, by which later gaps are judged.
-    pub(super) async fn note_source_ends(&self) -> MirrorResult {
-        let (mirror, at_ms) = (self.mirror, self.mirror.clock.now_ms());
-        let mut due = Vec::new();
-        for (name, progress) in self
-            .partitions
-            .borrow()
-            .iter()
-            .filter(|(_, it)| it.next_source_end_ms.get() <= at_ms)
-        {
-            let retention_ms = self
-                .tombstones_ms(&name.topic)
-                .filter(|_| progress.matched_epoch.get().is_some());
-            due.extend(retention_ms.map(|ms| (name.clone(), progress.clone(), ms)));
-        }
-        let names = Vec::from_iter(due.iter().map(|(name, ..)| name.clone()));
-        let ends = some_offsets(&mirror.brief(&mirror.source), &names, LATEST)
-            .await
-            .at_source()?;
-        due.retain(|(name, ..)| ends.get(name).is_some_and(Result::is_ok));
-        let add = |state: &State| {
-            let changes = due.iter().filter_map(|(name, progress, _)| {
-                let (mut entry, offset) = (
-                    state.partitions.get(&progress.key)?.clone(),
-                    *ends.get(name)?.as_ref().ok()?,
-                );
-                history::add_source_end(
-                    &mut entry,
-                    SourceEnd {
-                        offset,
-                        at_ms,
-                        leader: None,
-                    },
-                    progress.copied_to.get(),
-                );
-                Some(Change::put(&progress.key, &entry))
-            });
-            Ok(changes.collect())
-        };
-        mirror.store.update(&add).await?;
-        for (_, progress, retention_ms) in due {
-            progress
-                .next_source_end_ms
-                .set(at_ms + (retention_ms / 16).min(HOUR_MS));
-        }
-        Ok(())
+fn no_longer_chosen() -> Phase {
+    Phase::Stopped {
+        reason: "The mirror's file no longer chooses it. It goes on if that is undone.".to_owned(),
+        is_source_gone: false,
     }
 }
 

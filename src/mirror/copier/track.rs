@@ -47,7 +47,6 @@ pub(super) struct Cursor {
     ticket: u64,
     leader_epoch: i32,
     fetch_offset: Cell<i64>,
-    source_start: Cell<i64>,
     copy_start: Cell<i64>,
     has_failed: Cell<bool>,
     /// The offset at the last search for a gap, and how many fetches there have been empty.
@@ -90,19 +89,29 @@ impl Track {
 }
 
 impl Cursor {
-    pub fn new(route: Rc<Route>, log: &CopyAnswer, source_start: i64) -> Self {
+    pub fn new(route: Rc<Route>, log: &CopyAnswer, skipped_to: i64) -> Self {
+        let allowed_start = &route.progress.allowed_start;
+        allowed_start.set(allowed_start.get().max(skipped_to));
         let cursor = Self {
             route,
             ticket: log.ticket,
             leader_epoch: log.leader_epoch,
-            fetch_offset: Cell::new(log.log_end.max(source_start)),
-            source_start: Cell::new(source_start),
+            fetch_offset: Cell::new(log.log_end.max(skipped_to)),
             copy_start: Cell::new(0),
             has_failed: Cell::new(false),
             stall: Cell::new((-1, 0)),
         };
         cursor.note(log);
         cursor
+    }
+
+    fn has_start_to_raise(&self) -> bool {
+        self.route
+            .progress
+            .allowed_start
+            .get()
+            .min(self.fetch_offset.get())
+            > self.copy_start.get()
     }
 
     fn is_live(&self) -> bool {
@@ -151,7 +160,7 @@ impl Copier<'_> {
 
     async fn keep_copying(&self, track: &Track) -> Infallible {
         let (mut cursors, mut session, mut loads) = (Cursors::new(), Session::default(), Vec::new());
-        let (mut last_response, mut last_gap_search) = (None, Instant::now());
+        let (mut last_response, mut last_gap_search, mut starts_version) = (None, Instant::now(), 0);
         loop {
             track.update(&mut cursors, &mut session);
             if cursors.is_empty() {
@@ -178,13 +187,17 @@ impl Copier<'_> {
                 self.search_final_gaps(&cursors, &mut news).await;
                 last_gap_search = Instant::now();
             }
+            if starts_version != self.starts_version.get() {
+                starts_version = self.starts_version.get();
+                for (name, cursor) in cursors.iter().filter(|(_, it)| it.has_start_to_raise()) {
+                    news.entry(name.clone())
+                        .or_insert_with(|| Ok(Copies::at(cursor.fetch_offset.get())));
+                }
+            }
             for (name, copies) in news {
                 let cursor = cursors[&name].clone();
                 match copies.and_then(|copies| self.check_gap(&cursor.route, &copies).map(|()| copies)) {
-                    Ok(copies)
-                        if copies.offsets.is_empty()
-                            && cursor.source_start.get() <= cursor.copy_start.get() =>
-                    {
+                    Ok(copies) if copies.offsets.is_empty() && !cursor.has_start_to_raise() => {
                         cursor.route.progress.obstacle.take();
                     }
                     Ok(copies) => {
@@ -307,7 +320,7 @@ impl Copier<'_> {
                 topic_id: cursor.route.copy.topic_id,
                 ticket: cursor.ticket,
                 expected_end: copies.offsets.start,
-                log_start: cursor.source_start.get(),
+                log_start: cursor.route.progress.allowed_start.get(),
                 batches: std::mem::take(&mut copies.bytes).freeze(),
             };
             (cursor.route.name().clone(), append)
@@ -391,9 +404,7 @@ fn copies_of(cursor: &Cursor, fetched: &Fetched) -> MirrorResult<Copies> {
         refuse!("The source has deleted offset {offset} of {name}.");
     }
     cursor.route.progress.source_end.set(Some(fetched.high_watermark));
-    cursor
-        .source_start
-        .set(cursor.source_start.get().max(fetched.log_start));
+    cursor.route.progress.source_start.set(fetched.log_start);
     Copies::of(&fetched.batches, offset).map_err(|error| {
         let text = format!("The source's batch at offset {offset} of {name} cannot be copied: {error}");
         match error {

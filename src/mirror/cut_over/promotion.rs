@@ -13,18 +13,15 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, sleep};
 
-use super::rest::Standstill;
-use crate::configs::{TOPICS_AT_ONCE, set_limit};
-use crate::copier::places;
+use super::reversal::{Relation, relation};
 use crate::error::{At, refuse};
-use crate::matching::{Tail, end_of, match_tails};
-use crate::positions::{self, COMMIT_SECONDS, Positions, TopicIds, is_own, offset_in};
-use crate::reading::{about, answer_for, id_of, offsets, partitions_of};
-use crate::{Mirror, MirrorError, MirrorResult, Patterns, history};
+use crate::matching::end_of;
+use crate::positions::{self, COMMIT_SECONDS, Positions, TopicIds};
+use crate::reading::{answer_for, id_of, offsets, partitions_of};
+use crate::{Mirror, MirrorError, MirrorResult, Patterns};
 use kavka_cluster_client::Metadata;
-use kavka_cluster_client::admin::transactions::AbortMarker;
 use kavka_concepts::TopicPartition;
-use kavka_concepts::copy_append::{CopyAnswer, PRODUCER_ID_SHIFT};
+use kavka_concepts::copy_append::CopyAnswer;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 use kavka_tools::mirror_state::{Change, Phase, State, TopicEntry};
@@ -38,11 +35,12 @@ pub struct Promotion {
     pub patience: Duration,
 }
 
-/// The sealed logs. That of a topic which has lost its mark has the epoch -1, since local records may be in it.
-type Logs = BTreeMap<TopicPartition, CopyAnswer>;
+/// The sealed logs. That of a topic which has lost its mark has the epoch -1, since local records may be in
+/// it.
+pub(super) type Logs = BTreeMap<TopicPartition, CopyAnswer>;
 
 /// Gives `topics` the phase `new`. It fails if one has a phase that `may_precede` does not accept.
-fn advance(
+pub(super) fn advance(
     state: &State,
     topics: &TopicIds,
     new: &Phase,
@@ -154,7 +152,6 @@ impl Mirror {
 
     /// A pattern may match a topic of the source that the mirror should have, but has not begun.
     async fn check_none_forgotten(&self, patterns: &Patterns) -> MirrorResult {
-        use super::reversal::{Relation, relation};
         let ((source, copy), mut upstream) = (self.both_sides().await?, State::default());
         self.read_upstream(&source, &mut upstream).await?;
         for (name, original) in source
@@ -171,55 +168,6 @@ impl Mirror {
             }
         }
         Ok(())
-    }
-
-    /// Checks that the sealed logs are the source's, and copies all that goes with them.
-    async fn copy_the_rest(&self, topics: &TopicIds, standstill: &Standstill, logs: &Logs) -> MirrorResult {
-        let ((source, copy), mut upstream) = (self.both_sides().await?, State::default());
-        self.read_upstream(&source, &mut upstream).await?;
-        for names in Vec::from_iter(topics.keys().map(String::as_str)).chunks(TOPICS_AT_ONCE) {
-            let described = self.source_configs(names, &upstream).await?.into_iter();
-            let configs = described
-                .map(|(name, it)| Ok((name, it?)))
-                .collect::<MirrorResult<BTreeMap<_, _>>>()?;
-            let mut tails = Vec::new();
-            for (name, log) in logs {
-                let state = self.state();
-                let (Some(configs), Some(entry)) =
-                    (configs.get(&*name.topic), state.topics.get(&*name.topic))
-                else {
-                    continue;
-                };
-                if log.log_end != standstill.ends.get(name).copied().unwrap_or(0)
-                    || log.decided_end < log.log_end
-                {
-                    refuse!("The copy of {name} does not end where the source does.");
-                }
-                if log.log_end > 0 {
-                    let (source, copy) = places(entry, name, &source, &copy)?;
-                    let source_epoch = state
-                        .partition(name)
-                        .and_then(|it| history::source_epoch(it, end_of(log)));
-                    tails.push(Tail {
-                        source,
-                        copy,
-                        end: log.log_end,
-                        source_epoch,
-                        is_compacted: configs.retention.tombstones_ms.is_some(),
-                    });
-                }
-            }
-            match_tails(&self.source, &self.destination, &tails)
-                .await
-                .into_values()
-                .collect::<MirrorResult>()?;
-            self.apply_configs(&configs).await?;
-        }
-        self.set_positions(topics, standstill.positions.clone(), logs)
-            .await?;
-        Box::pin(self.copy_last_acls(topics)).await?;
-        Box::pin(self.copy_last_schemas(topics)).await?;
-        standstill.check_unchanged(&self.standstill(topics).await?)
     }
 
     async fn seal_by_force(&self, topics: &TopicIds) -> MirrorResult {
@@ -286,7 +234,7 @@ impl Mirror {
     }
 
     /// The destination's metadata, and the partitions of these topics in it.
-    async fn copies_of(&self, topics: &TopicIds) -> MirrorResult<(Metadata, Vec<TopicPartition>)> {
+    pub(super) async fn copies_of(&self, topics: &TopicIds) -> MirrorResult<(Metadata, Vec<TopicPartition>)> {
         let (copy, mut names) = (
             self.destination.metadata(None).await.at_destination()?,
             Vec::new(),
@@ -336,62 +284,6 @@ impl Mirror {
         self.persist(take).await
     }
 
-    /// A group that has itself read further at the destination keeps its position.
-    async fn set_positions(&self, topics: &TopicIds, mut wanted: Positions, logs: &Logs) -> MirrorResult {
-        for positions in wanted.values_mut() {
-            positions.retain(|name, (offset, _)| {
-                logs.get(name)
-                    .inspect(|log| *offset = (*offset).max(log.log_start).min(log.log_end))
-                    .is_some()
-            });
-        }
-        let groups = Vec::from_iter(wanted.keys().cloned());
-        let here = positions::read(&self.destination, &groups, topics, false)
-            .await
-            .whole()
-            .at_destination()?;
-        let (stored, mut commits) = (positions::stored(&self.state(), topics), Positions::new());
-        for (group, positions) in &wanted {
-            for (name, position) in positions {
-                let found = offset_in(&here, group, name);
-                let is_foreign = !stored
-                    .get(group)
-                    .and_then(|it| it.get(name))
-                    .is_some_and(|it| is_own(it, found));
-                match found {
-                    Some(found) if is_foreign && found > position.0 && found <= logs[name].log_end => {
-                        self.say(format!(
-                            "The group {} keeps its own offset {found} of {name}. The source had {}.",
-                            group.id, position.0
-                        ));
-                    }
-                    _ if here.get(group).and_then(|it| it.get(name)) == Some(position) => {}
-                    _ => drop(
-                        commits
-                            .entry(group.clone())
-                            .or_default()
-                            .insert(name.clone(), position.clone()),
-                    ),
-                }
-            }
-        }
-        let note = |state: &State| {
-            // This fails if another promotion has opened the topics meanwhile.
-            let mut changes = advance(state, topics, &Phase::Sealing, |_| false)?;
-            changes.extend(positions::changes(
-                state,
-                topics,
-                &commits,
-                |group, name, new, stored| {
-                    (stored.previous, stored.offset) = (offset_in(&here, group, name), Some(new.0));
-                },
-            ));
-            Ok(changes)
-        };
-        self.store.update(&note).await?;
-        self.commit(&commits, None).await.into_values().collect()
-    }
-
     async fn record_ends(&self, topics: &TopicIds, logs: &Logs) -> MirrorResult {
         let opening = Phase::Opening {
             at_ms: self.clock.now_ms(),
@@ -409,98 +301,6 @@ impl Mirror {
             Ok(changes)
         };
         self.store.update(&record).await
-    }
-
-    async fn open(&self, topics: &TopicIds) -> MirrorResult {
-        let (copy, names) = self.copies_of(topics).await?;
-        let limits = topics
-            .keys()
-            .filter_map(|name| Some(set_limit(name, &self.state().topics.get(name)?.max_message_bytes)));
-        self.alter_topics(limits.collect()).await?;
-        self.destination.settle().await;
-        for (name, answer) in self.take_tickets(&copy, &names).await? {
-            match answer {
-                Err(error) if takes_no_copies(error.code()) => {}
-                Err(error) => return Err(about(name, &error)).at_destination(),
-                Ok(_) => {
-                    return Err(about(
-                        format_args!("The leader of {name} still has the mark"),
-                        &ErrorCode::RequestTimedOut.into(),
-                    ))
-                    .at_destination();
-                }
-            }
-        }
-        self.abort_copied_transactions(&names).await?;
-        Box::pin(self.release_schemas(topics)).await?;
-        let finish = |state: &State| {
-            let changes = topics.keys().filter_map(|name| match state.topics.get(name)? {
-                entry @ TopicEntry {
-                    phase: Phase::Opening { at_ms },
-                    ..
-                } => Some(Change::put(
-                    name,
-                    &TopicEntry {
-                        phase: Phase::Promoted { at_ms: *at_ms },
-                        ..entry.clone()
-                    },
-                )),
-                _ => None,
-            });
-            Ok(changes.collect())
-        };
-        self.store.update(&finish).await
-    }
-
-    /// No coordinator here knows of them, so they would hold up `read_committed` for ever.
-    async fn abort_copied_transactions(&self, names: &[TopicPartition]) -> MirrorResult {
-        let producers = self
-            .destination
-            .describe_producers(names, None)
-            .await
-            .at_destination()?;
-        for name in names {
-            for producer in answer_for(&producers, name).at_destination()? {
-                if producer.producer_id.0 >= PRODUCER_ID_SHIFT && producer.current_txn_start_offset >= 0 {
-                    let marker = AbortMarker {
-                        producer_id: producer.producer_id.0,
-                        producer_epoch: producer.producer_epoch as i16,
-                        coordinator_epoch: producer.coordinator_epoch.max(0),
-                    };
-                    self.destination
-                        .write_abort_marker(name, marker)
-                        .await
-                        .at_destination()?;
-                    self.say(format!(
-                        "Aborted the transaction that was open in {name} since offset {}.",
-                        producer.current_txn_start_offset
-                    ));
-                }
-            }
-        }
-        // The marker of an earlier attempt may be in the leader's log alone, and go with it.
-        let level = kavka_cluster_client::admin::offsets::IsolationLevel::ReadCommitted;
-        let stable = self
-            .destination
-            .list_offsets(names.to_vec(), LATEST, level)
-            .await
-            .at_destination()?;
-        let ends = offsets(&self.destination, names, LATEST).await.at_destination()?;
-        for name in names {
-            let copy_end = self
-                .state()
-                .partition(name)
-                .and_then(|it| it.copy_end)
-                .map_or(0, |it| it.offset);
-            if answer_for(&stable, name).at_destination()? < copy_end.min(ends[name]) {
-                return Err(about(
-                    format_args!("A transaction is still open in {name}"),
-                    &ErrorCode::RequestTimedOut.into(),
-                ))
-                .at_destination();
-            }
-        }
-        Ok(())
     }
 
     async fn check_nothing_left(&self, topics: &TopicIds) -> MirrorResult {
@@ -539,7 +339,7 @@ impl Mirror {
     }
 }
 
-fn takes_no_copies(code: ErrorCode) -> bool {
+pub(super) fn takes_no_copies(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::InvalidTopicException | ErrorCode::UnsupportedVersion

@@ -15,7 +15,7 @@ use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
-use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
+use kavka_protocol::special_timestamps::LATEST;
 
 const REST_SECONDS: u32 = 10;
 
@@ -88,6 +88,7 @@ impl Mirror {
 
     pub(super) async fn standstill(&self, topics: &TopicIds) -> MirrorResult<Standstill> {
         let ((source, copy), mut names) = (self.both_sides().await?, Vec::new());
+        self.confirm_leaders(&source).await?;
         for (topic, entry) in self
             .state()
             .topics
@@ -184,10 +185,6 @@ impl Mirror {
         let copied = offsets(&self.destination, &names, LATEST)
             .await
             .at_destination()?;
-        let starts = offsets(&self.source, &names, EARLIEST).await.at_source()?;
-        let copied_starts = offsets(&self.destination, &names, EARLIEST)
-            .await
-            .at_destination()?;
         for name in &names {
             if copied[name] > ends[name] {
                 refuse!(
@@ -195,7 +192,7 @@ impl Mirror {
                     self.settings.command("verify")
                 );
             }
-            if copied[name] < ends[name] || copied_starts[name] < starts[name] {
+            if copied[name] < ends[name] {
                 refuse!(
                     "{name} is not copied to its end yet. {} must be running.",
                     self.settings.command("run")

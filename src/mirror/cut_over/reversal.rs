@@ -7,15 +7,15 @@
 use std::collections::BTreeMap;
 
 use crate::clusters::removal_of_parts;
-use crate::configs::{self, COPIED_KEYS, Retention, set_limit};
+use crate::configs::{self, COPIED_KEYS, Retention, Values, set_limit};
 use crate::error::{At, refuse, stop};
 use crate::matching::{Tail, end_of, match_tails};
 use crate::positions::{self, Group, TopicIds};
-use crate::reading::{Place, answer_for, id_of, offsets, partitions_of};
+use crate::reading::{Place, answer_for, id_of, partitions_of, some_offsets};
 use crate::{Mirror, MirrorError, MirrorResult, Settings, history};
-use kavka_cluster_client::{Metadata, Topic};
+use kavka_cluster_client::{ByPartition, Metadata, Topic};
 use kavka_concepts::TopicPartition;
-use kavka_concepts::copy_append::{MARK, MARK_KEY};
+use kavka_concepts::copy_append::{CopyAnswer, MARK, MARK_KEY};
 use kavka_protocol::special_timestamps::LATEST;
 use kavka_tools::mirror_state::{
     Change, CopyEnd, EpochStart, PartitionEntry, Phase, SourceEnd, State, TopicEntry,
@@ -80,6 +80,8 @@ pub(crate) fn relation(
     }
 }
 
+type Claims = BTreeMap<String, TopicEntry>;
+
 /// The two clusters as one look has found them.
 struct Sides<'a> {
     source: &'a Metadata,
@@ -88,6 +90,13 @@ struct Sides<'a> {
 }
 
 impl Sides<'_> {
+    fn partitions(&self, topic: &str) -> Vec<TopicPartition> {
+        self.copy
+            .topic(topic)
+            .map(|it| partitions_of(topic, it))
+            .unwrap_or_default()
+    }
+
     fn recorded_end(&self, name: &TopicPartition) -> CopyEnd {
         self.upstream
             .partition(name)
@@ -114,10 +123,129 @@ impl Mirror {
         copy: &Metadata,
         upstream: &State,
     ) -> MirrorResult {
-        let ids = TopicIds::from_iter(
-            names
+        let sides = Sides {
+            source,
+            copy,
+            upstream,
+        };
+        let described = configs::describe(&self.destination, names, &COPIED_KEYS)
+            .await
+            .at_destination()?;
+        let (mut configs, mut result) = (BTreeMap::new(), Ok(()));
+        for (name, values) in described {
+            result = result.and(values.map(|it| drop(configs.insert(name, it))).at_destination());
+        }
+        let claims = self.claim_back(&sides, &configs).await?;
+        let partitions = |topic: &String| sides.partitions(topic);
+        // A topic that is still in use must not refuse its producers even for a moment.
+        let (destination, all) = (self.brief(&self.destination), claims.keys().flat_map(partitions));
+        let ends = some_offsets(&destination, &Vec::from_iter(all), LATEST).await;
+        let ends = ends.at_destination()?;
+        let check_ends = |topic| {
+            partitions(topic)
                 .iter()
-                .filter_map(|name| Some((name.to_string(), id_of(copy.topic(name).ok()?)?))),
+                .try_for_each(|name| sides.check_end(name, answer_for(&ends, name).at_destination()?))
+        };
+        let unchanged = || claims.keys().filter(|topic| check_ends(topic).is_ok());
+        self.alter_topics(unchanged().map(|topic| set_limit(topic, MARK)).collect())
+            .await?;
+        self.destination.settle().await;
+        let logs = self
+            .take_tickets(copy, &Vec::from_iter(unchanged().flat_map(partitions)))
+            .await?;
+        let (mut changes, mut limits) = (self.adopt_positions(&claims, upstream).await?, Vec::new());
+        for (topic, claim) in &claims {
+            let matched = async {
+                check_ends(topic)?;
+                self.match_marked(topic, &sides, &logs, Retention::of(&configs[topic]))
+                    .await
+            };
+            let phase = match matched.await {
+                Ok(entries) => {
+                    changes.extend(entries);
+                    Phase::Copying
+                }
+                Err(MirrorError::Stop(reason)) => {
+                    limits.push(set_limit(topic, &claim.max_message_bytes));
+                    Phase::Stopped {
+                        reason,
+                        is_source_gone: false,
+                    }
+                }
+                Err(error) => {
+                    result = Err(error);
+                    continue;
+                }
+            };
+            changes.push(Change::put(
+                topic,
+                &TopicEntry {
+                    phase,
+                    ..claim.clone()
+                },
+            ));
+        }
+        self.alter_topics(limits).await?;
+        self.store_if_claimed(&claims, changes).await.and(result)
+    }
+
+    async fn store_if_claimed(&self, claims: &Claims, changes: Vec<Change>) -> MirrorResult {
+        let finish = |state: &State| {
+            let is_current = claims
+                .iter()
+                .all(|(topic, claim)| state.topics.get(topic) == Some(claim));
+            Ok(if is_current { changes.clone() } else { Vec::new() })
+        };
+        self.store.update(&finish).await
+    }
+
+    async fn claim_back(
+        &self,
+        sides: &Sides<'_>,
+        configs: &BTreeMap<String, Values>,
+    ) -> MirrorResult<Claims> {
+        let claims = Claims::from_iter(configs.iter().filter_map(|(name, configs)| {
+            let theirs = sides.upstream.topics.get(name)?;
+            let limit = configs.get(MARK_KEY).filter(|_| !configs::is_marked(configs));
+            let claim = TopicEntry {
+                mirror: self.settings.name.clone(),
+                source_id: theirs.id.clone(),
+                id: theirs.source_id.clone(),
+                max_message_bytes: limit.unwrap_or(&theirs.max_message_bytes).clone(),
+                reversals: theirs.reversals.saturating_add(1),
+                phase: Phase::Returning,
+                loss: None,
+            };
+            Some((name.clone(), claim))
+        }));
+        let put = |state: &State| {
+            let mut changes = Vec::new();
+            for (name, claim) in &claims {
+                let original = sides.source.topic(name).at_source()?;
+                let Relation::Returning = relation(
+                    &self.settings,
+                    (name, original),
+                    sides.copy,
+                    state,
+                    sides.upstream,
+                ) else {
+                    refuse!("Another process is changing {name}.");
+                };
+                changes.extend(claim.id.iter().flat_map(|id| removal_of_parts(state, id)));
+                changes.push(Change::put(name, claim));
+            }
+            Ok(changes)
+        };
+        self.store.update(&put).await?;
+        Ok(claims)
+    }
+
+    /// The positions from before the cut-over are the mirror's to replace.
+    async fn adopt_positions(&self, claims: &Claims, upstream: &State) -> MirrorResult<Vec<Change>> {
+        let topics = TopicIds::from_iter(
+            claims
+                .iter()
+                .filter_map(|(name, it)| Some((name.clone(), it.id.clone()?))),
         );
         let groups = Vec::from_iter(
             self.groups_of(&self.destination)
@@ -126,150 +254,64 @@ impl Mirror {
                 .iter()
                 .map(Group::from),
         );
-        let old_positions = positions::read(&self.destination, &groups, &ids, false)
+        let old = positions::read(&self.destination, &groups, &topics, false)
             .await
             .whole()
             .at_destination()?;
-        let (sides, mut result) = (
-            Sides {
-                source,
-                copy,
-                upstream,
+        // A forced promotion may have left their output behind, so only what it has taken over is safe.
+        let taken_over = |group: &Group, name: &TopicPartition| {
+            let id = claims.get(&*name.topic)?.source_id.as_ref()?;
+            upstream
+                .positions
+                .get(&format!("{id}/{}", group.id))?
+                .partitions
+                .get(&name.partition)?
+                .safe
+                .clone()
+        };
+        Ok(positions::changes(
+            &self.state(),
+            &topics,
+            &old,
+            |group, name, old, stored| {
+                (stored.offset, stored.safe) = (Some(old.0), taken_over(group, name));
             },
-            Ok(()),
-        );
-        for (name, values) in configs::describe(&self.destination, names, &COPIED_KEYS)
-            .await
-            .at_destination()?
-        {
-            let step = async {
-                let values = values.at_destination()?;
-                let claim = self.claim_back(&name, &sides, &values).await?;
-                let (phase, mut changes) =
-                    match self.mark_and_match(&name, &sides, Retention::of(&values)).await {
-                        Ok(partitions) => (Phase::Copying, partitions),
-                        Err(MirrorError::Stop(reason)) => {
-                            self.alter_topics(vec![set_limit(&name, &claim.max_message_bytes)])
-                                .await?;
-                            (
-                                Phase::Stopped {
-                                    reason,
-                                    is_source_gone: false,
-                                },
-                                Vec::new(),
-                            )
-                        }
-                        Err(error) => return Err(error),
-                    };
-                // The positions from before the cut-over are the mirror's to replace.
-                let topic = TopicIds::from_iter(claim.id.clone().map(|id| (name.clone(), id)));
-                changes.extend(positions::changes(
-                    &self.state(),
-                    &topic,
-                    &old_positions,
-                    |_, _, old, stored| {
-                        (stored.offset, stored.safe) = (Some(old.0), Some(old.clone()));
-                    },
-                ));
-                changes.push(Change::put(
-                    &name,
-                    &TopicEntry {
-                        phase,
-                        ..claim.clone()
-                    },
-                ));
-                self.store
-                    .update(&|state| {
-                        Ok(if state.topics.get(&name) == Some(&claim) {
-                            changes.clone()
-                        } else {
-                            Vec::new()
-                        })
-                    })
-                    .await
-            };
-            result = result.and(step.await);
-        }
-        result
-    }
-
-    async fn claim_back(
-        &self,
-        name: &str,
-        sides: &Sides<'_>,
-        configs: &BTreeMap<String, String>,
-    ) -> MirrorResult<TopicEntry> {
-        let (theirs, original) = (
-            &sides.upstream.topics[name],
-            sides.source.topic(name).at_source()?,
-        );
-        let limit = configs.get(MARK_KEY).filter(|_| !configs::is_marked(configs));
-        let claim = TopicEntry {
-            mirror: self.settings.name.clone(),
-            source_id: theirs.id.clone(),
-            id: theirs.source_id.clone(),
-            max_message_bytes: limit.unwrap_or(&theirs.max_message_bytes).clone(),
-            reversals: theirs.reversals.saturating_add(1),
-            phase: Phase::Returning,
-            loss: None,
-        };
-        let put = |state: &State| match relation(
-            &self.settings,
-            (name, original),
-            sides.copy,
-            state,
-            sides.upstream,
-        ) {
-            Relation::Returning => Ok(claim
-                .id
-                .iter()
-                .flat_map(|id| removal_of_parts(state, id))
-                .chain([Change::put(name, &claim)])
-                .collect()),
-            _ => refuse!("Another process is changing {name}."),
-        };
-        self.store.update(&put).await?;
-        Ok(claim)
+        ))
     }
 
     /// Returns the entries with which the copy of the topic's partitions goes on.
-    async fn mark_and_match(
+    async fn match_marked(
         &self,
         topic: &str,
         sides: &Sides<'_>,
+        logs: &ByPartition<CopyAnswer>,
         retention: Retention,
     ) -> MirrorResult<Vec<Change>> {
         let here = sides.copy.topic(topic).at_destination()?;
         let names = partitions_of(topic, here);
-        // A topic that is still in use must not refuse its producers even for a moment.
-        for (name, end) in offsets(&self.destination, &names, LATEST)
-            .await
-            .at_destination()?
-        {
-            sides.check_end(&name, end)?;
-        }
-        self.alter_topics(vec![set_limit(topic, MARK)]).await?;
-        self.destination.settle().await;
-        let logs = self.take_tickets(sides.copy, &names).await?;
         let Phase::Promoted { at_ms } = sides.upstream.topics[topic].phase else {
             refuse!("{topic} is no longer promoted at the source.");
         };
+        let source_ends = some_offsets(&self.brief(&self.source), &names, LATEST)
+            .await
+            .at_source()?;
         let (mut tails, mut changes) = (Vec::new(), Vec::new());
         for name in &names {
-            let (log, end) = (
-                answer_for(&logs, name).at_destination()?,
-                sides.recorded_end(name),
-            );
+            let (log, end) = (answer_for(logs, name).at_destination()?, sides.recorded_end(name));
             sides.check_end(name, log.log_end)?;
             if !log.open_transactions.is_empty() {
                 stop!("A transaction is open in {name} here, which the other cluster has aborted.");
             }
             if end.offset > 0 {
+                if answer_for(&source_ends, name).at_source()? < end.offset {
+                    stop!("The other cluster has lost records of {name} that were copied from here.");
+                }
                 // The roles are those from before the promotion.
                 tails.push(Tail {
                     source: Place::of(sides.copy, name).at_destination()?,
                     copy: Place::of(sides.source, name).at_source()?,
                     end: end.offset,
+                    is_own: false,
                     source_epoch: sides
                         .upstream
                         .partition(name)

@@ -9,6 +9,7 @@ use super::Place;
 use super::session::fetch_alone;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
+use kavka_protocol::ErrorCode;
 use kavka_record::reader::DECODED_SIZE_MAX;
 use kavka_record::record_batch::check_crc;
 use kavka_record::{Batches, Record, RecordError, Records, records_of_bounded};
@@ -56,7 +57,10 @@ impl<'a> RecordWalk<'a> {
             let found = self.next_fetched();
             let offset = self.next_batch_offset;
             let found = found.map_err(|error| {
-                ClusterError::Invalid(format!("{name} cannot be read near offset {offset}: {error}"))
+                ClusterError::api(
+                    ErrorCode::InvalidRecord,
+                    format!("{name} cannot be read near offset {offset}: {error}"),
+                )
             })?;
             if found.is_some() || offset >= self.wanted.end {
                 return Ok(found);

@@ -10,9 +10,9 @@ use uuid::Uuid;
 use super::{Place, about};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, topic_name};
 use kavka_concepts::TopicPartition;
-use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kavka_protocol::messages::{FetchRequest, FetchResponse};
+use kavka_protocol::{ApiKey, ErrorCode};
 
 const LAST_VERSION_WITH_NAMES: i16 = 12;
 /// A request with this epoch lists all partitions, closes the session that it names, and opens another.
@@ -82,7 +82,8 @@ impl Session {
                 .map(|(place, _)| (place.topic_id, place.name.topic.clone()))
                 .collect();
             listed = self.wanted.keys().cloned().collect();
-            // A leader that grants no session serves in this order, so each partition must come first at times.
+            // A leader that grants no session serves in this order, so each partition must come first at
+            // times.
             listed.rotate_left(fastrand::usize(..self.wanted.len()));
         }
         let max_version = match self.names.contains_key(&Uuid::nil()) {
@@ -160,6 +161,15 @@ impl Session {
             throttle: Duration::from_millis(response.throttle_time_ms.max(0) as u64),
         }
     }
+}
+
+/// Kafka 2.8 and 3.0 have topic ids, but their fetches go by name.
+pub(crate) async fn is_fetched_by_id(cluster: &Cluster, place: &Place) -> ClusterResult<bool> {
+    let served = cluster.handshake(Route::Node(place.leader)).await?.api_keys;
+    Ok(!place.topic_id.is_nil()
+        && served
+            .iter()
+            .any(|it| it.api_key == ApiKey::Fetch.code() && it.max_version > LAST_VERSION_WITH_NAMES))
 }
 
 /// Fetches one partition without a session. An empty answer is not the work of a throttle.

@@ -292,9 +292,9 @@ impl Injector<'_> {
         if !levels::has_epochs_in_fetches(self.world) {
             return false;
         }
-        // Without the records that describe them, remote segments are lost, as in Kafka.
-        // With one replica, a second copy exists only during a move. The next move can end at this node while it
-        // is down but still in the ISR, and that deletes the other copy.
+        // Without the records that describe them, remote segments are lost, as in Kafka. With one replica, a
+        // second copy exists only during a move. The next move can end at this node while it is down but
+        // still in the ISR, and that deletes the other copy.
         let image = self.world.metadata();
         let mut partitions = image.topics.partitions();
         if self.world.setup.replicas == 1

@@ -2,6 +2,7 @@
 
 pub mod client;
 pub mod cluster;
+pub mod mirror;
 pub mod node;
 pub mod ports;
 pub mod process;

@@ -1,0 +1,188 @@
+//! What a promotion copies itself, once the copier has let go of its topics.
+
+use std::collections::BTreeMap;
+
+use super::promotion::{Logs, advance, takes_no_copies};
+use super::rest::Standstill;
+use crate::configs::TOPICS_AT_ONCE;
+use crate::copier::places;
+use crate::error::{At, refuse};
+use crate::matching::{Tail, end_of, match_tails};
+use crate::positions::{self, Positions, TopicIds, is_own, offset_in};
+use crate::reading::{Place, about, offsets};
+use crate::{Mirror, MirrorResult, history};
+use kavka_cluster_client::Metadata;
+use kavka_concepts::copy_append::CopyAppend;
+use kavka_protocol::special_timestamps::EARLIEST;
+use kavka_tools::mirror_state::{Phase, State};
+
+impl Mirror {
+    /// Checks that the sealed logs are the source's, and copies all that goes with them.
+    pub(super) async fn copy_the_rest(
+        &self,
+        topics: &TopicIds,
+        standstill: &Standstill,
+        logs: &Logs,
+    ) -> MirrorResult {
+        let ((source, copy), mut upstream) = (self.both_sides().await?, State::default());
+        self.read_upstream(&source, &mut upstream).await?;
+        for names in Vec::from_iter(topics.keys().map(String::as_str)).chunks(TOPICS_AT_ONCE) {
+            let described = self.source_configs(names, &upstream).await?.into_iter();
+            let configs = described
+                .map(|(name, it)| Ok((name, it?)))
+                .collect::<MirrorResult<BTreeMap<_, _>>>()?;
+            let mut tails = Vec::new();
+            for (name, log) in logs {
+                let state = self.state();
+                let (Some(configs), Some(entry)) =
+                    (configs.get(&*name.topic), state.topics.get(&*name.topic))
+                else {
+                    continue;
+                };
+                if log.log_end != standstill.ends.get(name).copied().unwrap_or(0)
+                    || log.decided_end < log.log_end
+                {
+                    refuse!("The copy of {name} does not end where the source does.");
+                }
+                if log.log_end > 0 {
+                    let (source, copy) = places(entry, name, &source, &copy)?;
+                    let source_epoch = state
+                        .partition(name)
+                        .and_then(|it| history::source_epoch(it, end_of(log)));
+                    tails.push(Tail {
+                        source,
+                        copy,
+                        end: log.log_end,
+                        is_own: false,
+                        source_epoch,
+                        is_compacted: configs.retention.tombstones_ms.is_some(),
+                    });
+                }
+            }
+            match_tails(&self.source, &self.destination, &tails)
+                .await
+                .into_values()
+                .collect::<MirrorResult>()?;
+            self.apply_configs(&configs).await?;
+        }
+        self.set_positions(topics, standstill.positions.clone(), logs)
+            .await?;
+        self.delete_outdated_positions(topics, &standstill.positions)
+            .await?;
+        self.raise_starts(&copy, standstill).await?;
+        Box::pin(self.copy_last_acls(topics)).await?;
+        Box::pin(self.copy_last_schemas(topics)).await?;
+        standstill.check_unchanged(&self.standstill(topics).await?)
+    }
+
+    async fn raise_starts(&self, copy: &Metadata, standstill: &Standstill) -> MirrorResult {
+        let names = Vec::from_iter(standstill.ends.keys().cloned());
+        let starts = offsets(&self.source, &names, EARLIEST).await.at_source()?;
+        let raise = |place: &Place| CopyAppend {
+            topic_id: place.topic_id,
+            expected_end: standstill.ends[&place.name],
+            log_start: starts[&place.name]
+                .max(self.state().partition(&place.name).map_or(0, |it| it.skipped_to)),
+            ..CopyAppend::default()
+        };
+        for (name, answer) in self.append_to_each(copy, &names, &raise).await? {
+            if let Err(error) = answer
+                && !takes_no_copies(error.code())
+            {
+                return Err(about(name, &error)).at_destination();
+            }
+        }
+        Ok(())
+    }
+
+    /// A group that has itself read further at the destination keeps its position.
+    pub(super) async fn set_positions(
+        &self,
+        topics: &TopicIds,
+        mut wanted: Positions,
+        logs: &Logs,
+    ) -> MirrorResult {
+        for positions in wanted.values_mut() {
+            positions.retain(|name, (offset, _)| {
+                logs.get(name)
+                    .inspect(|log| *offset = (*offset).max(log.log_start).min(log.log_end))
+                    .is_some()
+            });
+        }
+        let groups = Vec::from_iter(wanted.keys().cloned());
+        let here = positions::read(&self.destination, &groups, topics, false)
+            .await
+            .whole()
+            .at_destination()?;
+        let (stored, mut commits) = (positions::stored(&self.state(), topics), Positions::new());
+        for (group, positions) in &wanted {
+            for (name, position) in positions {
+                let found = offset_in(&here, group, name);
+                let is_foreign = !stored
+                    .get(group)
+                    .and_then(|it| it.get(name))
+                    .is_some_and(|it| is_own(it, found));
+                match found {
+                    Some(found) if is_foreign && found > position.0 && found <= logs[name].log_end => {
+                        self.say(format!(
+                            "The group {} keeps its own offset {found} of {name}. The source had {}.",
+                            group.id, position.0
+                        ));
+                    }
+                    _ if here.get(group).and_then(|it| it.get(name)) == Some(position) => {}
+                    _ => drop(
+                        commits
+                            .entry(group.clone())
+                            .or_default()
+                            .insert(name.clone(), position.clone()),
+                    ),
+                }
+            }
+        }
+        let note = |state: &State| {
+            // This fails if another promotion has opened the topics meanwhile.
+            let mut changes = advance(state, topics, &Phase::Sealing, |_| false)?;
+            changes.extend(positions::changes(
+                state,
+                topics,
+                &commits,
+                |group, name, new, stored| {
+                    (stored.previous, stored.offset) = (offset_in(&here, group, name), Some(new.0));
+                },
+            ));
+            Ok(changes)
+        };
+        self.store.update(&note).await?;
+        self.commit(&commits, None).await.into_values().collect()
+    }
+
+    /// Whoever has deleted a group's offsets at the source wants it to begin anew.
+    async fn delete_outdated_positions(&self, topics: &TopicIds, at_source: &Positions) -> MirrorResult {
+        let mut stored = positions::stored(&self.state(), topics);
+        stored.retain(|group, stored| {
+            stored.retain(|name, _| offset_in(at_source, group, name).is_none());
+            !stored.is_empty() && !group.is_share_group && self.settings.has_group(&group.id)
+        });
+        let groups = Vec::from_iter(stored.keys().cloned());
+        for (group, mut here) in positions::read(&self.destination, &groups, topics, false)
+            .await
+            .whole()
+            .at_destination()?
+        {
+            here.retain(|name, (found, _)| {
+                stored[&group]
+                    .get(name)
+                    .is_some_and(|it| is_own(it, Some(*found)))
+            });
+            let deleted = self
+                .destination
+                .delete_committed_offsets(&group.id, &Vec::from_iter(here.into_keys()))
+                .await;
+            deleted
+                .and_then(|all| all.into_values().try_for_each(|it| it))
+                .map_err(|error| about(&group.id, &error))
+                .at_destination()?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,92 @@
+//! `recopy` gives up a copy that cannot go on.
+
+use futures_util::future::LocalBoxFuture;
+
+use crate::error::{At, refuse};
+use crate::reading::id_of;
+use crate::{Mirror, MirrorResult, Patterns};
+use kavka_tools::mirror_state::{Phase, TopicEntry};
+
+impl Mirror {
+    /// Lists what only the destination has of stopped or promoted topics. With `executes`, it then deletes
+    /// them there, so that the copier begins them anew.
+    pub fn recopy<'a>(&'a self, patterns: &'a Patterns, executes: bool) -> LocalBoxFuture<'a, MirrorResult> {
+        Box::pin(async move {
+            let mut topics = self.chosen_topics(patterns).await?;
+            // A promoted topic is in use, so no wide pattern may catch it.
+            topics.retain(|name, it| {
+                matches!(it.phase, Phase::Stopped { .. })
+                    || (it.phase != Phase::Copying && patterns.names(name))
+            });
+            if topics.is_empty() {
+                refuse!(
+                    "None of these topics is stopped. A promoted one is copied anew only if --topics has its very name."
+                );
+            }
+            let ((source, copy), mut upstream) = (self.both_sides().await?, Default::default());
+            self.read_upstream(&source, &mut upstream).await?;
+            for (name, entry) in &topics {
+                if source.topic(name).is_err() || !self.settings.has_topic(name) {
+                    refuse!(
+                        "The source has no {name} that this mirror would copy, so this may be the only copy. Promote it with --force, or delete it with `kavka topics`."
+                    );
+                }
+                if upstream.topics.get(name).is_some_and(|it| {
+                    it.source_id == entry.id
+                        && it.reversals > entry.reversals
+                        && !matches!(it.phase, Phase::Promoted { .. })
+                }) {
+                    refuse!(
+                        "{name} is being mirrored the other way, so this would delete the original. Check the flag --reverse."
+                    );
+                }
+                self.list_losses(name, entry).await?;
+            }
+            let address = kavka_tools::shell::units::listed(&self.settings.destination.client.bootstrap);
+            if !executes {
+                self.say(format!("Nothing was changed. --execute deletes these topics at {address}, with their groups' positions."));
+                return Ok(());
+            }
+            for (name, entry) in &topics {
+                self.store.refresh().await?;
+                if self.state().topics.get(name).map(|it| &it.phase) != Some(&entry.phase) {
+                    refuse!("Another process has changed {name} meanwhile, so it was not deleted.");
+                }
+                match copy.topic(name).ok().filter(|it| id_of(it) == entry.id) {
+                    Some(here) => {
+                        self.destination
+                            .delete_topic_by_id(here.id)
+                            .await
+                            .at_destination()?;
+                        self.forget(name, entry).await?;
+                    }
+                    None => self.forget_if_deleted(name, entry).await?,
+                }
+                self.say(format!(
+                    "{name} is deleted at {address}. {} copies it anew.",
+                    self.settings.command("run")
+                ));
+            }
+            Ok(())
+        })
+    }
+
+    async fn list_losses(&self, name: &str, entry: &TopicEntry) -> MirrorResult {
+        let mut lines = Vec::new();
+        for (partition, it) in self.compare_topic(name, entry, false).await? {
+            lines.extend(
+                (it.only_here.count > 0)
+                    .then(|| format!("{partition}: only this side has the records at {}.", it.only_here)),
+            );
+            let cleaned = it.cleaned_at_source;
+            lines.extend((cleaned.count > 0).then(|| format!("{partition}: only this side still has {cleaned}, which the other may have deleted or compacted.")));
+        }
+        lines.extend(
+            lines
+                .is_empty()
+                .then(|| format!("{name}: the other side has all of its records.")),
+        );
+        lines.iter().for_each(|line| self.say(line));
+        Ok(())
+    }
+}
