@@ -82,6 +82,7 @@ impl Mirror {
             remarks
                 .problems
                 .extend(read.check().at_source().err().map(|error| error.to_string()));
+            remarks.notes.extend(self.unchosen_groups(&topics).await?);
             let partitions = sizes
                 .keys()
                 .flat_map(|name| source.topic(name))
@@ -98,7 +99,7 @@ impl Mirror {
             let topics = BTreeSet::from_iter(topics.into_keys());
             Box::pin(self.check_acls(&topics, &groups, &mut remarks)).await;
             Box::pin(self.check_schemas(&topics, &mut remarks)).await;
-            remarks.notes.push("Passwords, quotas, IAM policies and vendors' roles are not copied, nor is what the mirror's user may not see.".to_owned());
+            remarks.notes.push("Passwords, quotas, the configs of groups, IAM policies and vendors' roles are not copied, nor is what the mirror's user may not see.".to_owned());
             remarks
                 .notes
                 .iter()

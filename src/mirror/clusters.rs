@@ -129,12 +129,18 @@ impl Mirror {
         cluster_id(&self.source).await.at_source()
     }
 
+    /// After a move, the source's address may lead to another cluster, or to the destination.
+    pub(crate) async fn check_is_own_source(&self) -> MirrorResult {
+        let id = self.check_clusters().await?;
+        self.check_source_id(&self.state(), &id)
+    }
+
     pub(crate) fn check_source_id(&self, state: &State, id: &str) -> MirrorResult {
         let name = &self.settings.name;
         match state.mirrors.get(name).map(|it| &it.source_cluster_id) {
             Some(known) if known != id && state.topics_of(name).next().is_some() => {
                 refuse!(
-                    "The mirror {name} copies from the cluster {known}, but this source is {id}. Give this mirror another name."
+                    "The mirror {name} copies from the cluster {known}, but this source is {id}. Correct the address, or give a new mirror another name."
                 )
             }
             _ => Ok(()),

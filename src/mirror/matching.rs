@@ -30,6 +30,9 @@ pub(crate) struct Tail {
     /// True if this process has seen the log end there before.
     pub is_own: bool,
     pub source_epoch: Option<i32>,
+    /// A copy that ends here has passed over its last offset. Its epoch is then that of the source's leader
+    /// at that time, of which the source may have no record.
+    pub skipped_to: i64,
     pub is_compacted: bool,
 }
 
@@ -102,7 +105,7 @@ async fn match_tail(
                 tail.end - 1
             )
         }
-        Some(Ok((epoch, _))) if Some(epoch) != tail.source_epoch => true,
+        Some(Ok((epoch, _))) if Some(epoch) != tail.source_epoch => tail.end != tail.skipped_to,
         Some(Ok(_)) if tail.is_own && is_fetched_by_id(source, &tail.source).await.at_source()? => {
             return Ok(());
         }
@@ -136,7 +139,9 @@ async fn has_last_record(
             let starts = some_offsets(source, std::slice::from_ref(name), EARLIEST)
                 .await
                 .at_source()?;
-            return Ok(answer_for(&starts, name).at_source()? > tail.end);
+            // Passing over those offsets deletes the copy, which must not happen for a topic that was made anew.
+            let may_be_new = is_doubted && tail.source.topic_id.is_nil();
+            return Ok(answer_for(&starts, name).at_source()? > tail.end && !may_be_new);
         }
         Ok(fetched) if fetched.log_start >= tail.end => return Ok(true),
         fetched => drop(fetched.at_source()?),

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
+use crate::check::some_of;
 use crate::error::{At, refuse};
 use crate::reading::about;
 use crate::{Mirror, MirrorResult, SIDE_BY_SIDE};
@@ -189,6 +190,24 @@ impl Mirror {
         // Kafka Connect and schema registries use groups only to find each other.
         groups.retain(|it| !["connect", "sr"].contains(&it.protocol_type.as_str()));
         Ok(groups)
+    }
+
+    /// Names the groups that read these topics, but that the mirror's file leaves out.
+    pub(crate) async fn unchosen_groups(&self, topics: &TopicIds) -> MirrorResult<Option<String>> {
+        let listed = Box::pin(self.source.list_groups()).await.at_source()?;
+        let groups = Vec::from_iter(
+            listed
+                .iter()
+                .filter(|it| !self.settings.has_group(&it.group_id))
+                .map(Group::from),
+        );
+        let found = read(&self.source, &groups, topics, false).await.positions;
+        Ok((!found.is_empty()).then(|| {
+            format!(
+                "The file leaves out groups that read these topics, so they get no positions: {}.",
+                some_of(found.into_keys().map(|it| it.id))
+            )
+        }))
     }
 
     /// Sends nothing after `deadline`, not even if the process was paused.

@@ -5,7 +5,7 @@ use futures_util::future::LocalBoxFuture;
 use crate::error::{At, refuse};
 use crate::reading::id_of;
 use crate::{Mirror, MirrorResult, Patterns};
-use kavka_tools::mirror_state::{Phase, TopicEntry};
+use kavka_tools::mirror_state::{Phase, State, TopicEntry};
 
 impl Mirror {
     /// Lists what only the destination has of stopped or promoted topics. With `executes`, it then deletes
@@ -23,6 +23,7 @@ impl Mirror {
                     "None of these topics is stopped. A promoted one is copied anew only if --topics has its very name."
                 );
             }
+            self.check_is_own_source().await?;
             let ((source, copy), mut upstream) = (self.both_sides().await?, Default::default());
             self.read_upstream(&source, &mut upstream).await?;
             for (name, entry) in &topics {
@@ -40,7 +41,7 @@ impl Mirror {
                         "{name} is being mirrored the other way, so this would delete the original. Check the flag --reverse."
                     );
                 }
-                self.list_losses(name, entry).await?;
+                self.list_losses(name, entry, &upstream).await?;
             }
             let address = kavka_tools::shell::units::listed(&self.settings.destination.client.bootstrap);
             if !executes {
@@ -71,13 +72,15 @@ impl Mirror {
         })
     }
 
-    async fn list_losses(&self, name: &str, entry: &TopicEntry) -> MirrorResult {
+    async fn list_losses(&self, name: &str, entry: &TopicEntry, upstream: &State) -> MirrorResult {
         let mut lines = Vec::new();
         for (partition, it) in self.compare_topic(name, entry, false).await? {
             lines.extend(
                 (it.only_here.count > 0)
                     .then(|| format!("{partition}: only this side has the records at {}.", it.only_here)),
             );
+            let aborted_from = upstream.partition(&partition).and_then(|it| it.aborted_from);
+            lines.extend(aborted_from.map(|offset| format!("{partition}: the other side has aborted transactions from offset {offset} on, which may be committed here.")));
             let cleaned = it.cleaned_at_source;
             lines.extend((cleaned.count > 0).then(|| format!("{partition}: only this side still has {cleaned}, which the other may have deleted or compacted.")));
         }

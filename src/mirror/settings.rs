@@ -174,9 +174,17 @@ fn check_key(key: &str) -> Result<(), ConfigError> {
     if KEYS.contains(&key) || PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
         return Ok(());
     }
-    let advice = match KEYS.iter().find(|known| strsim::levenshtein(known, key) <= 2) {
+    let similar = KEYS.iter().find(|known| strsim::levenshtein(known, key) <= 2);
+    let advice = match similar {
         Some(known) => format!("Is {known} meant?"),
         None => "A client's setting needs source. or destination. in front, and a value of several lines a \\ at each line's end.".to_owned(),
+    };
+    // The rest of a password or of a key that has slipped onto a line of its own must not be printed.
+    let looks_like_key = key.contains('.') && key.chars().all(|it| it.is_ascii_lowercase() || it == '.');
+    let key = if similar.is_some() || looks_like_key {
+        key
+    } else {
+        "One line of the file"
     };
     Err(ConfigError::rule(format!(
         "{key} is no setting of a mirror. {advice}"
@@ -302,6 +310,7 @@ mod settings_test {
     fn mistakes_are_named() {
         for (line, expected) in [
             ("topic=a", "Is topics meant?"),
+            ("+MIIEvQ=", "One line of the file is"),
             ("topics=*", "orders.* or .*"),
             ("sasl.mechanism=PLAIN", "needs source. or destination."),
             ("source.security.protocol=TLS", "of the source"),

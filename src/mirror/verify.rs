@@ -13,6 +13,7 @@ impl Mirror {
     pub fn verify<'a>(&'a self, patterns: &'a Patterns) -> LocalBoxFuture<'a, MirrorResult> {
         Box::pin(async move {
             let (topics, mut bad) = (self.chosen_topics(patterns).await?, 0);
+            self.check_is_own_source().await?;
             for (name, entry) in &topics {
                 let (mut equal, mut cleaned, mut lag, mut faults) = (0, 0, 0, Vec::new());
                 for (partition, it) in self.compare_topic(name, entry, true).await? {

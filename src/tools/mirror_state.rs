@@ -19,6 +19,8 @@ use kavka_protocol::special_timestamps::LATEST;
 use kavka_record::reader::DECODED_SIZE_MAX;
 
 pub const STATE_TOPIC: &str = "_kavka_mirrors";
+/// Among a report's failures, this one means that the source does not answer at all.
+pub const REACHING_THE_SOURCE: &str = "reaching its source";
 const VERSION: u32 = 1;
 
 pub trait Entry: Serialize {
@@ -160,6 +162,8 @@ pub struct PartitionEntry {
     pub skipped_to: i64,
     /// A promotion records this.
     pub copy_end: Option<CopyEnd>,
+    /// Where the oldest transaction begins that a forced promotion has aborted.
+    pub aborted_from: Option<i64>,
 }
 
 /// What is appended from `offset` on, in `leader_epoch` or later, has had `source_epoch` at the source.

@@ -95,8 +95,13 @@ fn groups_go_on_where_they_would_at_the_source() {
         &format!("delete-records --offset-json-file {}", cut.display()),
     );
     wait_for(&new, "get-offsets --topic orders --time earliest", "orders:0:1");
+    MirrorFile::new(&old, &new, "groups=plain,eraly").expect("check", 0, &["get no positions: early."]);
     mirror.expect("promote --topics orders,odrers", 1, &["'odrers'"]);
-    mirror.expect("promote --topics orders", 0, &["early keeps its own offset 3"]);
+    mirror.expect(
+        "promote --topics orders",
+        0,
+        &["early keeps its own offset 3", "still read-only: other."],
+    );
     assert_eq!(
         ["deleted", "plain", "early"].map(|group| next_value(&new, group)),
         ["b\n", "c\n", "d\n"]
@@ -120,6 +125,9 @@ fn way_back_discards_records_only_on_request() {
     mirror.kill();
     produce(&old, "orders", "uncopied").unwrap();
     old.kill();
+    mirror.start("run");
+    wait_for(&new, "status --output text", "cannot reach its source");
+    mirror.kill();
     mirror.expect("promote --force --topics .*", 0, &["2 topics"]);
     for name in ["orders", "other"] {
         produce(&new, name, "e f").unwrap();

@@ -338,7 +338,7 @@ impl Mirror {
     async fn carry_out(&self, plan: &Plan) -> MirrorResult {
         let name = &self.settings.name;
         let leave = |mirrors: &mut Vec<String>| mirrors.retain(|it| it != name);
-        self.change_owners(&plan.to_hand_over, &Vec::clear).await?;
+
         self.change_owners(&plan.to_claim, &|mirrors| {
             mirrors.extend((!mirrors.contains(name)).then(|| name.clone()))
         })

@@ -85,9 +85,15 @@ impl Reach {
     }
 
     pub fn all_of(&self, source: &Acls) -> Acls {
+        let wide = Vec::from_iter(source.iter().filter(|acl| allows(acl) && is_wide(acl)));
+        // A wide ALLOW also reaches the topics that are left alone, so the exceptions to it must.
+        let is_exception = |acl: &AccessControlEntry| {
+            let resource = Resources::from([(acl.resource_type, acl.resource_name.clone())]);
+            !allows(acl) && wide.iter().any(|it| touches(it, &resource))
+        };
         source
             .iter()
-            .filter(|acl| !self.leaves_alone(acl))
+            .filter(|acl| !self.leaves_alone(acl) || is_exception(acl))
             .cloned()
             .collect()
     }
@@ -125,8 +131,6 @@ pub(super) struct Plan {
     pub to_delete: Vec<AccessControlEntry>,
     /// Another mirror still needs these.
     pub to_leave: Vec<AccessControlEntry>,
-    /// These become the destination's own.
-    pub to_hand_over: Vec<AccessControlEntry>,
 }
 
 pub(super) fn plan(mirror: &String, reach: &Reach, wanted: &Acls, here: &Acls, owners: &Owners) -> Plan {
@@ -141,7 +145,8 @@ pub(super) fn plan(mirror: &String, reach: &Reach, wanted: &Acls, here: &Acls, o
     plan.to_claim.extend(wanted.iter().filter(lacks_claim).cloned());
     for (acl, mirrors) in owners.iter().filter(|(_, it)| it.contains(mirror)) {
         match mirrors.len() {
-            _ if reach.is_for_good(acl) => plan.to_hand_over.push(acl.clone()),
+            // It stays the mirror's, so that a revocation reaches it if its topic is mirrored again.
+            _ if reach.is_for_good(acl) => {}
             _ if wanted.contains(acl) || reach.leaves_alone(acl) => {}
             1 => plan.to_delete.push(acl.clone()),
             _ => plan.to_leave.push(acl.clone()),

@@ -86,7 +86,7 @@ fn only_what_this_mirror_alone_has_made_is_deleted() {
         to_create: acls("lost new"),
         to_delete: acls("forgotten revoked"),
         to_leave: acls("both"),
-        to_hand_over: acls("mo+ moved"),
     };
     assert_eq!(plan(&"m".to_owned(), &reach, &wanted, &here, &owners), expected);
+    assert_eq!(reach.all_of(&acls("st+ !stopped !moved")), acls("st+ !stopped"));
 }

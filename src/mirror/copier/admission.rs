@@ -192,6 +192,7 @@ impl Copier<'_> {
             source: route.source.clone(),
             copy: route.copy.clone(),
             end: log.log_end,
+            skipped_to: state.partition(route.name()).map_or(0, |it| it.skipped_to),
             is_own: route.progress.copied_to.get() == log.log_end,
             source_epoch: state
                 .partitions

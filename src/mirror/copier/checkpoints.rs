@@ -34,6 +34,8 @@ pub(super) struct CheckpointMemory {
     published: Positions,
     topics: TopicIds,
     last_renewal: Instant,
+    /// When it has last looked for new groups while a checkpoint was open.
+    last_look: Instant,
     outcome: MirrorResult,
 }
 
@@ -45,6 +47,7 @@ impl Default for CheckpointMemory {
             published: Positions::new(),
             topics: TopicIds::new(),
             last_renewal: Instant::now(),
+            last_look: Instant::now(),
             outcome: Ok(()),
         }
     }
@@ -87,12 +90,15 @@ impl Copier<'_> {
                 .collect();
             memory.last_opening = Some(Instant::now());
             memory.outcome = self.explain_delay(open);
-            let topics = self.mirror.copied_topics(&self.mirror.state());
-            self.note_groups(&topics, &self.read_positions(&topics).await?.1.positions)
-                .await?;
         }
         if let Some(closed) = memory.open.take_if(|open| self.holdup(open).is_none()) {
             memory.outcome = Box::pin(self.publish(closed, memory)).await;
+        }
+        if memory.open.is_some() && is_due && memory.last_look.elapsed() >= self.mirror.seconds(5) {
+            memory.last_look = Instant::now();
+            let topics = self.mirror.copied_topics(&self.mirror.state());
+            self.note_groups(&topics, &self.read_positions(&topics).await?.1.positions)
+                .await?;
         }
         memory.outcome.clone()
     }
@@ -252,18 +258,24 @@ impl Copier<'_> {
         }
     }
 
+    /// False if the checkpoint has not waited for some topic. What that lacks may be the output for the new
+    /// positions.
+    fn is_whole(&self, checkpoint: &Checkpoint) -> bool {
+        let (state, settings) = (self.mirror.state(), &self.mirror.settings);
+        let mut chosen = state
+            .topics_of(&settings.name)
+            .filter(|(name, _)| settings.has_topic(name));
+        chosen.all(|(name, entry)| match entry.phase {
+            Phase::Copying => entry.id.is_some(),
+            Phase::Promoted { .. } => !checkpoint
+                .ends
+                .contains_key(&TopicPartition::new(name.as_str(), 0)),
+            _ => false,
+        })
+    }
+
     async fn publish(&self, checkpoint: Checkpoint, memory: &mut CheckpointMemory) -> MirrorResult {
-        // The records that a stopped topic lacks may be the output for the new positions.
-        let is_whole = checkpoint.ends.keys().all(|name| {
-            let state = self.mirror.state();
-            !state.topics.get(&*name.topic).is_some_and(|it| {
-                it.id.is_none()
-                    || matches!(
-                        it.phase,
-                        Phase::Stopped { .. } | Phase::Sealing | Phase::Opening { .. }
-                    )
-            })
-        });
+        let is_whole = self.is_whole(&checkpoint);
         let (mut result, all) = (checkpoint.unread.clone(), Vec::from_iter(checkpoint.positions));
         for groups in all.chunks(GROUPS_AT_ONCE) {
             let mut wanted = Positions::from_iter(groups.iter().cloned());
@@ -290,7 +302,7 @@ impl Copier<'_> {
         }
         if is_whole {
             self.checkpoint_ms.set(Some(checkpoint.at_ms));
-            for (progress, start) in checkpoint.starts {
+            for (progress, start) in checkpoint.starts.into_iter().filter(|_| result.is_ok()) {
                 progress
                     .allowed_start
                     .set(progress.allowed_start.get().max(start));

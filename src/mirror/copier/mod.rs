@@ -31,10 +31,11 @@ use futures_util::future::{LocalBoxFuture, select_all};
 use tokio::time::{Instant, sleep};
 
 use crate::configs::Retention;
+use crate::error::At;
 use crate::positions::TopicIds;
 use crate::{Mirror, MirrorError, MirrorResult};
 use kavka_concepts::TopicPartition;
-use kavka_tools::mirror_state::{Change, MirrorEntry, Phase, State, TopicEntry};
+use kavka_tools::mirror_state::{Change, MirrorEntry, Phase, REACHING_THE_SOURCE, State, TopicEntry};
 use routes::Progress;
 pub(crate) use routes::places;
 
@@ -95,6 +96,17 @@ impl Mirror {
                 return Err(error);
             }
             self.say(format!("The mirror waits for its source. {error}"));
+            let report = |state: &State| {
+                let mut report = state
+                    .reports
+                    .get(&self.settings.name)
+                    .cloned()
+                    .unwrap_or_default();
+                report.at_ms = self.clock.now_ms();
+                report.failures = [(REACHING_THE_SOURCE.to_owned(), error.to_string())].into();
+                Ok(vec![Change::put(&self.settings.name, &report)])
+            };
+            self.store.update(&report).await?;
             sleep(self.seconds(10)).await;
         }
     }
@@ -168,6 +180,9 @@ impl Copier<'_> {
             }),
             self.repeat("writing the state", 5, async move || {
                 self.report(&mut report).await
+            }),
+            self.repeat(REACHING_THE_SOURCE, 5, async || {
+                mirror.brief(&mirror.source).nodes().await.map(drop).at_source()
             }),
             Box::pin(self.keep_routing()),
         ];

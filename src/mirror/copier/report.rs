@@ -165,7 +165,7 @@ impl Copier<'_> {
                 let left = Duration::from_secs((lag as f64 / gain as f64 * seconds) as u64);
                 format!("{lag} records behind, about {} to go", duration(left))
             }
-            (lag, _) => format!("{lag} records behind"),
+            (lag, _) => counted(lag as usize, "record") + " behind",
         };
         let rate = bytes(((copied - copied_before) as f64 / seconds) as u64);
         mirror.say(format!(

@@ -377,7 +377,8 @@ impl Copier<'_> {
                 && let Some(entry) = watched.remove(&*name.topic)
             {
                 let text = format!(
-                    "{name} is promoted, but the source has records from offset {copy_end} on. They are not copied."
+                    "{} is promoted, but the source has records that are not copied, such as those of {name} from offset {copy_end} on.",
+                    name.topic
                 );
                 let loss = Some(Loss {
                     at_ms: mirror.clock.now_ms(),

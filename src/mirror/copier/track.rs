@@ -227,6 +227,7 @@ impl Copier<'_> {
         {
             refuse!("The copy has paused, so it checks that its topics were not made anew.");
         }
+        let began = Instant::now();
         let all_tracks = rate.map_or(FETCHED_BYTES_MAX, |rate| FETCHED_BYTES_MAX.min(rate / 4));
         let bytes_max = (all_tracks / self.track_count.get() as u64).clamp(1, FETCH_BYTES_MAX);
         let response = session
@@ -243,7 +244,7 @@ impl Copier<'_> {
                 .sum();
             let cost = Duration::from_secs_f64(bytes as f64 / rate as f64);
             self.rate_used_until
-                .set(self.rate_used_until.get().max(Instant::now()) + cost);
+                .set(self.rate_used_until.get().max(began) + cost);
         }
         if !response.throttle.is_zero() {
             sleep(response.throttle).await;

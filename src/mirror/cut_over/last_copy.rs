@@ -53,6 +53,7 @@ impl Mirror {
                         source,
                         copy,
                         end: log.log_end,
+                        skipped_to: state.partition(name).map_or(0, |it| it.skipped_to),
                         is_own: false,
                         source_epoch,
                         is_compacted: configs.retention.tombstones_ms.is_some(),

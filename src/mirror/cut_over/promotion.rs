@@ -14,6 +14,7 @@ use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::reversal::{Relation, relation};
+use crate::check::some_of;
 use crate::error::{At, refuse};
 use crate::matching::end_of;
 use crate::positions::{self, COMMIT_SECONDS, Positions, TopicIds};
@@ -107,6 +108,13 @@ impl Mirror {
                 "{} can be written to. Start the applications anew, with the destination's address.",
                 counted(chosen.len(), "topic")
             ));
+            let others = self.copied_topics(&self.state());
+            if !others.is_empty() {
+                self.say(format!(
+                    "These topics are still read-only: {}.",
+                    some_of(others.into_keys())
+                ));
+            }
             Ok(())
         })
     }
@@ -133,6 +141,10 @@ impl Mirror {
         // The source may have moved since a promotion that has died.
         self.store.update(&give_back).await?;
         let standstill = self.await_rest(topics, promotion.patience).await?;
+        self.check_is_own_source().await?;
+        if let Some(text) = self.unchosen_groups(topics).await? {
+            self.say(format!("Warning: {text}"));
+        }
         self.check_none_forgotten(&promotion.topics).await?;
         let seal = async {
             self.store
@@ -219,9 +231,10 @@ impl Mirror {
                 report.topics.get(name),
             ) {
                 (Some(Phase::Stopped { reason, .. }), _) => self.say(format!("{name} was stopped. {reason}")),
-                (_, Some(topic)) if topic.lag > 0 => {
-                    self.say(format!("{name} lacked {} records.", topic.lag))
+                (_, Some(topic)) if topic.lag == 0 => {
+                    self.say(format!("{name} was waiting, so its lag is not known."))
                 }
+                (_, Some(topic)) => self.say(format!("{name} lacked {} records.", topic.lag)),
                 _ => {}
             }
         }
@@ -293,6 +306,7 @@ impl Mirror {
             for (name, log) in logs {
                 let mut entry = state.partition(name).cloned().unwrap_or_default();
                 entry.copy_end = Some(end_of(log));
+                entry.aborted_from = (log.decided_end < log.log_end).then_some(log.decided_end);
                 changes.push(Change::put(
                     &format!("{}/{}", topics[&*name.topic], name.partition),
                     &entry,

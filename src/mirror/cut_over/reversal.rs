@@ -18,7 +18,7 @@ use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{CopyAnswer, MARK, MARK_KEY};
 use kavka_protocol::special_timestamps::LATEST;
 use kavka_tools::mirror_state::{
-    Change, CopyEnd, EpochStart, PartitionEntry, Phase, SourceEnd, State, TopicEntry,
+    Change, CopyEnd, EpochStart, PartitionEntry, Phase, STATE_TOPIC, SourceEnd, State, TopicEntry,
 };
 
 /// What a topic of the source is to a mirror.
@@ -63,8 +63,9 @@ pub(crate) fn relation(
         (Some(_), _) => Relation::Known,
         (None, Some(theirs)) if is_promoted(theirs) => Relation::Returning,
         (None, Some(_)) => Relation::CopiedFromHere,
-        (None, None) if id.is_some() => Relation::Taken(
-            "The destination has a topic of that name. Delete that, or name it in topics.exclude.".to_owned(),
+        (None, None) if id.is_some() && settings.is_reversed && upstream.mirrors.is_empty() => Relation::Taken(format!("The source's {STATE_TOPIC} cannot be read, so it is not known where the copy has ended.")),
+(None, None) if id.is_some() => Relation::Taken(
+            "The destination has a topic of that name. Name it in topics.exclude, or delete that one if nobody needs its records.".to_owned(),
         ),
         // The original of a copy that is not promoted was deleted on purpose, and must not come back.
         (None, None)
@@ -311,6 +312,8 @@ impl Mirror {
                     source: Place::of(sides.copy, name).at_destination()?,
                     copy: Place::of(sides.source, name).at_source()?,
                     end: end.offset,
+                    // The source keeps its own records here, so they must be proven.
+                    skipped_to: 0,
                     is_own: false,
                     source_epoch: sides
                         .upstream

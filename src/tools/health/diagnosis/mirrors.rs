@@ -4,10 +4,12 @@ use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed, name, span};
 use crate::health::mirrors::{Activity, MirrorSummary, Mirrors, recent_loss};
-use crate::mirror_state::{Phase, Report, STATE_TOPIC};
+use crate::mirror_state::{Phase, REACHING_THE_SOURCE, Report, STATE_TOPIC};
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
 
 const PROMOTION_MS_MAX: i64 = 60_000;
+const IF_SOURCE_IS_GONE: &str = "If the source is gone for good, make the topics writable with `kavka mirror promote \
+    --force`. That gives up the records that are not copied yet.";
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let all = &case.overview.mirrors;
@@ -68,10 +70,7 @@ fn silent(mirror: &MirrorSummary<'_>) -> Finding {
         .since(mirror.report_ms_ago)
         .step("If it runs, look at its output and at its machine's clock. Otherwise start it with its file:")
         .command(format!("kavka mirror {verb} FILE"))
-        .losing_step(
-            "If the source is gone for good, make the topics writable with `kavka mirror promote --force`. That \
-             gives up the records that are not copied yet.",
-        )
+        .losing_step(IF_SOURCE_IS_GONE)
 }
 
 fn stopped(mirror: &MirrorSummary<'_>, topic: &str, reason: &str, is_source_gone: bool) -> Finding {
@@ -92,7 +91,7 @@ fn stopped(mirror: &MirrorSummary<'_>, topic: &str, reason: &str, is_source_gone
         .step("To copy it anew, first list the records that only this side has. This changes nothing:")
         .command(command(mirror, "recopy", &[topic]))
         .losing_step(
-            "Or keep it as it is, and make it writable. That gives up the records that only the source has:",
+            "Or keep it as it is, as an ordinary topic. That gives up the records that only the source has:",
         )
         .command(command(mirror, "promote", &[topic]) + " --force")
 }
@@ -125,6 +124,17 @@ fn unfinished_promotion(all: &Mirrors, mirror: &MirrorSummary<'_>) -> Option<Fin
 
 /// What a running mirror says of itself.
 fn reported(all: &Mirrors, mirror: &MirrorSummary<'_>, report: &Report) -> Vec<Finding> {
+    if let Some(cause) = report.failures.get(REACHING_THE_SOURCE)
+        && mirror.promoted_topics < mirror.topics
+    {
+        // All its other failures follow from this one.
+        let title = format!("The mirror {} cannot reach its source.", name(mirror.name));
+        let finding = Finding::new(Kind::MirrorFails, Level::Trouble, title, cause.as_str()).step(
+            "Nothing is copied, and the lag is not known. Bring the source back, and the copy goes on.",
+        );
+        return vec![finding.losing_step(IF_SOURCE_IS_GONE)];
+    }
+
     let mut findings = Vec::new();
     let mut add = |kind, what: String, effect: &str, step: &str| {
         let title = format!("The mirror {} {what}.", name(mirror.name));
