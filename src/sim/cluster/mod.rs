@@ -9,6 +9,7 @@
 //! workloads/   the clients, each with its own topics and verdict, and an operator
 //! invariants/  judges every partition after every step of a node
 //! registry/    runs of their own, with instances of the schema registry as the clients
+//! mirror/      runs of their own, with several clusters and `kavka mirror` between them
 //! ```
 //!
 //! A run injects faults for a while, then heals everything and demands that the cluster recovers. A failure
@@ -26,6 +27,7 @@ mod levels_test;
 mod log_files;
 mod machine;
 mod metadata_moves_test;
+mod mirror;
 mod process;
 mod registry;
 mod rolls_test;

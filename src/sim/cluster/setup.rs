@@ -247,6 +247,11 @@ impl Setup {
 
     /// `host` is the machine on which the node runs.
     pub fn config(&self, id: i32, host: i32) -> KafkaConfig {
+        self.config_with(id, host, &[])
+    }
+
+    /// `overrides` replace the settings that all runs have.
+    pub fn config_with(&self, id: i32, host: i32, overrides: &[(&str, &str)]) -> KafkaConfig {
         let (mut roles, mut listeners) = (Vec::new(), Vec::new());
         if self.brokers.contains(&id) {
             roles.push("broker");
@@ -279,7 +284,7 @@ impl Setup {
         let mut set = |key: &str, value: &str| {
             properties.insert(key.to_owned(), value.to_owned());
         };
-        for &(key, value) in SETTINGS {
+        for &(key, value) in SETTINGS.iter().chain(overrides) {
             set(key, value);
         }
         if let Some(tiers) = self.tiers {

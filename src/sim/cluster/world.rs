@@ -38,6 +38,7 @@ pub struct World {
     pub guests: BTreeMap<HostId, Guest>,
     pub invariants: Rc<RefCell<Invariants>>,
     clients: Process,
+    clients_host: HostId,
     /// The only voter of the run that may lose its metadata.
     lost_voter: Option<HostId>,
 }
@@ -45,14 +46,22 @@ pub struct World {
 impl World {
     /// Returns when all brokers are unfenced.
     pub fn start(setup: Setup) -> Self {
+        let mut world = Self::formatted(setup, SimNetwork::default(), CLIENTS);
+        world.run_until("all brokers are unfenced", Self::are_all_unfenced);
+        world
+    }
+
+    /// No time passes yet. Clusters that share a network need different numbers for their machines.
+    pub fn formatted(setup: Setup, network: SimNetwork, clients_host: HostId) -> Self {
         note(format_args!("{setup:?}"));
-        let (network, bucket) = (SimNetwork::default(), SimBucket::default());
+        let bucket = SimBucket::default();
         let machine = |id| (id, Machine::new(id, setup.config(id, id)));
-        let mut world = Self {
+        let world = Self {
             machines: setup.nodes().into_iter().map(machine).collect(),
             guests: BTreeMap::new(),
             invariants: Rc::new(RefCell::new(Invariants::new(&setup, bucket.clone()))),
-            clients: Process::new(CLIENTS, &network),
+            clients: Process::new(clients_host, &network),
+            clients_host,
             lost_voter: None,
             setup: Rc::new(setup),
             network,
@@ -63,7 +72,6 @@ impl World {
                 .setup
                 .format(machine.host, &machine.disk, Formatting::NewCluster);
         }
-        world.run_until("all brokers are unfenced", Self::are_all_unfenced);
         world
     }
 
@@ -140,8 +148,15 @@ impl World {
         let now_ms = now_ms() + 1;
         set_position(now_ms, CLIENTS);
         let receivers = self.network.advance_to(now_ms);
+        for id in self.take_turns(now_ms, &receivers) {
+            self.end_turn(id);
+        }
+    }
+
+    /// `receivers` are the machines at which packets are due. Returns the nodes that have run.
+    pub fn take_turns(&mut self, now_ms: i64, receivers: &[HostId]) -> Vec<HostId> {
         // Without a packet, a process runs only every few milliseconds, to catch up with its timers.
-        if receivers.contains(&CLIENTS) || self.clients.is_behind() {
+        if receivers.contains(&self.clients_host) || self.clients.is_behind() {
             self.clients.run();
         }
         for (host, guest) in &mut self.guests {
@@ -156,10 +171,12 @@ impl World {
                 has_run.push(machine.host);
             }
         }
-        for id in has_run {
-            self.invariants.borrow_mut().observe(id, &self.machines);
-            self.handle_exit(id);
-        }
+        has_run
+    }
+
+    pub fn end_turn(&mut self, id: HostId) {
+        self.invariants.borrow_mut().observe(id, &self.machines);
+        self.handle_exit(id);
     }
 
     /// Cleans up after a node that has ended. Fails the run if it had no reason to fail, or hangs in its

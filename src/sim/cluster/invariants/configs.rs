@@ -13,6 +13,7 @@ use std::sync::Arc;
 use super::super::world::World;
 use super::PartitionInvariants;
 use crate::isolation::note;
+use kavka_concepts::copy_append::{MARK, MARK_KEY};
 use kavka_log::{LogConfig, UnifiedLog};
 use kavka_metadata::{ConfigResource, MetadataImage};
 use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
@@ -28,6 +29,8 @@ pub struct ConfigHistory {
     changes: Vec<(i64, Overrides)>,
     pub was_compacted: bool,
     pub was_tiered: bool,
+    /// The copy that a mirror makes has the gaps and the start of its source.
+    pub was_marked: bool,
 }
 
 impl ConfigHistory {
@@ -40,6 +43,7 @@ impl ConfigHistory {
             self.was_compacted |= now
                 .get("cleanup.policy")
                 .is_some_and(|policy| policy.contains("compact"));
+            self.was_marked |= now.get(MARK_KEY) == Some(&MARK.to_string());
             self.was_tiered |= now.contains_key("remote.storage.enable");
         }
     }
@@ -47,6 +51,9 @@ impl ConfigHistory {
     /// The fewest bytes that a log must keep under any of the configs in force from this offset of the
     /// metadata on. `None` means that none of them deletes anything.
     fn kept_bytes_since(&self, offset: i64) -> Option<usize> {
+        if self.was_marked {
+            return Some(0);
+        }
         // The last change up to `offset` is still in force there, so it counts too.
         let first = self
             .changes

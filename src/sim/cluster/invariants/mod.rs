@@ -426,7 +426,7 @@ impl PartitionInvariants {
     }
 
     fn read_committed(&self, log: &UnifiedLog, from: i64) -> Vec<StoredBatch> {
-        read_committed(log, from, self.configs.was_compacted)
+        read_committed(log, from, self.configs.was_compacted || self.configs.was_marked)
     }
 
     /// Counts as committed what the high watermark of a replica passed just before the node lost that
@@ -490,7 +490,7 @@ pub fn registration<'a>(
     )
 }
 
-/// The local batches between `from` and the high watermark. Only compaction may leave a gap.
+/// The local batches between `from` and the high watermark. Only compaction or a mirror may leave a gap.
 fn read_committed(log: &UnifiedLog, from: i64, may_have_gaps: bool) -> Vec<StoredBatch> {
     let (name, high_watermark) = (log.topic_partition(), log.high_watermark());
     let (mut offset, mut batches) = (from.max(log.local_log_start_offset()), Vec::new());

@@ -12,13 +12,13 @@ mod group_lives;
 mod group_members;
 mod group_protocols;
 pub mod log_dirs;
-mod offsets;
+pub mod offsets;
 mod operator;
 pub mod producers;
 mod reading;
 pub mod recreated_topic;
 mod share_groups;
-mod transactions;
+pub mod transactions;
 pub mod transfers;
 mod workers;
 

@@ -23,7 +23,7 @@ pub const OFFSETS: Topic = Topic {
     partitions: 1,
     is_compacted: true,
 };
-const GROUP: &str = "committer";
+pub const GROUP: &str = "committer";
 const COMMIT_VERSION: i16 = 8;
 const FETCH_VERSION: i16 = 7;
 
@@ -71,7 +71,7 @@ async fn keep_committing(mut committer: Client, activity: &Activity) {
 }
 
 impl Client {
-    async fn commit_offset(&mut self, partition: &TopicPartition, offset: i64) -> Result<(), ErrorCode> {
+    pub async fn commit_offset(&mut self, partition: &TopicPartition, offset: i64) -> Result<(), ErrorCode> {
         let committed = OffsetCommitRequestPartition::default()
             .with_partition_index(partition.partition)
             .with_committed_offset(offset);

@@ -65,7 +65,7 @@ fn bytes_of(value: Option<u64>) -> Option<Bytes> {
     value.map(|value| Bytes::from(value.to_string()))
 }
 
-fn produce_request(
+pub fn produce_request(
     partition: &TopicPartition,
     transactional_id: Option<&str>,
     sequence: &Sequence,

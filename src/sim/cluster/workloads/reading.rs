@@ -13,6 +13,9 @@ use kavka_protocol::messages::fetch_response::PartitionData;
 use kavka_protocol::messages::{FetchRequest, FetchResponse};
 use kavka_record::records_of;
 
+/// This stands for the value of a record that has none.
+const TOMBSTONE: u64 = u64::MAX;
+
 pub struct Fetched {
     /// The offsets with their values.
     pub records: Vec<(i64, u64)>,
@@ -75,7 +78,10 @@ impl Fetched {
             } else if !aborting.contains(&header.producer_id) {
                 let records = records_of(&batch.bytes).unwrap().map(Result::unwrap);
                 for record in records.filter(|record| record.offset >= offset) {
-                    let value = str::from_utf8(&record.value.unwrap()).unwrap().parse().unwrap();
+                    let value = match &record.value {
+                        Some(value) => str::from_utf8(value).unwrap().parse().unwrap(),
+                        None => TOMBSTONE,
+                    };
                     fetched.records.push((record.offset, value));
                 }
             }

@@ -41,7 +41,7 @@ use kavka_protocol::messages::{
     InitProducerIdRequest, ProducerId, TransactionalId, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 
-const INPUT: Topic = Topic {
+pub const INPUT: Topic = Topic {
     name: "input",
     partitions: 1,
     is_compacted: false,
@@ -58,7 +58,7 @@ pub const STATE: Topic = Topic {
 };
 /// The place of a topic here is its number in the history.
 const TOPICS: [Topic; 5] = [INPUT, OUTPUT, COMPACTED, OFFSETS, STATE];
-const PROCESSOR: &str = "processor";
+pub const PROCESSOR: &str = "processor";
 const WRITER: &str = "writer";
 const TRANSACTION_TIMEOUT_MS: i32 = 3000;
 const ATTEMPTS_MAX: usize = 10;
@@ -445,7 +445,7 @@ impl<'a> Instance<'a> {
         Ok(offset)
     }
 
-    async fn commit_offset(&mut self, offset: i64) -> Result<(), ErrorCode> {
+    pub async fn commit_offset(&mut self, offset: i64) -> Result<(), ErrorCode> {
         let (transactional_id, group) = (TransactionalId(text(self.id)), GroupId(text(PROCESSOR)));
         let is_v2 = self.client.setup.has_transactions_v2;
         if !is_v2 {

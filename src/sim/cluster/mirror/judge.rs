@@ -1,0 +1,356 @@
+//! Judges each record, position and stop of a topic at the moment when a destination writes it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::{Arc, Weak};
+
+use bytes::Buf;
+use uuid::Uuid;
+
+use super::super::workloads::offsets::OFFSETS;
+use super::super::workloads::producers::COMPACTED;
+use super::super::workloads::transactions::INPUT;
+use super::super::world::World;
+use super::applications::{OUTPUT, TRIMMED};
+use super::ledger::{Entry, Kind, Ledger, News};
+use super::sites::{Link, SiteId};
+use crate::isolation::{note, now_ms};
+use kavka_concepts::ids::uuid_text;
+use kavka_io::sim_network::HostId;
+use kavka_log::{TopicPartition, UnifiedLog};
+use kavka_tools::mirror_state::{Phase, STATE_TOPIC, State};
+
+pub const TWO_BRANCHES: &str = "mixes two branches of its source";
+pub const LIVES_ON: &str = "a deleted key lives on";
+pub const AHEAD_OF_OUTPUT: &str = "runs ahead of its output";
+/// The deletion of a topic leaves this in the place of its positions.
+pub const NO_POSITION: i64 = -1;
+/// For so long after a fault has ended, a copy may still be behind because of it.
+const AFTERMATH_MS: i64 = 2000;
+
+/// What is known of one site.
+#[derive(Default)]
+pub struct SiteFacts {
+    /// The replay of the committed records of `_kavka_mirrors`.
+    pub state: State,
+    /// The site from which it copies.
+    pub source: Option<SiteId>,
+    pub sealed_ms: i64,
+    /// The newest id of each topic.
+    topic_ids: BTreeMap<String, Uuid>,
+    /// Deleted partitions stay here, because a broker serves them until it learns of that.
+    names: Rc<BTreeSet<TopicPartition>>,
+    metadata_offset: i64,
+    ever_stopped: BTreeSet<String>,
+}
+
+#[derive(Default)]
+pub struct Judge {
+    pub sites: [SiteFacts; 3],
+    ledgers: BTreeMap<(Uuid, i32), Ledger>,
+    /// For the id of each copy, that of its source as the state has it.
+    sources: BTreeMap<String, String>,
+    no_ledger: Ledger,
+    last_logs: BTreeMap<(HostId, TopicPartition), (Uuid, Weak<UnifiedLog>)>,
+    pub disturbed_until_ms: i64,
+    pub has_rate_limit: bool,
+    /// True if a promotion has left records behind, so that there may be no exact way back.
+    pub has_left_records: bool,
+}
+
+/// The group and the offset of a commit in the offsets topic. All groups here read only one partition.
+fn position_in(entry: &Entry) -> Option<(String, i64)> {
+    let mut key = entry.record.key.clone()?;
+    (!entry.is_marker() && key.get_i16() == 1).then(|| {
+        let length = usize::from(key.get_u16());
+        let offset = entry
+            .record
+            .value
+            .as_ref()
+            .map_or(NO_POSITION, |value| value.slice(2..).get_i64());
+        (String::from_utf8_lossy(&key[..length]).into_owned(), offset)
+    })
+}
+
+impl Judge {
+    pub fn ledger(&self, site: SiteId, name: &TopicPartition) -> &Ledger {
+        self.ledger_by_id(
+            self.sites[site].topic_ids.get(&*name.topic).copied(),
+            name.partition,
+        )
+    }
+
+    fn ledger_by_id(&self, id: Option<Uuid>, index: i32) -> &Ledger {
+        id.and_then(|id| self.ledgers.get(&(id, index)))
+            .unwrap_or(&self.no_ledger)
+    }
+
+    /// The topic from which this one is copied, even if that was deleted since.
+    pub fn source_id(&self, site: SiteId, topic: &str) -> Option<Uuid> {
+        let text = self
+            .sources
+            .get(&uuid_text(*self.sites[site].topic_ids.get(topic)?))?;
+        self.ledgers
+            .keys()
+            .map(|(id, _)| *id)
+            .find(|id| uuid_text(*id) == *text)
+    }
+
+    pub fn source_ledger(&self, site: SiteId, name: &TopicPartition) -> &Ledger {
+        self.ledger_by_id(self.source_id(site, &name.topic), name.partition)
+    }
+
+    pub fn phase(&self, site: SiteId, topic: &str) -> Option<&Phase> {
+        Some(&self.sites[site].state.topics.get(topic)?.phase)
+    }
+
+    pub fn is_stopped(&self, site: SiteId, topic: &str) -> bool {
+        matches!(self.phase(site, topic), Some(Phase::Stopped { .. }))
+    }
+
+    /// The positions that a group has had, backwards, each with the time of its commit.
+    pub fn positions(&self, site: SiteId, group: &str) -> Vec<(i64, i64)> {
+        let commits = self.ledger(site, &OFFSETS.partition(0)).visible();
+        let own = |entry: &Entry| Some((position_in(entry).filter(|it| it.0 == group)?.1, entry.written_ms));
+        commits.filter_map(own).collect()
+    }
+
+    /// This follows each turn of a node, before anything that it has sent arrives.
+    pub fn observe(&mut self, worlds: &[World], site: SiteId, broker: HostId) {
+        let Some(node) = &worlds[site].machines[&broker].node else {
+            return;
+        };
+        let Some(services) = node.services() else { return };
+        self.note_new_partitions(site, &worlds[site]);
+        for name in &*self.sites[site].names.clone() {
+            // A broker can serve new records and delete their topic in one turn.
+            let last = self.last_logs.entry((broker, name.clone())).or_default();
+            let (topic_id, log) = match services.replica_manager.get_partition(name) {
+                Ok(replica) => {
+                    *last = (replica.id().topic_id, Arc::downgrade(&replica.log()));
+                    last.clone()
+                }
+                Err(_) => std::mem::take(last),
+            };
+            let Some(log) = log.upgrade() else { continue };
+            let ledger = self.ledgers.entry((topic_id, name.partition)).or_default();
+            let news = node.process.inspect(|| ledger.observe(broker, &log));
+            let news = news.filter(|_| self.sites[site].topic_ids[&*name.topic] == topic_id);
+            let (Some(news), Some(from)) = (news, self.sites[site].source) else {
+                continue;
+            };
+            let link = Link { from, to: site };
+            if *name.topic == *STATE_TOPIC {
+                self.follow_state(link, name, &worlds[from]);
+            } else if *name.topic == *OFFSETS.name {
+                self.check_published(link, &news);
+            } else if news.is_marked {
+                self.check_copies(site, name, &news);
+            }
+        }
+    }
+
+    fn note_new_partitions(&mut self, site: SiteId, world: &World) {
+        let (facts, image) = (&mut self.sites[site], world.metadata());
+        if std::mem::replace(&mut facts.metadata_offset, image.offset()) != image.offset() {
+            for (topic, index, _) in image.topics.partitions() {
+                facts.topic_ids.insert(topic.name.to_string(), topic.id);
+                Rc::make_mut(&mut facts.names).insert(TopicPartition::new(topic.name.clone(), index));
+                self.ledgers.entry((topic.id, index)).or_default();
+            }
+        }
+    }
+
+    fn follow_state(&mut self, link: Link, name: &TopicPartition, source: &World) {
+        let new = self
+            .ledger(link.to, name)
+            .committed_from(self.sites[link.to].state.next_offset);
+        for record in Vec::from_iter(new.map(|it| it.record.clone())) {
+            let (key, site) = (record.key.unwrap(), &mut self.sites[link.to]);
+            let topic = str::from_utf8(&key)
+                .unwrap()
+                .strip_prefix("topic/")
+                .unwrap_or_default();
+            let before = site.state.topics.get(topic).map(|it| it.phase.clone());
+            site.state
+                .apply(record.offset, &key, record.value.as_deref())
+                .unwrap();
+            let Some(entry) = site.state.topics.get(topic).cloned() else {
+                continue;
+            };
+            if let Some((id, source_id)) = entry.id.zip(entry.source_id) {
+                // Only a reversal gives a topic another source.
+                if entry.phase == Phase::Returning || !self.sources.contains_key(&id) {
+                    self.sources.insert(id, source_id);
+                }
+            }
+            if before.as_ref() == Some(&entry.phase) {
+                continue;
+            }
+            note(format_args!("  site {}: {topic} is {:?}", link.to, entry.phase));
+            match entry.phase {
+                Phase::Sealing => site.sealed_ms = now_ms(),
+                Phase::Stopped { reason, .. } => {
+                    site.ever_stopped.insert(topic.to_owned());
+                    let has_cause = self.has_cause(link.to, topic, &reason, source);
+                    assert!(has_cause, "{topic} is stopped without a cause: {reason}");
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn has_cause(&self, site: SiteId, topic: &str, reason: &str, source: &World) -> bool {
+        let source_id = self.source_id(site, topic);
+        let ledgers = |id| {
+            self.ledgers
+                .iter()
+                .filter(move |(key, _)| Some(key.0) == id)
+                .map(|(_, it)| it)
+        };
+        let has_lost = |id| ledgers(id).any(|it| it.lost_ms.is_some());
+        let says = |words| reason.contains(words);
+        if source_id.is_none_or(|id| source.metadata().topics.by_id(id).is_none()) {
+            true
+        } else if says("has lost") {
+            has_lost(source_id)
+        } else if says("has compacted") {
+            topic == COMPACTED.name
+                && (self.has_rate_limit || now_ms() < self.disturbed_until_ms + AFTERMATH_MS)
+        } else if says("has deleted offsets") {
+            ledgers(source_id).any(|it| it.deleted_below > 0)
+        } else {
+            // Only the reasons of a reversal speak of "here".
+            let own_id = self.sites[site].topic_ids.get(topic).copied();
+            says(" here") && (self.has_left_records || has_lost(own_id) || has_lost(source_id))
+        }
+    }
+
+    fn check_copies(&self, site: SiteId, name: &TopicPartition, news: &News) {
+        let (copy, source) = (self.ledger(site, name), self.source_ledger(site, name));
+        assert!(
+            !news.has_deleted || *name.topic == *TRIMMED.name || copy.deleted_below <= source.deleted_below,
+            "site {site} has deleted more of {name} than its source"
+        );
+        for entry in &news.entries {
+            // The mirror makes such markers itself.
+            if entry.kind == Kind::Abort && entry.offset() < source.deleted_below {
+                continue;
+            }
+            // A source that is itself a copy can have one record in several branches.
+            let originals = source.committed_from(entry.offset());
+            let originals =
+                originals.filter(|it| it.is_like(entry) && it.copied_producer_id() == entry.producer_id);
+            let verdicts = originals.map(|it| check_sequel(name, (copy, entry), (source, it)));
+            match verdicts.min() {
+                Some(Ok(())) => {}
+                Some(Err(fault)) => panic!("{name} at site {site} {fault}, before {entry:?}"),
+                None => panic!("{name} at site {site} has what its source never committed: {entry:?}"),
+            }
+        }
+    }
+
+    fn check_published(&self, link: Link, news: &News) {
+        // While the output is stopped, positions are published without it, but a promotion takes them back.
+        let needs_output = !self.sites[link.to].ever_stopped.contains(OUTPUT.name);
+        if matches!(
+            self.phase(link.to, INPUT.name),
+            Some(Phase::Copying | Phase::Sealing)
+        ) {
+            for (group, position) in news.entries.iter().filter_map(position_in) {
+                note(format_args!(
+                    "  site {}: {group} gets the position {position}",
+                    link.to
+                ));
+                self.check_position(link, &group, position, needs_output);
+            }
+        }
+    }
+
+    pub fn check_position(&self, link: Link, group: &str, position: i64, needs_output: bool) {
+        // A position at the log's start skips nothing.
+        if position <= self.ledger(link.to, &INPUT.partition(0)).deleted_below {
+            return;
+        }
+        let commits = self.positions(link.from, group);
+        let Some((_, at_ms)) = commits.iter().rfind(|(offset, _)| *offset >= position) else {
+            panic!(
+                "{group} has never committed {position} at site {}: {commits:?}",
+                link.from
+            );
+        };
+        let [source, copy] = [link.from, link.to].map(|site| self.ledger(site, &OUTPUT.partition(0)));
+        let last_output = source
+            .newest()
+            .find(|it| it.committed_ms.is_some_and(|ms| ms < *at_ms));
+        if let Some(output) = last_output.filter(|_| needs_output) {
+            assert!(
+                copy.decided_to > output.offset()
+                    && copy.committed_from(output.offset()).any(|it| it.is_like(output)),
+                "the position {position} of {group} at site {} {AHEAD_OF_OUTPUT}, {output:?}",
+                link.to
+            );
+        }
+    }
+}
+
+/// Checks that `entry` follows the same record as its `original`, but for what the source has removed.
+fn check_sequel(
+    name: &TopicPartition,
+    (copy, entry): (&Ledger, &Entry),
+    (source, original): (&Ledger, &Entry),
+) -> Result<(), String> {
+    // The ledger lacks what a copy had deleted before it got a new leader.
+    let previous = copy.before(entry).next();
+    let from = previous
+        .map_or(copy.deleted_below, Entry::offset)
+        .max(source.deleted_below);
+    let mut skipped = Vec::from_iter(source.before(original).take_while(|it| it.offset() >= from));
+    if let Some(previous) = previous.filter(|it| it.offset() == from)
+        && !skipped.pop().is_some_and(|it| it.is_like(previous))
+    {
+        return Err(format!("{TWO_BRANCHES} at offset {from}"));
+    }
+    let is_same_batch =
+        |it: &Entry| (it.written_ms, it.producer_id) == (original.written_ms, original.producer_id);
+    if previous.is_none_or(|it| it.offset() + 1 < from)
+        && entry.offset() == from
+        && source.before(original).next().is_some_and(is_same_batch)
+    {
+        note(format_args!(
+            "  a copy of {name} goes on in the middle of a batch"
+        ));
+    }
+    if !skipped.is_empty() {
+        note(format_args!(
+            "  a copy of {name} passes a gap before {}",
+            entry.offset()
+        ));
+    }
+    for gone in skipped {
+        let has_key = |it: &&Entry| it.record.key == gone.record.key;
+        let later = || source.committed_from(gone.offset() + 1);
+        let is_aborted = later().any(|it| it.kind == Kind::Abort && it.producer_id == gone.producer_id);
+        let fault = if *name.topic != *COMPACTED.name {
+            Some("the source has not deleted it")
+        } else if gone.is_marker() {
+            let last = copy
+                .before(entry)
+                .find(|it| it.producer_id == gone.copied_producer_id());
+            last.filter(|it| !it.is_marker())
+                .map(|_| "a transaction stays open")
+        } else if is_aborted || later().any(|it| has_key(&it)) {
+            None
+        } else if gone.record.value.is_some() {
+            Some("it is the last value of its key")
+        } else {
+            let last = copy.before(entry).find(has_key);
+            last.filter(|it| it.kind == Kind::Plain && it.record.value.is_some())
+                .map(|_| LIVES_ON)
+        };
+        if let Some(fault) = fault {
+            return Err(format!("leaves out offset {}, and {fault}", gone.offset()));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,281 @@
+//! Remembers each record that a partition has ever had, as its leader wrote it.
+//!
+//! Each leader epoch continues an earlier one, so the epochs form a tree. A *branch* is a path in that tree.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::super::log_files::StoredBatch;
+use crate::isolation::now_ms;
+use kavka_concepts::copy_append::{MARK, PRODUCER_ID_SHIFT};
+use kavka_log::{FetchIsolation, UnifiedLog};
+use kavka_record::control_record::{ControlRecordType, control_type_of};
+use kavka_record::{Record, records_of};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Plain,
+    Transactional,
+    Commit,
+    Abort,
+}
+
+#[derive(Debug, Clone)]
+pub struct Entry {
+    pub record: Record,
+    pub kind: Kind,
+    pub producer_id: i64,
+    producer_epoch: i16,
+    sequence: Option<i64>,
+    pub epoch: i32,
+    pub written_ms: i64,
+    pub committed_ms: Option<i64>,
+}
+
+impl Entry {
+    fn all_in(StoredBatch { header, bytes }: &StoredBatch) -> Vec<Self> {
+        let kind = match header.is_control() {
+            _ if header.records_count == 0 => return Vec::new(),
+            true if control_type_of(bytes).unwrap() == ControlRecordType::Commit => Kind::Commit,
+            true => Kind::Abort,
+            false if header.is_transactional() => Kind::Transactional,
+            false => Kind::Plain,
+        };
+        let first_sequence = header.has_sequence().then_some(i64::from(header.base_sequence));
+        let entry = |record: Record| Self {
+            sequence: first_sequence.map(|first| first + record.offset - header.base_offset),
+            record,
+            kind,
+            producer_id: header.producer_id,
+            producer_epoch: header.producer_epoch,
+            epoch: header.partition_leader_epoch,
+            written_ms: now_ms(),
+            committed_ms: None,
+        };
+        records_of(bytes)
+            .unwrap()
+            .map(Result::unwrap)
+            .map(entry)
+            .collect()
+    }
+
+    pub fn offset(&self) -> i64 {
+        self.record.offset
+    }
+
+    pub fn is_marker(&self) -> bool {
+        matches!(self.kind, Kind::Commit | Kind::Abort)
+    }
+
+    pub fn copied_producer_id(&self) -> i64 {
+        match self.producer_id {
+            -1 => -1,
+            id => id + PRODUCER_ID_SHIFT,
+        }
+    }
+
+    /// True if one is a copy of the other.
+    pub fn is_like(&self, other: &Self) -> bool {
+        let rest = |it: &Self| {
+            (
+                it.kind,
+                it.producer_id % PRODUCER_ID_SHIFT,
+                it.producer_epoch,
+                it.sequence,
+            )
+        };
+        self.record == other.record && rest(self) == rest(other)
+    }
+}
+
+struct Epoch {
+    /// It has none if all before it was deleted.
+    parent: Option<i32>,
+    offsets: Range<i64>,
+    committed_to: i64,
+    entries: Vec<Entry>,
+}
+
+/// A replica at one time.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Outline {
+    pub start: i64,
+    pub stable_end: i64,
+    pub committed_end: i64,
+    pub end: i64,
+    epoch: Option<i32>,
+    is_marked: bool,
+}
+
+impl Outline {
+    pub fn of(log: &UnifiedLog) -> Self {
+        Self {
+            start: log.log_start_offset(),
+            stable_end: log.last_stable_offset(),
+            committed_end: log.high_watermark(),
+            end: log.log_end_offset(),
+            epoch: log.latest_epoch(),
+            is_marked: log.config().max_message_bytes == MARK,
+        }
+    }
+}
+
+#[derive(Default)]
+pub struct Ledger {
+    epochs: BTreeMap<i32, Epoch>,
+    replicas: BTreeMap<i32, Outline>,
+    /// The highest log start that any replica has had.
+    pub deleted_below: i64,
+    /// The highest last stable offset that any replica has had.
+    pub decided_to: i64,
+    /// When committed records were last left out of the newest branch.
+    pub lost_ms: Option<i64>,
+    lost_count: i64,
+}
+
+/// What one turn of a broker has brought.
+pub struct News {
+    pub entries: Vec<Entry>,
+    pub has_deleted: bool,
+    /// True if the log had the mark both before and after the turn.
+    pub is_marked: bool,
+}
+
+impl Ledger {
+    pub fn observe(&mut self, broker: i32, log: &UnifiedLog) -> Option<News> {
+        let now = Outline::of(log);
+        let before = self.replicas.insert(broker, now);
+        if before == Some(now) {
+            return None;
+        }
+        let read_to = before.filter(|it| it.epoch == now.epoch).map_or(0, |it| it.end);
+        let news = News {
+            entries: self.read(log, read_to.max(now.start)..now.end),
+            has_deleted: now.start > self.deleted_below,
+            is_marked: now.is_marked && before.is_none_or(|it| it.is_marked),
+        };
+        self.deleted_below = self.deleted_below.max(now.start);
+        self.decided_to = self.decided_to.max(now.stable_end);
+        if let Some(number) = now.epoch {
+            let offsets = &mut self.epoch(log, number, now.end).offsets;
+            offsets.end = offsets.end.max(now.end);
+            self.commit(number, now.committed_end);
+            self.note_loss();
+        }
+        Some(news)
+    }
+
+    fn epoch(&mut self, log: &UnifiedLog, number: i32, start: i64) -> &mut Epoch {
+        self.epochs.entry(number).or_insert_with(|| Epoch {
+            parent: log
+                .epoch_for_offset(start - 1)
+                .filter(|parent| *parent < number && start > log.log_start_offset()),
+            offsets: start..start,
+            committed_to: start,
+            entries: Vec::new(),
+        })
+    }
+
+    fn read(&mut self, log: &UnifiedLog, mut offsets: Range<i64>) -> Vec<Entry> {
+        let mut entries = Vec::new();
+        while !offsets.is_empty() {
+            let bytes = log.read_bytes(offsets.start, 8192, FetchIsolation::LogEnd, true);
+            offsets.start = offsets.end;
+            for batch in StoredBatch::all_in(&bytes.unwrap()) {
+                offsets.start = batch.header.next_offset();
+                let (base_offset, number) = batch.id();
+                let epoch = self.epoch(log, number, base_offset);
+                if base_offset >= epoch.offsets.end {
+                    let new = Entry::all_in(&batch);
+                    epoch.offsets.end = offsets.start;
+                    epoch.entries.extend_from_slice(&new);
+                    entries.extend(new);
+                }
+            }
+        }
+        entries
+    }
+
+    fn commit(&mut self, epoch: i32, end: i64) {
+        for (number, end) in Vec::from_iter(self.path(epoch, end)) {
+            let epoch = self.epochs.get_mut(&number).unwrap();
+            epoch.committed_to = epoch.committed_to.max(end);
+            let waiting = epoch
+                .entries
+                .iter_mut()
+                .rev()
+                .take_while(|it| it.committed_ms.is_none());
+            for entry in waiting.filter(|it| it.offset() < end) {
+                entry.committed_ms = Some(now_ms());
+            }
+        }
+    }
+
+    fn note_loss(&mut self) {
+        let kept = BTreeMap::from_iter(self.path(self.newest_epoch(), i64::MAX));
+        let root = kept.keys().next().map_or(0, |it| self.epochs[it].offsets.start);
+        let counts = self.epochs.iter().map(|(number, epoch)| {
+            let kept_to = kept.get(number).copied().unwrap_or(root.max(epoch.offsets.start));
+            (epoch.committed_to - kept_to).max(0)
+        });
+        let count: i64 = counts.sum();
+        if std::mem::replace(&mut self.lost_count, count) != count && count > 0 {
+            self.lost_ms = Some(now_ms());
+        }
+    }
+
+    fn newest_epoch(&self) -> i32 {
+        self.epochs.keys().next_back().copied().unwrap_or(-1)
+    }
+
+    /// The epochs of a branch from its last to its first, each with the offset at which the branch leaves it.
+    fn path(&self, epoch: i32, mut end: i64) -> impl Iterator<Item = (i32, i64)> {
+        let mut next = Some(epoch);
+        std::iter::from_fn(move || {
+            let (number, epoch) = self.epochs.get_key_value(&next?)?;
+            let step = (*number, end);
+            (next, end) = (epoch.parent, end.min(epoch.offsets.start));
+            Some(step)
+        })
+    }
+
+    fn branch(&self, epoch: i32, end: i64) -> impl Iterator<Item = &Entry> {
+        self.path(epoch, end).flat_map(|(number, end)| {
+            let entries = &self.epochs[&number].entries;
+            entries[..entries.partition_point(|it| it.offset() < end)]
+                .iter()
+                .rev()
+        })
+    }
+
+    /// What precedes `entry` in its branch, backwards.
+    pub fn before<'a>(&'a self, entry: &Entry) -> impl Iterator<Item = &'a Entry> + use<'a> {
+        self.branch(entry.epoch, entry.offset())
+    }
+
+    /// The branch of the newest leader, backwards.
+    pub fn newest(&self) -> impl Iterator<Item = &Entry> {
+        self.branch(self.newest_epoch(), i64::MAX)
+    }
+
+    /// What `read_committed` would show of the newest branch if nothing were ever removed, backwards.
+    pub fn visible(&self) -> impl Iterator<Item = &Entry> {
+        let mut next_markers = BTreeMap::new();
+        self.newest().filter(move |entry| match entry.kind {
+            Kind::Plain => true,
+            Kind::Transactional => next_markers.get(&entry.producer_id) == Some(&Kind::Commit),
+            marker => {
+                next_markers.insert(entry.producer_id, marker);
+                false
+            }
+        })
+    }
+
+    /// The committed entries of all branches from `offset` on.
+    pub fn committed_from(&self, offset: i64) -> impl Iterator<Item = &Entry> {
+        let tails = self.epochs.values().flat_map(move |Epoch { entries, .. }| {
+            &entries[entries.partition_point(|it| it.offset() < offset)..]
+        });
+        tails.filter(|it| it.committed_ms.is_some())
+    }
+}

@@ -1,0 +1,360 @@
+//! The clusters of one run on their one network, the processes of `kavka mirror`, and the passing of time.
+//!
+//! The machines of site 0 have the numbers from 10 on: its clients, its brokers, its controller at 15, and
+//! then the two copiers and the command that write to it. Those of site 1 begin at 20.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::super::invariants::registration;
+use super::super::machine::Guest;
+use super::super::process::Process;
+use super::super::setup::{BROKER_PORT, Setup, pick};
+use super::super::workloads::client::Client;
+use super::super::workloads::offsets::OFFSETS;
+use super::super::workloads::transactions::STATE;
+use super::super::world::{CLIENTS, World};
+use super::applications::{Applications, SEGMENT_BYTES, TOPICS, create};
+use super::faults::Faults;
+use super::judge::Judge;
+use super::ledger::Outline;
+use crate::isolation::{note, now_ms, set_position};
+use kavka_cluster_client::Properties;
+use kavka_io::sim_network::{HostId, SimHost, SimNetwork};
+use kavka_log::TopicPartition;
+use kavka_mirror::{Mirror, MirrorError, MirrorResult, Settings};
+
+/// What the mirror takes for a second.
+pub const SECOND: Duration = Duration::from_millis(80);
+pub const PATIENCE_MS: i64 = 15_000;
+/// Elections, retention and compaction come sooner than in other runs, because these are shorter.
+const NODE_SETTINGS: [(&str, &str); 8] = [
+    ("broker.heartbeat.interval.ms", "250"),
+    ("kavka.log.scrub.interval.ms", "600000"),
+    ("log.cleaner.backoff.ms", "200"),
+    ("log.retention.check.interval.ms", "400"),
+    ("metadata.log.max.record.bytes.between.snapshots", "100000"),
+    ("replica.fetch.backoff.ms", "50"),
+    ("replica.fetch.max.bytes", "2000"),
+    ("unclean.leader.election.interval.ms", "200"),
+];
+
+pub type SiteId = usize;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Link {
+    pub from: SiteId,
+    pub to: SiteId,
+}
+
+fn host(site: SiteId, number: HostId) -> HostId {
+    10 * (site as HostId + 1) + number
+}
+
+impl Link {
+    pub fn goes_back(self) -> bool {
+        self.from > self.to
+    }
+
+    pub fn copier_hosts(self) -> [HostId; 2] {
+        [host(self.to, 6), host(self.to, 7)]
+    }
+
+    pub fn command_host(self) -> HostId {
+        host(self.to, 8)
+    }
+}
+
+/// What a process of the mirror has printed, and its result unless it still runs or was killed.
+#[derive(Debug, Default)]
+pub struct Output {
+    pub lines: String,
+    pub result: Option<MirrorResult>,
+}
+
+#[derive(Default)]
+pub struct Sites {
+    pub worlds: Vec<World>,
+    pub network: SimNetwork,
+    pub judge: Judge,
+    pub faults: Faults,
+    pub applications: Applications,
+    /// The site at which the applications run.
+    pub active: SiteId,
+    /// Each of these gets a new copier when it has none.
+    pub links: Vec<Link>,
+    pub programs: BTreeMap<HostId, (Guest, Rc<RefCell<Output>>)>,
+}
+
+/// One node, or two brokers with a controller that no fault strikes.
+fn random_setup(site: SiteId) -> Setup {
+    let (count, voter) = pick(&[(1, 1), (2, 5)]);
+    Setup {
+        brokers: (1..=count).map(|number| host(site, number)).collect(),
+        voters: vec![host(site, voter)],
+        replicas: count as usize,
+        min_isr: 1,
+        has_unclean_elections: count > 1 && fastrand::u8(..3) > 0,
+        session_ms: 900,
+        replica_lag_ms: 600,
+        log_dir_count: 1,
+        ..Setup::random()
+    }
+}
+
+impl Sites {
+    /// Returns when site 0 has its topics.
+    pub fn start(count: usize) -> Self {
+        let mut sites = Self::default();
+        sites.judge.has_rate_limit = fastrand::u8(..4) == 0;
+        for site in 0..count {
+            let mut world = World::formatted(random_setup(site), sites.network.clone(), host(site, 0));
+            for (id, machine) in &mut world.machines {
+                machine.config = Arc::new(world.setup.config_with(*id, *id, &NODE_SETTINGS));
+            }
+            sites.worlds.push(world);
+        }
+        sites.await_recovery();
+        for site in 0..count {
+            sites.complete(site, "the topics are created", async move |mut admin| {
+                for topic in [OFFSETS, STATE]
+                    .into_iter()
+                    .chain(TOPICS.into_iter().filter(|_| site == 0))
+                {
+                    create(&mut admin, topic).await;
+                }
+            });
+        }
+        sites
+    }
+
+    fn tick(&mut self) {
+        let now_ms = now_ms() + 1;
+        set_position(now_ms, CLIENTS);
+        let receivers = self.network.advance_to(now_ms);
+        for &host in &receivers {
+            // The machine of a program that has ended still refuses what arrives.
+            if host % 10 > 5 && !self.programs.contains_key(&host) {
+                self.network.deliver(host);
+            }
+        }
+        for (host, (guest, _)) in &mut self.programs {
+            guest.run(*host, &self.network, receivers.contains(host));
+        }
+        for site in 0..self.worlds.len() {
+            for id in self.worlds[site].take_turns(now_ms, &receivers) {
+                // A node can commit records and exit in one turn.
+                if self.worlds[site]
+                    .node(id)
+                    .is_some_and(|it| it.stopping_since_ms.is_some())
+                {
+                    self.judge.observe(&self.worlds, site, id);
+                }
+                self.worlds[site].end_turn(id);
+                self.judge.observe(&self.worlds, site, id);
+            }
+        }
+        if now_ms % 50 == 0 {
+            self.supervise_copiers();
+        }
+        self.inject();
+    }
+
+    pub fn run_for(&mut self, duration_ms: i64) {
+        (0..duration_ms).for_each(|_| self.tick());
+    }
+
+    /// Runs until `check` succeeds.
+    pub fn wait(&mut self, check: impl Fn(&Self) -> Result<(), String>) {
+        let deadline_ms = now_ms() + PATIENCE_MS;
+        while let Err(obstacle) = check(self) {
+            assert!(now_ms() < deadline_ms, "no progress: {obstacle}");
+            self.run_for(10);
+        }
+    }
+
+    pub fn run_until(&mut self, what: &str, condition: impl Fn(&Self) -> bool) {
+        self.wait(|sites| {
+            condition(sites)
+                .then_some(())
+                .ok_or_else(|| format!("waited in vain until {what}"))
+        });
+    }
+
+    pub fn complete<T: 'static>(
+        &mut self,
+        site: SiteId,
+        what: &str,
+        run: impl AsyncFnOnce(Client) -> T + 'static,
+    ) -> T {
+        let result = self.worlds[site].spawn(run);
+        self.run_until(what, |_| result.borrow().is_some());
+        result.take().unwrap()
+    }
+
+    /// Waits until each partition has all its replicas in sync, so that no fault can still cost a record.
+    pub fn await_recovery(&mut self) {
+        let is_whole = |world: &World| {
+            let invariants = world.invariants.borrow();
+            let mut nodes = world.machines.values().map(|it| it.node.as_ref());
+            world.are_all_unfenced()
+                && nodes.all(|it| it.is_some_and(|it| it.stopping_since_ms.is_none()))
+                && invariants.partitions.iter().all(|(name, partition)| {
+                    let it = registration(&invariants.metadata, name).unwrap();
+                    partition.epoch_led_by(it.leader) == Some(it.leader_epoch)
+                        && it
+                            .replicas
+                            .iter()
+                            .all(|id| it.isr.contains(id) && partition.log(*id).is_some())
+                })
+        };
+        self.run_until("the clusters have recovered", |sites| {
+            sites.worlds.iter().all(is_whole)
+        });
+    }
+
+    /// The partitions of the applications' topics.
+    pub fn partitions(&self, site: SiteId) -> Vec<TopicPartition> {
+        let invariants = self.worlds[site].invariants.borrow();
+        invariants
+            .partitions
+            .keys()
+            .filter(|it| !it.topic.starts_with('_'))
+            .cloned()
+            .collect()
+    }
+
+    /// The log of the leader.
+    pub fn outline(&self, site: SiteId, name: &TopicPartition) -> Result<Outline, String> {
+        let invariants = self.worlds[site].invariants.borrow();
+        let log = registration(&invariants.metadata, name)
+            .and_then(|it| invariants.partitions[name].log(it.leader));
+        log.map(|log| Outline::of(&log))
+            .ok_or_else(|| format!("{name} has no leader at site {site}"))
+    }
+
+    fn settings(&self, link: Link) -> Settings {
+        let [source, destination] =
+            [link.from.min(link.to), link.from.max(link.to)].map(|it| &self.worlds[it].setup);
+        let mut properties = Properties(BTreeMap::new());
+        for (side, setup) in [("source", source), ("destination", destination)] {
+            let addresses = setup
+                .brokers
+                .iter()
+                .map(|id| format!("{}:{BROKER_PORT}", SimHost::ip_of(*id)));
+            properties.set(
+                &format!("{side}.bootstrap.servers"),
+                Vec::from_iter(addresses).join(","),
+            );
+            for (timeout, ms) in [
+                ("request", 400),
+                ("socket.connection.setup", 300),
+                ("default.api", 1200),
+            ] {
+                properties.set(&format!("{side}.{timeout}.timeout.ms"), ms);
+            }
+        }
+        properties.set("acls", "none");
+        properties.set("replication.factor", destination.replicas);
+        properties.set("topic.config.internal.segment.bytes", SEGMENT_BYTES);
+        properties.set(
+            "topic.config.unclean.leader.election.enable",
+            destination.has_unclean_elections,
+        );
+        // With a limit, fetches are small, and the copy of a backlog takes many.
+        if self.judge.has_rate_limit {
+            properties.set("bytes.per.second", 12_000);
+        }
+        let mut settings = Settings::new("simulated", &properties).unwrap();
+        settings.second = SECOND;
+        if link.goes_back() {
+            settings.reversed()
+        } else {
+            settings
+        }
+    }
+
+    fn launch(&mut self, link: Link, host: HostId, run: impl AsyncFnOnce(&Mirror) -> MirrorResult + 'static) {
+        let (process, output) = (
+            Process::new(host, &self.network),
+            Rc::<RefCell<Output>>::default(),
+        );
+        let (settings, clock) = (self.settings(link), process.clock(Arc::default()));
+        let (printed, returned) = (output.clone(), output.clone());
+        process.spawn(async move {
+            let print = move |line: &str| {
+                note(format_args!("program {host}: {line}"));
+                printed.borrow_mut().lines.extend([line, "\n"]);
+            };
+            let result = run(&Mirror::new(settings, clock, Box::new(print))).await;
+            note(format_args!("program {host} ends with {result:?}"));
+            returned.borrow_mut().result = Some(result);
+        });
+        let guest = Guest {
+            process: Some(process),
+            paused_until_ms: 0,
+        };
+        self.programs.insert(host, (guest, output));
+    }
+
+    pub fn end_program(&mut self, host: HostId) -> Output {
+        let (guest, output) = self.programs.remove(&host).unwrap_or_default();
+        guest.process.into_iter().for_each(|process| process.end(()));
+        output.take()
+    }
+
+    fn has_ended(&self, host: HostId) -> bool {
+        self.programs
+            .get(&host)
+            .is_none_or(|(_, output)| output.borrow().result.is_some())
+    }
+
+    /// Runs a command until it ends or a fault kills it.
+    pub fn command(
+        &mut self,
+        link: Link,
+        what: &str,
+        run: impl AsyncFnOnce(&Mirror) -> MirrorResult + 'static,
+    ) -> Output {
+        let host = link.command_host();
+        note(format_args!("program {host} runs {what}"));
+        self.launch(link, host, run);
+        self.run_until("a command has ended", |sites| sites.has_ended(host));
+        self.end_program(host)
+    }
+
+    /// It does nothing if the link has two.
+    pub fn start_copier(&mut self, link: Link) {
+        if let Some(host) = link
+            .copier_hosts()
+            .into_iter()
+            .find(|it| !self.programs.contains_key(it))
+        {
+            note(format_args!("program {host} copies {link:?}"));
+            self.judge.sites[link.to].source = Some(link.from);
+            self.launch(link, host, async |mirror| {
+                mirror.run().await.map(|never| match never {})
+            });
+        }
+    }
+
+    fn supervise_copiers(&mut self) {
+        for link in self.links.clone() {
+            for host in link.copier_hosts() {
+                if self.has_ended(host)
+                    && let Some(Err(MirrorError::Fatal(reason))) = self.end_program(host).result
+                {
+                    assert!(reason.contains("has taken over"), "a copier gives up: {reason}");
+                }
+            }
+            if now_ms() >= self.faults.no_start_until_ms
+                && link.copier_hosts().iter().all(|it| self.has_ended(*it))
+            {
+                self.start_copier(link);
+            }
+        }
+    }
+}

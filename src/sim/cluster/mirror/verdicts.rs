@@ -1,0 +1,256 @@
+//! Judges a copy once the faults are over: that it catches up, and what consumers and producers find there.
+
+use std::collections::BTreeMap;
+
+use kavka_history::history::Isolation;
+
+use super::super::workloads::client::pause;
+use super::super::workloads::producers::COMPACTED;
+use super::super::workloads::transactions::INPUT;
+use super::applications::{GROUPS, produce_plainly};
+use super::judge::NO_POSITION;
+use super::ledger::Entry;
+use super::sites::{Link, SiteId, Sites};
+use kavka_log::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_tools::mirror_state::Phase;
+
+pub const HANGS: &str = "a transaction hangs";
+
+/// The offset of the value of each key. `entries` go backwards.
+fn table<'a>(entries: &[&'a Entry]) -> BTreeMap<&'a [u8], i64> {
+    let last = BTreeMap::from_iter(
+        entries
+            .iter()
+            .rev()
+            .map(|it| (it.record.key.as_deref().unwrap(), *it)),
+    );
+    let values = last.into_iter().filter(|(_, it)| it.record.value.is_some());
+    values.map(|(key, it)| (key, it.offset())).collect()
+}
+
+impl Sites {
+    /// A loss of records can take a marker with it, in Apache Kafka too.
+    pub fn has_open_transaction(&self, site: SiteId) -> bool {
+        let is_open = |name| {
+            self.outline(site, name)
+                .is_ok_and(|it| it.stable_end < it.committed_end)
+        };
+        self.partitions(site).iter().any(is_open)
+    }
+
+    /// True if the copy shows a record that the source does not have, and has not deleted either.
+    pub fn has_diverged(&self, link: Link, name: &TopicPartition) -> bool {
+        let (copy, source) = (
+            self.judge.ledger(link.to, name),
+            self.judge.source_ledger(link.to, name),
+        );
+        let last = copy
+            .newest()
+            .next()
+            .filter(|it| it.offset() >= copy.deleted_below.max(source.deleted_below));
+        last.is_some_and(|last| !source.newest().any(|it| it.is_like(last)))
+    }
+
+    fn check_caught_up(&self, link: Link) -> Result<(), String> {
+        let (judge, image) = (&self.judge, self.worlds[link.from].metadata());
+        // A start rises only with a checkpoint that has all topics.
+        let may_keep_starts = self.has_stopped_topic(link) || self.has_open_transaction(link.from);
+        for name in self
+            .partitions(link.from)
+            .iter()
+            .filter(|it| !judge.is_stopped(link.to, &it.topic))
+        {
+            let (source, copy) = (self.outline(link.from, name)?, self.outline(link.to, name)?);
+            if judge.phase(link.to, &name.topic) != Some(&Phase::Copying)
+                || judge.source_id(link.to, &name.topic) != image.topics.by_name(&name.topic).map(|it| it.id)
+                || copy.committed_end != source.end
+                || (copy.start < source.start && !may_keep_starts)
+                || self.has_diverged(link, name)
+            {
+                return Err(format!(
+                    "{name} of {link:?} is not stopped, and has {copy:?} of {source:?}"
+                ));
+            }
+            if copy.stable_end < source.stable_end {
+                return Err(format!(
+                    "{HANGS} in {name} of {link:?}, with {copy:?} of {source:?}"
+                ));
+            }
+        }
+        if judge.is_stopped(link.to, INPUT.name) || self.has_open_transaction(link.from) {
+            return Ok(());
+        }
+        let end = self.outline(link.from, &INPUT.partition(0))?.end;
+        for group in GROUPS {
+            let [source, copy] =
+                [link.from, link.to].map(|it| judge.positions(it, group).first().map(|it| it.0.min(end)));
+            if source > Some(NO_POSITION) && source != copy {
+                return Err(format!("{group} of {link:?} stays at {copy:?}, not {source:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The applications must have ended.
+    pub fn await_whole_copy(&mut self, link: Link) {
+        self.wait(|sites| sites.check_caught_up(link));
+        for name in self.partitions(link.to) {
+            // A topic that could not be taken back has records of its own.
+            let is_whole = !self.judge.is_stopped(link.to, &name.topic);
+            if is_whole || !link.goes_back() {
+                self.check_reading(link, &name, is_whole);
+            }
+        }
+    }
+
+    /// A replica that is truncated after a loss does not get back what it has removed because of the lost
+    /// records. So it may end in a gap, or know nothing of a transaction that is open in another replica.
+    fn was_cut_after_cleaning(&self, site: SiteId, name: &TopicPartition) -> bool {
+        *name.topic == *COMPACTED.name && self.judge.ledger(site, name).lost_ms.is_some()
+    }
+
+    fn check_decided(&self, site: SiteId, name: &TopicPartition) -> Result<(), String> {
+        let (log, world) = (self.outline(site, name)?, &self.worlds[site]);
+        let mut replicas = world
+            .setup
+            .brokers
+            .iter()
+            .filter_map(|id| world.invariants.borrow().partitions[name].log(*id));
+        let is_hidden =
+            self.was_cut_after_cleaning(site, name) && replicas.any(|it| it.last_stable_offset() == log.end);
+        match log.stable_end == log.end || is_hidden {
+            true => Ok(()),
+            false => Err(format!("{HANGS} in the promoted {name}: {log:?}")),
+        }
+    }
+
+    /// Returns the offsets that a consumer with `read_committed` gets, and up to where it has read.
+    fn read(&mut self, site: SiteId, name: &TopicPartition) -> (Vec<i64>, i64) {
+        let (mut offsets, mut next) = (Vec::new(), 0);
+        let may_end_in_gap = self.was_cut_after_cleaning(site, name);
+        for _ in 0..200 {
+            let log = self.outline(site, name).unwrap();
+            next = log.start.max(next);
+            if next >= log.stable_end {
+                return (offsets, next);
+            }
+            let name = name.clone();
+            let fetched = self.complete(site, "a copy is read", async move |mut client| {
+                client.fetch(&name, next, Isolation::ReadCommitted).await
+            });
+            if let Ok(fetched) = fetched {
+                offsets.extend(fetched.records.iter().map(|(offset, _)| offset));
+                next = if may_end_in_gap && fetched.next_offset == next {
+                    log.stable_end
+                } else {
+                    fetched.next_offset
+                };
+            }
+        }
+        panic!("{name} at site {site} cannot be read at offset {next}");
+    }
+
+    /// A consumer must get no aborted record. If the copy `is_whole`, it must get all others.
+    fn check_reading(&mut self, link: Link, name: &TopicPartition, is_whole: bool) {
+        let (offsets, end) = self.read(link.to, name);
+        let (copy, source) = (
+            self.judge.ledger(link.to, name),
+            self.judge.source_ledger(link.to, name),
+        );
+        if !is_whole && source.lost_ms.is_some() {
+            return;
+        }
+        let range = copy.deleted_below.max(source.deleted_below)..end;
+        let expected = Vec::from_iter(source.visible().filter(|it| range.contains(&it.offset())));
+        let found = Vec::from_iter(
+            offsets
+                .iter()
+                .rev()
+                .filter(|it| range.contains(it))
+                .map(|offset| {
+                    let entry = expected.iter().find(|it| it.offset() == *offset);
+                    *entry.unwrap_or_else(|| panic!("{name} of {link:?} shows the aborted offset {offset}"))
+                }),
+        );
+        if is_whole && *name.topic == *COMPACTED.name {
+            let (found, mut expected) = (table(&found), table(&expected));
+            // The source may have removed a value for a newer one, which it has then lost.
+            expected.retain(|key, _| source.lost_ms.is_none() || found.contains_key(key));
+            assert_eq!(found, expected, "{name} of {link:?} has wrong last values");
+        } else if is_whole {
+            assert_eq!(
+                found.len(),
+                expected.len(),
+                "{name} of {link:?} hides records: {offsets:?}"
+            );
+        }
+    }
+
+    /// If the promotion was a planned one, `rest_ms` is when the applications had ended.
+    pub fn check_promoted(&mut self, link: Link, rest_ms: Option<i64>) {
+        let sealed_ms = Some(self.judge.sites[link.to].sealed_ms);
+        for name in self.partitions(link.to) {
+            let (copy, source) = (
+                self.judge.ledger(link.to, &name),
+                self.judge.source_ledger(link.to, &name),
+            );
+            let is_intact = copy.lost_ms < sealed_ms;
+            let is_whole = is_intact && source.lost_ms < rest_ms;
+            let is_acknowledged = |it: &&Entry| it.committed_ms.is_some() && it.committed_ms <= rest_ms;
+            let last = source.newest().find(is_acknowledged).map_or(-1, Entry::offset);
+            assert!(
+                !is_whole
+                    || (self.outline(link.to, &name).unwrap().end > last && !self.has_diverged(link, &name)),
+                "the planned promotion has lost offset {last} of {name}"
+            );
+            if is_intact {
+                self.wait(|sites| sites.check_decided(link.to, &name));
+            }
+            self.check_reading(link, &name, is_whole);
+        }
+        for group in GROUPS {
+            self.check_promoted_position(link, group, rest_ms);
+        }
+        let names = self.partitions(link.to);
+        self.complete(
+            link.to,
+            "the promoted topics are written",
+            async move |mut client| {
+                for name in names {
+                    loop {
+                        match produce_plainly(&mut client, &name).await {
+                            ErrorCode::None => break,
+                            error => assert!(error.is_retriable(), "the promoted {name} answers {error}"),
+                        }
+                        pause(20..50).await;
+                    }
+                }
+            },
+        );
+    }
+
+    fn check_promoted_position(&self, link: Link, group: &str, rest_ms: Option<i64>) {
+        let (judge, input) = (&self.judge, INPUT.partition(0));
+        let found = judge.positions(link.to, group).first().map(|it| it.0);
+        judge.check_position(link, group, found.unwrap_or(0), true);
+        // A commit that its client has given up can still arrive after the rest has begun.
+        let commits = judge.positions(link.from, group);
+        if let Some(last) = commits.iter().position(|(_, at_ms)| Some(*at_ms) <= rest_ms) {
+            let end = judge.sites[link.to]
+                .state
+                .partition(&input)
+                .unwrap()
+                .copy_end
+                .unwrap()
+                .offset;
+            let bounded = |offset: i64| offset.max(judge.ledger(link.to, &input).deleted_below).min(end);
+            assert!(
+                commits[..=last]
+                    .iter()
+                    .any(|(offset, _)| Some(bounded(*offset)) == found.map(bounded)),
+                "{group} is promoted at {found:?}, but has committed {commits:?}"
+            );
+        }
+    }
+}
