@@ -72,7 +72,8 @@ impl Sites {
                     "{name} of {link:?} is not stopped, and has {copy:?} of {source:?}"
                 ));
             }
-            if copy.stable_end < source.stable_end {
+            // A transaction that hangs at the source too holds each log's stable end at that log's own start.
+            if copy.stable_end.max(source.start) < source.stable_end {
                 return Err(format!(
                     "{HANGS} in {name} of {link:?}, with {copy:?} of {source:?}"
                 ));
