@@ -86,7 +86,11 @@ impl CopyAppend {
         field.put_u64(self.ticket);
         field.put_i64(self.expected_end);
         field.put_i64(self.log_start);
-        [(COPY_TAG, field.into()), (COPIED_BATCHES_TAG, self.batches.clone())].into()
+        [
+            (COPY_TAG, field.into()),
+            (COPIED_BATCHES_TAG, self.batches.clone()),
+        ]
+        .into()
     }
 
     pub fn in_tags(tags: &TaggedFields) -> Result<Option<Self>, MalformedCopy> {

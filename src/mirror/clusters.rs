@@ -56,8 +56,8 @@ impl Mirror {
         })
     }
 
-    /// Fails unless all brokers of the source know the leaders that `source` names. One that is cut off from
-    /// its controller still answers after it was deposed, with log ends that are too low.
+    /// Fails unless three brokers of the source know the leaders that `source` names. One that is cut off
+    /// from its controller still answers after it was deposed, with log ends that are too low.
     pub(crate) async fn confirm_leaders(&self, source: &Metadata) -> MirrorResult {
         let leaders = |view: &Metadata| {
             let topics = view
@@ -66,7 +66,8 @@ impl Mirror {
             Vec::from_iter(topics.flat_map(|(_, topic)| topic.partitions.iter().map(|it| it.leader)))
         };
         let expected = leaders(source);
-        let checks = stream::iter(&source.brokers).map(async |broker| {
+        // Asking all would cost a large cluster its whole metadata for each broker, at each checkpoint.
+        let checks = stream::iter(fastrand::choose_multiple(&source.brokers, 3)).map(async |broker| {
             let view = self.source.only_at(broker.address.clone()).metadata(None).await?;
             if leaders(&view) == expected {
                 return Ok(());

@@ -170,6 +170,7 @@ async fn run(call: &Call) -> ToolResult {
 /// The copier may end at any moment. It handles the signals because a container's first process ignores them
 /// otherwise.
 async fn copy(mirror: &Mirror) -> ToolResult {
+    keep_freed_memory();
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::select! {
         biased;
@@ -180,4 +181,10 @@ async fn copy(mirror: &Mirror) -> ToolResult {
     }
     mirror.say("The mirror has ended. Its next start goes on from here.");
     Ok(())
+}
+
+/// glibc gives freed memory back to the system, beyond twice the largest block that was ever freed. Each
+/// fetch would then get new pages, which takes half of the copier's time. The block here is never touched.
+fn keep_freed_memory() {
+    std::hint::black_box(Vec::<u8>::with_capacity(24 << 20));
 }

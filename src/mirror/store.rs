@@ -84,7 +84,9 @@ impl Store {
         if self.home.get().is_some() {
             return Ok(());
         }
-        let brokers = self.cluster.nodes().await.at_destination()?.len();
+        // A broker that is down just now counts too, because all copies take their number of replicas from this.
+        let registered = self.cluster.registrations_with_fenced().await;
+        let brokers = registered.at_destination()?.nodes.len();
         let mut topic = NewTopic {
             name: STATE_TOPIC.to_owned(),
             partitions: Some(1),

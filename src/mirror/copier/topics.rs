@@ -44,6 +44,8 @@ impl Copier<'_> {
                 .map(|(name, it)| (name.clone(), it.clone())),
         );
         let (source, copy) = mirror.both_sides().await?;
+        // A topic that another copier has just begun must not pass for somebody else's.
+        mirror.store.refresh().await?;
         let upstream_read = mirror.read_upstream(&source, &mut memory.upstream).await;
         let (mut left_out, upstream) = (LeftOut::new(), &memory.upstream);
         // No step waits for the success of another.
