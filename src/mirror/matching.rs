@@ -139,7 +139,8 @@ async fn has_last_record(
             let starts = some_offsets(source, std::slice::from_ref(name), EARLIEST)
                 .await
                 .at_source()?;
-            // Passing over those offsets deletes the copy, which must not happen for a topic that was made anew.
+            // Passing over those offsets deletes the copy, which must not happen for a topic that was made
+            // anew.
             let may_be_new = is_doubted && tail.source.topic_id.is_nil();
             return Ok(answer_for(&starts, name).at_source()? > tail.end && !may_be_new);
         }

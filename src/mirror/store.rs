@@ -84,7 +84,8 @@ impl Store {
         if self.home.get().is_some() {
             return Ok(());
         }
-        // A broker that is down just now counts too, because all copies take their number of replicas from this.
+        // A broker that is down just now counts too, because all copies take their number of replicas from
+        // this.
         let registered = self.cluster.registrations_with_fenced().await;
         let brokers = registered.at_destination()?.nodes.len();
         let mut topic = NewTopic {

@@ -111,7 +111,7 @@ fn running_mirror_shows_with_what_holds_it_up() {
     let mut stopped = operator.sees("mirror_topic_stopped", "deleted at the source");
     wait_until("the page shows it", || metric("topics_stopped") == 1.0);
     stopped.json = stopped.json.to_string().replace("FILE", &file).parse().unwrap();
-    operator.follows(&stopped, "make it writable");
+    operator.follows(&stopped, "as an ordinary topic");
     operator.sees_it_go("mirror_topic_stopped");
     assert!(!is_read_only());
 }

@@ -91,22 +91,26 @@ impl Copier<'_> {
         for names in returning.chunks(TOPICS_AT_ONCE) {
             result = result.and(Box::pin(mirror.take_back(names, &source, &copy, upstream)).await);
         }
-        for (name, reason) in left_out
-            .iter()
-            .filter(|(name, _)| !self.left_out.borrow().contains_key(*name))
-        {
-            mirror.say(format!("{name} is left out. {reason}"));
-        }
-        self.left_out.replace(left_out);
-        let is_full = memory
-            .last_full_pass
-            .is_none_or(|last| last.elapsed() > mirror.seconds(25));
+        self.note_left_out(left_out);
+        // Reading all configs is most of what an idle copier does, so many topics make it rarer.
+        let period = mirror.seconds(25 + known.len() as u32 / 100);
+        let is_full = memory.last_full_pass.is_none_or(|last| last.elapsed() > period);
         result = result.and(Box::pin(self.copy_configs(&source, upstream, is_full)).await);
         if is_full {
             result = result.and(Box::pin(self.watch_promoted(&known, &source, upstream)).await);
             memory.last_full_pass = result.is_ok().then(Instant::now);
         }
         result
+    }
+
+    fn note_left_out(&self, left_out: LeftOut) {
+        for (name, reason) in left_out
+            .iter()
+            .filter(|(name, _)| !self.left_out.borrow().contains_key(*name))
+        {
+            self.mirror.say(format!("{name} is left out. {reason}"));
+        }
+        self.left_out.replace(left_out);
     }
 
     /// Compares the topics that the mirror has with both clusters.

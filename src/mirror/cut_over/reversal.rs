@@ -248,13 +248,13 @@ impl Mirror {
                 .iter()
                 .filter_map(|(name, it)| Some((name.clone(), it.id.clone()?))),
         );
-        let groups = Vec::from_iter(
-            self.groups_of(&self.destination)
-                .await
-                .at_destination()?
-                .iter()
-                .map(Group::from),
-        );
+        let listed = self.groups_of(&self.destination).await.at_destination()?;
+        // The list lacks the groups whose coordinator is down, so those that were mirrored are asked for too.
+        let promoted = claims
+            .iter()
+            .filter_map(|(name, it)| Some((name.clone(), it.source_id.clone()?)));
+        let mirrored = positions::stored(upstream, &promoted.collect()).into_keys();
+        let groups = Vec::from_iter(mirrored.chain(listed.iter().map(Group::from)));
         let old = positions::read(&self.destination, &groups, &topics, false)
             .await
             .whole()

@@ -145,7 +145,7 @@ impl Judge {
             } else if *name.topic == *OFFSETS.name {
                 self.check_published(link, &news);
             } else if news.is_marked {
-                self.check_copies(site, name, &news);
+                self.check_copies(link, name, &news, &worlds[from]);
             }
         }
     }
@@ -226,7 +226,23 @@ impl Judge {
         }
     }
 
-    fn check_copies(&self, site: SiteId, name: &TopicPartition, news: &News) {
+    /// A broker can take a record, serve it and drop its deleted log in one turn, so that no ledger has it.
+    pub fn is_from_last_turn(
+        &self,
+        link: Link,
+        name: &TopicPartition,
+        entry: &Entry,
+        source: &World,
+    ) -> bool {
+        let id = self.source_id(link.to, &name.topic);
+        let (old, new) = (self.source_ledger(link.to, name), self.ledger(link.from, name));
+        id.is_some_and(|id| source.metadata().topics.by_id(id).is_none())
+            && old.committed_from(entry.offset()).next().is_none()
+            && !new.committed_from(0).any(|it| it.is_like(entry))
+    }
+
+    fn check_copies(&self, link: Link, name: &TopicPartition, news: &News, world: &World) {
+        let site = link.to;
         let (copy, source) = (self.ledger(site, name), self.source_ledger(site, name));
         assert!(
             !news.has_deleted || *name.topic == *TRIMMED.name || copy.deleted_below <= source.deleted_below,
@@ -245,6 +261,7 @@ impl Judge {
             match verdicts.min() {
                 Some(Ok(())) => {}
                 Some(Err(fault)) => panic!("{name} at site {site} {fault}, before {entry:?}"),
+                None if self.is_from_last_turn(link, name, entry, world) => {}
                 None => panic!("{name} at site {site} has what its source never committed: {entry:?}"),
             }
         }

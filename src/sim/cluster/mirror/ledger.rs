@@ -1,6 +1,6 @@
 //! Remembers each record that a partition has ever had, as its leader wrote it.
 //!
-//! Each leader epoch continues an earlier one, so the epochs form a tree. A *branch* is a path in that tree.
+//! Each leader epoch continues an earlier one, so the epochs form a tree with branches.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

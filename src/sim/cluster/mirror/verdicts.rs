@@ -133,8 +133,13 @@ impl Sites {
         for _ in 0..200 {
             let log = self.outline(site, name).unwrap();
             next = log.start.max(next);
-            if next >= log.stable_end {
-                return (offsets, next);
+            // Only a gap may be left before an open transaction, and no fetch brings anything there.
+            let ledger = self.judge.ledger(site, name);
+            if !ledger
+                .newest()
+                .any(|it| (next..log.stable_end).contains(&it.offset()))
+            {
+                return (offsets, next.max(log.stable_end));
             }
             let name = name.clone();
             let fetched = self.complete(site, "a copy is read", async move |mut client| {
@@ -162,6 +167,11 @@ impl Sites {
         if !is_whole && source.lost_ms.is_some() {
             return;
         }
+        let unseen = copy.newest().take_while(|it| {
+            self.judge
+                .is_from_last_turn(link, name, it, &self.worlds[link.from])
+        });
+        let end = unseen.map(Entry::offset).fold(end, i64::min);
         let range = copy.deleted_below.max(source.deleted_below)..end;
         let expected = Vec::from_iter(source.visible().filter(|it| range.contains(&it.offset())));
         let found = Vec::from_iter(
@@ -177,7 +187,9 @@ impl Sites {
         if is_whole && *name.topic == *COMPACTED.name {
             let (found, mut expected) = (table(&found), table(&expected));
             // The source may have removed a value for a newer one, which it has then lost.
-            expected.retain(|key, _| source.lost_ms.is_none() || found.contains_key(key));
+            // On the way back, the destination has been that source.
+            let has_lost = source.lost_ms.is_some() || (link.goes_back() && copy.lost_ms.is_some());
+            expected.retain(|key, _| !has_lost || found.contains_key(key));
             assert_eq!(found, expected, "{name} of {link:?} has wrong last values");
         } else if is_whole {
             assert_eq!(
