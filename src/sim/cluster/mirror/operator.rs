@@ -120,8 +120,11 @@ impl Sites {
                 break;
             }
             let has_lost = |name| self.judge.ledger(link.from, name).lost_ms.is_some();
-            let hangs =
-                self.has_open_transaction(link.from) && self.partitions(link.from).iter().any(has_lost);
+            // After a loss, a transaction can hang in just that replica of the source from which it was
+            // copied.
+            let hangs_in_copy = says("does not end where") && self.has_open_transaction(link.to);
+            let hangs = (hangs_in_copy || self.has_open_transaction(link.from))
+                && self.partitions(link.from).iter().any(has_lost);
             is_forced |= hangs || self.has_stopped_topic(link);
             self.run_for(fastrand::i64(1..200));
         }
