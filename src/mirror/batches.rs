@@ -130,6 +130,9 @@ impl Copies {
         if is_foreign_control(&header, &batch) {
             return self.fill(header.last_offset());
         }
+        if header.base_offset < from {
+            return Err(RecordError::InvalidBatch("a marker spans several offsets"));
+        }
         self.begin_before(header.base_offset)?;
         self.push(header, &batch);
         Ok(())

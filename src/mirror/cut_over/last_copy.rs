@@ -42,7 +42,10 @@ impl Mirror {
                 if log.log_end != standstill.ends.get(name).copied().unwrap_or(0)
                     || log.decided_end < log.log_end
                 {
-                    refuse!("The copy of {name} does not end where the source does.");
+                    refuse!(
+                        "The copy of {name} does not end where the source does, or has a transaction open, which \
+                         --force would abort."
+                    );
                 }
                 if log.log_end > 0 {
                     let (source, copy) = places(entry, name, &source, &copy)?;
