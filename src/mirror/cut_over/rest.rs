@@ -117,11 +117,17 @@ impl Mirror {
         let mut groups = BTreeSet::from_iter(positions::stored(&self.state(), topics).into_keys());
         groups.retain(|group| self.settings.has_group(&group.id));
         groups.extend(listed.iter().map(Group::from));
-        let positions = positions::read(&self.source, &Vec::from_iter(groups), topics, true)
-            .await
-            .whole()
-            .at_source()?;
-        self.check_no_members(&listed, &positions, topics).await?;
+        let read = positions::read(&self.source, &Vec::from_iter(groups), topics, true).await;
+        self.check_no_members(&listed, &read.positions, topics).await?;
+        // This is no failure of the source, for which the user would be told of --force.
+        if read
+            .failed
+            .values()
+            .any(|error| error.code() == ErrorCode::UnstableOffsetCommit)
+        {
+            refuse!("A transaction still commits positions at the source.");
+        }
+        let positions = read.whole().at_source()?;
         let ends = offsets(&self.source, &names, LATEST).await.at_source()?;
         let stable = self
             .source
