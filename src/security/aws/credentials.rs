@@ -2,6 +2,7 @@
 //! options, a web identity, a profile, the container, or the instance. A source that is set up and fails ends
 //! the search, because the next one would be another identity.
 
+use std::net::{IpAddr, Ipv6Addr};
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::Value;
@@ -48,6 +49,8 @@ pub(crate) enum CredentialsError {
     EmptyProfile(String),
     #[error("no variable or profile has any, and AWS_EC2_METADATA_DISABLED forbids the instance's role")]
     NoSource,
+    #[error("{CONTAINER} needs an https:// URL, unless it is on loopback or at the address of ECS or EKS")]
+    ExposedContainer,
     #[error("{0} cannot be asked: {1}")]
     Request(&'static str, String),
     #[error("{0} answered with the status {1} and the code {2:?}")]
@@ -167,7 +170,23 @@ fn sts_url(environment: &dyn Environment, region: &str) -> String {
     }
 }
 
+/// As in Amazon's libraries, a container's token goes without TLS only to this machine, or to the agents of
+/// ECS and EKS. No name but `localhost` counts, because a name may resolve otherwise for the request.
+fn is_safe_for_token(url: &Uri) -> bool {
+    const EKS: Ipv6Addr = Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x23);
+    let host = url.host().unwrap_or_default();
+    let is_local = match host.trim_matches(['[', ']']).parse() {
+        Ok(IpAddr::V4(address)) => matches!(address.octets(), [127, ..] | [169, 254, 170, 2 | 23]),
+        Ok(IpAddr::V6(address)) => address.is_loopback() || address == EKS,
+        Err(_) => host.eq_ignore_ascii_case("localhost"),
+    };
+    is_local || url.scheme_str() == Some("https")
+}
+
 fn of_container(environment: &dyn Environment, url: &str) -> Found {
+    if !url.parse().is_ok_and(|url| is_safe_for_token(&url)) {
+        return Err(CredentialsError::ExposedContainer);
+    }
     let mut request = Request::get(url);
     if let Some(file) = environment.variable(CONTAINER_TOKEN_FILE) {
         request = request.header("Authorization", CredentialsFile::read(file.as_ref())?.text.trim());
@@ -254,4 +273,19 @@ fn of_answer(service: &'static str, text: &str) -> Found {
 
 fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     Some(xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0.trim())
+}
+
+#[cfg(test)]
+mod credentials_test {
+    #[test]
+    fn token_goes_without_tls_only_to_loopback_and_the_agents() {
+        let is_safe = |url: String| super::is_safe_for_token(&url.parse().unwrap());
+        for host in "localhost:80 127.0.0.9 [::1]:80 169.254.170.2 169.254.170.23 [fd00:ec2::23]".split(' ') {
+            assert!(is_safe(format!("http://{host}/v1")), "{host}");
+        }
+        for host in "192.0.2.1 169.254.170.3 [2001:db8::1] localhost.invalid 127.0.0.1@a.invalid".split(' ') {
+            assert!(!is_safe(format!("http://{host}/v1")), "{host}");
+            assert!(is_safe(format!("https://{host}/v1")), "{host}");
+        }
+    }
 }
