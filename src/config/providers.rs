@@ -199,7 +199,7 @@ impl ConfigProviders {
     }
 }
 
-fn has_variable_of(provider_name: &str, text: &str) -> bool {
+pub(crate) fn has_variable_of(provider_name: &str, text: &str) -> bool {
     text.contains(&format!("${{{provider_name}:"))
 }
 

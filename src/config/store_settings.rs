@@ -2,6 +2,8 @@
 //!
 //! Any of these values may be a secret, so no message shows one, and no type here can be printed.
 
+mod backup;
+
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -332,6 +334,13 @@ pub(super) fn url_of(config: &KafkaConfig) -> Result<Option<(Location, String)>,
             "Invalid value for configuration {STORAGE_URL}: {expected}"
         ))
     };
+    parse_url(url, invalid).map(Some)
+}
+
+fn parse_url(
+    url: &str,
+    invalid: impl Fn(&'static str) -> ConfigError,
+) -> Result<(Location, String), ConfigError> {
     let forms = "Expected s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or an absolute path";
     let (scheme, rest) = url.split_once("://").unwrap_or(("file", url));
     let names = BACKENDS.into_iter().find(|names| names.url_scheme == scheme);
@@ -358,13 +367,13 @@ pub(super) fn url_of(config: &KafkaConfig) -> Result<Option<(Location, String)>,
         "" => String::new(),
         prefix => format!("{prefix}/"),
     };
-    Ok(Some((
+    Ok((
         Location {
             backend,
             name: name.to_owned(),
         },
         prefix,
-    )))
+    ))
 }
 
 fn is_bucket_name(name: &str) -> bool {

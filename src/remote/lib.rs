@@ -5,7 +5,7 @@
 //! catalog    the remote segments of each partition, and which of them belong to a log's history
 //! events     the records of `__remote_log_metadata`, from which the catalog is made
 //! segment    one remote segment
-//! store/     its objects: their format, the stores, and the cache of what was read
+//! store/     its objects in a store of `buckets/`: their format, and the cache of what was read
 //! ```
 //!
 //! This layer knows no partition that is hosted. `replica/tiering/` carries out what is decided here.

@@ -23,7 +23,7 @@ use tracing_subscriber::EnvFilter;
 use kavka_collections::stable_sort::CollectByInsert;
 
 #[doc(hidden)]
-pub use {macros::library_path, tracing, tracing::Level};
+pub use {macros::library_path, macros::library_path_length, tracing, tracing::Level};
 
 /// Its level applies to every logger that has none of its own.
 pub const ROOT: &str = "root";

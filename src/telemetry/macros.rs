@@ -3,13 +3,26 @@
 //! tracing's own macros would give a line of `src/raft/types.rs` the target `kavka_raft::types`. These give
 //! it `kavka::raft::types`, which is the module's path in the library.
 
-/// Turns `kavka_raft::types` into `kavka::raft::types`, which is one byte longer.
+/// Returns what takes the place of `kavka_`. Filters know the buckets as a part of tiered storage.
+const fn parent_of(module: &str) -> &'static [u8] {
+    match module.as_bytes().first_chunk::<13>() {
+        Some(b"kavka_buckets") => b"kavka::remote::store::",
+        _ => b"kavka::",
+    }
+}
+
+#[doc(hidden)]
+pub const fn library_path_length(module: &str) -> usize {
+    parent_of(module).len() + module.len() - "kavka_".len()
+}
+
+/// Turns `kavka_raft::types` into `kavka::raft::types`.
 #[doc(hidden)]
 pub const fn library_path<const LENGTH: usize>(module: &str) -> [u8; LENGTH] {
     let (_, rest) = module.as_bytes().split_at("kavka_".len());
     let mut path = [0; LENGTH];
-    let (head, tail) = path.split_at_mut("kavka::".len());
-    head.copy_from_slice(b"kavka::");
+    let (head, tail) = path.split_at_mut(parent_of(module).len());
+    head.copy_from_slice(parent_of(module));
     tail.copy_from_slice(rest);
     path
 }
@@ -18,7 +31,7 @@ pub const fn library_path<const LENGTH: usize>(module: &str) -> [u8; LENGTH] {
 #[macro_export]
 macro_rules! target {
     () => {{
-        const PATH: [u8; module_path!().len() + 1] = $crate::library_path(module_path!());
+        const PATH: [u8; $crate::library_path_length(module_path!())] = $crate::library_path(module_path!());
         const TARGET: &str = match std::str::from_utf8(&PATH) {
             Ok(path) => path,
             Err(_) => module_path!(),

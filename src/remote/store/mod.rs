@@ -5,7 +5,6 @@
 //! upload     writes the three objects of a segment: its log, its indexes and its manifest
 //! objects    what both share: the bucket behind time limits, the settings and the key pairs
 //! failures   which sorts of request fail at present
-//! buckets/   a directory, S3, GCS and Azure
 //! format/    keys, manifests, chunks, encryption and indexes
 //! ```
 //!
@@ -13,7 +12,6 @@
 //! kavka downloads and caches a *block* at a time: as many whole chunks as fit into a MiB, or one larger
 //! chunk. If the object equals the file, a block is a MiB whatever the chunks are.
 
-mod buckets;
 mod failures;
 mod format;
 mod objects;
@@ -37,6 +35,8 @@ use self::objects::Objects;
 use self::reading::Reader;
 use self::upload::Uploader;
 use super::RemoteSegment;
+pub use kavka_buckets::{Bucket, StoreError, StoreResult, Upload};
+use kavka_buckets::{blocking, damaged, interrupted};
 use kavka_concepts::node_report::StoreRequest;
 use kavka_config::store_settings::StoreSettings;
 use kavka_config::{ConfigError, KafkaConfig};
@@ -44,55 +44,6 @@ use kavka_io::disk::FileSlice;
 use kavka_io::memory::usable_bytes;
 use kavka_log::leader_epoch_cache::EpochEntry;
 use kavka_log::{AbortedTxn, SegmentIndexes, TimestampAndOffset};
-
-/// The text of an error holds no secret, so it may be logged.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum StoreError {
-    #[error("the store lacks the object {0}")]
-    Missing(String),
-    #[error("{0}")]
-    Unavailable(String),
-    #[error("{0}")]
-    Damaged(String),
-    /// The local segment could not be read to its end.
-    #[error("{0}")]
-    Source(String),
-}
-
-impl StoreError {
-    /// True if asking again is not likely to help.
-    pub fn is_loss(&self) -> bool {
-        matches!(self, Self::Missing(_) | Self::Damaged(_))
-    }
-}
-
-pub type StoreResult<T> = Result<T, StoreError>;
-
-/// A flat store of objects.
-pub trait Bucket: Send + Sync + 'static {
-    /// `size` is an estimate of the object's size. An upload that is dropped before its end is aborted.
-    fn create<'a>(&'a self, key: &'a str, size: u64) -> BoxFuture<'a, StoreResult<Box<dyn Upload>>>;
-    /// Without a range, it returns the whole object if that has at most `bytes_max`.
-    fn get<'a>(
-        &'a self,
-        key: &'a str,
-        range: Option<Range<u64>>,
-        bytes_max: usize,
-    ) -> BoxFuture<'a, StoreResult<Bytes>>;
-    /// An object that is missing counts as deleted.
-    fn delete<'a>(&'a self, keys: &'a [String]) -> BoxFuture<'a, StoreResult<()>>;
-    /// Is called when segments are known to have been copied. It fails if the store looks like another one,
-    /// such as the empty mount point of a volume that is not mounted.
-    fn check_not_replaced(&self) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(async { Ok(()) })
-    }
-}
-
-pub trait Upload: Send {
-    fn write(&mut self, bytes: Bytes) -> BoxFuture<'_, StoreResult<()>>;
-    /// The object is durable when this returns.
-    fn finish(self: Box<Self>) -> BoxFuture<'static, StoreResult<()>>;
-}
 
 /// The local segment that is being copied.
 pub trait SegmentSource: Send {
@@ -127,22 +78,6 @@ pub enum RemoteRead {
     Gap,
 }
 
-fn damaged(what: impl Into<String>) -> StoreError {
-    StoreError::Damaged(what.into())
-}
-
-/// Runs work that computes for long or waits for a disk.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> StoreResult<T> + Send + 'static,
-) -> StoreResult<T> {
-    let ended = kavka_io::threads::spawn_blocking(work).await;
-    ended.unwrap_or_else(|_| Err(interrupted()))
-}
-
-fn interrupted() -> StoreError {
-    StoreError::Unavailable("the work on the remote store was interrupted".to_owned())
-}
-
 /// Lowers the default size of the cache to a quarter of the `usable` memory, so that a small container has
 /// room for the rest of the node.
 fn cache_bytes_within(usable: u64, default: usize) -> usize {
@@ -170,7 +105,7 @@ impl SegmentStore {
         }
         let bucket = match bucket {
             Some(bucket) => bucket,
-            None => buckets::open(&settings, &runtime)?,
+            None => kavka_buckets::open(&settings, &runtime)?,
         };
         let objects = Arc::new(Objects::new(bucket, settings)?);
         Ok(Self {

@@ -11,6 +11,7 @@ use super::format::cipher::KeyRing;
 use super::format::keys::{Object, ObjectKeys};
 use super::{Bucket, StoreError, StoreFailures, StoreResult, damaged, interrupted};
 use crate::RemoteSegment;
+use kavka_buckets::too_large;
 use kavka_concepts::node_report::StoreRequest;
 use kavka_config::ConfigError;
 use kavka_config::store_settings::StoreSettings;
@@ -136,8 +137,4 @@ impl Objects {
             error
         })
     }
-}
-
-pub(super) fn too_large(bytes_max: usize) -> StoreError {
-    damaged(format!("an object has more than the expected {bytes_max} bytes"))
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::BufMut;
+use futures_util::stream::{self, BoxStream};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -53,6 +54,19 @@ impl Bucket for MemoryBucket {
             };
             Ok(Box::new(upload) as Box<dyn Upload>)
         })
+    }
+
+    fn create_new<'a>(&'a self, key: &'a str, bytes: Bytes) -> BoxFuture<'a, StoreResult<bool>> {
+        let mut objects = self.objects.lock();
+        let is_new = !objects.contains_key(key);
+        objects.entry(key.to_owned()).or_insert(bytes);
+        Box::pin(async move { Ok(is_new) })
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> BoxStream<'a, StoreResult<String>> {
+        let mut keys = Vec::from_iter(self.objects.lock().keys().cloned());
+        keys.retain(|key| key.starts_with(folder));
+        Box::pin(stream::iter(keys.into_iter().map(Ok)))
     }
 
     fn get<'a>(

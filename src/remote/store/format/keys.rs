@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::RemoteSegment;
 use crate::store::{StoreError, StoreResult, damaged};
+use kavka_buckets::is_plain_key;
 use kavka_concepts::ids::uuid_text;
 use kavka_config::store_settings::CustomFields;
 use kavka_record::varint::put_varlong;
@@ -14,8 +15,6 @@ use kavka_record::varint::put_varlong;
 const SIZE_TAG: usize = 0;
 const PREFIX_TAG: usize = 1;
 const KEY_TAG: usize = 2;
-/// The limit of S3, GCS and Azure.
-const KEY_BYTES_MAX: usize = 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Object {
@@ -29,13 +28,6 @@ pub(crate) struct ObjectKeys {
     pub(crate) prefix: String,
     /// The part between the prefix and the suffix. Custom metadata calls it the key.
     main: String,
-}
-
-/// False for a key that could lead out of a directory, or that a store would take for another one.
-pub(crate) fn is_plain_key(key: &str) -> bool {
-    key.len() <= KEY_BYTES_MAX
-        && !key.contains(char::is_control)
-        && key.split('/').all(|name| !["", ".", ".."].contains(&name))
 }
 
 impl ObjectKeys {

@@ -13,16 +13,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-use crate::store::format::keys::is_plain_key;
-use crate::store::objects::too_large;
-use crate::store::{Bucket, StoreError, StoreResult, Upload, blocking, damaged, interrupted};
+use crate::backup_directory::BackupDirectory;
+use crate::{
+    Bucket, StoreError, StoreResult, Upload, blocking, damaged, interrupted, is_plain_key, too_large,
+};
 use kavka_telemetry::warn;
 
 /// A stalled volume holds at most this many threads of the blocking pool for reads, and as many for writes.
-const THREADS_MAX: usize = 16;
+pub(super) const THREADS_MAX: usize = 16;
 /// An upload syncs as it goes, so that the syncs of logs on the same device never wait for a whole segment.
 const UNSYNCED_BYTES_MAX: usize = 32 << 20;
 
@@ -31,6 +33,8 @@ pub(super) struct Directory {
     root: Arc<Path>,
     readers: Arc<Semaphore>,
     writers: Arc<Semaphore>,
+    /// The same directory, for the calls that must never show a part of an object.
+    atomic: BackupDirectory,
     runtime: Handle,
 }
 
@@ -46,7 +50,7 @@ struct NewFile {
 /// The file moves to the thread that writes, so this holds `None` meanwhile, and also after a failure.
 struct FileUpload(Option<NewFile>);
 
-async fn on_thread<T: Send + 'static>(
+pub(super) async fn on_thread<T: Send + 'static>(
     threads: Arc<Semaphore>,
     work: impl FnOnce() -> StoreResult<T> + Send + 'static,
 ) -> StoreResult<T> {
@@ -64,6 +68,7 @@ impl Directory {
             root: root.into(),
             readers: Arc::new(Semaphore::new(THREADS_MAX)),
             writers: Arc::new(Semaphore::new(THREADS_MAX)),
+            atomic: BackupDirectory::new(root),
             runtime: runtime.clone(),
         };
         directory.in_background(|directory| {
@@ -154,26 +159,7 @@ impl Directory {
     fn read(&self, key: &str, range: Option<Range<u64>>, bytes_max: usize) -> StoreResult<Bytes> {
         let failed = |error| self.failure(key, &error);
         let file = File::open(self.path_of(key)?).map_err(failed)?;
-        let range = match range {
-            Some(range) => range,
-            None => 0..file.metadata().map_err(failed)?.len(),
-        };
-        let length = usize::try_from(range.end.saturating_sub(range.start)).unwrap_or(usize::MAX);
-        if length > bytes_max {
-            return Err(too_large(bytes_max));
-        }
-        let mut bytes = Vec::with_capacity(length);
-        while bytes.len() < length {
-            let position = range.start + bytes.len() as u64;
-            match rustix::io::pread(&file, rustix::buffer::spare_capacity(&mut bytes), position) {
-                Ok(0) => break,
-                Ok(_) | Err(rustix::io::Errno::INTR) => {}
-                Err(error) => return Err(failed(error.into())),
-            }
-        }
-        // `pread` fills all spare capacity, and the vector may have got more than was asked for.
-        bytes.truncate(length);
-        Ok(bytes.into())
+        read_file(&file, range, bytes_max, &failed)
     }
 
     fn remove(&self, keys: &[String]) -> StoreResult<()> {
@@ -210,7 +196,35 @@ impl Directory {
     }
 }
 
-fn sync_folder(folder: &Path) -> io::Result<()> {
+pub(super) fn read_file(
+    file: &File,
+    range: Option<Range<u64>>,
+    bytes_max: usize,
+    failed: &dyn Fn(io::Error) -> StoreError,
+) -> StoreResult<Bytes> {
+    let range = match range {
+        Some(range) => range,
+        None => 0..file.metadata().map_err(failed)?.len(),
+    };
+    let length = usize::try_from(range.end.saturating_sub(range.start)).unwrap_or(usize::MAX);
+    if length > bytes_max {
+        return Err(too_large(bytes_max));
+    }
+    let mut bytes = Vec::with_capacity(length);
+    while bytes.len() < length {
+        let position = range.start + bytes.len() as u64;
+        match rustix::io::pread(file, rustix::buffer::spare_capacity(&mut bytes), position) {
+            Ok(0) => break,
+            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            Err(error) => return Err(failed(error.into())),
+        }
+    }
+    // `pread` fills all spare capacity, and the vector may have got more than was asked for.
+    bytes.truncate(length);
+    Ok(bytes.into())
+}
+
+pub(super) fn sync_folder(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
@@ -220,6 +234,14 @@ impl Bucket for Directory {
         Box::pin(on_thread(self.writers.clone(), move || {
             Ok(Box::new(FileUpload(Some(directory.create_file(key)?))) as Box<dyn Upload>)
         }))
+    }
+
+    fn create_new<'a>(&'a self, key: &'a str, bytes: Bytes) -> BoxFuture<'a, StoreResult<bool>> {
+        self.atomic.create_new(key, bytes)
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> BoxStream<'a, StoreResult<String>> {
+        self.atomic.list(folder)
     }
 
     fn get<'a>(

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::address::Identity;
 use super::clients::Client;
-use crate::store::{StoreError, StoreResult, Upload, interrupted};
+use crate::{StoreError, StoreResult, Upload, interrupted};
 use kavka_telemetry::warn;
 
 /// The parts that are being sent have at most this many bytes, unless one alone has more.

@@ -3,18 +3,17 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::TryStreamExt;
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::clients::{Client, Recipe};
 use super::*;
-use crate::store::StoreError;
-use crate::store::test_support::config_with;
 
 type Heads = Arc<Mutex<Vec<String>>>;
 
-/// Begins multipart uploads and takes their parts. It refuses each GET, and quotes the request as S3 does.
+/// Begins multipart uploads and takes their parts. It refuses most GETs, and quotes the request as S3 does.
 async fn serve(stream: TcpStream, heads: Heads) -> Option<()> {
     let (mut stream, mut head) = (BufReader::new(stream), String::new());
     while !head.ends_with("\r\n\r\n") {
@@ -29,6 +28,14 @@ async fn serve(stream: TcpStream, heads: Heads) -> Option<()> {
         .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
     stream.read_exact(&mut vec![0; length.unwrap_or(0)]).await.ok()?;
     let (status, body) = match head.split(' ').next()? {
+        "GET" if head.contains("continuation-token=next") => page("full/a/b", ""),
+        "GET" if head.contains("prefix=full") => {
+            page("full/", "<NextContinuationToken>next</NextContinuationToken>")
+        }
+        "GET" if head.contains("prefix=empty") => (200, "<R></R>".to_owned()),
+        "HEAD" if head.contains("/new/") => (404, String::new()),
+        "PUT" if head.contains("/old") && head.contains("if-none-match: *") => (412, String::new()),
+        "PUT" if head.contains("/new/conflict") => (409, String::new()),
         "GET" => (403, format!("<Error><Code>Refused</Code>{head}</Error>")),
         "POST" if head.contains("SlowDown?uploadId") => (
             200,
@@ -52,6 +59,22 @@ async fn serve(stream: TcpStream, heads: Heads) -> Option<()> {
     stream.write_all(answer.as_bytes()).await.ok()
 }
 
+fn properties(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+    BTreeMap::from_iter(
+        pairs
+            .iter()
+            .map(|(key, text)| (key.to_string(), text.to_string())),
+    )
+}
+
+fn page(key: &str, rest: &str) -> (u16, String) {
+    let facts = "<Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified>";
+    (
+        200,
+        format!("<R><Contents><Key>{key}</Key>{facts}</Contents>{rest}</R>"),
+    )
+}
+
 async fn mock(
     build: fn(&Recipe) -> Result<Client, ConfigError>,
     endpoint_key: &str,
@@ -67,10 +90,13 @@ async fn mock(
             tokio::spawn(serve(stream, seen.clone()));
         }
     });
-    let mut settings = StoreSettings::of(&config_with(
-        &[&[(endpoint_key, &*endpoint)], credentials].concat(),
-    ))
-    .unwrap();
+    let keys = properties(&[&[(endpoint_key, &*endpoint)], credentials].concat());
+    let mut file = kavka_config::kafka_config::development_properties();
+    file.extend(
+        keys.into_iter()
+            .map(|(key, text)| (format!("rsm.config.{key}"), text)),
+    );
+    let mut settings = StoreSettings::of(&kavka_config::KafkaConfig::from_properties(file).unwrap()).unwrap();
     settings.part_bytes = 1000;
     let recipe = Recipe {
         bucket: "b".to_owned(),
@@ -214,4 +240,76 @@ async fn directory_without_its_root_fails_every_call() {
         bucket.create("../b", 0).await.err(),
         Some(StoreError::Damaged(_))
     ));
+}
+
+#[tokio::test]
+async fn cloud_creates_only_what_is_absent() {
+    for (key, expected) in [
+        ("new/free", Some(true)),
+        ("old", Some(false)),
+        ("new/conflict", None),
+    ] {
+        let (bucket, _) = mock(s3::build, S3_ENDPOINT, &S3_KEYS).await;
+        assert_eq!(bucket.create_new(key, "x".into()).await.ok(), expected, "{key}");
+    }
+}
+
+#[tokio::test]
+async fn cloud_lists_all_pages_or_fails() {
+    let (bucket, _) = mock(s3::build, S3_ENDPOINT, &S3_KEYS).await;
+    let list = |folder| bucket.list(folder).try_collect::<Vec<_>>();
+    assert_eq!(list("full/").await.unwrap(), ["full/a/b"]);
+    assert_eq!(list("empty/").await, Ok(Vec::new()));
+    let error = list("other/").await.unwrap_err().to_string();
+    assert!(
+        error.contains("Refused") && !error.contains("confidential"),
+        "{error}"
+    );
+}
+
+#[test]
+fn backup_takes_only_the_way_to_the_store_from_the_file_of_a_node() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "region=north").unwrap();
+    let region = format!("${{f:{}:region}}", file.path().display());
+    let node = properties(&[
+        ("config.providers", "f"),
+        (
+            "config.providers.f.class",
+            "org.apache.kafka.common.config.provider.FileConfigProvider",
+        ),
+        ("ssl.key.password", "${f:/absent:password}"),
+        (STORAGE_URL, "gs://tiers"),
+        ("rsm.config.key.prefix", "tiers/"),
+        ("rsm.config.storage.s3.bucket.name", "tiers"),
+        ("rsm.config.storage.s3.region", &region),
+    ]);
+    let settings = StoreSettings::of_backup("s3://b/prod", &node).unwrap();
+    assert_eq!(settings.location.unwrap().name, "b");
+    assert_eq!(settings.key_prefix, "prod/");
+    assert_eq!(settings.keys.text("storage.s3.region"), Some("north"));
+    assert!(settings.part_bytes > 16 << 20);
+}
+
+#[test]
+fn mistakes_in_the_settings_of_a_backup_are_named_without_values() {
+    for (url, key, named) in [
+        ("s3://id:true@b", "node.id", "backup's URL"),
+        ("s3://b/../a", "node.id", "backup's URL"),
+        ("s3://b", "storge.s3.region", "mean storage.s3.region"),
+        ("s3://b", "rsm.config.storage.colour", "rsm.config.storage.colour"),
+        ("s3://b", "rsm.config.encryption.enabled", "leaves encryption"),
+    ] {
+        let refused = StoreSettings::of_backup(url, &properties(&[(key, "true")]));
+        let error = refused.err().unwrap().to_string();
+        assert!(error.contains(named) && !error.contains("true"), "{error}");
+    }
+}
+
+#[test]
+fn loggers_of_tiered_storage_govern_the_buckets() {
+    assert_eq!(
+        kavka_telemetry::target!(),
+        "kavka::remote::store::buckets::buckets_test"
+    );
 }

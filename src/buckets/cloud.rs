@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, join_all};
-use object_store::GetOptions;
+use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use object_store::path::Path;
+use object_store::{GetOptions, ObjectStoreExt, PutMode, PutOptions};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -16,8 +16,7 @@ use tokio::time::Instant;
 use super::address::has_code;
 use super::clients::{Client, CredentialsFile, Recipe};
 use super::multipart::Multipart;
-use crate::store::objects::too_large;
-use crate::store::{Bucket, StoreError, StoreResult, Upload, blocking, damaged};
+use crate::{Bucket, StoreError, StoreResult, Upload, blocking, damaged, too_large};
 use kavka_config::ConfigError;
 use kavka_telemetry::{info, warn};
 
@@ -136,6 +135,41 @@ impl Cloud {
         }
     }
 
+    async fn put_if_absent(&self, key: &str, bytes: Bytes) -> StoreResult<bool> {
+        let (client, path, bytes) = (&self.client().await, &path_of(key)?, &bytes);
+        // A key that exists is a success for `send`, which would otherwise try another style or identity.
+        let sent = client.address.send(path, |store| async move {
+            let mut options = PutOptions::from(PutMode::Create);
+            options.attributes = client.attributes.clone();
+            match store.put_opts(path, bytes.clone().into(), options).await {
+                // Every conflict has this error, also one with a request that has then failed.
+                Err(object_store::Error::AlreadyExists { .. }) if store.head(path).await.is_ok() => Ok(false),
+                result => result.map(|_| true),
+            }
+        });
+        sent.await.map_err(|error| client.unavailable(&error))
+    }
+
+    async fn keys_below<'a>(&self, folder: &'a str) -> StoreResult<BoxStream<'a, StoreResult<String>>> {
+        let (client, path) = (self.client().await, &path_of(folder)?);
+        // The style and the identity that get the first page also ask for the others.
+        let begun = client.address.send(path, |store| async move {
+            let mut objects = store.list(Some(path)).fuse();
+            Ok((objects.try_next().await?, objects))
+        });
+        let (first, rest) = begun.await.map_err(|error| client.unavailable(&error))?;
+        let keys = stream::iter(first.map(Ok))
+            .chain(rest)
+            .map(move |object| match object {
+                Ok(object) => Ok(String::from(object.location)),
+                Err(error) => Err(client.unavailable(&error)),
+            });
+        // Some programs mark a folder by an object of its name, which is listed without the slash.
+        Ok(Box::pin(keys.try_filter(move |key| {
+            std::future::ready(key.starts_with(folder))
+        })))
+    }
+
     async fn remove(&self, key: &str) -> StoreResult<()> {
         let (client, path) = (self.client().await, path_of(key)?);
         match client
@@ -164,6 +198,14 @@ impl Bucket for Cloud {
             );
             Ok(Box::new(upload) as Box<dyn Upload>)
         })
+    }
+
+    fn create_new<'a>(&'a self, key: &'a str, bytes: Bytes) -> BoxFuture<'a, StoreResult<bool>> {
+        Box::pin(self.put_if_absent(key, bytes))
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> BoxStream<'a, StoreResult<String>> {
+        Box::pin(stream::once(self.keys_below(folder)).try_flatten())
     }
 
     fn get<'a>(
