@@ -7,13 +7,13 @@ use crate::support::mirror::MirrorFile;
 use crate::support::node::{Node, wait_until};
 use crate::support::{tool, topic};
 
-fn run(node: &Node, line: &str) -> String {
+pub fn run(node: &Node, line: &str) -> String {
     let printed = tool::run(node.address(), line);
     assert_eq!(printed.code, 0, "{printed:?}");
     printed.stdout
 }
 
-fn produce(node: &Node, name: &str, values: &str) -> Result<i64, i16> {
+pub fn produce(node: &Node, name: &str, values: &str) -> Result<i64, i16> {
     let values = Vec::from_iter(values.split(' ').map(str::to_owned));
     topic::produce(
         &mut Client::connect(node.address()),
@@ -23,7 +23,7 @@ fn produce(node: &Node, name: &str, values: &str) -> Result<i64, i16> {
     )
 }
 
-fn values(node: &Node, name: &str) -> String {
+pub fn values(node: &Node, name: &str) -> String {
     Vec::from_iter(
         topic::read_all(node.address(), name, 0)
             .iter()
@@ -32,14 +32,14 @@ fn values(node: &Node, name: &str) -> String {
     .join(" ")
 }
 
-fn wait_for(node: &Node, line: &str, phrase: &str) {
+pub fn wait_for(node: &Node, line: &str, phrase: &str) {
     wait_until(phrase, || {
         std::thread::sleep(std::time::Duration::from_millis(100));
         tool::run(node.address(), line).stdout.contains(phrase)
     });
 }
 
-fn commit(node: &Node, group: &str, offset: i64) {
+pub fn commit(node: &Node, group: &str, offset: i64) {
     run(
         node,
         &format!(
@@ -48,7 +48,7 @@ fn commit(node: &Node, group: &str, offset: i64) {
     );
 }
 
-fn next_value(node: &Node, group: &str) -> String {
+pub fn next_value(node: &Node, group: &str) -> String {
     run(
         node,
         &format!("console-consumer --topic orders --group {group} --from-beginning --max-messages 1"),
