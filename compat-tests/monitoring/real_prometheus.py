@@ -75,7 +75,7 @@ class Prometheus:
         expect({rule["name"] for rule in rules}, tested, "the alerts that have a test")
         for rule in rules:
             for name in re.findall(r"\b(?:kafka|kavka|process)_\w+", rule["query"]):
-                job = "mirror" if name.startswith("kavka_mirror_") else "kavka"
+                job = name.split("_")[1] if name.startswith(("kavka_mirror_", "kavka_backup_")) else "kavka"
                 self.expect_data(f'{name}{{job="{job}"}}')
             firing = self.values(rule["query"])
             if rule["name"] == "KavkaDiskNearlyFull":
@@ -137,7 +137,17 @@ def started(directory: Path, jobs: dict[str, list[int]]) -> Iterator[Prometheus]
 
 
 @contextlib.contextmanager
-def mirrored(source: Cluster, port: int) -> Iterator[None]:
+def running(*arguments: str | Path) -> Iterator[None]:
+    process = subprocess.Popen([servers.kavka_binary(), *arguments], stdout=subprocess.DEVNULL)
+    try:
+        yield
+    finally:
+        process.kill()
+        process.wait()
+
+
+@contextlib.contextmanager
+def copied(source: Cluster, port: int, backup_port: int) -> Iterator[None]:
     with uniform_cluster(KAVKA, 1) as destination:
         file = destination.directory / "mirror.properties"
         file.write_text(
@@ -145,12 +155,10 @@ def mirrored(source: Cluster, port: int) -> Iterator[None]:
             f"destination.bootstrap.servers={destination.bootstrap}\n"
             f"metrics.listener=127.0.0.1:{port}\n"
         )
-        process = subprocess.Popen([servers.kavka_binary(), "mirror", "run", file], stdout=subprocess.DEVNULL)
-        try:
+        # The backup is of the destination, because its report would add a partition to those of the source.
+        flags = [f"--bootstrap-server={destination.bootstrap}", f"--metrics-listener=127.0.0.1:{backup_port}"]
+        with running("mirror", "run", file), running("backup", "run", "--to", file.parent / "backup", *flags):
             yield
-        finally:
-            process.kill()
-            process.wait()
 
 
 def prepare(cluster: Cluster) -> None:
@@ -195,10 +203,10 @@ def run() -> None:
         node.properties["kavka.remote.storage.url"] = store.name
         node.properties["kavka.metrics.listener"] = f"127.0.0.1:{own}"
         node.environment["EXTRA_ARGS"] = agent_option(f"127.0.0.1:{agent}", RULES)
-    jobs["mirror"] = servers.free_ports(1)
+    jobs |= {"mirror": servers.free_ports(1), "backup": servers.free_ports(1)}
     with store, cluster, started(cluster.directory, jobs) as prometheus, contextlib.ExitStack() as stack:
         prepare(cluster)
-        stack.enter_context(mirrored(cluster, jobs["mirror"][0]))
+        stack.enter_context(copied(cluster, jobs["mirror"][0], jobs["backup"][0]))
         load = threading.Thread(target=keep_busy, args=(cluster, stop))
         load.start()
         for test in (

@@ -693,3 +693,40 @@ tests:
           - exp_labels: {job: m, instance: a, mirror: quick, severity: warning}
             exp_annotations:
               summary: The mirror quick copies records, but not the positions of groups.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_backup_age_seconds{job="b", instance="a", backup="/old"}'
+        values: 60x19 1000x40
+      - series: 'kavka_backup_max_age_seconds{job="b", instance="a", backup="/old"}'
+        values: 900x60
+      - series: 'kavka_backup_failing_jobs{job="b", instance="a", backup="/old"}'
+        values: 0x19 1x40
+      - series: 'kavka_backup_age_seconds{job="b", instance="a", backup="/gone"}'
+        values: 60x19 stale
+      - series: 'kavka_backup_age_seconds{job="b", instance="a", backup="/moved"}'
+        values: 60x9 stale
+      - series: 'kavka_backup_age_seconds{job="b", instance="b", backup="/moved"}'
+        values: _x10 60x50
+    alert_rule_test:
+      - {alertname: KavkaBackupTooOld, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaBackupTooOld
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: b, instance: a, backup: /old, severity: critical}
+            exp_annotations:
+              summary: The backup to /old is older than its --max-age.
+      - {alertname: KavkaBackupDown, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaBackupDown
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: b, backup: /gone, severity: critical}
+            exp_annotations:
+              summary: The backup to /gone does not answer Prometheus.
+      - {alertname: KavkaBackupFails, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaBackupFails
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: b, instance: a, backup: /old, severity: warning}
+            exp_annotations:
+              summary: The backup to /old keeps failing in one of its jobs.

@@ -377,3 +377,30 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The mirror {{ $labels.mirror }} copies records, but not the positions of groups."
+
+  # These are for the pages of a backup's --metrics-listener.
+  - name: kavka-backup
+    rules:
+      - alert: KavkaBackupTooOld
+        expr: kavka_backup_age_seconds > kavka_backup_max_age_seconds
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup to {{ $labels.backup }} is older than its --max-age."
+
+      - alert: KavkaBackupDown
+        # A backup that starts elsewhere has another instance.
+        expr: >-
+          group by (job, backup) (last_over_time(kavka_backup_age_seconds[1d]))
+          unless on (job, backup) kavka_backup_age_seconds
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup to {{ $labels.backup }} does not answer Prometheus."
+
+      - alert: KavkaBackupFails
+        expr: kavka_backup_failing_jobs > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup to {{ $labels.backup }} keeps failing in one of its jobs."

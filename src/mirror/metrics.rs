@@ -1,4 +1,4 @@
-//! The copier's page for Prometheus, at `metrics.listener`.
+//! Serves a page for Prometheus, and makes that of the copier.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -12,9 +12,18 @@ use kavka_metrics::{MetricsServer, PAGES_MAX, Registry};
 use kavka_tools::health::mirrors::{behind_ms, recent_loss};
 use kavka_tools::mirror_state::{Phase, Report, TopicEntry};
 
-/// It binds the port before it first waits, so a process whose port is busy takes over from no other.
 pub(crate) async fn serve(mirror: &Mirror) -> MirrorResult<Infallible> {
-    if let Some(address) = &mirror.settings.metrics_listener {
+    let (address, started_ms) = (mirror.settings.metrics_listener.as_deref(), mirror.clock.now_ms());
+    Err(serve_page("metrics.listener", address, &|| page(mirror, started_ms)).await)
+}
+
+/// It binds the port before it first waits, so a process whose port is busy takes over from no other.
+pub(crate) async fn serve_page(
+    setting: &str,
+    address: Option<&str>,
+    page: &dyn Fn() -> String,
+) -> MirrorError {
+    if let Some(address) = address {
         // The server asks from threads of its own, but only this one can reach the state.
         let (asker, mut requests) = mpsc::channel(PAGES_MAX);
         let mut registry = Registry::default();
@@ -23,17 +32,25 @@ pub(crate) async fn serve(mirror: &Mirror) -> MirrorResult<Infallible> {
             let _ = asker.blocking_send(reply);
             page.text_mut().extend(text.blocking_recv());
         });
-        let _server = kavka_metrics::bind(address)
-            .and_then(|listener| MetricsServer::start(listener, Arc::new(registry), &Handle::current()))
-            .map_err(|error| {
-                MirrorError::Fatal(format!("Cannot listen at metrics.listener={address}: {error}"))
-            })?;
-        let started_ms = mirror.clock.now_ms();
+        let server = kavka_metrics::bind(address)
+            .and_then(|listener| MetricsServer::start(listener, Arc::new(registry), &Handle::current()));
+        if let Err(error) = &server {
+            return MirrorError::Fatal(format!("Cannot listen at {setting}={address}: {error}"));
+        }
         while let Some(reply) = requests.recv().await {
-            let _ = reply.send(page(mirror, started_ms));
+            let _ = reply.send(page());
         }
     }
     std::future::pending().await
+}
+
+/// `owner` is "mirror" or "backup". It is part of the metric's name, and the label that has `name`.
+pub(crate) fn push(text: &mut String, (owner, name): (&str, &str), suffix: &str, help: &str, value: f64) {
+    let (metric, is_counter) = (format!("kavka_{owner}_{suffix}"), suffix.ends_with("_total"));
+    push_head(text, &metric, if is_counter { "counter" } else { "gauge" }, help);
+    text.extend([&metric, "{"]);
+    push_label(text, owner, name);
+    text.push_str(&format!("}} {value}\n"));
 }
 
 /// What has never happened is as old as the process, so that an alert on its age fires too.
@@ -45,18 +62,7 @@ fn page(mirror: &Mirror, started_ms: i64) -> String {
     };
     let report = state.reports.get(name).unwrap_or(&no_report);
     let mut text = String::new();
-    let mut add = |suffix: &str, help: &str, value: f64| {
-        let metric = format!("kavka_mirror_{suffix}");
-        let kind = if suffix.ends_with("_total") {
-            "counter"
-        } else {
-            "gauge"
-        };
-        push_head(&mut text, &metric, kind, help);
-        text.extend([&metric, "{"]);
-        push_label(&mut text, "mirror", name);
-        text.push_str(&format!("}} {value}\n"));
-    };
+    let mut add = |suffix, help, value| push(&mut text, ("mirror", name), suffix, help, value);
     let age = |at_ms: i64| now_ms.saturating_sub(at_ms).max(0) as f64 / 1000.0;
     let (bytes, behind) = (mirror.copied_bytes.get(), behind_ms(report) as f64 / 1000.0);
     let checkpoint = age(report.checkpoint_ms.unwrap_or(started_ms));

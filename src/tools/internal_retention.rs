@@ -15,7 +15,7 @@ pub const CONFIG_KEYS: &[&str] = &[POLICY, TIME_LIMIT, SIZE_LIMIT];
 /// Each topic whose old records are still needed, with what it holds.
 pub(crate) const GUARDED: [(&str, &str); 5] = [
     ("_schemas", "the schemas of the registry"),
-    (STATE_TOPIC, "the states of mirrors"),
+    (STATE_TOPIC, "the states of mirrors, backups and restores"),
     (GROUP_METADATA_TOPIC, "the committed offsets of groups"),
     (TRANSACTION_STATE_TOPIC, "the states of transactions"),
     (

@@ -1,4 +1,4 @@
-//! The state of all mirrors that copy into a cluster, and its reader. `mirror/store.rs` writes it.
+//! The state of a cluster's mirrors, backups and restores, and its reader. `mirror/store.rs` writes it.
 //!
 //! It lies in one compacted partition, which no broker reads. A key is the kind of an entry, a slash and its
 //! name. A value is JSON, as in `{"version":1,"entry":{...}}`. Topic ids are written as Kafka prints them.
@@ -70,6 +70,62 @@ tables! {
     acls: AclEntry = "acl",
     /// By the subject's name.
     subjects: SubjectEntry = "subject",
+    /// By the name of the restored topic.
+    restores: RestoreEntry = "restore",
+    /// By the backup's URL.
+    backups: BackupReport = "backup",
+}
+
+/// What a backup of this cluster says of itself each minute, after a change, and when it ends.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupReport {
+    pub at_ms: i64,
+    /// While the backup has never been complete, this is the time of its first report.
+    pub first_ms: i64,
+    /// The number of the newest checkpoint in the store, or 0. The next two fields are from that.
+    pub checkpoint: u64,
+    pub complete_ms: Option<i64>,
+    pub topics: usize,
+    pub max_age_ms: i64,
+    /// What keeps `complete_ms` from rising.
+    pub holdup: Option<String>,
+    /// What keeps failing, such as "writing to the store", and why.
+    pub failures: BTreeMap<String, String>,
+    pub loss: Option<Loss>,
+}
+
+impl BackupReport {
+    pub fn age_ms(&self, now_ms: i64) -> i64 {
+        let since_ms = self.complete_ms.unwrap_or(self.first_ms);
+        now_ms.saturating_sub(since_ms).max(0)
+    }
+
+    pub fn is_too_old(&self, now_ms: i64) -> bool {
+        self.age_ms(now_ms) > self.max_age_ms
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreEntry {
+    /// The backup's URL, and the time of its checkpoint.
+    pub backup: String,
+    pub at_ms: i64,
+    /// The topic's name in the backup.
+    pub original: String,
+    /// The SHA-256 of the topic's manifest. Only a restore of the same can go on.
+    pub manifest: String,
+    /// It is missing until the topic is created.
+    pub id: Option<String>,
+    pub phase: RestorePhase,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RestorePhase {
+    Copying,
+    /// The positions are committed, and the mark is being removed.
+    Opening,
+    Done,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -216,7 +272,17 @@ pub struct AclEntry {
 /// A subject of the schema registry that a mirror may have put into the mode IMPORT.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubjectEntry {
+    /// It is empty if a restore has done that.
     pub mirror: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore: Option<SubjectRestore>,
+}
+
+/// What follows the import of a subject's versions. By then, the registry no longer shows what it had before.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubjectRestore {
+    pub sets_config: bool,
+    pub to_delete: Vec<u32>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -275,7 +341,7 @@ pub fn of_topic<'a, T>(
 }
 
 impl State {
-    /// The state is empty if no mirror has ever copied into this cluster.
+    /// The state is empty if its topic does not exist.
     pub async fn read(cluster: &Cluster) -> ClusterResult<Self> {
         let mut state = Self::default();
         read_changes(cluster, 0, &mut |offset, key, value| {
@@ -305,6 +371,12 @@ impl State {
     pub fn partition(&self, name: &TopicPartition) -> Option<&PartitionEntry> {
         let id = self.topics.get(&*name.topic)?.id.as_ref()?;
         self.partitions.get(&format!("{id}/{}", name.partition))
+    }
+
+    /// The end that a promotion has recorded, or 0.
+    pub fn copy_end(&self, name: &TopicPartition) -> i64 {
+        let end = self.partition(name).and_then(|it| it.copy_end);
+        end.map_or(0, |it| it.offset)
     }
 
     pub fn topics_of<'a>(&'a self, mirror: &'a str) -> impl Iterator<Item = (&'a String, &'a TopicEntry)> {

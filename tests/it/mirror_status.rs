@@ -15,7 +15,7 @@ use crate::support::node::{Node, wait_until};
 use crate::support::ports::Port;
 use crate::support::topic;
 
-struct Running(Child);
+pub struct Running(pub Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -24,14 +24,14 @@ impl Drop for Running {
     }
 }
 
-fn console_page(port: &Port, path: &str) -> String {
+pub fn console_page(port: &Port, path: &str) -> String {
     let port = port.number();
     let request = format!("GET /{path} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nConnection: close\r\n\r\n");
     metrics::ask(port, request.as_bytes())
 }
 
 /// Creates a marked topic with one batch, whose records are an hour old.
-fn stage(node: &Node, name: &str, options: BatchOptions, records: &[(&str, serde_json::Value)]) {
+pub fn stage(node: &Node, name: &str, options: BatchOptions, records: &[(&str, serde_json::Value)]) {
     topic::create(
         &mut Client::connect(node.address()),
         name,

@@ -125,6 +125,18 @@ mirrors: []
 #    # A Secret with the key mirror.properties. All its keys are files in /mnt/mirror.
 #    secretName: msk-mirror
 
+# A Deployment of `kavka backup run` for each entry, or with a schedule a CronJob. An entry may also have env,
+# resources and serviceAccountName. With `paused: true`, its pod copies nothing, and is there for a restore.
+backups: []
+#  - name: main
+#    # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. Or claimName names a volume claim.
+#    url: s3://backups/prod
+#    config: {storage.s3.region: eu-west-1}
+#    # A Secret whose keys become variables, as for tieredStorage.
+#    secretName: backup-bucket
+#    flags: [--keep, 30d]
+#    schedule: "0 3 * * *"
+
 # The page of metrics on port 9404. It asks for no login.
 metrics:
   enabled: false
@@ -168,7 +180,7 @@ podAnnotations: {}
 podLabels: {}
 # Further variables in the form of a container's env, such as KAVKA_LOG.
 env: []
-# Further volumes and mounts in the form of a pod's, for all nodes and for the chart's jobs.
+# Further volumes and mounts in the form of a pod's, for all nodes, backups and jobs of the chart.
 extraVolumes: []
 #  - {name: store-ca, configMap: {name: store-ca}}
 extraVolumeMounts: []

@@ -27,6 +27,7 @@ WITH_TOKEN = {"config": {ENDPOINT: "https://a.test?sp=rwd&sig=word"}}
 MOUNT = {"name": "shared", "mountPath": "/mnt/store"}
 CLAIM = {"name": "shared", "persistentVolumeClaim": {"claimName": "nfs"}}
 MIRROR = {"name": "msk", "secretName": "file"}
+BACKUP = S3 | {"name": "main"}
 SHARED = {"extraVolumes": [CLAIM], "extraVolumeMounts": [MOUNT]}
 
 # Values, and the digest of the StatefulSets that the chart of 0d84acc renders for them. With any other
@@ -146,6 +147,12 @@ OPTIONS: list[tuple[Values, list[str]]] = [
 
 REFUSALS: list[tuple[Values, str]] = [
     ({"image": ""}, "Set image"),
+    ({"backups": [BACKUP, BACKUP | {"name": "b"}]}, "s3://bucket/a is there twice"),
+    ({"backups": [BACKUP, BACKUP | AZURE]}, "main is there twice"),
+    ({"backups": [{"name": "a"}]}, "either url or claimName"),
+    ({"backups": [BACKUP | {"url": "/tmp/a"}]}, "does not match pattern"),
+    ({"backups": [BACKUP | {"name": "a" * 40, "schedule": "@daily"}]}, "over 52 characters"),
+    ({"backups": [BACKUP | {"config": {"storage.aws.secret.access.key": "word"}}]}, "is a credential"),
     ({"mirrors": [MIRROR, MIRROR]}, "msk is there twice"),
     ({"mirrors": [MIRROR | {"name": "a b"}]}, "does not match pattern"),
     ({"mirrors": [{"name": "msk"}]}, "secretName"),
@@ -228,9 +235,9 @@ def _cluster_id(rendering: str) -> str:
 
 
 def _workloads(values: Values) -> dict[str, str]:
-    """The text of each StatefulSet, Deployment and Job, by its name."""
+    """The text of each StatefulSet, Deployment, CronJob and Job, by its name."""
     documents = _render(values).split("\n---\n")
-    heading = r"^kind: (?:StatefulSet|Deployment|Job)\nmetadata:\n  name: (.*)"
+    heading = r"^kind: (?:StatefulSet|Deployment|CronJob|Job)\nmetadata:\n  name: (.*)"
     return {found[1]: text for text in documents if (found := re.search(heading, text, re.MULTILINE))}
 
 
@@ -304,6 +311,27 @@ def _check_mirrors() -> None:
         assert text not in workloads["kavka-mirror-msk"]
 
 
+def _check_backups() -> None:
+    main = BACKUP | {"secretName": "keys", "config": {"storage.s3.region": "r"}, "flags": ["--topics=a$"]}
+    night = {"name": "night", "claimName": "nfs", "schedule": "0 3 * * *"}
+    idle = AZURE | {"name": "idle", "schedule": "@daily", "paused": True, "serviceAccountName": "iam"}
+    base = EVERYTHING | REGISTRY | {"metrics": {"enabled": True, "podMonitor": {"enabled": True}}}
+    values = base | {"backups": [main, night, idle]}
+    assert _digest(values) == _digest(base), "A new backup would roll the nodes."
+    assert _render({"backups": None}) == _render({})
+    assert _render(values).count("kind: PodMonitor") == 2
+    workloads = _workloads(values)
+    for names, texts in {
+        "main": ['secretRef: {name: "keys"}', "s3.region=r", '"--metrics-listener=:9404","--topics=a$$"'],
+        "night": ["kind: CronJob", '"--once"', '"--to","/mnt/backups/night"', 'claimName: "nfs"'],
+        "idle": ['["sleep","1000000000"]', 'serviceAccountName: "iam"'],
+        "main idle": ["kind: Deployment", "/run/kavka/certificates"],
+        "main night idle": ['REGISTRY_SCHEME, value: "https"', "component: backup"],
+    }.items():
+        for text in texts:
+            assert _having(text, workloads) == {f"kavka-backup-{name}" for name in names.split()}, text
+
+
 def _check_warnings() -> None:
     """Values that the released chart accepts get a warning at most."""
     for values, warning in (({"external": NODE_PORTS} | HIGH_IDS, "past 32767"), (WITH_TOKEN, ENDPOINT)):
@@ -322,6 +350,7 @@ def check_all() -> None:
     _check_released_values()
     _check_who_gets_what()
     _check_mirrors()
+    _check_backups()
     _check_warnings()
 
     for values, texts in OPTIONS:

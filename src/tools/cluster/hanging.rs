@@ -63,8 +63,8 @@ pub(super) async fn find(call: &Call, cluster: &Cluster) -> ToolResult {
     Ok(())
 }
 
-/// A copied transaction has no coordinator here, and its mirror ends it. So it hangs only if its topic is
-/// known to have no mark.
+/// A copied transaction has no coordinator here, and its mirror or restore ends it. So it hangs only if its
+/// topic is known to have no mark.
 async fn remove_mirrored(cluster: &Cluster, open: &mut Vec<OpenTransaction>) -> ClusterResult<()> {
     let is_copied = |(_, producer): &OpenTransaction| producer.producer_id.0 >= PRODUCER_ID_SHIFT;
     let topics = open

@@ -51,6 +51,7 @@ pub(super) fn document(overview: &Overview, findings: &[Finding]) -> Value {
         "brokers": Value::from_iter(brokers),
         "quorum": quorum, "partitions": partitions, "groups": groups, "unread": Value::from_iter(unread),
         "mirrors": overview.mirrors.error.is_none().then(|| overview.mirrors.summaries()),
+        "backups": overview.mirrors.error.is_none().then(|| overview.mirrors.backups()),
     })
 }
 

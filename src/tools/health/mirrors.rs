@@ -1,10 +1,12 @@
-//! Asks for the state of the mirrors that copy into a cluster, and for the marks of topics.
+//! Asks for the state of a cluster's mirrors, backups and restores, and for the marks of topics.
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::mirror_state::{Entry, Loss, Phase, Report, STATE_TOPIC, State, TopicEntry, read_changes};
+use crate::mirror_state::{
+    Entry, Loss, Phase, Report, RestoreEntry, RestorePhase, STATE_TOPIC, State, TopicEntry, read_changes,
+};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata};
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
 use kavka_concepts::ids::uuid_text;
@@ -14,11 +16,11 @@ use kavka_protocol::ErrorCode;
 
 /// A copier reports every five seconds, but cannot while the state's leader moves.
 const SILENCE_MS_MAX: i64 = 60_000;
-const LOSS_SHOWN_MS: i64 = 86_400_000;
+pub(super) const LOSS_SHOWN_MS: i64 = 86_400_000;
 
 #[derive(Debug, Default)]
 pub struct Mirrors {
-    /// It lacks the topics that were deleted here.
+    /// It lacks the topics that were deleted here, and the restores that are finished.
     pub(super) state: State,
     /// Why the state could not be read.
     pub(super) error: Option<ClusterError>,
@@ -44,6 +46,17 @@ pub struct MirrorSummary<'a> {
     pub behind_ms: Option<i64>,
     pub checkpoint_ms_ago: Option<i64>,
     pub report_ms_ago: Option<i64>,
+}
+
+/// The fields are keys of the JSON of `kavka status`.
+#[derive(Debug, Serialize)]
+pub struct BackupSummary<'a> {
+    pub url: &'a str,
+    pub state: &'static str,
+    pub topics: usize,
+    pub complete_ms_ago: Option<i64>,
+    pub max_age_ms: i64,
+    pub report_ms_ago: i64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -109,6 +122,26 @@ impl Mirrors {
         summaries.collect()
     }
 
+    pub fn backups(&self) -> Vec<BackupSummary<'_>> {
+        Vec::from_iter(self.state.backups.iter().map(|(url, it)| BackupSummary {
+            url,
+            state: match it.complete_ms {
+                _ if it.is_too_old(self.now_ms) => "old",
+                _ if !it.failures.is_empty() => "failing",
+                None => "incomplete",
+                Some(_) => "fresh",
+            },
+            topics: it.topics,
+            complete_ms_ago: it.complete_ms.map(|at_ms| self.age_ms(at_ms)),
+            max_age_ms: it.max_age_ms,
+            report_ms_ago: self.age_ms(it.at_ms),
+        }))
+    }
+
+    pub(super) fn is_being_restored(&self, topic: &str) -> bool {
+        self.state.restores.contains_key(topic)
+    }
+
     pub(super) fn fresh_report(&self, mirror: &str) -> Option<&Report> {
         self.state
             .reports
@@ -145,6 +178,12 @@ impl Mirrors {
             let topic = metadata.topic(name);
             topic.is_ok_and(|topic| entry.id.as_ref().is_none_or(|id| *id == uuid_text(topic.id)))
         });
+        state.restores.retain(|name, entry| match &entry.id {
+            _ if entry.phase == RestorePhase::Done => false,
+            Some(id) => metadata.topic(name).is_ok_and(|it| *id == uuid_text(it.id)),
+            // Somebody else may have created the topic since it was claimed.
+            None => self.marks.get(name) == Some(&true) && !state.topics.contains_key(name),
+        });
         let sealing = state.topics.iter().filter(|(_, it)| it.phase == Phase::Sealing);
         if let Some(offset) = sealing.filter_map(|(name, _)| offsets.get(name)).max() {
             let range = [(TopicPartition::new(STATE_TOPIC, 0), *offset..state.next_offset)].into();
@@ -156,7 +195,7 @@ impl Mirrors {
     }
 }
 
-/// A cluster into which no mirror has ever copied is asked nothing.
+/// A cluster that lacks the state's topic is asked nothing.
 pub(super) async fn ask(cluster: &Cluster, metadata: Option<&Metadata>, now_ms: i64) -> Mirrors {
     let mut mirrors = Mirrors {
         now_ms,
@@ -176,7 +215,9 @@ async fn catch_up(
 ) -> ClusterResult<()> {
     let start = state.next_offset;
     let mut apply = |offset, key: &[u8], value: Option<&[u8]>| {
-        if let Some((TopicEntry::KIND, name)) = String::from_utf8_lossy(key).split_once('/') {
+        if let Some((TopicEntry::KIND | RestoreEntry::KIND, name)) =
+            String::from_utf8_lossy(key).split_once('/')
+        {
             offsets.insert(name.to_owned(), offset);
         }
         state.apply(offset, key, value)

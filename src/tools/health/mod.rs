@@ -5,7 +5,7 @@
 //! survey              asks all parts of the cluster side by side
 //! open_transactions   asks the coordinators about the transactions that are open in partitions
 //! large_topics        asks how the topics that fill a disk can be shortened
-//! mirrors             asks for the state of mirrors, and for the marks of topics
+//! mirrors             asks for the state of mirrors, backups and restores, and for the marks of topics
 //! routes              tries each bootstrap address, and the addresses of other listeners
 //! stuck_partitions    asks how old the records are at which a group stands
 //! overview            makes one value of the answers

@@ -246,7 +246,7 @@ impl Overview {
         if let Some(error) = &answers.mirrors.error
             && !answers.mirrors.is_denied()
         {
-            overview.note_unread(Part::Mirrors, "the mirrors", error);
+            overview.note_unread(Part::Mirrors, "the mirrors and backups", error);
         }
         overview.mirrors = answers.mirrors;
         overview

@@ -46,11 +46,18 @@ pub(super) fn text(overview: &Overview, findings: &[Finding], shows_all: bool) -
         (Part::Partitions, partitions(overview)),
         (Part::Groups, groups(overview)),
     ];
-    let has_mirrors = overview.mirrors.error.is_some() || !overview.mirrors.state.mirrors.is_empty();
-    let of_mirrors = has_mirrors.then(|| (Part::Mirrors, mirrors(overview)));
-    for (part, section) in sections.into_iter().chain(of_mirrors) {
+    let mut sections = Vec::from(sections.map(|(part, section)| (format!("{part:?}"), part, section)));
+    let all = &overview.mirrors;
+    for (title, is_shown, section) in [
+        ("Mirrors and backups", all.error.is_some(), None),
+        ("Mirrors", !all.state.mirrors.is_empty(), Some(mirrors(overview))),
+        ("Backups", !all.state.backups.is_empty(), Some(backups(overview))),
+    ] {
+        sections.extend(is_shown.then(|| (title.to_owned(), Part::Mirrors, section)));
+    }
+    for (title, part, section) in sections {
         let (heading, rows) = section.unwrap_or(("unknown".to_owned(), Vec::new()));
-        text.push_str(&format!("\n{part:?}: {heading}\n"));
+        text.push_str(&format!("\n{title}: {heading}\n"));
         let mut lines = table_lines(&rows, rows_max);
         lines.extend(unread_lines(overview, part, rows_max));
         text.extend(lines.iter().map(|line| format!("  {line}\n")));
@@ -259,14 +266,30 @@ fn groups(overview: &Overview) -> Option<Section> {
     Some((heading, table(["GROUP", "STATE", "PARTITIONS", "LAG"], rows)))
 }
 
-fn mirrors(overview: &Overview) -> Option<Section> {
-    let all = overview
-        .mirrors
-        .error
-        .is_none()
-        .then(|| overview.mirrors.summaries())?;
+fn span(ms: i64) -> String {
+    duration(Duration::from_millis(ms.unsigned_abs()))
+}
+
+fn backups(overview: &Overview) -> Section {
+    let all = overview.mirrors.backups();
+    let fresh = all.iter().filter(|it| it.state == "fresh").count();
+    let rows = all.iter().map(|it| {
+        [
+            it.url.replace(char::is_control, " "),
+            it.state.to_owned(),
+            it.topics.to_string(),
+            or_unknown(it.complete_ms_ago.map(span)),
+            span(it.max_age_ms),
+            span(it.report_ms_ago) + " ago",
+        ]
+    });
+    let names = ["BACKUP", "STATE", "TOPICS", "AGE", "MAX-AGE", "REPORTED"];
+    (format!("{fresh} of {} fresh", all.len()), table(names, rows))
+}
+
+fn mirrors(overview: &Overview) -> Section {
+    let all = overview.mirrors.summaries();
     let running = all.iter().filter(|it| it.state == Activity::Running).count();
-    let span = |ms: i64| duration(Duration::from_millis(ms.unsigned_abs()));
     let rows = all.iter().map(|it| {
         [
             it.name.replace(char::is_control, " "),
@@ -289,5 +312,5 @@ fn mirrors(overview: &Overview) -> Option<Section> {
         "BEHIND",
         "POSITIONS",
     ];
-    Some((format!("{running} of {} running", all.len()), table(names, rows)))
+    (format!("{running} of {} running", all.len()), table(names, rows))
 }

@@ -12,7 +12,7 @@ data:
   {{ .key }}.properties: |
     {{- include "kavka.serverProperties" (list $ .) | trim | nindent 4 }}
   {{- end }}
-  {{- range list "common.sh" "start.sh" "before-stop.sh" }}
+  {{- range list "common.sh" "start.sh" "before-stop.sh" "backup.sh" }}
   {{ . }}: |
     {{- $.Files.Get (print "scripts/" .) | trim | nindent 4 }}
   {{- end }}

@@ -56,19 +56,3 @@ spec:
         - {name: run, emptyDir: {medium: Memory}}
         - {name: mirror, secret: {secretName: {{ quote .secretName }}}}
 {{- end }}
-{{- if and .Values.mirrors .Values.metrics.podMonitor.enabled }}
----
-apiVersion: monitoring.coreos.com/v1
-kind: PodMonitor
-metadata:
-  name: {{ include "kavka.name" . }}-mirrors
-  namespace: {{ quote .Release.Namespace }}
-  labels: {{- merge (include "kavka.labels" . | fromYaml) .Values.metrics.podMonitor.labels | toYaml | nindent 4 }}
-spec:
-  selector:
-    matchLabels:
-      {{- include "kavka.labels" . | nindent 6 }}
-      app.kubernetes.io/component: mirror
-  podMetricsEndpoints:
-    - {port: metrics, path: /metrics, interval: {{ .Values.metrics.podMonitor.interval }}}
-{{- end }}

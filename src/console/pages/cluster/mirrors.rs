@@ -1,11 +1,11 @@
-//! The table of the mirrors that copy into the cluster. The findings above it say what holds one up.
+//! The tables of the cluster's mirrors and backups. The findings above them say what holds one up.
 
 use maud::{Markup, html};
 
 use crate::view::table::{TableColumn, sort_keys};
 use crate::view::{Tone, text, widgets};
 use crate::visit::Visit;
-use kavka_tools::health::mirrors::{Activity, MirrorSummary};
+use kavka_tools::health::mirrors::{Activity, BackupSummary, MirrorSummary};
 
 pub(super) fn card(visit: &Visit, mirrors: &[MirrorSummary<'_>]) -> Markup {
     if mirrors.is_empty() {
@@ -38,6 +38,40 @@ pub(super) fn card(visit: &Visit, mirrors: &[MirrorSummary<'_>]) -> Markup {
         "Mirrors",
         table.whole(Vec::from_iter(mirrors), keys, |it| row(it)),
     )
+}
+
+pub(super) fn backups_card(visit: &Visit, backups: &[BackupSummary<'_>]) -> Markup {
+    if backups.is_empty() {
+        return html! {};
+    }
+    let columns = [
+        TableColumn::text("Backup"),
+        TableColumn::text("State"),
+        TableColumn::number("Topics"),
+        TableColumn::number("Age"),
+        TableColumn::number("Reported"),
+    ];
+    let keys = |it: &&BackupSummary<'_>| {
+        sort_keys![it.url, it.state, it.topics, it.complete_ms_ago, it.report_ms_ago]
+    };
+    let table = visit.table(columns).named("backups").already_sorted_by("Backup");
+    let table = table.whole(Vec::from_iter(backups), keys, |it| {
+        let tone = match it.state {
+            "fresh" => Tone::Good,
+            "old" => Tone::Bad,
+            _ => Tone::Warn,
+        };
+        html! {
+            tr {
+                td.wide { (text::name(it.url)) }
+                td { (widgets::badge(tone, it.state)) }
+                td.number { (text::number(it.topics)) }
+                td.number { (text::or_unknown(it.complete_ms_ago.map(text::duration))) }
+                td.number { (text::duration(it.report_ms_ago)) " ago" }
+            }
+        }
+    });
+    widgets::card("Backups", table)
 }
 
 fn row(mirror: &MirrorSummary<'_>) -> Markup {

@@ -4,7 +4,7 @@
 //! overview   the first page
 //! findings   shows what is wrong, and what to do about it
 //! graphs     throughput, latency and lag
-//! mirrors    the table of mirrors on the first page
+//! mirrors    the tables of mirrors and backups on the first page
 //! brokers    the list, and one broker with its disks, its configs and its restart check
 //! ```
 

@@ -63,6 +63,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
             @if is_new_cluster { (first_steps(visit, &overview)) }
             (partitions_in_trouble(visit, &overview))
             (mirrors::card(visit, &overview.mirrors.summaries()))
+            (mirrors::backups_card(visit, &overview.mirrors.backups()))
         }))
         (widgets::live("graphs", html! {
             .grid.pairs {

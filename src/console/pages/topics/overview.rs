@@ -72,10 +72,10 @@ fn read_only_notice(topic: &str) -> Markup {
     let text = html! {
         strong { "This topic is read-only. " }
         @if topic == STATE_TOPIC {
-            "Mirrors keep their state in it."
+            "Mirrors, backups and restores keep their state in it."
         } @else {
-            "It is a " a href=(Link::to("")) { "mirror" } " of a topic in another cluster. "
-            code { "kavka mirror promote" } " makes it writable."
+            "A " a href=(Link::to("")) { "restore or a mirror" } " fills it. It becomes writable when the "
+            "restore is finished, or with " code { "kavka mirror promote" } "."
         }
     };
     widgets::notice(Tone::Plain, text)

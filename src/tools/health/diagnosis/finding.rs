@@ -30,7 +30,7 @@ pub struct Step {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Level {
-    /// A node or a replica is missing, or clients fail or are blocked now.
+    /// A node, a replica or a fresh backup is missing, or clients fail or are blocked now.
     Trouble,
     /// A request has failed, so there may be trouble.
     Unread,
@@ -75,6 +75,7 @@ pub(super) enum Kind {
     PromotionUnfinished,
     HangingTransaction,
     OldTransaction,
+    BackupTooOld,
     DeadLettersWait,
     UnknownTrouble,
     Unread,
@@ -85,6 +86,8 @@ pub(super) enum Kind {
     MirrorTopicLeftOut,
     MirrorNearRetention,
     MirrorLoss,
+    BackupFails,
+    RestoreUnfinished,
     MarkWithoutOwner,
     FailedConnections,
     RefusedRequests,
@@ -112,6 +115,7 @@ pub(super) enum Kind {
     LopsidedDisks,
     LopsidedLeaders,
     Moving,
+    BackupLoss,
     Unseen,
 }
 

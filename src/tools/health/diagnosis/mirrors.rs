@@ -41,7 +41,10 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     }
     for (topic, is_marked) in &all.marks {
         let entry = all.state.topics.get(topic);
-        if *is_marked && entry.is_none_or(|it| matches!(it.phase, Phase::Promoted { .. })) {
+        if *is_marked
+            && !all.is_being_restored(topic)
+            && entry.is_none_or(|it| matches!(it.phase, Phase::Promoted { .. }))
+        {
             findings.push(mark_without_owner(case, topic));
         }
     }
@@ -57,8 +60,9 @@ fn command(mirror: &MirrorSummary<'_>, verb: &str, topics: &[&str]) -> String {
 }
 
 fn unseen() -> Finding {
+    let title = "Mirrors, backups and restores cannot be seen.";
     let effect = "One may have stopped without a finding.";
-    Finding::new(Kind::Unseen, Level::Unseen, "The mirrors cannot be seen.", effect)
+    Finding::new(Kind::Unseen, Level::Unseen, title, effect)
         .step(format!("Ask as a user who has Read on the topic {STATE_TOPIC}."))
 }
 
@@ -223,7 +227,7 @@ fn mark_missing(case: &Case<'_>, mirror: &MirrorSummary<'_>, topic: &str) -> Fin
 
 fn mark_without_owner(case: &Case<'_>, topic: &str) -> Finding {
     let title = format!(
-        "The topic {} is marked as a mirror, but no mirror copies it.",
+        "The topic {} is marked as read-only, but no mirror or restore owns it.",
         name(topic)
     );
     let effect = format!("It refuses all producers, because its {MARK_KEY} is {MARK}.");

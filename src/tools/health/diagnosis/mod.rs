@@ -5,13 +5,14 @@
 //! finding        what a finding consists of, and the order of its kinds
 //! wording        names and lists in sentences
 //! nodes, routes, disks, damage, store, security, partitions, topics, internal_topics, transactions, groups,
-//! shares, mirrors, moves, lopsided
+//! shares, mirrors, backups, moves, lopsided
 //!                one subject each
 //! refusals, complaints
 //!                what nodes refuse and log, whatever the cause
 //! gaps           what could not be read or seen
 //! ```
 
+mod backups;
 mod complaints;
 mod damage;
 #[cfg(test)]
@@ -65,7 +66,7 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
         overview,
         circumstances,
     };
-    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 16] = [
+    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 17] = [
         nodes::findings,
         routes::findings,
         topics::findings,
@@ -79,6 +80,7 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
         groups::findings,
         shares::findings,
         mirrors::findings,
+        backups::findings,
         moves::findings,
         lopsided::findings,
         gaps::findings,

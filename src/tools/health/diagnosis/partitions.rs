@@ -92,7 +92,7 @@ pub(super) fn harm_beyond(topic: &str) -> &'static str {
         }
         TRANSACTION_STATE_TOPIC => ". Transactions in other topics may then hang, or be half visible",
         GROUP_METADATA_TOPIC | SHARE_GROUP_STATE_TOPIC => ". Groups may then repeat or skip records",
-        STATE_TOPIC => ". Mirrors may then forget their topics, or that those were promoted",
+        STATE_TOPIC => ". Any mirror or restore may then forget its topics, or that those became writable",
         _ if is_guarded(topic) => ". Records in other topics may then lose their schemas",
         _ => "",
     }

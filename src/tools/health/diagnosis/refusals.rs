@@ -91,7 +91,9 @@ fn finding(case: &Case<'_>, refusal: &Refusal, sum: &Sum<'_>) -> Finding {
                 "{count}. The latest came from the client {} of {user} at {address}, which was told: {told}",
                 name(client_id)
             );
-            let step = remedy(request, error);
+            let copies = &case.overview.mirrors.state.topics;
+            let is_mirrored = matches!(&refusal.subject, Some(Subject::Topic(it)) if copies.contains_key(it));
+            let step = remedy(request, error, is_mirrored);
             let finding = Finding::new(Kind::RefusedRequests, Level::Advice, title, effect).step(step);
             match way_to_look(case, error, refusal.subject.as_ref()) {
                 Some(command) => finding.step("If you need the present settings:").command(command),
@@ -156,12 +158,15 @@ fn way_to_look(case: &Case<'_>, error: ErrorCode, subject: Option<&Subject>) -> 
 }
 
 /// Names the setting behind an error, where there is one.
-fn remedy(request: &str, error: ErrorCode) -> &'static str {
+fn remedy(request: &str, error: ErrorCode, is_mirrored: bool) -> &'static str {
     use ErrorCode::*;
     match error {
-        PolicyViolation if request == "Produce" => {
+        PolicyViolation if request == "Produce" && is_mirrored => {
             "The topic is a read-only mirror. Make it writable with `kavka mirror promote`, or send the producer to \
              the source."
+        }
+        PolicyViolation if request == "Produce" => {
+            "A topic is read-only while it is restored or mirrored. Start its producers when that has ended."
         }
         MessageTooLarge => {
             "Raise the topic's max.message.bytes, or lower the producer's batch.size or its records."

@@ -8,6 +8,7 @@ use super::wording::{flag, listed, name, named, span};
 use crate::health::overview::{OpenTransaction, TransactionOwner};
 use kavka_cluster_client::admin::lag::GroupLag;
 use kavka_concepts::TopicPartition;
+use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
 
 /// The groups that have an offset in a partition, with that offset.
 type Readers<'a> = HashMap<&'a TopicPartition, Vec<(&'a GroupLag, i64)>>;
@@ -22,7 +23,10 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         // A fifth of the usual patience is the default of transaction.timeout.ms.
         let is_long_ago = |time_ms| case.is_overdue(age_ms(time_ms).map(|age_ms| age_ms.saturating_mul(5)));
         let is_idle = |started_ms| is_long_ago(started_ms) && is_long_ago(open.last_batch_ms);
+        let is_copied = open.producer_id >= PRODUCER_ID_SHIFT;
         match &open.owner {
+            // A restore ends these after it has removed the mark.
+            _ if is_copied && case.overview.mirrors.is_being_restored(&open.partition.topic) => {}
             TransactionOwner::Nobody => {
                 findings.push(hanging(case, open, &readers).since(age_ms(open.last_batch_ms)))
             }
