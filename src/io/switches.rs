@@ -39,6 +39,8 @@ pub enum Rule {
     AwaitCheckpoint,
     /// A mirror aborts the transactions whose markers its source may have deleted.
     AbortSkippedTransactions,
+    /// A backup ends when another process has written its next checkpoint, and does not replace that.
+    FenceBackup,
 }
 
 #[cfg(any(test, feature = "testing"))]

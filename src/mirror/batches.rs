@@ -36,6 +36,17 @@ pub(crate) fn is_foreign_control(header: &BatchHeader, batch: &Bytes) -> bool {
     header.is_control() && header.records_count > 0 && matches!(end_transaction_marker_of(batch), Ok(None))
 }
 
+pub(crate) fn check_batch(header: &BatchHeader, batch: &Bytes) -> Result<(), RecordError> {
+    check_crc(batch)?;
+    if batch.len() > BATCH_BYTES_MAX {
+        return Err(RecordError::InvalidBatch("it is larger than 90 MiB"));
+    }
+    if header.last_offset_delta < 0 || !(0..i64::MAX / 2).contains(&header.base_offset) {
+        return Err(RecordError::InvalidBatch("its offsets make no sense"));
+    }
+    Ok(())
+}
+
 /// Only the bits above the shift wrap round, so different producers stay different.
 fn shifted(producer_id: i64) -> i64 {
     producer_id
@@ -105,14 +116,8 @@ impl Copies {
         Ok(copies)
     }
 
-    fn add(&mut self, mut header: BatchHeader, mut batch: Bytes) -> Result<(), RecordError> {
-        check_crc(&batch)?;
-        if batch.len() > BATCH_BYTES_MAX {
-            return Err(RecordError::InvalidBatch("it is larger than 90 MiB"));
-        }
-        if header.last_offset_delta < 0 || !(0..i64::MAX / 2).contains(&header.base_offset) {
-            return Err(RecordError::InvalidBatch("its offsets make no sense"));
-        }
+    pub fn add(&mut self, mut header: BatchHeader, mut batch: Bytes) -> Result<(), RecordError> {
+        check_batch(&header, &batch)?;
         let (from, epoch) = (self.offsets.end, header.partition_leader_epoch);
         if header.next_offset() <= from {
             return Ok(());
@@ -165,7 +170,7 @@ impl Copies {
         }
     }
 
-    fn fill(&mut self, offset: i64) -> Result<(), RecordError> {
+    pub fn fill(&mut self, offset: i64) -> Result<(), RecordError> {
         self.begin_before(offset)?;
         self.bytes.extend_from_slice(&filler(offset)?);
         self.offsets.end = offset + 1;

@@ -7,6 +7,7 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
+use crate::clusters::read_upstream;
 use crate::configs::{COPIED_KEYS, TOPICS_AT_ONCE, TopicConfigs};
 use crate::cut_over::reversal::{Relation, relation};
 use crate::error::{At, refuse};
@@ -14,9 +15,8 @@ use crate::positions::{self, Group, TopicIds};
 use crate::reading::session::fetch_alone;
 use crate::reading::{Place, offsets, partitions_of};
 use crate::{Mirror, MirrorResult, SIDE_BY_SIDE};
-use kavka_cluster_client::{Metadata, Route, text, topic_name};
+use kavka_cluster_client::{Metadata, Route};
 use kavka_concepts::ConfigResource;
-use kavka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kavka_protocol::messages::{DescribeClusterRequest, DescribeLogDirsRequest};
 use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 use kavka_record::Batches;
@@ -72,7 +72,9 @@ impl Mirror {
             let sizes = Box::pin(self.check_topics(&source, &copy, &mut remarks)).await?;
             let topics = TopicIds::from_iter(sizes.keys().map(|name| (name.clone(), String::new())));
             let groups = Vec::from_iter(
-                self.groups_of(&self.source)
+                self.settings
+                    .selection
+                    .groups_of(&self.source)
                     .await
                     .at_source()?
                     .iter()
@@ -156,7 +158,8 @@ impl Mirror {
                 state.topics.get(name).map(|it| &it.phase),
             ) {
                 _ if !self.settings.has_topic(name) => internal.extend(
-                    (name.starts_with('_') && self.settings.topic_patterns().matches(name)).then_some(name),
+                    (name.starts_with('_') && self.settings.selection.topic_patterns().matches(name))
+                        .then_some(name),
                 ),
                 (Relation::Taken(reason), _) => remarks.problems.push(format!("{name}: {reason}")),
                 (Relation::Known, Some(Phase::Stopped { reason, .. })) => {
@@ -180,7 +183,7 @@ impl Mirror {
                 .map(|(name, _)| name)
                 .filter(|name| self.settings.has_topic(name)),
         );
-        let unmatched = self.settings.topic_patterns().unmatched(&chosen);
+        let unmatched = self.settings.selection.topic_patterns().unmatched(&chosen);
         remarks.problems.extend(
             unmatched.map(|it| {
                 format!("'{it}' in topics matches no topic that the mirror's user can see and copy.")
@@ -197,7 +200,7 @@ impl Mirror {
         remarks: &mut Remarks,
     ) -> MirrorResult<BTreeMap<String, Size>> {
         let mut upstream = State::default();
-        self.read_upstream(source, &mut upstream).await?;
+        read_upstream(&self.source, source, &mut upstream).await?;
         let names = self.names_to_copy(source, copy, &upstream, remarks);
         let replicas = self
             .settings
@@ -266,21 +269,10 @@ impl Mirror {
             .collect::<Result<Vec<_>, _>>()
             .at_source()?;
         if let Some(replicas) = replicas {
-            let configs = configs.values.iter().map(|(key, value)| {
-                CreatableTopicConfig::default()
-                    .with_name(text(key))
-                    .with_value(Some(text(value)))
-            });
-            let topic = CreatableTopic::default()
-                .with_name(topic_name(name))
-                .with_num_partitions(names.len() as i32);
-            self.try_creation(
-                topic
-                    .with_replication_factor(replicas)
-                    .with_configs(configs.collect()),
-            )
-            .await
-            .at_destination()?;
+            self.destination
+                .try_creation(name, names.len(), replicas, &configs.values)
+                .await
+                .at_destination()?;
         }
         let starts = offsets(&self.source, &names, EARLIEST).await.at_source()?;
         let ends = offsets(&self.source, &names, LATEST).await.at_source()?;

@@ -6,24 +6,19 @@ use futures_util::future::{LocalBoxFuture, join, join_all};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::error::{At, refuse};
-use crate::reading::Place;
+use crate::settings::Selection;
 use crate::{Mirror, MirrorResult, Patterns, SIDE_BY_SIDE};
 use kavka_cluster_client::admin::copies::CopySupport;
-use kavka_cluster_client::{
-    ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Route, check, topic_name,
-};
-use kavka_concepts::TopicPartition;
-use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Route};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
-use kavka_protocol::messages::create_topics_request::CreatableTopic;
-use kavka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, MetadataRequest};
+use kavka_protocol::messages::MetadataRequest;
 use kavka_tools::mirror_state::{
     Change, GroupEntry, PartitionEntry, STATE_TOPIC, State, TopicEntry, of_topic, read_changes,
 };
 use kavka_tools::shell::units::listed;
 
-async fn cluster_id(cluster: &Cluster) -> ClusterResult<String> {
+pub(crate) async fn cluster_id(cluster: &Cluster) -> ClusterResult<String> {
     let request = |_| MetadataRequest::default().with_topics(Some(Vec::new()));
     Ok(cluster
         .call(Route::Any, request, Ok)
@@ -42,6 +37,63 @@ pub(crate) fn removal_of_parts(state: &State, id: &str) -> Vec<Change> {
     partitions.chain(groups).collect()
 }
 
+/// Fails unless three brokers of the source know the leaders that `source` names. One that is cut off
+/// from its controller still answers after it was deposed, with log ends that are too low.
+pub(crate) async fn confirm_leaders(
+    cluster: &Cluster,
+    selection: &Selection,
+    source: &Metadata,
+) -> MirrorResult {
+    let leaders = |view: &Metadata| {
+        let topics = view
+            .known_topics()
+            .filter(|(name, _)| *name == GROUP_METADATA_TOPIC || selection.has_topic(name));
+        Vec::from_iter(topics.flat_map(|(_, topic)| topic.partitions.iter().map(|it| it.leader)))
+    };
+    let expected = leaders(source);
+    // Asking all would cost a large cluster its whole metadata for each broker, at each checkpoint.
+    let checks = stream::iter(fastrand::choose_multiple(&source.brokers, 3)).map(async |broker| {
+        let view = cluster.only_at(broker.address.clone()).metadata(None).await?;
+        if leaders(&view) == expected {
+            return Ok(());
+        }
+        let text = format!("Broker {} knows other leaders than the rest.", broker.id);
+        Err(ClusterError::api(ErrorCode::LeaderNotAvailable, text))
+    });
+    Box::pin(checks.buffer_unordered(SIDE_BY_SIDE).try_collect())
+        .await
+        .at_source()
+}
+
+/// Brings up to date the state that the source has as the destination of other mirrors.
+pub(crate) async fn read_upstream(
+    cluster: &Cluster,
+    source: &Metadata,
+    upstream: &mut State,
+) -> MirrorResult {
+    if source.topic(STATE_TOPIC).is_err() {
+        return Ok(());
+    }
+    let from = upstream.next_offset;
+    if from == 0 {
+        // Elsewhere than on kavka, any producer can have written a topic of that name.
+        let answers = join_all(source.brokers.iter().map(|it| cluster.copy_support(it.id))).await;
+        if !answers.contains(&Ok(CopySupport::Present)) {
+            return answers.into_iter().try_for_each(|it| it.map(drop)).at_source();
+        }
+    }
+    let mut apply = |offset, key: &[u8], value: Option<&[u8]>| upstream.apply(offset, key, value);
+    match Box::pin(read_changes(cluster, from, &mut apply)).await {
+        // Only the topics that need that state are refused then.
+        Err(error) if error.code() == ErrorCode::TopicAuthorizationFailed => Ok(()),
+        Ok(Some((_, end))) if end < from => {
+            *upstream = State::default();
+            refuse!("The source's {STATE_TOPIC} has lost records.")
+        }
+        read => read.map(drop).at_source(),
+    }
+}
+
 impl Mirror {
     /// The client for a call about many partitions or groups, which must not wait long for one of them.
     pub(crate) fn brief(&self, cluster: &Cluster) -> Cluster {
@@ -56,66 +108,9 @@ impl Mirror {
         })
     }
 
-    /// Fails unless three brokers of the source know the leaders that `source` names. One that is cut off
-    /// from its controller still answers after it was deposed, with log ends that are too low.
-    pub(crate) async fn confirm_leaders(&self, source: &Metadata) -> MirrorResult {
-        let leaders = |view: &Metadata| {
-            let topics = view
-                .known_topics()
-                .filter(|(name, _)| *name == GROUP_METADATA_TOPIC || self.settings.has_topic(name));
-            Vec::from_iter(topics.flat_map(|(_, topic)| topic.partitions.iter().map(|it| it.leader)))
-        };
-        let expected = leaders(source);
-        // Asking all would cost a large cluster its whole metadata for each broker, at each checkpoint.
-        let checks = stream::iter(fastrand::choose_multiple(&source.brokers, 3)).map(async |broker| {
-            let view = self.source.only_at(broker.address.clone()).metadata(None).await?;
-            if leaders(&view) == expected {
-                return Ok(());
-            }
-            let text = format!("Broker {} knows other leaders than the rest.", broker.id);
-            Err(ClusterError::api(ErrorCode::LeaderNotAvailable, text))
-        });
-        Box::pin(checks.buffer_unordered(SIDE_BY_SIDE).try_collect())
-            .await
-            .at_source()
-    }
-
     /// Fails unless the destination can take a copy of the source. Returns the source's cluster id.
     pub(crate) async fn check_clusters(&self) -> MirrorResult<String> {
-        let brokers = self.destination.nodes().await.at_destination()?;
-        let answers = join_all(
-            brokers
-                .iter()
-                .map(|broker| self.destination.copy_support(broker.id)),
-        )
-        .await;
-        let with = |support| {
-            Vec::from_iter(
-                brokers
-                    .iter()
-                    .zip(&answers)
-                    .filter(|(_, it)| **it == Ok(support))
-                    .map(|(it, _)| it.id),
-            )
-        };
-        if !with(CopySupport::OldKavka).is_empty() {
-            refuse!(
-                "The destination's brokers {} run a kavka that is too old for a mirror. Upgrade them first.",
-                listed(with(CopySupport::OldKavka))
-            );
-        }
-        if with(CopySupport::Present).is_empty() {
-            answers
-                .iter()
-                .cloned()
-                .try_for_each(|answer| answer.map(drop))
-                .at_destination()?;
-            refuse!(
-                "{} is not kavka, or one that is too old. Nothing else takes records at given offsets. MirrorMaker 2 can \
-                 copy to it, with other offsets.",
-                listed(&self.settings.destination.client.bootstrap)
-            );
-        }
+        let brokers = self.destination.check_takes_copies().await?;
         // Two clusters can have one id, such as the default of an image.
         let source_brokers = self.source.nodes().await.at_source()?;
         if let Some(both) = brokers
@@ -145,31 +140,6 @@ impl Mirror {
                 )
             }
             _ => Ok(()),
-        }
-    }
-
-    /// Brings up to date the state that the source has as the destination of other mirrors.
-    pub(crate) async fn read_upstream(&self, source: &Metadata, upstream: &mut State) -> MirrorResult {
-        if source.topic(STATE_TOPIC).is_err() {
-            return Ok(());
-        }
-        let from = upstream.next_offset;
-        if from == 0 {
-            // Elsewhere than on kavka, any producer can have written a topic of that name.
-            let answers = join_all(source.brokers.iter().map(|it| self.source.copy_support(it.id))).await;
-            if !answers.contains(&Ok(CopySupport::Present)) {
-                return answers.into_iter().try_for_each(|it| it.map(drop)).at_source();
-            }
-        }
-        let mut apply = |offset, key: &[u8], value: Option<&[u8]>| upstream.apply(offset, key, value);
-        match Box::pin(read_changes(&self.source, from, &mut apply)).await {
-            // Only the topics that need that state are refused then.
-            Err(error) if error.code() == ErrorCode::TopicAuthorizationFailed => Ok(()),
-            Ok(Some((_, end))) if end < from => {
-                *upstream = State::default();
-                refuse!("The source's {STATE_TOPIC} has lost records.")
-            }
-            read => read.map(drop).at_source(),
         }
     }
 
@@ -206,82 +176,9 @@ impl Mirror {
         }
     }
 
-    /// The leader waits only briefly for its followers, so that one partition does not hold up the others.
-    pub(crate) async fn copy_append(
-        &self,
-        leader: i32,
-        appends: &[(TopicPartition, CopyAppend)],
-    ) -> MirrorResult<ByPartition<CopyAnswer>> {
-        let (answers, throttle) = Box::pin(self.destination.copy_append(leader, appends, self.seconds(2)))
-            .await
-            .at_destination()?;
-        if !throttle.is_zero() {
-            tokio::time::sleep(throttle).await;
-        }
-        Ok(answers)
-    }
-
-    /// Makes one attempt at the leaders that `copy` names.
-    pub(crate) async fn take_tickets(
-        &self,
-        copy: &Metadata,
-        names: &[TopicPartition],
-    ) -> MirrorResult<ByPartition<CopyAnswer>> {
-        self.append_to_each(copy, names, &|place| CopyAppend::for_ticket(place.topic_id))
-            .await
-    }
-
-    pub(crate) async fn append_to_each(
-        &self,
-        copy: &Metadata,
-        names: &[TopicPartition],
-        append: &dyn Fn(&Place) -> CopyAppend,
-    ) -> MirrorResult<ByPartition<CopyAnswer>> {
-        let (mut by_leader, mut answers) = (BTreeMap::<_, Vec<_>>::new(), ByPartition::new());
-        for name in names {
-            match Place::of(copy, name) {
-                Ok(place) => by_leader
-                    .entry(place.leader)
-                    .or_default()
-                    .push((name.clone(), append(&place))),
-                Err(error) => drop(answers.insert(name.clone(), Err(error))),
-            }
-        }
-        for taken in join_all(
-            by_leader
-                .iter()
-                .map(|(leader, appends)| self.copy_append(*leader, appends)),
-        )
-        .await
-        {
-            answers.extend(taken?);
-        }
-        Ok(answers)
-    }
-
-    /// Asks the destination's controller whether it would create this topic. A broker's view may be old.
-    pub(crate) async fn try_creation(&self, topic: CreatableTopic) -> ClusterResult<()> {
-        let request = |_| {
-            CreateTopicsRequest::default()
-                .with_topics(vec![topic.clone()])
-                .with_validate_only(true)
-        };
-        let read = |response: CreateTopicsResponse| {
-            response
-                .topics
-                .iter()
-                .try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
-        };
-        Box::pin(self.destination.call(Route::Any, request, read)).await
-    }
-
     /// The copier begins a forgotten topic anew, if it is still chosen.
     pub(crate) async fn forget_if_deleted(&self, name: &str, entry: &TopicEntry) -> MirrorResult {
-        let topic = CreatableTopic::default()
-            .with_name(topic_name(name))
-            .with_num_partitions(1)
-            .with_replication_factor(1);
-        match self.try_creation(topic).await {
+        match self.destination.try_creation(name, 1, 1, &BTreeMap::new()).await {
             Err(error) if error.code() == ErrorCode::TopicAlreadyExists => Ok(()),
             Err(error) => Err(error).at_destination(),
             Ok(()) => self.forget(name, entry).await,

@@ -15,16 +15,20 @@ use kavka_tools::shell::escapes::with_escapes;
 use kavka_tools::shell::flags::{switch, value};
 use kavka_tools::shell::{Call, Syntax, Tool, ToolError, ToolResult, client_keys, files, time};
 
-pub const TOOLS: &[Tool] = &[Tool {
-    name: "mirror",
-    classes: &[],
-    summary: "copies topics from any Kafka with their offsets, and moves applications over",
-    syntax: Syntax::Plain,
-    old_spellings: &[],
-    has_json: false,
-    flags,
-    main: |call| Box::pin(run(call)),
-}];
+pub const TOOLS: &[Tool] = &[
+    Tool {
+        name: "mirror",
+        classes: &[],
+        summary: "copies topics from any Kafka with their offsets, and moves applications over",
+        syntax: Syntax::Plain,
+        old_spellings: &[],
+        has_json: false,
+        flags,
+        main: |call| Box::pin(run(call)),
+    },
+    crate::backup::command::TOOL,
+    crate::restore::command::TOOL,
+];
 
 const EXAMPLE: &str = "FILE has the settings of two clients, and may choose topics:
   source.bootstrap.servers=old-kafka:9092
@@ -128,13 +132,10 @@ fn settings(call: &Call) -> ToolResult<Settings> {
     Ok(settings)
 }
 
-async fn run(call: &Call) -> ToolResult {
-    let flags = &call.flags;
-    let (is_lasting, clock) = (
-        matches!(flags.subcommand(), Some("run" | "reverse")),
-        SystemClock::new(),
-    );
-    let print = move |line: &str| {
+/// The lines of a command that `is_lasting` begin with the time.
+pub(crate) fn printer(is_lasting: bool) -> Box<dyn Fn(&str)> {
+    let clock = SystemClock::new();
+    Box::new(move |line| {
         let stamp = if is_lasting {
             time::iso(clock.now_ms() / 1000 * 1000) + " "
         } else {
@@ -142,8 +143,13 @@ async fn run(call: &Call) -> ToolResult {
         };
         // A closed pipe must not end a copy or a promotion.
         let _ = writeln!(std::io::stdout(), "{stamp}{}", with_escapes(line, &[]));
-    };
-    let mirror = Mirror::new(settings(call)?, Arc::new(SystemClock::new()), Box::new(print));
+    })
+}
+
+async fn run(call: &Call) -> ToolResult {
+    let flags = &call.flags;
+    let print = printer(matches!(flags.subcommand(), Some("run" | "reverse")));
+    let mirror = Mirror::new(settings(call)?, Arc::new(SystemClock::new()), print);
     let topics = || match flags.texts("topics") {
         [] => Patterns::new("--topics", ".*"),
         lists => Patterns::new("--topics", &lists.join(",")),
@@ -167,17 +173,23 @@ async fn run(call: &Call) -> ToolResult {
     Ok(())
 }
 
-/// The copier may end at any moment. It handles the signals because a container's first process ignores them
-/// otherwise.
+/// A container's first process ignores these signals unless it handles them.
+pub(crate) async fn await_signal() -> std::io::Result<()> {
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    tokio::select! {
+        _ = interrupt.recv() => Ok(()),
+        _ = terminate.recv() => Ok(()),
+    }
+}
+
+/// The copier may end at any moment.
 async fn copy(mirror: &Mirror) -> ToolResult {
     keep_freed_memory();
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::select! {
         biased;
         Err(error) = metrics::serve(mirror) => return Err(error.into()),
         Err(error) = mirror.run() => return Err(error.into()),
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
+        signal = await_signal() => signal?,
     }
     mirror.say("The mirror has ended. Its next start goes on from here.");
     Ok(())
@@ -185,6 +197,6 @@ async fn copy(mirror: &Mirror) -> ToolResult {
 
 /// glibc gives freed memory back to the system, beyond twice the largest block that was ever freed. Each
 /// fetch would then get new pages, which takes half of the copier's time. The block here is never touched.
-fn keep_freed_memory() {
+pub(crate) fn keep_freed_memory() {
     std::hint::black_box(Vec::<u8>::with_capacity(24 << 20));
 }

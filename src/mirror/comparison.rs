@@ -96,7 +96,7 @@ impl Mirror {
         let source = self.source.metadata(Some(&[name])).await.at_source()?;
         let copy = self.destination.metadata(Some(&[name])).await.at_destination()?;
         let mut is_compacted = false;
-        for cluster in [&self.source, &self.destination] {
+        for cluster in [&self.source, &self.destination.cluster] {
             let described = configs::describe(cluster, &[name], &COPIED_KEYS)
                 .await
                 .unwrap_or_default();

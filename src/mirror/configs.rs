@@ -55,7 +55,7 @@ pub(crate) struct Retention {
     pub tombstones_ms: Option<i64>,
 }
 
-fn number(values: &Values, key: &str) -> Option<i64> {
+pub(crate) fn number(values: &Values, key: &str) -> Option<i64> {
     values.get(key)?.trim().parse().ok()
 }
 
@@ -84,7 +84,7 @@ impl Retention {
 
 impl TopicConfigs {
     /// `upstream` is the topic's entry in the source's own state.
-    fn of(mut values: Values, upstream: Option<&TopicEntry>, overrides: &Values) -> MirrorResult<Self> {
+    pub fn of(mut values: Values, upstream: Option<&TopicEntry>, overrides: &Values) -> MirrorResult<Self> {
         let max_message_bytes = match (is_marked(&values), values.remove(MARK_KEY), upstream) {
             (false, value, _) => value.unwrap_or_else(|| DEFAULT_MAX_MESSAGE_BYTES.to_owned()),
             (true, _, Some(upstream)) => upstream.max_message_bytes.clone(),
@@ -204,26 +204,10 @@ impl Mirror {
             Ok(changed.collect())
         };
         self.store.update(&note_limits).await?;
-        self.alter_topics(changes).await.and(described.at_destination())
-    }
-
-    pub(crate) async fn alter_topics(&self, changes: Vec<(String, ConfigChange)>) -> MirrorResult {
-        let mut by_topic = BTreeMap::<_, Vec<_>>::new();
-        for (name, change) in changes {
-            by_topic
-                .entry(ConfigResource::topic(&name))
-                .or_default()
-                .push(change);
-        }
-        for (topic, result) in Box::pin(self.destination.alter_configs(&by_topic))
+        self.destination
+            .alter_topics(changes)
             .await
-            .at_destination()?
-        {
-            result
-                .map_err(|error| about(&topic.name, &error))
-                .at_destination()?;
-        }
-        Ok(())
+            .and(described.at_destination())
     }
 }
 

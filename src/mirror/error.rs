@@ -1,5 +1,6 @@
 //! Why a step of the mirror has failed. Pure.
 
+use kavka_buckets::StoreError;
 use kavka_cluster_client::{ClusterError, ClusterResult};
 
 pub type MirrorResult<T = ()> = Result<T, MirrorError>;
@@ -10,6 +11,9 @@ pub enum MirrorError {
     Source(ClusterError),
     #[error("At the destination: {0}")]
     Destination(ClusterError),
+    /// The store of a backup has failed, or one of its objects is missing or damaged.
+    #[error("In the backup: {0}")]
+    Store(#[from] StoreError),
     /// The step may be tried again.
     #[error("{0}")]
     Refused(String),

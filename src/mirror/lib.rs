@@ -1,7 +1,8 @@
 //! `kavka mirror` copies topics from any Kafka, its *source*, into kavka, its *destination*, at their
-//! offsets.
+//! offsets. `kavka backup` and `kavka restore` do the same, with a store of objects at one end.
 //!
 //! ```text
+//! backup/, restore/   those two commands
 //! command, settings   the command line and the mirror's file
 //! check, verify       what cannot be copied; what differs between the two sides
 //! recopy, comparison  gives up a stopped copy; compares two partitions record by record
@@ -11,6 +12,7 @@
 //! matching            whether the source still has the last record that was copied
 //! batches, history    turn fetched batches into copies; what is remembered of a partition (pure)
 //! reading/            fetches from Kafka 2.1 or later, and knows nothing of the destination
+//! destination, jobs   the calls that write to kavka; repeats the jobs of a process
 //! clusters, metrics   the calls that several commands make; the copier's page for Prometheus
 //! store               writes the state, which `tools/mirror_state.rs` describes
 //! ```
@@ -26,6 +28,7 @@
 //! Everything runs on one thread, and waits only through tokio, so the simulation runs it unchanged.
 
 mod acls;
+pub mod backup;
 mod batches;
 mod check;
 mod clusters;
@@ -34,13 +37,16 @@ mod comparison;
 mod configs;
 mod copier;
 mod cut_over;
+mod destination;
 mod error;
 mod history;
+mod jobs;
 mod matching;
 mod metrics;
 mod positions;
 mod reading;
 mod recopy;
+pub mod restore;
 mod schemas;
 mod settings;
 mod store;
@@ -53,8 +59,9 @@ use std::time::Duration;
 pub use command::TOOLS;
 pub use cut_over::Promotion;
 pub use error::{MirrorError, MirrorResult};
-pub use settings::{Patterns, Settings};
+pub use settings::{Patterns, Selection, Settings};
 
+use destination::Destination;
 use kavka_cluster_client::Cluster;
 use kavka_io::clock::Clock;
 use kavka_tools::mirror_state::State;
@@ -67,7 +74,7 @@ const SIDE_BY_SIDE: usize = 8;
 pub struct Mirror {
     settings: Settings,
     source: Cluster,
-    destination: Cluster,
+    destination: Destination,
     store: Store,
     clock: Arc<dyn Clock>,
     print: Box<dyn Fn(&str)>,
@@ -82,7 +89,10 @@ impl Mirror {
             source: Cluster::new(settings.source.client.clone()),
             store: Store::new(destination.clone(), clock.clone()),
             copied_bytes: Cell::new(0),
-            destination,
+            destination: Destination {
+                cluster: destination,
+                second: settings.second,
+            },
             settings,
             clock,
             print,

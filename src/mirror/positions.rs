@@ -3,24 +3,29 @@
 //! A commit has no leader epoch, because the destination has its own. It is no transaction, since only a
 //! plain commit is refused while the group has members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
 use crate::check::some_of;
+use crate::destination::Destination;
 use crate::error::{At, refuse};
 use crate::reading::about;
+use crate::settings::Selection;
 use crate::{Mirror, MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::admin::groups::ListedGroup;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
+use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 use kavka_tools::mirror_state::{Change, GroupEntry, Position, State, of_topic};
 
 /// No coordinator can fence a copier. So it sends a commit only for this long after the state has allowed it,
 /// and a promotion waits longer before it commits.
 pub(crate) const COMMIT_SECONDS: u32 = 2;
+/// So many groups can be committed well within that time.
+pub(crate) const GROUPS_AT_ONCE: usize = 200;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Group {
@@ -108,10 +113,15 @@ pub(crate) fn changes(
 pub(crate) struct PositionsRead {
     pub positions: Positions,
     pub failed: BTreeMap<Group, ClusterError>,
+    may_lack_groups: bool,
 }
 
 impl PositionsRead {
     pub fn check(&self) -> ClusterResult<()> {
+        if self.may_lack_groups {
+            let text = "A coordinator is down, so not all groups can be listed.";
+            return Err(ClusterError::api(ErrorCode::CoordinatorNotAvailable, text));
+        }
         self.failed
             .iter()
             .try_for_each(|(group, error)| Err(about(format_args!("the group {}", group.id), error)))
@@ -144,6 +154,7 @@ pub(crate) async fn read(
     let mut read = PositionsRead {
         positions: Positions::new(),
         failed: BTreeMap::new(),
+        may_lack_groups: false,
     };
     let mut add = |id, is_share_group, found: ClusterResult<GroupPositions>| match found {
         Ok(found) if found.is_empty() => {}
@@ -182,16 +193,41 @@ fn on_topics<T>(
         .collect()
 }
 
-impl Mirror {
+impl Selection {
     /// The chosen groups of a cluster that can have positions.
     pub(crate) async fn groups_of(&self, cluster: &Cluster) -> ClusterResult<Vec<ListedGroup>> {
         let mut groups = Box::pin(cluster.list_groups()).await?;
-        groups.retain(|it| self.settings.has_group(&it.group_id));
+        groups.retain(|it| self.has_group(&it.group_id));
         // Kafka Connect and schema registries use groups only to find each other.
         groups.retain(|it| !["connect", "sr"].contains(&it.protocol_type.as_str()));
         Ok(groups)
     }
 
+    /// Reads the positions of all chosen groups. A list can lack those whose coordinator is moving, so the
+    /// `known` ones are asked for in any case.
+    pub(crate) async fn read_positions(
+        &self,
+        cluster: &Cluster,
+        mut known: BTreeSet<Group>,
+        topics: &TopicIds,
+    ) -> ClusterResult<PositionsRead> {
+        let listed = self.groups_of(cluster).await?;
+        let metadata = cluster.metadata(Some(&[GROUP_METADATA_TOPIC])).await?;
+        let may_lack_groups = metadata
+            .known_topics()
+            .any(|(_, it)| it.partitions.iter().any(|it| it.leader.is_none()));
+        let ids = BTreeSet::from_iter(listed.iter().map(|it| &it.group_id));
+        known.retain(|group| self.has_group(&group.id) && !ids.contains(&group.id));
+        known.extend(listed.iter().map(Group::from));
+        let read = Box::pin(read(cluster, &Vec::from_iter(known), topics, false)).await;
+        Ok(PositionsRead {
+            may_lack_groups,
+            ..read
+        })
+    }
+}
+
+impl Mirror {
     /// Names the groups that read these topics, but that the mirror's file leaves out.
     pub(crate) async fn unchosen_groups(&self, topics: &TopicIds) -> MirrorResult<Option<String>> {
         let listed = Box::pin(self.source.list_groups()).await.at_source()?;
@@ -209,9 +245,11 @@ impl Mirror {
             )
         }))
     }
+}
 
+impl Destination {
     /// Sends nothing after `deadline`, not even if the process was paused.
-    pub(crate) async fn commit(
+    pub async fn commit(
         &self,
         positions: &Positions,
         deadline: Option<Instant>,
@@ -234,7 +272,7 @@ impl Mirror {
                     ) =>
                 {
                     refuse!(
-                        "The group {} has members at the destination, so it cannot get its positions. Stop them, or name it in groups.exclude.",
+                        "The group {} has members at the destination, so it cannot get its positions. Stop them, or leave the group out.",
                         group.id
                     )
                 }
@@ -255,14 +293,14 @@ impl Mirror {
                     .iter()
                     .map(|(name, (offset, _))| (name.clone(), *offset)),
             );
-            self.destination.alter_share_offsets(&group.id, &offsets).await?
+            self.cluster.alter_share_offsets(&group.id, &offsets).await?
         } else {
             let offsets = Vec::from_iter(
                 positions
                     .iter()
                     .map(|(name, (offset, text))| (name.clone(), *offset, text.clone())),
             );
-            self.destination.commit_with_metadata(&group.id, &offsets).await?
+            self.cluster.commit_with_metadata(&group.id, &offsets).await?
         };
         results.into_values().collect()
     }

@@ -2,6 +2,7 @@
 
 use futures_util::future::LocalBoxFuture;
 
+use crate::clusters::read_upstream;
 use crate::error::{At, refuse};
 use crate::reading::id_of;
 use crate::{Mirror, MirrorResult, Patterns};
@@ -25,7 +26,7 @@ impl Mirror {
             }
             self.check_is_own_source().await?;
             let ((source, copy), mut upstream) = (self.both_sides().await?, Default::default());
-            self.read_upstream(&source, &mut upstream).await?;
+            read_upstream(&self.source, &source, &mut upstream).await?;
             for (name, entry) in &topics {
                 if source.topic(name).is_err() || !self.settings.has_topic(name) {
                     refuse!(

@@ -9,6 +9,7 @@ use kavka_cluster_client::{ClientSettings, Properties};
 use kavka_concepts::copy_append::MARK_KEY;
 use kavka_config::ConfigError;
 use kavka_config::providers::{self, ConfigProviders};
+use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
 use kavka_tools::mirror_state::STATE_TOPIC;
 use kavka_tools::shell::units::parse_bytes;
 
@@ -33,8 +34,7 @@ pub struct Settings {
     pub(crate) source: Side,
     pub(crate) destination: Side,
     pub(crate) is_reversed: bool,
-    topics: Choice,
-    groups: Choice,
+    pub(crate) selection: Selection,
     pub(crate) acls: AclChoice,
     pub(crate) replication_factor: Option<i16>,
     /// These replace the source's.
@@ -65,6 +65,13 @@ pub(crate) enum AclChoice {
 pub struct Patterns {
     names: BTreeSet<String>,
     expressions: Vec<(String, Regex)>,
+}
+
+/// The topics and groups that are copied.
+#[derive(Clone)]
+pub struct Selection {
+    topics: Choice,
+    groups: Choice,
 }
 
 #[derive(Clone)]
@@ -139,6 +146,50 @@ impl Choice {
 
     fn has(&self, name: &str) -> bool {
         self.included.matches(name) && !self.excluded.matches(name)
+    }
+}
+
+/// Such a topic is never copied or restored.
+pub(crate) fn is_reserved(name: &str) -> bool {
+    is_internal(name) || [STATE_TOPIC, "_schemas", REMOTE_LOG_METADATA_TOPIC].contains(&name)
+}
+
+impl Selection {
+    /// Reads the keys `topics`, `groups`, `topics.exclude` and `groups.exclude`.
+    pub fn new(properties: &Properties) -> Result<Self, ConfigError> {
+        Ok(Self {
+            topics: Choice::new(properties, "topics")?,
+            groups: Choice::new(properties, "groups")?,
+        })
+    }
+
+    /// True if topics are only left out, and not chosen by name.
+    pub(crate) fn begins_with_all(&self) -> bool {
+        self.topics.included.matches("")
+    }
+
+    /// Unlike `has_topic`, this goes by the patterns alone.
+    pub(crate) fn matches_topic(&self, name: &str) -> bool {
+        self.topics.has(name)
+    }
+
+    /// A vendor's topic is copied only if `topics` has its very name.
+    pub(crate) fn has_topic(&self, name: &str) -> bool {
+        let is_vendors = INTERNAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+            && !name.starts_with("_confluent-ksql-");
+        !is_reserved(name) && self.topics.has(name) && (!is_vendors || self.topics.included.names(name))
+    }
+
+    pub(crate) fn group_patterns(&self) -> &Patterns {
+        &self.groups.included
+    }
+
+    pub(crate) fn topic_patterns(&self) -> &Patterns {
+        &self.topics.included
+    }
+
+    pub(crate) fn has_group(&self, name: &str) -> bool {
+        self.groups.has(name)
     }
 }
 
@@ -234,8 +285,7 @@ impl Settings {
             source: Side::new(properties, "source")?,
             destination: Side::new(properties, "destination")?,
             is_reversed: false,
-            topics: Choice::new(properties, "topics")?,
-            groups: Choice::new(properties, "groups")?,
+            selection: Selection::new(properties)?,
             acls,
             replication_factor: properties.number("replication.factor")?,
             topic_configs,
@@ -258,22 +308,12 @@ impl Settings {
         }
     }
 
-    /// A vendor's topic is copied only if `topics` has its very name.
     pub(crate) fn has_topic(&self, name: &str) -> bool {
-        use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
-        let is_kafkas =
-            is_internal(name) || [STATE_TOPIC, "_schemas", REMOTE_LOG_METADATA_TOPIC].contains(&name);
-        let is_vendors = INTERNAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-            && !name.starts_with("_confluent-ksql-");
-        !is_kafkas && self.topics.has(name) && (!is_vendors || self.topics.included.names(name))
-    }
-
-    pub(crate) fn topic_patterns(&self) -> &Patterns {
-        &self.topics.included
+        self.selection.has_topic(name)
     }
 
     pub(crate) fn has_group(&self, name: &str) -> bool {
-        self.groups.has(name)
+        self.selection.has_group(name)
     }
 
     /// How the user calls one of the commands for this mirror.

@@ -75,7 +75,9 @@ impl Mirror {
         let mut topics = self.copied_topics(&self.state());
         topics.retain(|name, _| patterns.matches(name));
         let groups = Vec::from_iter(
-            self.groups_of(&self.source)
+            self.settings
+                .selection
+                .groups_of(&self.source)
                 .await
                 .at_source()?
                 .iter()

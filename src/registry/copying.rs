@@ -88,6 +88,24 @@ impl RegistryClient {
         .await
     }
 
+    /// Only within its context does a version show its references as they are stored, and its GUID depends
+    /// on their spelling.
+    pub async fn stored_version(
+        &self,
+        subject: &str,
+        number: u32,
+    ) -> RegistryCallResult<Option<SubjectVersion>> {
+        let context = subject::context_of(subject);
+        if context != subject::DEFAULT_CONTEXT {
+            let (context, name) = (in_path(context)?, in_path(subject)?);
+            let target = format!("/contexts/{context}/subjects/{name}/versions/{number}?deleted=true");
+            if let Some(version) = self.find(&target).await? {
+                return Ok(Some(version));
+            }
+        }
+        self.any_version(subject, number.into()).await
+    }
+
     /// The subject and the number of each version that has this id.
     pub async fn users_of_id(&self, context: &str, id: u32) -> RegistryCallResult<Vec<(String, i64)>> {
         let target = format!("/schemas/ids/{id}/versions?deleted=true{}", in_context(context));

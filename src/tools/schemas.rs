@@ -153,7 +153,7 @@ fn registry_of(call: &Call) -> ToolResult<RegistryClient> {
 }
 
 /// The URL that a flag, the properties or the environment name.
-pub(super) fn url_of(flag: Option<&str>, properties: &Properties) -> Option<String> {
+pub fn url_of(flag: Option<&str>, properties: &Properties) -> Option<String> {
     let property = properties.text(URL).filter(|url| !url.is_empty());
     // A config provider may have left the URL empty. The login beside it is not meant for another registry.
     let has_login = properties.0.keys().any(|key| key.ends_with(LOGIN));

@@ -407,3 +407,26 @@ fn kept_backup_of_format_1_is_restored() {
     backup.expect(&node, "restore --topics gone", 0, &[]);
     assert_eq!(values(&node, "gone"), "x");
 }
+
+#[test]
+fn nothing_is_written_below_an_empty_mount_point() {
+    let (node, mut backup) = node_with_orders(&[]);
+    let mut command = backup.command(Some(&node), "backup run --interval 1h");
+    let process = backup
+        .1
+        .insert(command.stdout(std::process::Stdio::piped()).spawn().unwrap());
+    let mut lines = BufReader::new(process.stdout.take().unwrap())
+        .lines()
+        .map(Result::unwrap);
+    lines.find(|line| line.contains("It is complete")).unwrap();
+    let (root, volume) = (backup.0.path(), tempfile::tempdir().unwrap());
+    fs::rename(root, volume.path()).unwrap();
+    fs::create_dir(root).unwrap();
+    run(&node, "topics --delete --topic orders");
+    lines
+        .find(|line| line.contains("Is the volume mounted?"))
+        .unwrap();
+    fs::rename(volume.path(), root).unwrap();
+    lines.find(|line| line.contains("orders was deleted")).unwrap();
+    backup.expect(None, "backup verify", 0, &[]);
+}

@@ -6,6 +6,10 @@
 mod acls;
 mod addresses;
 mod allocations;
+mod backup;
+mod backup_acls;
+mod backup_schemas;
+mod backup_status;
 mod bad_input;
 mod balance;
 mod check;

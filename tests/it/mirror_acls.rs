@@ -12,7 +12,7 @@ use crate::support::node::{Node, wait_until};
 use crate::support::ports::Port;
 use crate::support::{tool, topic};
 
-const SECURED: [(&str, &str); 2] = [
+pub const SECURED: [(&str, &str); 2] = [
     ("authorizer.class.name", STANDARD_AUTHORIZER),
     ("super.users", "User:ANONYMOUS"),
 ];
@@ -23,12 +23,12 @@ pub fn create_topics(node: &Node, names: &str) {
     }
 }
 
-fn run(node: &Node, line: &str) {
+pub fn run(node: &Node, line: &str) {
     let printed = tool::run(node.address(), line);
     assert_eq!(printed.code, 0, "{printed:?}");
 }
 
-fn commit(node: &Node, group: &str, topic: &str) {
+pub fn commit(node: &Node, group: &str, topic: &str) {
     run(
         node,
         &format!("consumer-groups --reset-offsets --to-earliest --execute --group {group} --topic {topic}"),
@@ -36,7 +36,7 @@ fn commit(node: &Node, group: &str, topic: &str) {
 }
 
 /// Each word is an ACL, as `USER@NAME`. `!` in front denies, and `+` at the end makes a prefix.
-fn change(node: &Node, verb: &str, kind: &str, acls: &str) {
+pub fn change(node: &Node, verb: &str, kind: &str, acls: &str) {
     for acl in acls.split(' ') {
         let (user, name) = acl.trim_matches(['!', '+']).split_once('@').unwrap();
         let permission = if acl.starts_with('!') { "deny" } else { "allow" };
@@ -48,7 +48,7 @@ fn change(node: &Node, verb: &str, kind: &str, acls: &str) {
     }
 }
 
-fn wait_for_acls(node: &Node, expected: &str) {
+pub fn wait_for_acls(node: &Node, expected: &str) {
     let request = DescribeAclsRequest::default()
         .with_resource_type_filter(codes::ANY)
         .with_resource_name_filter(None)

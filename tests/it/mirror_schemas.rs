@@ -17,18 +17,18 @@ fn urls(from: &Port, to: &Port) -> String {
 }
 
 #[track_caller]
-fn ask(port: &Port, line: &str, body: Value) {
+pub fn ask(port: &Port, line: &str, body: Value) {
     let answer = Http::to(port).ask(line, &body);
     assert!(answer.get("error_code").is_none(), "{answer}");
 }
 
 #[track_caller]
-fn register(port: &Port, subject: &str, name: &str) -> u64 {
+pub fn register(port: &Port, subject: &str, name: &str) -> u64 {
     let answer = Http::to(port).register(subject, name);
     answer.as_u64().unwrap_or_else(|| panic!("{answer}"))
 }
 
-fn wait_until_equal(ports: [&Port; 2], subjects: &str) {
+pub fn wait_until_equal(ports: [&Port; 2], subjects: &str) {
     let [mut one, mut other] = ports.map(Http::to);
     for subject in subjects.split(' ') {
         for target in [

@@ -8,7 +8,7 @@ use super::rules::{Acls, CLUSTER, GROUP, Resources, TOPIC, allows};
 use crate::check::some_of;
 use crate::error::{At, refuse};
 use crate::{Mirror, MirrorResult};
-use kavka_cluster_client::{ClusterResult, Route, topic_name};
+use kavka_cluster_client::{Cluster, ClusterResult, Route, topic_name};
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::MetadataRequest;
@@ -28,54 +28,77 @@ fn partitions<T>(
     )
 }
 
-impl Mirror {
-    /// The groups among `followed` that the destination uses for something else. A user of the source can
-    /// commit under any name, and must not get hold of a group here by that.
-    pub(super) async fn local_groups(&self, followed: &Resources) -> MirrorResult<BTreeSet<String>> {
-        let mut groups = self.destination.list_groups().await.at_destination()?;
-        groups.retain(|it| followed.contains(&(GROUP, it.group_id.as_str().into())));
-        let ids = |shares| {
-            Vec::from_iter(
-                groups
-                    .iter()
-                    .filter(|it| (it.protocol_type == "share") == shares)
-                    .map(|it| it.group_id.clone()),
-            )
+/// The groups among `followed` that the destination uses for something else. A user of the source can
+/// commit under any name, and must not get hold of a group here by that.
+pub(crate) async fn local_groups(
+    destination: &Cluster,
+    followed: &Resources,
+    is_copied: &dyn Fn(&TopicPartition) -> bool,
+) -> MirrorResult<BTreeSet<String>> {
+    let mut groups = destination.list_groups().await.at_destination()?;
+    groups.retain(|it| followed.contains(&(GROUP, it.group_id.as_str().into())));
+    let ids = |shares| {
+        Vec::from_iter(
+            groups
+                .iter()
+                .filter(|it| (it.protocol_type == "share") == shares)
+                .map(|it| it.group_id.clone()),
+        )
+    };
+    let mut used = BTreeMap::from_iter(
+        destination
+            .offsets_of_groups(&ids(false))
+            .await
+            .into_iter()
+            .map(partitions),
+    );
+    used.extend(
+        destination
+            .share_offsets(&ids(true))
+            .await
+            .into_iter()
+            .map(partitions),
+    );
+    let mut local = BTreeSet::new();
+    for group in groups {
+        let names = match used.remove(&group.group_id) {
+            Some(Err(error)) if !error.code().is_retriable() => None,
+            names => names.transpose().at_destination()?,
         };
-        let mut used = BTreeMap::from_iter(
-            self.destination
-                .offsets_of_groups(&ids(false))
-                .await
-                .into_iter()
-                .map(partitions),
-        );
-        used.extend(
-            self.destination
-                .share_offsets(&ids(true))
-                .await
-                .into_iter()
-                .map(partitions),
-        );
-        let (state, mut local) = (self.state(), BTreeSet::new());
-        // Several mirrors may share the topics of one source.
-        let source_of = |mirror: &String| state.mirrors.get(mirror).map(|it| &it.source_cluster_id);
+        let consumes = ["", "consumer", "share", "streams"].contains(&group.protocol_type.as_str());
+        let is_theirs =
+            names.is_some_and(|it| it.iter().all(is_copied) && (!it.is_empty() || group.state == "Empty"));
+        local.extend((!consumes || !is_theirs).then_some(group.group_id));
+    }
+    Ok(local)
+}
+
+/// A broker shows that it has this setting, but may hide its value.
+pub(crate) async fn may_allow_everyone(destination: &Cluster) -> bool {
+    let configs = async {
+        let broker = destination.nodes().await.ok()?.first()?.id;
+        Box::pin(destination.configs_of(&ConfigResource::broker(broker)))
+            .await
+            .ok()
+    };
+    configs.await.is_none_or(|all| {
+        all.iter()
+            .any(|it| &*it.name == "allow.everyone.if.no.acl.found" && it.value.as_deref() != Some("false"))
+    })
+}
+
+impl Mirror {
+    pub(super) async fn local_groups(&self, followed: &Resources) -> MirrorResult<BTreeSet<String>> {
         let is_mirrored = |name: &TopicPartition| {
+            let state = self.state();
+            // Several mirrors may share the topics of one source.
+            let source_of = |mirror: &String| state.mirrors.get(mirror).map(|it| &it.source_cluster_id);
             state
                 .topics
                 .get(&*name.topic)
                 .is_some_and(|it| source_of(&it.mirror) == source_of(&self.settings.name))
         };
-        for group in groups {
-            let names = match used.remove(&group.group_id) {
-                Some(Err(error)) if !error.code().is_retriable() => None,
-                names => names.transpose().at_destination()?,
-            };
-            let consumes = ["", "consumer", "share", "streams"].contains(&group.protocol_type.as_str());
-            let is_theirs = names
-                .is_some_and(|it| it.iter().all(is_mirrored) && (!it.is_empty() || group.state == "Empty"));
-            local.extend((!consumes || !is_theirs).then_some(group.group_id));
-        }
-        Ok(local)
+        local_groups(&self.destination, followed, &is_mirrored).await
     }
 
     /// No request tells a client who it is, so this knows only the name that goes with a password.
@@ -97,27 +120,14 @@ impl Mirror {
             .filter(move |acl| !allows(acl) && (is_unknown || &*acl.principal == "User:*"))
     }
 
-    /// A broker shows that it has this setting, but may hide its value.
-    pub(super) async fn may_allow_everyone(&self) -> bool {
-        let configs = async {
-            let broker = self.destination.nodes().await.ok()?.first()?.id;
-            Box::pin(self.destination.configs_of(&ConfigResource::broker(broker)))
-                .await
-                .ok()
-        };
-        configs.await.is_none_or(|all| {
-            all.iter().any(|it| {
-                &*it.name == "allow.everyone.if.no.acl.found" && it.value.as_deref() != Some("false")
-            })
-        })
-    }
-
     /// Whoever is shut out of the cluster cannot delete the ACL that has done it.
     pub(super) async fn check_cluster_acls(&self, wanted: &Acls, here: &Acls) -> MirrorResult {
         let is_clusters = |acl: &&AccessControlEntry| acl.resource_type == CLUSTER;
         let new = Acls::from_iter(wanted.difference(here).filter(is_clusters).cloned());
         let has_first = !new.is_empty() && !here.iter().any(|acl| is_clusters(&acl));
-        if self.denials_of_own_user(&new).next().is_some() || has_first && self.may_allow_everyone().await {
+        if self.denials_of_own_user(&new).next().is_some()
+            || has_first && may_allow_everyone(&self.destination).await
+        {
             refuse!(
                 "The ACLs on the cluster are not copied, because they could shut out the destination's nodes and the mirror. \
                  Create them there yourself, or set acls=mirrored."

@@ -4,8 +4,8 @@
 //! so it is *narrowed*: each mirrored topic or group that it matches gets a literal one. The state has each
 //! ACL before it is created, and no other is ever deleted.
 
-mod guards;
-mod rules;
+pub(crate) mod guards;
+pub(crate) mod rules;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use kavka_tools::security::{ALL_ACLS, acl_text};
 use kavka_tools::shell::units::counted;
 use rules::{Acls, CLUSTER, GROUP, Owners, Plan, Reach, Resources, TOPIC, allows, denies, is_wide, touches};
 
-const ACLS_AT_ONCE: usize = 1000;
+pub(crate) const ACLS_AT_ONCE: usize = 1000;
 
 #[derive(Default)]
 pub(crate) struct AclMemory {
@@ -82,7 +82,7 @@ fn filter_of(acl: &AccessControlEntry) -> AclFilter<'_> {
     }
 }
 
-fn resources_of<'a>(acls: impl Iterator<Item = &'a AccessControlEntry>) -> BTreeSet<String> {
+pub(crate) fn resources_of<'a>(acls: impl Iterator<Item = &'a AccessControlEntry>) -> BTreeSet<String> {
     let text = |acl: &AccessControlEntry| {
         let star = if acl.pattern_type == codes::PREFIXED {
             "*"
@@ -216,7 +216,7 @@ impl Mirror {
             "These topics have no ACL, so the destination's own rules decide who may use them",
             bare,
         );
-        if self.may_allow_everyone().await {
+        if guards::may_allow_everyone(&self.destination).await {
             notes.push(
                 "If the destination has allow.everyone.if.no.acl.found=true, a copy is open to all while it has no ACL. \
                  Its first ACL also shuts out the mirror's user, unless that has ACLs of its own or is in super.users.".to_owned(),

@@ -7,28 +7,28 @@ use crate::MirrorResult;
 use crate::error::refuse;
 use kavka_security::acl::{AccessControlEntry, AclOperation, ResourceType, codes};
 
-pub(super) const TOPIC: i8 = ResourceType::Topic as i8;
-pub(super) const GROUP: i8 = ResourceType::Group as i8;
-pub(super) const CLUSTER: i8 = ResourceType::Cluster as i8;
+pub(crate) const TOPIC: i8 = ResourceType::Topic as i8;
+pub(crate) const GROUP: i8 = ResourceType::Group as i8;
+pub(crate) const CLUSTER: i8 = ResourceType::Cluster as i8;
 /// Each takes memory in the copier and in every node.
 const NARROWED_MAX: usize = 50_000;
 
-pub(super) type Acls = BTreeSet<AccessControlEntry>;
+pub(crate) type Acls = BTreeSet<AccessControlEntry>;
 /// The ACLs that mirrors have made, each with the mirrors that need it.
-pub(super) type Owners = BTreeMap<AccessControlEntry, Vec<String>>;
+pub(crate) type Owners = BTreeMap<AccessControlEntry, Vec<String>>;
 /// The types and names of topics and groups.
-pub(super) type Resources = BTreeSet<(i8, Arc<str>)>;
+pub(crate) type Resources = BTreeSet<(i8, Arc<str>)>;
 
 /// A group is in the set of each of its topics.
 #[derive(Default)]
-pub(super) struct Reach {
+pub(crate) struct Reach {
     pub followed: Resources,
     /// Their ACLs stay as they are for now, as those of a stopped topic do.
     pub paused: Resources,
     pub promoted: Resources,
 }
 
-pub(super) fn allows(acl: &AccessControlEntry) -> bool {
+pub(crate) fn allows(acl: &AccessControlEntry) -> bool {
     acl.permission_type == codes::ALLOW
 }
 

@@ -14,7 +14,7 @@ use super::routes::Route;
 use super::track::{Cursor, Load, Track};
 use crate::batches::Copies;
 use crate::error::{At, refuse, stop};
-use crate::matching::{Tail, end_of, match_tails};
+use crate::matching::{LastCopied, Tail, end_of, match_tails};
 use crate::reading::session::fetch_alone;
 use crate::reading::{answer_for, some_offsets};
 use crate::{MirrorError, MirrorResult, history};
@@ -99,7 +99,7 @@ impl Copier<'_> {
         let mirror = self.mirror;
         let candidates = self.take_tickets(routes, failures).await?;
         let tails = Vec::from_iter(candidates.iter().map(|it| self.tail_of(it)));
-        let mut verdicts = match_tails(&mirror.source, &mirror.destination, &tails).await;
+        let mut verdicts = match_tails(&mirror.source, &tails).await;
         let mut matched = Vec::new();
         for candidate in candidates {
             let passed_over = match verdicts.remove(candidate.route.name()).transpose() {
@@ -164,7 +164,10 @@ impl Copier<'_> {
                 .iter()
                 .map(|route| (route.name().clone(), CopyAppend::for_ticket(route.copy.topic_id))),
         );
-        let logs = mirror.copy_append(routes[0].copy.leader, &appends).await?;
+        let logs = mirror
+            .destination
+            .copy_append(routes[0].copy.leader, &appends)
+            .await?;
         let (state, mut candidates) = (mirror.state(), Vec::new());
         for route in routes.iter().cloned() {
             let skipped_to = state
@@ -186,11 +189,11 @@ impl Copier<'_> {
         Ok(candidates)
     }
 
-    fn tail_of(&self, Candidate { route, log, .. }: &Candidate) -> Tail {
+    fn tail_of(&self, Candidate { route, log, .. }: &Candidate) -> Tail<'_> {
         let state = self.mirror.state();
         Tail {
             source: route.source.clone(),
-            copy: route.copy.clone(),
+            copy: LastCopied::At(&self.mirror.destination, route.copy.clone()),
             end: log.log_end,
             skipped_to: state.partition(route.name()).map_or(0, |it| it.skipped_to),
             is_own: route.progress.copied_to.get() == log.log_end,

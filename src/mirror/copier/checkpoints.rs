@@ -16,16 +16,14 @@ use tokio::time::Instant;
 use super::Copier;
 use super::routes::Progress;
 use crate::MirrorResult;
+use crate::clusters::confirm_leaders;
 use crate::error::{At, refuse};
-use crate::positions::{self, Group, Positions, PositionsRead, TopicIds, is_own, offset_in};
+use crate::positions::{self, GROUPS_AT_ONCE, Group, Positions, PositionsRead, TopicIds, is_own, offset_in};
 use crate::reading::{about, may_be, partitions_of, some_offsets};
 use kavka_concepts::TopicPartition;
 use kavka_io::switches::{Rule, is_off};
 use kavka_protocol::special_timestamps::LATEST;
 use kavka_tools::mirror_state::{Change, GroupEntry, Phase, State};
-
-/// So many groups can be committed well within the time that a promotion leaves for that.
-const GROUPS_AT_ONCE: usize = 200;
 
 pub(super) struct CheckpointMemory {
     open: Option<Checkpoint>,
@@ -97,7 +95,7 @@ impl Copier<'_> {
         if memory.open.is_some() && is_due && memory.last_look.elapsed() >= self.mirror.seconds(5) {
             memory.last_look = Instant::now();
             let topics = self.mirror.copied_topics(&self.mirror.state());
-            self.note_groups(&topics, &self.read_positions(&topics).await?.1.positions)
+            self.note_groups(&topics, &self.read_positions(&topics).await?.positions)
                 .await?;
         }
         memory.outcome.clone()
@@ -113,7 +111,8 @@ impl Copier<'_> {
                 .map(|it| (it.clone(), it.source_start.get())),
         );
         let topics = mirror.copied_topics(&mirror.state());
-        let (groups, read) = self.read_positions(&topics).await?;
+        let read = self.read_positions(&topics).await?;
+        let groups = Vec::from_iter(read.positions.keys().chain(read.failed.keys()).cloned());
         let (unread, mut positions) = (read.check().at_source(), read.positions);
         // The destination lets the positions of a group without members expire.
         let needs_renewal = memory.last_renewal.elapsed() > mirror.seconds(600);
@@ -139,18 +138,15 @@ impl Copier<'_> {
         })
     }
 
-    async fn read_positions(&self, topics: &TopicIds) -> MirrorResult<(Vec<Group>, PositionsRead)> {
+    async fn read_positions(&self, topics: &TopicIds) -> MirrorResult<PositionsRead> {
         let mirror = self.mirror;
-        let groups = Vec::from_iter(
-            mirror
-                .groups_of(&mirror.source)
-                .await
-                .at_source()?
-                .iter()
-                .map(Group::from),
-        );
-        let read = positions::read(&mirror.brief(&mirror.source), &groups, topics, false).await;
-        Ok((groups, read))
+        let known = positions::stored(&mirror.state(), topics).into_keys().collect();
+        mirror
+            .settings
+            .selection
+            .read_positions(&mirror.brief(&mirror.source), known, topics)
+            .await
+            .at_source()
     }
 
     /// A forced promotion must know of these groups, or they would begin wherever their settings say.
@@ -177,7 +173,7 @@ impl Copier<'_> {
     async fn source_ends(&self) -> MirrorResult<Ends> {
         let mirror = self.mirror;
         let before = mirror.source.metadata(None).await.at_source()?;
-        mirror.confirm_leaders(&before).await?;
+        confirm_leaders(&mirror.source, &mirror.settings.selection, &before).await?;
         let is_chosen = |name: &str| match mirror.state().topics.get(name) {
             Some(entry) => {
                 entry.mirror == mirror.settings.name && !matches!(entry.phase, Phase::Promoted { .. })
@@ -351,6 +347,7 @@ impl Copier<'_> {
         mirror.store.update(&note).await?;
         let (commits, decided_at) = decided.into_inner();
         let mut outcomes = mirror
+            .destination
             .commit(
                 &commits,
                 Some(decided_at + mirror.seconds(positions::COMMIT_SECONDS)),
@@ -368,6 +365,8 @@ impl Copier<'_> {
         let mut gone = positions::stored(&self.mirror.state(), topics);
         let here = self
             .mirror
+            .settings
+            .selection
             .groups_of(&self.mirror.destination)
             .await
             .at_destination()?;

@@ -28,11 +28,13 @@ use std::convert::Infallible;
 use std::rc::Rc;
 
 use futures_util::future::{LocalBoxFuture, select_all};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::configs::Retention;
 use crate::error::At;
+use crate::jobs::Jobs;
 use crate::positions::TopicIds;
+use crate::reading::pace::Pace;
 use crate::{Mirror, MirrorError, MirrorResult};
 use kavka_concepts::TopicPartition;
 use kavka_tools::mirror_state::{Change, MirrorEntry, Phase, REACHING_THE_SOURCE, State, TopicEntry};
@@ -45,13 +47,11 @@ struct Copier<'a> {
     retentions: RefCell<BTreeMap<String, Retention>>,
     partitions: RefCell<BTreeMap<TopicPartition, Rc<Progress>>>,
     needs_routes: Cell<bool>,
-    track_count: Cell<usize>,
-    /// Until then, the bytes that were fetched use up `bytes.per.second`.
-    rate_used_until: Cell<Instant>,
+    pace: Pace,
     checkpoint_ms: Cell<Option<i64>>,
     /// It rises whenever a checkpoint has allowed higher log starts.
     starts_version: Cell<u64>,
-    failures: RefCell<BTreeMap<String, String>>,
+    jobs: Jobs<'a>,
     left_out: RefCell<BTreeMap<String, String>>,
     /// The topics of the source that are themselves copies of the destination's.
     copied_from_here: RefCell<BTreeSet<String>>,
@@ -72,11 +72,14 @@ impl Mirror {
                 retentions: RefCell::default(),
                 partitions: RefCell::default(),
                 needs_routes: Cell::new(true),
-                track_count: Cell::new(1),
-                rate_used_until: Cell::new(Instant::now()),
+                pace: Pace::new(
+                    self.source.clone(),
+                    self.settings.second,
+                    self.settings.bytes_per_second,
+                ),
                 checkpoint_ms: Cell::new(checkpoint_ms),
                 starts_version: Cell::new(0),
-                failures: RefCell::default(),
+                jobs: Jobs::new("mirror", self.settings.second, &self.print),
                 left_out: RefCell::default(),
                 copied_from_here: RefCell::default(),
             };
@@ -150,7 +153,13 @@ impl Mirror {
         let replace = |state: &State| {
             let current = changes
                 .iter()
-                .filter(|(name, old, _)| state.topics.get(name) == old.as_ref());
+                .filter(|(name, old, _)| state.topics.get(name) == old.as_ref())
+                // A restore marks its topics too.
+                .filter(|(name, old, new)| {
+                    old.as_ref().is_none_or(|it| it.id.is_some())
+                        || new.id.is_none()
+                        || state.restores.get(name).is_none_or(|it| it.id != new.id)
+                });
             Ok(current.map(|(name, _, new)| Change::put(name, new)).collect())
         };
         self.store.update(&replace).await
@@ -159,76 +168,34 @@ impl Mirror {
 
 impl Copier<'_> {
     async fn run(&self) -> MirrorError {
-        let mirror = self.mirror;
+        let (mirror, jobs) = (self.mirror, &self.jobs);
         let (mut topics, mut checkpoints, mut report) = Default::default();
         let (mut acls, mut schemas) = Default::default();
         let jobs = [
-            self.repeat("looking for topics", 10, async move || {
+            jobs.repeat("looking for topics", 10, async move || {
                 self.follow_topics(&mut topics).await
             }),
-            self.repeat("copying the positions", 1, async move || {
+            jobs.repeat("copying the positions", 1, async move || {
                 self.advance_checkpoint(&mut checkpoints).await
             }),
-            self.repeat("watching the source's compaction", 1, async || {
+            jobs.repeat("watching the source's compaction", 1, async || {
                 self.note_source_ends().await
             }),
-            self.repeat("copying the ACLs", 5, async move || {
+            jobs.repeat("copying the ACLs", 5, async move || {
                 mirror.follow_acls(&mut acls).await
             }),
-            self.repeat("copying the schemas", 5, async move || {
+            jobs.repeat("copying the schemas", 5, async move || {
                 mirror.follow_schemas(&mut schemas).await
             }),
-            self.repeat("writing the state", 5, async move || {
+            jobs.repeat("writing the state", 5, async move || {
                 self.report(&mut report).await
             }),
-            self.repeat(REACHING_THE_SOURCE, 5, async || {
+            jobs.repeat(REACHING_THE_SOURCE, 5, async || {
                 mirror.brief(&mirror.source).nodes().await.map(drop).at_source()
             }),
             Box::pin(self.keep_routing()),
         ];
         select_all(jobs).await.0
-    }
-
-    /// Ends only with an error that is fatal.
-    fn repeat<'a>(
-        &'a self,
-        job: &'a str,
-        seconds: u32,
-        mut step: impl AsyncFnMut() -> MirrorResult + 'a,
-    ) -> LocalBoxFuture<'a, MirrorError> {
-        Box::pin(async move {
-            let mut has_failed = false;
-            loop {
-                match step().await {
-                    Err(error @ MirrorError::Fatal(_)) => return error,
-                    // One failure is normal while a leader moves.
-                    Err(_) if !has_failed => {
-                        has_failed = true;
-                        sleep(self.mirror.seconds(1)).await;
-                        continue;
-                    }
-                    result => {
-                        has_failed = result.is_err();
-                        self.note(job, result);
-                    }
-                }
-                sleep(self.mirror.seconds(seconds)).await;
-            }
-        })
-    }
-
-    fn note(&self, job: &str, result: MirrorResult) {
-        let mut failures = self.failures.borrow_mut();
-        match result {
-            Ok(()) if failures.remove(job).is_some() => self.mirror.say(format!("The mirror goes on {job}.")),
-            Ok(()) => {}
-            Err(error) => {
-                if failures.insert(job.to_owned(), error.to_string()) != Some(error.to_string()) {
-                    self.mirror
-                        .say(format!("The mirror fails in {job}, and keeps trying. {error}"));
-                }
-            }
-        }
     }
 
     /// Makes an update succeed only on the latest state, even if it has nothing else to write.

@@ -64,7 +64,7 @@ impl Copier<'_> {
             lag,
             checkpoint_ms: self.checkpoint_ms.get(),
             topics: topics.into_iter().take(TOPICS_MAX).collect(),
-            failures: self.failures.borrow().clone(),
+            failures: self.jobs.failures.borrow().clone(),
             left_out: self
                 .left_out
                 .borrow()

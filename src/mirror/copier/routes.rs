@@ -87,7 +87,7 @@ impl Copier<'_> {
             };
             // A partition that keeps failing must not have all metadata fetched ten times a second.
             let longer_pause = (pause * 2).min(self.mirror.seconds(3));
-            self.note(
+            self.jobs.note(
                 "looking for leaders",
                 found.as_ref().map(drop).map_err(Clone::clone),
             );
@@ -111,7 +111,7 @@ impl Copier<'_> {
                 }
             }
             tracks.retain(|leaders, _| used.contains(leaders));
-            self.track_count.set(used.len().max(1));
+            self.pace.session_count.set(used.len().max(1));
             for route in new_routes {
                 let (track, _) = tracks.entry(route.leaders()).or_insert_with(|| {
                     let track = Rc::new(Track::default());

@@ -10,6 +10,7 @@ use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
 use super::Copier;
+use crate::clusters::read_upstream;
 use crate::configs::{self, TOPICS_AT_ONCE, TopicConfigs};
 use crate::cut_over::reversal::{Relation, relation};
 use crate::error::{At, refuse};
@@ -46,7 +47,7 @@ impl Copier<'_> {
         let (source, copy) = mirror.both_sides().await?;
         // A topic that another copier has just begun must not pass for somebody else's.
         mirror.store.refresh().await?;
-        let upstream_read = mirror.read_upstream(&source, &mut memory.upstream).await;
+        let upstream_read = read_upstream(&mirror.source, &source, &mut memory.upstream).await;
         let (mut left_out, upstream) = (LeftOut::new(), &memory.upstream);
         // No step waits for the success of another.
         let mut result = self.review(&known, &source, &copy, &mut memory.missing).await;
@@ -374,11 +375,7 @@ impl Copier<'_> {
             .await
             .at_source()?
         {
-            let copy_end = mirror
-                .state()
-                .partition(&name)
-                .and_then(|it| it.copy_end)
-                .map_or(0, |it| it.offset);
+            let copy_end = mirror.state().copy_end(&name);
             if end.is_ok_and(|end| end > copy_end)
                 && let Some(entry) = watched.remove(&*name.topic)
             {

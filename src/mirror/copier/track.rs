@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::Instant;
 
 use super::Copier;
 use super::routes::Route;
 use crate::batches::Copies;
 use crate::error::{At, refuse, stop};
 use crate::reading::answer_for;
-use crate::reading::session::{Fetched, Response, Session, fetch_alone};
+use crate::reading::session::{Fetched, Session, fetch_alone};
 use crate::{MirrorError, MirrorResult, history};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
@@ -24,9 +24,6 @@ use kavka_protocol::ErrorCode;
 use kavka_record::RecordError;
 use kavka_tools::mirror_state::{Change, EpochStart, State};
 
-/// The fetches of all tracks together ask for this much. A track holds about four times its share.
-const FETCHED_BYTES_MAX: u64 = 24 << 20;
-const FETCH_BYTES_MAX: u64 = 4 << 20;
 /// A gap at a log's end is believed after so many empty fetches of that partition alone, ten seconds apart.
 const EMPTY_FETCHES_OF_A_GAP: u32 = 6;
 
@@ -168,7 +165,7 @@ impl Copier<'_> {
                 track.has_admitted.notified().await;
                 continue;
             }
-            let fetch = self.fetch(&mut session, &mut last_response);
+            let fetch = self.pace.fetch(&mut session, &mut last_response);
             let (response, ()) = join(fetch, self.append(track, std::mem::take(&mut loads))).await;
             let mut news = BTreeMap::new();
             match response {
@@ -209,47 +206,6 @@ impl Copier<'_> {
                 }
             }
         }
-    }
-
-    async fn fetch(
-        &self,
-        session: &mut Session,
-        last_response: &mut Option<Instant>,
-    ) -> MirrorResult<Response> {
-        let (mirror, rate) = (self.mirror, self.mirror.settings.bytes_per_second);
-        if self.rate_used_until.get() > Instant::now() {
-            sleep_until(self.rate_used_until.get()).await;
-        }
-        if session.goes_by_name
-            && last_response
-                .take()
-                .is_some_and(|last| last.elapsed() > mirror.seconds(10))
-        {
-            refuse!("The copy has paused, so it checks that its topics were not made anew.");
-        }
-        let began = Instant::now();
-        let all_tracks = rate.map_or(FETCHED_BYTES_MAX, |rate| FETCHED_BYTES_MAX.min(rate / 4));
-        let bytes_max = (all_tracks / self.track_count.get() as u64).clamp(1, FETCH_BYTES_MAX);
-        let response = session
-            .fetch(&mirror.source, bytes_max as i32, mirror.seconds(1) / 2)
-            .await
-            .at_source()?;
-        *last_response = Some(Instant::now());
-        if let Some(rate) = rate {
-            let bytes: usize = response
-                .partitions
-                .iter()
-                .flat_map(|(_, it)| it)
-                .map(|it| it.batches.len())
-                .sum();
-            let cost = Duration::from_secs_f64(bytes as f64 / rate as f64);
-            self.rate_used_until
-                .set(self.rate_used_until.get().max(began) + cost);
-        }
-        if !response.throttle.is_zero() {
-            sleep(response.throttle).await;
-        }
-        Ok(response)
     }
 
     /// An old broker's compaction can remove the last batches of a log. A filler then makes the ends equal.
@@ -327,7 +283,7 @@ impl Copier<'_> {
             (cursor.route.name().clone(), append)
         }));
         let (answers, copied_bytes) = (
-            self.mirror.copy_append(leader, &appends).await,
+            self.mirror.destination.copy_append(leader, &appends).await,
             &self.mirror.copied_bytes,
         );
         for (Load { cursor, .. }, (name, append)) in loads.iter().zip(&appends) {

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use super::promotion::{Logs, advance, takes_no_copies};
 use super::rest::Standstill;
+use crate::clusters::read_upstream;
 use crate::configs::TOPICS_AT_ONCE;
 use crate::copier::places;
 use crate::error::{At, refuse};
-use crate::matching::{Tail, end_of, match_tails};
+use crate::matching::{LastCopied, Tail, end_of, match_tails};
 use crate::positions::{self, Positions, TopicIds, is_own, offset_in};
 use crate::reading::{Place, about, offsets};
 use crate::{Mirror, MirrorResult, history};
@@ -25,7 +26,7 @@ impl Mirror {
         logs: &Logs,
     ) -> MirrorResult {
         let ((source, copy), mut upstream) = (self.both_sides().await?, State::default());
-        self.read_upstream(&source, &mut upstream).await?;
+        read_upstream(&self.source, &source, &mut upstream).await?;
         for names in Vec::from_iter(topics.keys().map(String::as_str)).chunks(TOPICS_AT_ONCE) {
             let described = self.source_configs(names, &upstream).await?.into_iter();
             let configs = described
@@ -54,7 +55,7 @@ impl Mirror {
                         .and_then(|it| history::source_epoch(it, end_of(log)));
                     tails.push(Tail {
                         source,
-                        copy,
+                        copy: LastCopied::At(&self.destination, copy),
                         end: log.log_end,
                         skipped_to: state.partition(name).map_or(0, |it| it.skipped_to),
                         is_own: false,
@@ -63,7 +64,7 @@ impl Mirror {
                     });
                 }
             }
-            match_tails(&self.source, &self.destination, &tails)
+            match_tails(&self.source, &tails)
                 .await
                 .into_values()
                 .collect::<MirrorResult>()?;
@@ -89,7 +90,7 @@ impl Mirror {
                 .max(self.state().partition(&place.name).map_or(0, |it| it.skipped_to)),
             ..CopyAppend::default()
         };
-        for (name, answer) in self.append_to_each(copy, &names, &raise).await? {
+        for (name, answer) in self.destination.append_to_each(copy, &names, &raise).await? {
             if let Err(error) = answer
                 && !takes_no_copies(error.code())
             {
@@ -157,7 +158,11 @@ impl Mirror {
             Ok(changes)
         };
         self.store.update(&note).await?;
-        self.commit(&commits, None).await.into_values().collect()
+        self.destination
+            .commit(&commits, None)
+            .await
+            .into_values()
+            .collect()
     }
 
     /// Whoever has deleted a group's offsets at the source wants it to begin anew.

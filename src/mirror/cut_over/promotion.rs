@@ -11,15 +11,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::reversal::{Relation, relation};
 use crate::check::some_of;
+use crate::clusters::read_upstream;
 use crate::error::{At, refuse};
 use crate::matching::end_of;
 use crate::positions::{self, COMMIT_SECONDS, Positions, TopicIds};
 use crate::reading::{answer_for, id_of, offsets, partitions_of};
-use crate::{Mirror, MirrorError, MirrorResult, Patterns};
+use crate::{Mirror, MirrorResult, Patterns};
 use kavka_cluster_client::Metadata;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::CopyAnswer;
@@ -93,6 +94,7 @@ impl Mirror {
                 (false, false) => Box::pin(self.seal_as_planned(&copied, promotion)).await?,
             }
             let opened = self
+                .destination
                 .persist(async || Box::pin(self.open(&unfinished)).await)
                 .await;
             opened.or_else(|error| {
@@ -119,21 +121,6 @@ impl Mirror {
         })
     }
 
-    /// Repeats a step for as long as a fail-over may take.
-    async fn persist<T>(&self, step: impl AsyncFn() -> MirrorResult<T>) -> MirrorResult<T> {
-        let began = Instant::now();
-        loop {
-            match step().await {
-                Err(MirrorError::Source(error) | MirrorError::Destination(error))
-                    if error.code().is_retriable() && began.elapsed() < self.seconds(30) =>
-                {
-                    sleep(self.seconds(1) / 5).await;
-                }
-                result => return result,
-            }
-        }
-    }
-
     async fn seal_as_planned(&self, topics: &TopicIds, promotion: &Promotion) -> MirrorResult {
         let is_copying = |phase: &Phase| *phase == Phase::Copying;
         let give_back =
@@ -151,7 +138,8 @@ impl Mirror {
                 .update(&|state| advance(state, topics, &Phase::Sealing, is_copying))
                 .await?;
             let logs = self.seal(topics).await?;
-            self.persist(async || Box::pin(self.copy_the_rest(topics, &standstill, &logs)).await)
+            self.destination
+                .persist(async || Box::pin(self.copy_the_rest(topics, &standstill, &logs)).await)
                 .await?;
             self.record_ends(topics, &logs).await
         };
@@ -165,7 +153,7 @@ impl Mirror {
     /// A pattern may match a topic of the source that the mirror should have, but has not begun.
     async fn check_none_forgotten(&self, patterns: &Patterns) -> MirrorResult {
         let ((source, copy), mut upstream) = (self.both_sides().await?, State::default());
-        self.read_upstream(&source, &mut upstream).await?;
+        read_upstream(&self.source, &source, &mut upstream).await?;
         for (name, original) in source
             .known_topics()
             .filter(|(name, it)| patterns.matches(name) && self.settings.has_topic(name) && !it.is_internal)
@@ -206,7 +194,8 @@ impl Mirror {
                         .collect(),
                 );
             }
-            self.persist(async || self.set_positions(topics, wanted.clone(), &logs).await)
+            self.destination
+                .persist(async || self.set_positions(topics, wanted.clone(), &logs).await)
                 .await?;
             self.record_ends(topics, &logs).await
         };
@@ -266,8 +255,11 @@ impl Mirror {
         sleep(self.seconds(COMMIT_SECONDS + 1)).await;
         let take = async || {
             let (copy, names) = self.copies_of(topics).await?;
-            let (answers, mut logs, mut unmarked) =
-                (self.take_tickets(&copy, &names).await?, Logs::new(), Vec::new());
+            let (answers, mut logs, mut unmarked) = (
+                self.destination.take_tickets(&copy, &names).await?,
+                Logs::new(),
+                Vec::new(),
+            );
             for name in names {
                 match answer_for(&answers, &name) {
                     // Somebody has removed the mark, or Apache Kafka leads. No copier appends there either.
@@ -294,7 +286,7 @@ impl Mirror {
             }
             Ok(logs)
         };
-        self.persist(take).await
+        self.destination.persist(take).await
     }
 
     async fn record_ends(&self, topics: &TopicIds, logs: &Logs) -> MirrorResult {
@@ -320,7 +312,7 @@ impl Mirror {
     async fn check_nothing_left(&self, topics: &TopicIds) -> MirrorResult {
         let read = async || {
             let (source, mut upstream) = (self.source.metadata(None).await.at_source()?, State::default());
-            self.read_upstream(&source, &mut upstream).await?;
+            read_upstream(&self.source, &source, &mut upstream).await?;
             let reversals = |state: &State, name: &str| state.topics.get(name).map(|it| it.reversals);
             let left = source.known_topics().filter(|(name, _)| {
                 topics.contains_key(*name) && reversals(&upstream, name) <= reversals(&self.state(), name)
@@ -333,15 +325,11 @@ impl Mirror {
             .await
             .at_source()
         };
-        let ends = self.persist(read).await.or_else(|error| {
+        let ends = self.destination.persist(read).await.or_else(|error| {
             refuse!("The topics are promoted, but the source could not be checked for late records. {error}")
         })?;
         for (name, end) in ends {
-            let copy_end = self
-                .state()
-                .partition(&name)
-                .and_then(|it| it.copy_end)
-                .map_or(0, |it| it.offset);
+            let copy_end = self.state().copy_end(&name);
             if end > copy_end {
                 refuse!(
                     "The topics are promoted, but the source has the offsets {copy_end} to {} of {name}, which were NOT copied. Find their producer.",

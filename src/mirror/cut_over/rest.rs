@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use crate::clusters::confirm_leaders;
 use crate::copier::places;
 use crate::error::{At, refuse};
 use crate::positions::{self, Group, Positions, TopicIds};
@@ -88,7 +89,7 @@ impl Mirror {
 
     pub(super) async fn standstill(&self, topics: &TopicIds) -> MirrorResult<Standstill> {
         let ((source, copy), mut names) = (self.both_sides().await?, Vec::new());
-        self.confirm_leaders(&source).await?;
+        confirm_leaders(&self.source, &self.settings.selection, &source).await?;
         for (topic, entry) in self
             .state()
             .topics
@@ -112,7 +113,12 @@ impl Mirror {
         {
             refuse!("A coordinator of the source is down, so not all groups can be listed.");
         }
-        let listed = self.groups_of(&self.source).await.at_source()?;
+        let listed = self
+            .settings
+            .selection
+            .groups_of(&self.source)
+            .await
+            .at_source()?;
         // A list can lack the groups whose coordinator is moving.
         let mut groups = BTreeSet::from_iter(positions::stored(&self.state(), topics).into_keys());
         groups.retain(|group| self.settings.has_group(&group.id));

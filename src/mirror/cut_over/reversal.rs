@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use crate::clusters::removal_of_parts;
 use crate::configs::{self, COPIED_KEYS, Retention, Values, set_limit};
 use crate::error::{At, refuse, stop};
-use crate::matching::{Tail, end_of, match_tails};
+use crate::matching::{LastCopied, Tail, end_of, match_tails};
 use crate::positions::{self, Group, TopicIds};
 use crate::reading::{Place, answer_for, id_of, partitions_of, some_offsets};
 use crate::{Mirror, MirrorError, MirrorResult, Settings, history};
@@ -148,10 +148,12 @@ impl Mirror {
                 .try_for_each(|name| sides.check_end(name, answer_for(&ends, name).at_destination()?))
         };
         let unchanged = || claims.keys().filter(|topic| check_ends(topic).is_ok());
-        self.alter_topics(unchanged().map(|topic| set_limit(topic, MARK)).collect())
+        self.destination
+            .alter_topics(unchanged().map(|topic| set_limit(topic, MARK)).collect())
             .await?;
         self.destination.settle().await;
         let logs = self
+            .destination
             .take_tickets(copy, &Vec::from_iter(unchanged().flat_map(partitions)))
             .await?;
         let (mut changes, mut limits) = (self.adopt_positions(&claims, upstream).await?, Vec::new());
@@ -186,7 +188,7 @@ impl Mirror {
                 },
             ));
         }
-        self.alter_topics(limits).await?;
+        self.destination.alter_topics(limits).await?;
         self.store_if_claimed(&claims, changes).await.and(result)
     }
 
@@ -248,7 +250,12 @@ impl Mirror {
                 .iter()
                 .filter_map(|(name, it)| Some((name.clone(), it.id.clone()?))),
         );
-        let listed = self.groups_of(&self.destination).await.at_destination()?;
+        let listed = self
+            .settings
+            .selection
+            .groups_of(&self.destination)
+            .await
+            .at_destination()?;
         // The list lacks the groups whose coordinator is down, so those that were mirrored are asked for too.
         let promoted = claims
             .iter()
@@ -310,7 +317,7 @@ impl Mirror {
                 // The roles are those from before the promotion.
                 tails.push(Tail {
                     source: Place::of(sides.copy, name).at_destination()?,
-                    copy: Place::of(sides.source, name).at_source()?,
+                    copy: LastCopied::At(&self.source, Place::of(sides.source, name).at_source()?),
                     end: end.offset,
                     // The source keeps its own records here, so they must be proven.
                     skipped_to: 0,
@@ -340,7 +347,7 @@ impl Mirror {
                 &entry,
             ));
         }
-        for (name, verdict) in match_tails(&self.destination, &self.source, &tails).await {
+        for (name, verdict) in match_tails(&self.destination, &tails).await {
             match verdict {
                 Err(MirrorError::Stop(_)) => {
                     stop!("{name} has other records here than those that were copied from it.")

@@ -2,9 +2,11 @@
 //!
 //! ```text
 //! session   fetches many partitions of one leader, again and again
+//! pace      limits what all sessions fetch
 //! records   walks over the records of one partition
 //! ```
 
+pub(crate) mod pace;
 pub(crate) mod records;
 pub(crate) mod session;
 

@@ -32,6 +32,8 @@ pub(crate) struct Response {
     /// The partitions with news.
     pub partitions: Vec<(TopicPartition, ClusterResult<Fetched>)>,
     pub throttle: Duration,
+    /// False if a throttle or the loss of the session may have kept news back.
+    pub has_all_news: bool,
 }
 
 #[derive(Default)]
@@ -158,6 +160,7 @@ impl Session {
         }
         Response {
             partitions,
+            has_all_news: response.throttle_time_ms <= 0,
             throttle: Duration::from_millis(response.throttle_time_ms.max(0) as u64),
         }
     }

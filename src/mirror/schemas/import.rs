@@ -8,12 +8,12 @@ use super::rules::{is_held, is_open, is_shared, raised_floor};
 use super::{Registries, unless_hidden};
 use crate::error::{At, refuse};
 use crate::{Mirror, MirrorResult};
-use kavka_registry::client::{SchemaText, SubjectVersion};
+use kavka_registry::client::{RegistryClient, SchemaText, SubjectVersion};
 use kavka_registry::copying::{SubjectConfig, context_and_name};
 use kavka_schema_formats::SchemaType;
 use kavka_tools::mirror_state::{Change, STATE_TOPIC, State, SubjectEntry};
 
-const REFERENCE_DEPTH_MAX: usize = 64;
+pub(crate) const REFERENCE_DEPTH_MAX: usize = 64;
 
 #[derive(Default)]
 pub(super) struct Difference {
@@ -68,7 +68,7 @@ impl<'a> Importer<'a> {
             let original = self.original(subject, number.into()).await?;
             difference.highest_id = difference.highest_id.max(original.id);
             let is_deleted_here = here.get(&number) == Some(&false);
-            if !self.is_present(&original).await? || is_held && is_live && is_deleted_here {
+            if !is_present(destination, &original).await? || is_held && is_live && is_deleted_here {
                 difference.missing.push(number);
             }
             difference
@@ -111,51 +111,6 @@ impl<'a> Importer<'a> {
             }),
             None => refuse!("The source does not show version {number} of {subject}."),
         }
-    }
-
-    /// It fails if the destination uses the version's number or id for something else.
-    async fn is_present(&self, original: &SubjectVersion) -> MirrorResult<bool> {
-        let (
-            destination,
-            SubjectVersion {
-                subject,
-                version,
-                id,
-                schema,
-            },
-        ) = (&self.registries.destination, original);
-        let mut rival = destination
-            .any_version(subject, (*version).into())
-            .await
-            .at_destination()?;
-        let is_present = rival.is_some();
-        if !is_present
-            && let Some((user, number)) = destination
-                .users_of_id(context_and_name(subject).0, *id)
-                .await
-                .at_destination()?
-                .first()
-        {
-            rival = destination.any_version(user, *number).await.at_destination()?;
-        }
-        let Some(rival) = rival else { return Ok(false) };
-        if rival.id != *id {
-            refuse!(
-                "Version {version} of {subject} has the id {id}, but {} at the destination. Delete it there permanently, if no record needs it.",
-                rival.id
-            );
-        }
-        if !destination
-            .has_same_schema(&rival, schema)
-            .await
-            .at_destination()?
-        {
-            refuse!(
-                "The id {id} means another schema at the destination, in {}. Delete that permanently if no record needs it, or use an empty registry.",
-                rival.subject
-            );
-        }
-        Ok(is_present)
     }
 
     pub async fn write(&self, subject: &str, difference: &Difference) -> MirrorResult {
@@ -206,7 +161,7 @@ impl<'a> Importer<'a> {
             let target = (reference.subject_seen_from(subject), reference.version.into());
             if !self.present.borrow().contains(&target) {
                 let referred = self.original(&target.0, target.1).await?;
-                if !self.is_present(&referred).await? {
+                if !is_present(destination, &referred).await? {
                     Box::pin(self.import(&referred, depth + 1)).await?;
                 }
                 self.present.borrow_mut().insert(target);
@@ -237,6 +192,7 @@ impl<'a> Importer<'a> {
         }
         let entry = SubjectEntry {
             mirror: self.mirror.settings.name.clone(),
+            restore: None,
         };
         let claim = |state: &State| match was_held && !is_held(state, subject) {
             true => refuse!("Its topic was promoted meanwhile."),
@@ -258,24 +214,7 @@ impl<'a> Importer<'a> {
         let told = unless_hidden(source.highest_id(context, id.max(1)).await).at_source()?;
         let highest = source_floor.max(told.unwrap_or(0));
         if let Some(raised) = raised_floor(floor, id, highest) {
-            // By this, no two registries have the same floor.
-            floor = raised.saturating_add(fastrand::u32(..100_000));
-            if floor > i32::MAX as u32 {
-                refuse!("The source's ids are so high that they leave no room for the destination's.");
-            }
-            let text = format!(r#"{{"type":"fixed","name":"OwnIdsBeginAfter{floor}","size":1}}"#);
-            let schema = SchemaText::new(SchemaType::Avro, &text, Vec::new());
-            destination.begin_import(&subject).await.at_destination()?;
-            destination
-                .import(&SubjectVersion {
-                    subject: subject.clone(),
-                    version: floor,
-                    id: floor,
-                    schema,
-                })
-                .await
-                .at_destination()?;
-            destination.delete(&subject, None, false).await.at_destination()?;
+            floor = write_floor(destination, &subject, raised).await?;
             self.read_floors(&subject).await?;
         }
         self.floors
@@ -300,4 +239,76 @@ impl<'a> Importer<'a> {
             .map(|it| it.into_keys().next_back().unwrap_or(0))
             .into())
     }
+}
+
+/// It fails if the destination uses the version's number or id for something else.
+pub(crate) async fn is_present(
+    destination: &RegistryClient,
+    original: &SubjectVersion,
+) -> MirrorResult<bool> {
+    let SubjectVersion {
+        subject,
+        version,
+        id,
+        schema,
+    } = original;
+    let mut rival = destination
+        .any_version(subject, (*version).into())
+        .await
+        .at_destination()?;
+    let is_present = rival.is_some();
+    if !is_present
+        && let Some((user, number)) = destination
+            .users_of_id(context_and_name(subject).0, *id)
+            .await
+            .at_destination()?
+            .first()
+    {
+        rival = destination.any_version(user, *number).await.at_destination()?;
+    }
+    let Some(rival) = rival else { return Ok(false) };
+    if rival.id != *id {
+        refuse!(
+            "Version {version} of {subject} has the id {id}, but {} at the destination. Delete it there permanently, if no record needs it.",
+            rival.id
+        );
+    }
+    if !destination
+        .has_same_schema(&rival, schema)
+        .await
+        .at_destination()?
+    {
+        refuse!(
+            "The id {id} means another schema at the destination, in {}. Delete that permanently if no record needs it, or use an empty registry.",
+            rival.subject
+        );
+    }
+    Ok(is_present)
+}
+
+/// Returns the floor, which is a little above `lowest`.
+pub(crate) async fn write_floor(
+    destination: &RegistryClient,
+    subject: &str,
+    lowest: u32,
+) -> MirrorResult<u32> {
+    // By this, no two registries have the same floor.
+    let floor = lowest.saturating_add(fastrand::u32(..100_000));
+    if floor > i32::MAX as u32 {
+        refuse!("The source's ids are so high that they leave no room for the destination's.");
+    }
+    let text = format!(r#"{{"type":"fixed","name":"OwnIdsBeginAfter{floor}","size":1}}"#);
+    let schema = SchemaText::new(SchemaType::Avro, &text, Vec::new());
+    destination.begin_import(subject).await.at_destination()?;
+    destination
+        .import(&SubjectVersion {
+            subject: subject.to_owned(),
+            version: floor,
+            id: floor,
+            schema,
+        })
+        .await
+        .at_destination()?;
+    destination.delete(subject, None, false).await.at_destination()?;
+    Ok(floor)
 }

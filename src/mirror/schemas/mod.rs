@@ -10,8 +10,8 @@
 //! No registry tells what has changed. So the copier looks for new subjects and new ids, which records may
 //! need at once, and visits a few of the other subjects in turn.
 
-mod import;
-mod rules;
+pub(crate) mod import;
+pub(crate) mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -95,7 +95,7 @@ impl<T> At<T> for RegistryCallResult<T> {
 }
 
 /// What the mirror's user may not see counts as missing.
-fn unless_hidden<T: Default>(answer: RegistryCallResult<T>) -> RegistryCallResult<T> {
+pub(crate) fn unless_hidden<T: Default>(answer: RegistryCallResult<T>) -> RegistryCallResult<T> {
     match answer {
         Err(RegistryCallError::Refused { status: 403, .. }) => Ok(T::default()),
         answer => answer,

@@ -4,20 +4,22 @@ use kavka_registry::copying::context_and_name;
 use kavka_tools::mirror_state::{Phase, STATE_TOPIC, State};
 
 /// A source can give out so many ids before they meet the destination's.
-const ID_GAP: u32 = 1_000_000;
+pub(crate) const ID_GAP: u32 = 1_000_000;
 
 /// Serializers put `-key`, `-value` or a dash and the record's name after the topic.
-pub(super) fn topic_of(subject: &str) -> &str {
+pub(crate) fn topic_of(subject: &str) -> &str {
     context_and_name(subject).1.rsplit_once('-').unwrap_or_default().0
 }
 
 /// True if any topic may use the subject.
 pub(super) fn is_shared(state: &State, subject: &str) -> bool {
+    may_be_shared(subject) && !state.topics.contains_key(topic_of(subject))
+}
+
+/// Such a subject is shared unless it is named after a topic.
+pub(crate) fn may_be_shared(subject: &str) -> bool {
     let name = context_and_name(subject).1;
-    !(name == STATE_TOPIC
-        || name.ends_with("-key")
-        || name.ends_with("-value")
-        || state.topics.contains_key(topic_of(subject)))
+    !(name == STATE_TOPIC || name.ends_with("-key") || name.ends_with("-value"))
 }
 
 pub(super) fn is_open(phase: &Phase) -> bool {

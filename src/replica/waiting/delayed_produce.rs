@@ -79,7 +79,7 @@ impl AppendResult {
         let (topic, partition) = (&name.topic, name.to_string());
         Self {
             error_message: Some(format!(
-                "Topic {topic} is a read-only mirror. `kavka mirror promote` makes it writable."
+                "Topic {topic} is read-only until `kavka mirror promote` or `kavka restore` has ended its copy."
             )),
             ..Self::failed(ReplicaError::PolicyViolation { partition })
         }

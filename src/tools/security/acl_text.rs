@@ -22,7 +22,7 @@ pub fn resource_type_name(code: i8) -> &'static str {
     found.map_or(UNKNOWN, |(_, name)| name)
 }
 
-pub(crate) fn pattern_type_name(code: i8) -> &'static str {
+pub fn pattern_type_name(code: i8) -> &'static str {
     match code {
         codes::ANY => "ANY",
         codes::MATCH => "MATCH",

@@ -1,0 +1,310 @@
+//! The document with the ACLs of a backup: reads it from a cluster, and creates those that a restore needs.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::format::{Catalog, DOCUMENT_BYTES_MAX, LABEL_KEY, Label, encode};
+use super::{Backup, Checkpoint};
+use crate::acls::guards::{local_groups, may_allow_everyone};
+use crate::acls::rules::{self, CLUSTER, GROUP, Owners, Reach, Resources, TOPIC, allows};
+use crate::acls::{ACLS_AT_ONCE, resources_of};
+use crate::check::some_of;
+use crate::clusters::cluster_id;
+use crate::error::{At, refuse};
+use crate::restore::{Restoration, Target};
+use crate::{MirrorResult, Selection};
+use kavka_cluster_client::Cluster;
+use kavka_protocol::ErrorCode;
+use kavka_security::acl::{AccessControlEntry, codes};
+use kavka_tools::mirror_state::State;
+use kavka_tools::security::ALL_ACLS;
+use kavka_tools::security::acl_text::{
+    operation_name, pattern_type_name, permission_type_name, resource_type_name,
+};
+use kavka_tools::shell::units::counted;
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Acls {
+    /// Why the cluster has shown none.
+    unavailable: Option<String>,
+    has_all_topics: bool,
+    acls: Vec<Acl>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Acl {
+    resource_type: String,
+    resource_name: String,
+    pattern_type: String,
+    principal: String,
+    host: String,
+    operation: String,
+    permission_type: String,
+}
+
+impl Acl {
+    fn new(acl: &AccessControlEntry) -> Self {
+        Self {
+            resource_type: resource_type_name(acl.resource_type).to_owned(),
+            resource_name: acl.resource_name.to_string(),
+            pattern_type: pattern_type_name(acl.pattern_type).to_owned(),
+            principal: acl.principal.to_string(),
+            host: acl.host.to_string(),
+            operation: operation_name(acl.operation).to_owned(),
+            permission_type: permission_type_name(acl.permission_type).to_owned(),
+        }
+    }
+
+    /// Returns `None` for a kind that kavka does not know, such as a vendor's.
+    fn entry(&self) -> Option<AccessControlEntry> {
+        let code = |name: &str, name_of: fn(i8) -> &'static str| {
+            (0..i8::MAX)
+                .find(|code| name_of(*code) == name)
+                .filter(|code| *code > codes::ANY)
+        };
+        Some(AccessControlEntry {
+            resource_type: code(&self.resource_type, resource_type_name)?,
+            resource_name: self.resource_name.as_str().into(),
+            pattern_type: code(&self.pattern_type, pattern_type_name).filter(|it| *it != codes::MATCH)?,
+            principal: self.principal.as_str().into(),
+            host: self.host.as_str().into(),
+            operation: code(&self.operation, operation_name)?,
+            permission_type: code(&self.permission_type, permission_type_name)?,
+        })
+    }
+}
+
+/// Returns the encoded document. A user need not be allowed to read ACLs, unless they `were_read` before.
+pub(crate) async fn read_acls(
+    cluster: &Cluster,
+    selection: &Selection,
+    were_read: bool,
+) -> MirrorResult<Option<String>> {
+    let described = cluster.describe_acls(ALL_ACLS).await;
+    let has_all_topics = selection.begins_with_all();
+    let none = |why: &str| Acls {
+        unavailable: Some(why.to_owned()),
+        has_all_topics,
+        acls: Vec::new(),
+    };
+    let document = encode(&match described.as_ref().map_err(|error| error.code()) {
+        Err(ErrorCode::SecurityDisabled | ErrorCode::UnsupportedVersion) => {
+            none("The cluster had no authorizer.")
+        }
+        Err(ErrorCode::ClusterAuthorizationFailed) if !were_read => return Ok(None),
+        _ => Acls {
+            unavailable: None,
+            has_all_topics,
+            acls: described.at_source()?.iter().map(Acl::new).collect(),
+        },
+    })?;
+    if document.len() > DOCUMENT_BYTES_MAX {
+        refuse!("The ACLs have over {} MiB.", DOCUMENT_BYTES_MAX >> 20);
+    }
+    Ok(Some(document))
+}
+
+fn narrowed_to(followed: Resources, source: &rules::Acls, here: &rules::Acls) -> MirrorResult<rules::Acls> {
+    Reach {
+        followed,
+        ..Reach::default()
+    }
+    .confined(source, here, &Owners::new())
+    .or_else(|_| {
+        refuse!(
+            "The backup's prefixes and wildcards would make too many ACLs. Restore fewer topics at a time."
+        )
+    })
+}
+
+/// The ACLs for nothing but the targets and their groups. A renamed topic gets those of its old name.
+fn confined(source: &rules::Acls, here: &rules::Acls, targets: &[Target]) -> MirrorResult<rules::Acls> {
+    let (mut kept, mut renames) = (Resources::new(), BTreeMap::new());
+    for Target { name, manifest, .. } in targets {
+        kept.extend(manifest.groups.keys().map(|id| (GROUP, id.as_str().into())));
+        if *name == manifest.topic {
+            kept.insert((TOPIC, name.as_str().into()));
+        } else {
+            renames.insert(manifest.topic.as_str(), name.as_str());
+        }
+    }
+    let topic = |name: &&str| (TOPIC, (*name).into());
+    let old = narrowed_to(renames.keys().map(topic).collect(), source, &rules::Acls::new())?;
+    let moved = old.into_iter().map(|acl| AccessControlEntry {
+        resource_name: renames[&*acl.resource_name].into(),
+        ..acl
+    });
+    let moved = moved
+        .chain(source.iter().filter(|acl| !allows(acl)).cloned())
+        .collect();
+    Ok(
+        &narrowed_to(kept, source, here)?
+            | &narrowed_to(renames.values().map(topic).collect(), &moved, here)?,
+    )
+}
+
+/// The ACLs that a restore creates.
+#[derive(Default)]
+pub(crate) struct AclPlan(rules::Acls);
+
+impl AclPlan {
+    /// It prints what `apply` will do, and writes nothing.
+    pub async fn new(
+        backup: &Backup,
+        checkpoint: &Checkpoint,
+        settings: &Restoration,
+        targets: &[Target],
+    ) -> MirrorResult<Self> {
+        let document = match &checkpoint.acls {
+            Some(object) => backup.read_document::<Acls>(object).await,
+            None if settings.has_acls => refuse!(
+                "The backup has no ACLs of that time. Its user may have lacked Describe on the cluster. Leave out --acls."
+            ),
+            None => return Ok(Self::default()),
+        };
+        if !settings.has_acls {
+            match document {
+                Ok(it) if it.acls.is_empty() => {}
+                Ok(_) => backup.say("The backup's ACLs are left out, because they may have been revoked. --acls restores them."),
+                Err(error) => backup.say(format!("Warning: The ACLs, which are left out anyway, cannot be read. {error}")),
+            }
+            return Ok(Self::default());
+        }
+        let Acls {
+            unavailable,
+            has_all_topics,
+            acls,
+        } = document.or_else(|error| refuse!("{error}\nOnly a restore with --acls needs that object."))?;
+        if acls.is_empty() {
+            backup.say(
+                format!(
+                    "Warning: The backup has no ACLs. {:.200}",
+                    unavailable.unwrap_or_default()
+                )
+                .trim_end(),
+            );
+            return Ok(Self::default());
+        }
+        let source = rules::Acls::from_iter(acls.iter().filter_map(Acl::entry));
+        if source.len() < acls.len() {
+            backup.say(format!(
+                "Warning: The restore leaves out {} of a kind that kavka does not know.",
+                counted(acls.len() - source.len(), "ACL")
+            ));
+        }
+        let here = match settings.destination.describe_acls(ALL_ACLS).await {
+            Err(error) if error.code() == ErrorCode::SecurityDisabled => {
+                refuse!(
+                    "The cluster has no authorizer. Set authorizer.class.name there, or leave out --acls."
+                )
+            }
+            here => here.at_destination()?,
+        };
+        // Somebody who names the only topic of a backup has not asked for the ACLs of the whole cluster.
+        let is_whole = has_all_topics
+            && targets.len() == checkpoint.topic_count
+            && settings.renames.is_empty()
+            && settings.selection.begins_with_all();
+        let mut plan = Self(if is_whole {
+            source
+        } else {
+            confined(&source, &here, targets)?
+        });
+        plan.0.retain(|acl| !here.contains(acl));
+        if !is_whole {
+            backup.say("Only the ACLs of these topics and their groups are restored, and none of transactional ids or the cluster.");
+            plan.spare_local_groups(backup, checkpoint, settings).await?;
+        }
+        plan.guard_own_access(backup, &settings.destination, &here).await;
+        backup.say(match plan.0.len() {
+            0 => "The cluster gets no new ACL.".to_owned(),
+            count => format!(
+                "The cluster gets {} on {}.",
+                counted(count, "ACL"),
+                some_of(resources_of(plan.0.iter()))
+            ),
+        });
+        Ok(plan)
+    }
+
+    async fn spare_local_groups(
+        &mut self,
+        backup: &Backup,
+        checkpoint: &Checkpoint,
+        settings: &Restoration,
+    ) -> MirrorResult {
+        let catalog: Catalog = backup.read_document(&checkpoint.catalog).await?;
+        let resources = self
+            .0
+            .iter()
+            .map(|acl| (acl.resource_type, acl.resource_name.clone()))
+            .collect();
+        // Another cluster may have a topic of its own under a name that the backup has too.
+        let label: Label = backup.read_wrapped(LABEL_KEY).await?;
+        let is_source = label.cluster_id == cluster_id(&settings.destination).await.at_destination()?;
+        let restored = State::read(&settings.destination)
+            .await
+            .at_destination()?
+            .restores;
+        let is_backed_up = |name: &str| {
+            (is_source && catalog.topics.contains_key(name))
+                || restored.get(name).is_some_and(|it| it.backup == backup.url)
+        };
+        let local = local_groups(&settings.destination, &resources, &|it| is_backed_up(&it.topic)).await?;
+        self.0
+            .retain(|acl| acl.resource_type != GROUP || !local.contains(&*acl.resource_name));
+        if !local.is_empty() {
+            backup.say(format!(
+                "Warning: These groups get no ACLs, because the cluster uses them for something else: {}.",
+                some_of(local)
+            ));
+        }
+        Ok(())
+    }
+
+    /// No request tells a client who it is, so any DENY may hit the restore. It can be undone by whoever may
+    /// alter the cluster, and so only that right is never put at risk. No topic may be more open than it was.
+    async fn guard_own_access(&mut self, backup: &Backup, cluster: &Cluster, here: &rules::Acls) {
+        let is_open = may_allow_everyone(cluster).await;
+        let is_first = is_open && !here.iter().any(|acl| acl.resource_type == CLUSTER);
+        if self
+            .0
+            .iter()
+            .any(|acl| acl.resource_type == CLUSTER && (is_first || !allows(acl)))
+        {
+            backup.say("Warning: The ACLs on the cluster are left out, because they could shut out its nodes and the restore. Create them yourself:");
+            for acl in self
+                .0
+                .iter()
+                .filter(|acl| acl.resource_type == CLUSTER)
+                .map(Acl::new)
+            {
+                backup.say(format!(
+                    "  {} {} to {} from {}",
+                    acl.permission_type, acl.operation, acl.principal, acl.host
+                ));
+            }
+            self.0.retain(|acl| acl.resource_type != CLUSTER);
+        }
+        if self
+            .0
+            .iter()
+            .any(|acl| [TOPIC, GROUP].contains(&acl.resource_type) && (is_open || !allows(acl)))
+        {
+            backup.say("If the new ACLs shut out this user, run the restore again as one of super.users, or mend them and leave out --acls.");
+        }
+    }
+
+    pub async fn apply(&self, settings: &Restoration) -> MirrorResult {
+        // No ALLOW is ever without its DENY.
+        let (allowing, denying): (Vec<_>, Vec<_>) = self.0.iter().cloned().partition(allows);
+        for acls in denying.chunks(ACLS_AT_ONCE).chain(allowing.chunks(ACLS_AT_ONCE)) {
+            settings.destination.create_acls(acls).await.at_destination()?;
+        }
+        if !self.0.is_empty() {
+            settings.destination.settle().await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,287 @@
+//! The command line of `kavka backup`, and the flags that `kavka restore` shares with it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::{Arg, Command};
+use tokio::runtime::Handle;
+
+use super::{Backup, Recording};
+use crate::command::{await_signal, keep_freed_memory, printer};
+use crate::{Patterns, Selection};
+use kavka_cluster_client::{ClientSettings, Cluster, Properties};
+use kavka_io::clock::SystemClock;
+use kavka_registry::client::RegistryClient;
+use kavka_tools::schemas::{client_of, url_of};
+use kavka_tools::shell::connection::broker_flags;
+use kavka_tools::shell::flags::{file, switch, value};
+use kavka_tools::shell::units::parse_bytes;
+use kavka_tools::shell::{Call, Syntax, Tool, ToolError, ToolResult, files, time};
+
+pub const TOOL: Tool = Tool {
+    name: "backup",
+    classes: &[],
+    summary: "copies topics of any Kafka to S3, GCS, Azure or a directory",
+    syntax: Syntax::Plain,
+    old_spellings: &[],
+    has_json: false,
+    flags,
+    main: |call| Box::pin(run(call)),
+};
+
+const EXAMPLE: &str = "Examples:
+  kavka backup run --to s3://bucket/prod --keep 30d
+  kavka backup list --from s3://bucket/prod
+  kavka restore --from s3://bucket/prod --topics orders
+docs/backup.md says what a restore promises.";
+const OBJECT_BYTES: usize = 8 << 20;
+const MINUTE: Duration = Duration::from_secs(60);
+/// Each flag has the key that a mirror has for it, and its help.
+const SELECTION: [(&str, &str, &str); 4] = [
+    (
+        "topics",
+        "topics",
+        "Names of topics, or regular expressions such as 'orders.*'. The default is all.",
+    ),
+    (
+        "exclude-topics",
+        "topics.exclude",
+        "The topics that are left out.",
+    ),
+    (
+        "groups",
+        "groups",
+        "The groups whose positions are taken. The default is all.",
+    ),
+    (
+        "exclude-groups",
+        "groups.exclude",
+        "The groups that are left out.",
+    ),
+];
+
+pub fn store_flags(name: &'static str) -> [Arg; 2] {
+    [
+        value(
+            name,
+            "URL",
+            "s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or a directory.",
+        )
+        .required(true),
+        file(
+            "store-config",
+            "A file with tiered storage's settings for the store, such as storage.s3.endpoint.url.",
+        ),
+    ]
+}
+
+pub fn cluster_flags() -> impl Iterator<Item = Arg> {
+    let registry = value(
+        "schema-registry",
+        "URL",
+        "The default is the property schema.registry.url, or the variable SCHEMA_REGISTRY_URL.",
+    );
+    SELECTION
+        .into_iter()
+        .map(|(name, _, help)| value(name, "PATTERN,...", help))
+        .chain([registry])
+        .chain(broker_flags())
+}
+
+fn flags(command: Command) -> Command {
+    let run = Command::new("run")
+        .about("Copies until it is stopped. It goes on where it has left off.")
+        .args(store_flags("to"))
+        .args([
+            switch("once", "Ends when it has all that the cluster had at its start."),
+            value(
+                "keep",
+                "DURATION",
+                "Deletes what only older times need, as in 30d. Without it, nothing is deleted.",
+            ),
+            value(
+                "interval",
+                "DURATION",
+                "How often a time becomes restorable. The default is 1m.",
+            ),
+            value(
+                "max-age",
+                "DURATION",
+                "When `kavka status` calls the backup too old. The default is 15m, or 26h with --once.",
+            ),
+            value("bytes-per-second", "AMOUNT", "A limit such as 50MB."),
+            value(
+                "metrics-listener",
+                "HOST:PORT",
+                "Serves a page for Prometheus, without a login.",
+            ),
+        ]);
+    let reading = |name, about: &'static str, at| {
+        Command::new(name)
+            .about(about)
+            .args(store_flags("from"))
+            .arg(value("at", "TIME", at))
+    };
+    command
+        .after_help(EXAMPLE)
+        .subcommand_required(true)
+        .subcommands([
+            run.args(cluster_flags()),
+            reading(
+                "list",
+                "Shows the times that can be restored.",
+                "Shows those up to this one.",
+            )
+            .arg(switch("all", "Shows more than the last ten.")),
+            reading(
+                "verify",
+                "Reads and checks the whole backup, without a cluster.",
+                "Checks only what a restore of this time needs.",
+            ),
+            Command::new("forget")
+                .about(
+                    "Makes `kavka status` stop watching a backup that no longer runs. It deletes no object.",
+                )
+                .arg(value("to", "URL", "The backup, as `kavka status` names it.").required(true))
+                .args(broker_flags()),
+        ])
+}
+
+/// One place has one URL, by which the cluster remembers it.
+fn url(call: &Call, flag: &str) -> ToolResult<String> {
+    let given = call.flags.required(flag)?.trim();
+    let path = given.strip_prefix("file://").unwrap_or(given);
+    if path.contains("://") {
+        return Ok(path.trim_end_matches('/').to_owned());
+    }
+    if path.is_empty() || path.starts_with('~') || path.split('/').next().is_some_and(|it| it.contains(':')) {
+        return Err(ToolError::Usage(format!(
+            "--{flag} needs a URL such as s3://BUCKET/PREFIX, or a directory without ~."
+        )));
+    }
+    Ok(
+        std::path::PathBuf::from_iter(std::path::absolute(path)?.components())
+            .to_string_lossy()
+            .into_owned(),
+    )
+}
+
+pub fn open(call: &Call, writes: bool) -> ToolResult<Backup> {
+    keep_freed_memory();
+    let url = url(call, if writes { "to" } else { "from" })?;
+    let properties = call
+        .flags
+        .last_path("store-config")
+        .map(files::read_properties)
+        .transpose()?;
+    let (bucket, prefix) =
+        kavka_buckets::open_backup(&url, &properties.unwrap_or_default(), writes, &Handle::current())?;
+    Ok(Backup {
+        url,
+        bucket,
+        prefix,
+        clock: Arc::new(SystemClock::new()),
+        print: printer(writes),
+        second: Duration::from_secs(1),
+    })
+}
+
+pub fn time_of(call: &Call) -> ToolResult<Option<i64>> {
+    let parse = |text| {
+        time::parse_ms(text).ok_or_else(|| ToolError::Usage(format!("--at is not a time. {}", time::ADVICE)))
+    };
+    call.flags.text("at")?.map(parse).transpose()
+}
+
+pub fn selection(call: &Call) -> ToolResult<Selection> {
+    let mut properties = Properties::default();
+    for (flag, key, _) in SELECTION.into_iter().filter(|(flag, ..)| call.flags.has(flag)) {
+        let list = call.flags.texts(flag).join(",");
+        if Patterns::new(&format!("--{flag}"), &list)?
+            .unmatched(&[])
+            .is_none()
+            && flag == key
+        {
+            return Err(ToolError::Usage(format!("--{flag} is empty.")));
+        }
+        properties.0.insert(key.to_owned(), list);
+    }
+    Ok(Selection::new(&properties)?)
+}
+
+/// It makes the first contact as all tools do. Later, the commands tell of delays themselves.
+pub async fn connect(call: &Call) -> ToolResult<(Cluster, Option<RegistryClient>)> {
+    let mut properties = call.client_properties()?;
+    let url = url_of(call.flags.text("schema-registry")?, &properties);
+    let registry = url.map(|url| client_of(&url, &properties)).transpose()?;
+    properties.set_if_absent("client.id", "kavka-backup");
+    call.cluster_with(&properties)?.make_first_contact().await?;
+    Ok((Cluster::new(ClientSettings::new(&properties)?), registry))
+}
+
+fn duration_of(call: &Call, flag: &str) -> ToolResult<Option<Duration>> {
+    let parse = |text| match humantime::parse_duration(text) {
+        Ok(duration) if (1..1 << 32).contains(&duration.as_secs()) => Ok(duration),
+        _ => Err(ToolError::Usage(format!(
+            "--{flag} needs a duration of a second or more, such as 90s, 5m, 12h or 30d."
+        ))),
+    };
+    call.flags.text(flag)?.map(parse).transpose()
+}
+
+async fn record(call: &Call) -> ToolResult {
+    let (flags, interval) = (&call.flags, duration_of(call, "interval")?.unwrap_or(MINUTE));
+    let rate = flags.text("bytes-per-second")?.map(|text| {
+        let rate = parse_bytes(text).filter(|rate| *rate > 0);
+        rate.ok_or_else(|| ToolError::Usage("--bytes-per-second needs an amount such as 50MB.".to_owned()))
+    });
+    // Somebody who means six months must not lose all but six minutes.
+    if flags.text("keep")?.is_some_and(|text| text.trim().ends_with('m')) {
+        return Err(ToolError::Usage(
+            "In --keep, write min or months in place of m.".to_owned(),
+        ));
+    }
+    let default_age = if flags.has("once") {
+        26 * 60 * MINUTE
+    } else {
+        (15 * MINUTE).max(3 * interval)
+    };
+    let (selection, keep, max_age) = (
+        selection(call)?,
+        duration_of(call, "keep")?,
+        duration_of(call, "max-age")?,
+    );
+    let (bytes_per_second, (source, registry)) = (rate.transpose()?, connect(call).await?);
+    let recording = Recording {
+        source,
+        registry,
+        selection,
+        is_single: flags.has("once"),
+        interval,
+        keep,
+        max_age: max_age.unwrap_or(default_age),
+        bytes_per_second,
+        metrics_listener: flags.text("metrics-listener")?.map(str::to_owned),
+        object_bytes: OBJECT_BYTES,
+    };
+    Ok(open(call, true)?
+        .run(&recording, Box::pin(async { drop(await_signal().await) }))
+        .await?)
+}
+
+async fn run(call: &Call) -> ToolResult {
+    match call.flags.subcommand() {
+        Some("list") => drop(
+            open(call, false)?
+                .list(
+                    time_of(call)?,
+                    if call.flags.has("all") { usize::MAX } else { 10 },
+                )
+                .await?,
+        ),
+        Some("verify") => open(call, false)?.verify(time_of(call)?).await?,
+        Some("forget") => super::recorder::forget(call, &url(call, "to")?).await?,
+        _ => record(call).await?,
+    }
+    Ok(())
+}

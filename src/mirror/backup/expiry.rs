@@ -1,0 +1,125 @@
+//! Deletes the checkpoints that no longer count, and then the objects that only they have needed.
+
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+use super::Backup;
+use super::format::{CLUSTER, Catalog, Checkpoint, Key, Object, Piece, TOPICS, checkpoint_key};
+use super::walk::Walk;
+use crate::MirrorResult;
+use crate::error::refuse;
+
+const KEYS_IN_MEMORY: usize = 100_000;
+const DELETIONS_AT_ONCE: usize = 32;
+
+/// What the oldest checkpoint needs.
+#[derive(Default)]
+struct Needs {
+    /// Whole keys would take ten times the memory. If two share a fingerprint, an object is kept too long.
+    fingerprints: BTreeSet<u64>,
+    /// Damage hides what these folders need, so they keep everything.
+    doubted: BTreeSet<String>,
+}
+
+fn fingerprint(key: &Key<'_>) -> u64 {
+    // A process that died before its checkpoint may have left the same bytes in another folder.
+    BuildHasherDefault::<DefaultHasher>::new().hash_one((key.folder, key.number, key.sha256))
+}
+
+impl Needs {
+    fn add(&mut self, object: &Object) {
+        self.fingerprints
+            .extend(object.parts().map(|key| fingerprint(&key)));
+    }
+
+    fn has(&self, key: &Key<'_>) -> bool {
+        self.fingerprints.contains(&fingerprint(key)) || self.doubted.contains(key.folder)
+    }
+}
+
+impl Backup {
+    pub(super) async fn delete_expired(&self) -> MirrorResult {
+        let (oldest, numbers) = self.oldest_checkpoint().await?;
+        // A writer notices by the lack of its last checkpoint that its next has expired too. So they go in
+        // order.
+        for number in numbers.into_iter().take_while(|number| *number < oldest.number) {
+            self.delete(&[checkpoint_key(number)]).await?;
+        }
+        let needs = self.needs_of(&oldest).await?;
+        for folder in [TOPICS, CLUSTER] {
+            loop {
+                let mut keys = Vec::new();
+                self.visit_keys(folder, &mut |key| {
+                    if Key::parse(key).is_some_and(|it| it.number <= oldest.number && !needs.has(&it)) {
+                        keys.push(key.to_owned());
+                    }
+                    keys.len() < KEYS_IN_MEMORY
+                })
+                .await?;
+                // A directory syncs once for neighbours.
+                keys.sort_unstable();
+                for keys in keys.chunks(DELETIONS_AT_ONCE) {
+                    self.delete(keys).await?;
+                }
+                if keys.len() < KEYS_IN_MEMORY {
+                    break;
+                }
+            }
+        }
+        match needs.doubted.first() {
+            Some(folder) => {
+                refuse!("Nothing expires in {folder}, which is damaged. `kavka backup verify` says more.")
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// It also returns all numbers. The oldest is genuine if it still counts after it was read.
+    async fn oldest_checkpoint(&self) -> MirrorResult<(Checkpoint, Vec<u64>)> {
+        let oldest = self.read_checkpoint(self.timeline().await?.newest.oldest).await?;
+        let numbers = self.checkpoint_numbers().await?;
+        match numbers.last() {
+            Some(newest) if self.read_checkpoint(*newest).await?.oldest == oldest.number => {
+                Ok((oldest, numbers))
+            }
+            _ => refuse!("The backup has changed meanwhile."),
+        }
+    }
+
+    async fn needs_of(&self, checkpoint: &Checkpoint) -> MirrorResult<Needs> {
+        let (mut needs, catalog) = (
+            Needs::default(),
+            self.read_document::<Catalog>(&checkpoint.catalog).await?,
+        );
+        checkpoint
+            .acls
+            .iter()
+            .chain(&checkpoint.schemas)
+            .chain([&checkpoint.catalog])
+            .for_each(|it| needs.add(it));
+        for (topic, entry) in &catalog.topics {
+            for object in entry.manifests() {
+                needs.add(object);
+                let mut note = |piece: &Piece| {
+                    needs.add(&piece.object);
+                    piece.level > 0
+                };
+                // A walk that reads no records stops only at damage.
+                let walked = match self.read_manifest(topic, object).await {
+                    Ok(manifest) => {
+                        Walk::new(self, &manifest, manifest.starts())
+                            .next(&mut note)
+                            .await
+                    }
+                    Err(error) => Err(error),
+                };
+                match walked {
+                    Ok(None) => {}
+                    Err(error) if !error.is_loss() => return Err(error),
+                    _ => drop(needs.doubted.insert(object.parts()?.folder.to_owned())),
+                }
+            }
+        }
+        Ok(needs)
+    }
+}

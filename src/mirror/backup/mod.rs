@@ -1,0 +1,69 @@
+//! `kavka backup` copies topics into a store of objects. docs/backup-format.md describes what it writes.
+//!
+//! ```text
+//! command         the command line
+//! recorder/       the process that writes a backup
+//! inspection      lists and verifies
+//! expiry          deletes what no kept time needs
+//! acls, schemas/  read those from a cluster, and put them back
+//! timeline        finds the checkpoint of a time
+//! walk            goes through the objects that hold the records of one topic
+//! objects         reads and writes objects, with time limits and hashes
+//! format, runs    the documents and their keys; the objects with records (pure)
+//! ```
+//!
+//! Here a checkpoint is the numbered object that makes one time restorable. It leads to a manifest for each
+//! topic. A *generation* is one copy of a topic from its log starts on. Where a mirror would stop the topic,
+//! a backup begins another.
+//!
+//! Each key has the number of the checkpoint for which its object was written, and a checkpoint takes older
+//! objects only from the one before it. So an object that checkpoint 7 does not need, and whose number is at
+//! most 7, is never needed again. Deleting it is safe at any time, whatever other processes do.
+
+pub(crate) mod acls;
+pub(crate) mod command;
+mod expiry;
+pub(crate) mod format;
+#[cfg(test)]
+mod fuzz_test;
+mod inspection;
+mod objects;
+mod recorder;
+pub(crate) mod runs;
+pub(crate) mod schemas;
+#[cfg(any(test, feature = "testing"))]
+pub mod test_support;
+pub(crate) mod timeline;
+pub(crate) mod walk;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use format::Checkpoint;
+pub use recorder::Recording;
+
+use kavka_buckets::Bucket;
+use kavka_io::clock::Clock;
+
+/// Where a backup lies, and what all commands need to work on it.
+pub struct Backup {
+    pub url: String,
+    pub bucket: Arc<dyn Bucket>,
+    /// It is empty or ends in a slash.
+    pub prefix: String,
+    pub clock: Arc<dyn Clock>,
+    /// It gets each line that is meant for the user.
+    pub print: Box<dyn Fn(&str)>,
+    /// All fixed periods are multiples of this. The simulation shortens it.
+    pub second: Duration,
+}
+
+impl Backup {
+    pub(crate) fn say(&self, line: impl AsRef<str>) {
+        (self.print)(line.as_ref());
+    }
+
+    pub(crate) fn seconds(&self, count: u32) -> Duration {
+        self.second * count
+    }
+}

@@ -1,0 +1,195 @@
+//! Reads and writes the objects of a backup. Each call has a time limit, and each object's hash is checked.
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Backup;
+use super::format::{self, CHECKPOINT_BYTES_MAX, LABEL_KEY, Manifest, Object, damaged};
+use crate::{MirrorError, MirrorResult};
+use kavka_buckets::{StoreError, StoreResult};
+
+/// A call gets five seconds more for each MiB.
+const CALL_SECONDS: u32 = 60;
+const RETRY_SECONDS: u32 = 10;
+
+/// The hash of a large object would hold up the fetches.
+async fn sha256(bytes: Bytes) -> StoreResult<String> {
+    if bytes.len() < 64 << 10 {
+        return Ok(format::sha256(&bytes));
+    }
+    let hashed = kavka_io::threads::spawn_blocking(move || format::sha256(&bytes)).await;
+    hashed.map_err(|error| StoreError::Unavailable(error.to_string()))
+}
+
+fn silence() -> StoreError {
+    StoreError::Unavailable("the store has not answered in time".to_owned())
+}
+
+impl MirrorError {
+    /// True if an object of a backup is missing or damaged.
+    pub(crate) fn is_loss(&self) -> bool {
+        matches!(self, Self::Store(error) if error.is_loss())
+    }
+}
+
+impl Backup {
+    async fn call<'a, T>(
+        &self,
+        bytes: usize,
+        attempt: &dyn Fn() -> BoxFuture<'a, StoreResult<T>>,
+    ) -> StoreResult<T> {
+        let (mut first_failure, limit) = (None, self.seconds(CALL_SECONDS + 5 * (bytes >> 20) as u32));
+        // Damage may have happened on the way, so it is believed only the third time.
+        let mut doubts = 0..2;
+        loop {
+            match timeout(limit, attempt()).await.unwrap_or_else(|_| Err(silence())) {
+                Err(StoreError::Unavailable(_))
+                    if first_failure.get_or_insert_with(Instant::now).elapsed()
+                        < self.seconds(RETRY_SECONDS) =>
+                {
+                    sleep(self.second).await
+                }
+                Err(StoreError::Damaged(_)) if doubts.next().is_some() => {}
+                result => return result,
+            }
+        }
+    }
+
+    fn get<'a>(
+        &'a self,
+        key: &'a str,
+        bytes_max: usize,
+        hash: Option<&'a str>,
+    ) -> LocalBoxFuture<'a, MirrorResult<Bytes>> {
+        Box::pin(async move {
+            let (bucket, path) = (&self.bucket, &(self.prefix.clone() + key));
+            let attempt = || -> BoxFuture<'_, _> {
+                Box::pin(async move {
+                    let bytes = bucket.get(path, None, bytes_max).await?;
+                    match hash {
+                        Some(hash) if sha256(bytes.clone()).await? != hash => {
+                            Err(StoreError::Damaged("its hash is wrong".to_owned()))
+                        }
+                        _ => Ok(bytes),
+                    }
+                })
+            };
+            self.call(bytes_max, &attempt).await.map_err(|error| match error {
+                StoreError::Damaged(why) => damaged(key, why),
+                error => error.into(),
+            })
+        })
+    }
+
+    pub(super) async fn read(&self, object: &Object) -> MirrorResult<Bytes> {
+        self.get(&object.key, object.bytes, Some(object.parts()?.sha256))
+            .await
+    }
+
+    pub(crate) async fn read_document<T: DeserializeOwned>(&self, object: &Object) -> MirrorResult<T> {
+        format::decode(&object.key, &self.read(object).await?)
+    }
+
+    pub(crate) async fn read_manifest(&self, topic: &str, object: &Object) -> MirrorResult<Manifest> {
+        match self.read_document::<Manifest>(object).await {
+            Ok(it) if it.topic == topic && it.folder == object.parts()?.folder && it.is_sound() => Ok(it),
+            Ok(_) => Err(damaged(
+                &object.key,
+                format!("it is no sound manifest of {topic}"),
+            )),
+            Err(MirrorError::Store(error)) if error.is_loss() => {
+                Err(StoreError::Damaged(format!("{error}. It leads to all offsets of {topic}.")).into())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Reads the label or a checkpoint.
+    pub(super) async fn read_wrapped<T: DeserializeOwned>(&self, key: &str) -> MirrorResult<T> {
+        let read = async || format::unwrap(key, &self.get(key, CHECKPOINT_BYTES_MAX, None).await?);
+        match read().await {
+            Err(MirrorError::Store(StoreError::Damaged(_)) | MirrorError::Fatal(_)) => read().await,
+            result => result,
+        }
+    }
+
+    /// Two processes that write one key write the same bytes.
+    pub(super) async fn write(
+        &self,
+        folder: &str,
+        number: u64,
+        ending: &str,
+        bytes: Bytes,
+    ) -> MirrorResult<Object> {
+        let key = format!("{folder}{number:012}-{}.{ending}", sha256(bytes.clone()).await?);
+        let object = Object {
+            key,
+            bytes: bytes.len(),
+        };
+        if object.parts().is_err() {
+            return Err(MirrorError::Fatal(format!(
+                "{} would be too large to be read again. Split the topics among several backups.",
+                object.key
+            )));
+        }
+        self.check_mounted().await?;
+        self.replace(&object.key, &bytes).await?;
+        self.check_mounted().await.map(|()| object)
+    }
+
+    /// An object that lands below an empty mount point is gone when the volume is back.
+    async fn check_mounted(&self) -> MirrorResult {
+        if !self.url.starts_with('/') {
+            return Ok(());
+        }
+        match self.get(LABEL_KEY, CHECKPOINT_BYTES_MAX, None).await {
+            Err(error) if error.is_loss() => {
+                Err(StoreError::Unavailable(format!("{LABEL_KEY} is gone. Is the volume mounted?")).into())
+            }
+            read => read.map(drop),
+        }
+    }
+
+    pub(super) async fn replace(&self, key: &str, bytes: &Bytes) -> MirrorResult {
+        let (bucket, path) = (&self.bucket, &(self.prefix.clone() + key));
+        let attempt = || -> BoxFuture<'_, _> {
+            Box::pin(async move {
+                let mut upload = bucket.create(path, bytes.len() as u64).await?;
+                upload.write(bytes.clone()).await?;
+                upload.finish().await
+            })
+        };
+        Ok(self.call(bytes.len(), &attempt).await?)
+    }
+
+    /// False if the key exists, which may be the work of an attempt whose answer was lost.
+    pub(super) async fn create_new(&self, key: &str, bytes: &Bytes) -> MirrorResult<bool> {
+        let path = self.prefix.clone() + key;
+        Ok(self
+            .call(0, &|| self.bucket.create_new(&path, bytes.clone()))
+            .await?)
+    }
+
+    pub(super) async fn delete(&self, keys: &[String]) -> MirrorResult {
+        let paths = Vec::from_iter(keys.iter().map(|key| self.prefix.clone() + key));
+        Ok(self.call(0, &|| self.bucket.delete(&paths)).await?)
+    }
+
+    /// Hands each key below `folder` to `visit`, until that returns false.
+    pub(super) async fn visit_keys(&self, folder: &str, visit: &mut dyn FnMut(&str) -> bool) -> MirrorResult {
+        let folder = self.prefix.clone() + folder;
+        let mut paths = self.bucket.list(&folder);
+        while let Some(path) = timeout(self.seconds(CALL_SECONDS), paths.next())
+            .await
+            .map_err(|_| silence())?
+        {
+            if !path?.strip_prefix(&self.prefix).is_none_or(&mut *visit) {
+                break;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,275 @@
+//! The *recorder* is the process of `kavka backup run`. It is a set of jobs that run side by side.
+//!
+//! ```text
+//! topics       follows the cluster's topics, leaders and configs
+//! fetching     lets partitions in, and fetches them
+//! completion   reads the positions, and publishes them when all that was written before is fetched
+//! writing      uploads objects and checkpoints, and is the only job that adds to the store
+//! report       tells the cluster and Prometheus how old the backup is
+//! ledger       what all those share: how far each partition is, and the records that wait (pure)
+//! ```
+
+mod completion;
+mod fetching;
+mod ledger;
+mod report;
+mod topics;
+mod writing;
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use futures_util::future::{LocalBoxFuture, select_all};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+use super::Backup;
+use super::format::{self, Checkpoint, LABEL_KEY, Label};
+use crate::clusters::cluster_id;
+use crate::error::{At, refuse};
+use crate::jobs::Jobs;
+use crate::reading::pace::Pace;
+use crate::{MirrorError, MirrorResult, Selection};
+use kavka_buckets::StoreError;
+use kavka_cluster_client::Cluster;
+use kavka_registry::client::RegistryClient;
+use ledger::Ledger;
+pub(super) use report::forget;
+use writing::Writer;
+
+/// A single backup gives up after so long without progress.
+const PATIENCE_SECONDS: u32 = 120;
+const COMPLETING: &str = "becoming complete";
+const CHOOSING: &str = "choosing topics";
+const EXPIRING: &str = "deleting what has expired";
+
+pub struct Recording {
+    pub source: Cluster,
+    pub registry: Option<RegistryClient>,
+    pub selection: Selection,
+    /// It ends when it has all that the cluster had at its start.
+    pub is_single: bool,
+    /// The time between two checkpoints.
+    pub interval: Duration,
+    pub keep: Option<Duration>,
+    /// From this age on, `kavka status` and the alerts name the backup.
+    pub max_age: Duration,
+    pub bytes_per_second: Option<u64>,
+    pub metrics_listener: Option<String>,
+    /// Only a single fetch can make an object larger than this.
+    pub object_bytes: usize,
+}
+
+struct Recorder<'a> {
+    backup: &'a Backup,
+    settings: &'a Recording,
+    /// The client for a call about many partitions or groups, which must not wait long for one of them.
+    brief: Cluster,
+    cluster_id: String,
+    jobs: Jobs<'a>,
+    pace: Pace,
+    reporter: report::Reporter,
+    ledger: RefCell<Ledger>,
+    newest: RefCell<Option<Checkpoint>>,
+    /// The next checkpoint lets those below this number expire.
+    oldest: Cell<u64>,
+    uploaded_bytes: Cell<u64>,
+    needs_survey: Cell<bool>,
+    is_stopping: Cell<bool>,
+    /// True if another cluster answers at the source's address.
+    is_source_replaced: Cell<bool>,
+    /// True once this process has made the ledger complete.
+    has_completed: Cell<bool>,
+    last_progress: Cell<Instant>,
+    has_drafts: Notify,
+    has_room: Notify,
+}
+
+impl Backup {
+    /// Once it has begun, a continuous backup outlasts any outage. After `stop` it writes a last checkpoint.
+    pub fn run<'a>(
+        &'a self,
+        settings: &'a Recording,
+        stop: LocalBoxFuture<'a, ()>,
+    ) -> LocalBoxFuture<'a, MirrorResult> {
+        Box::pin(async move {
+            let source = &settings.source;
+            let recorder = Recorder {
+                backup: self,
+                settings,
+                brief: source.with_timeouts(self.seconds(10), source.settings().request_timeout),
+                cluster_id: cluster_id(source).await.at_source()?,
+                jobs: Jobs::new("backup", self.second, &self.print),
+                pace: Pace::new(source.clone(), self.second, settings.bytes_per_second),
+                ledger: RefCell::new(Ledger::new(settings.object_bytes)),
+                reporter: Default::default(),
+                newest: RefCell::default(),
+                oldest: Cell::new(1),
+                uploaded_bytes: Cell::new(0),
+                needs_survey: Cell::new(true),
+                is_stopping: Cell::new(false),
+                is_source_replaced: Cell::new(false),
+                has_completed: Cell::new(false),
+                last_progress: Cell::new(Instant::now()),
+                has_drafts: Notify::new(),
+                has_room: Notify::new(),
+            };
+            let stopped = async {
+                stop.await;
+                recorder.is_stopping.set(true);
+                sleep(self.seconds(20)).await;
+                refuse!("The backup has ended without a last checkpoint.")
+            };
+            tokio::select! {
+                biased;
+                error = recorder.serve_metrics() => Err(error),
+                result = stopped => result,
+                result = recorder.run() => result,
+            }
+        })
+    }
+}
+
+impl Recorder<'_> {
+    async fn run(&self) -> MirrorResult {
+        self.check_label().await?;
+        let mut writer = Box::pin(Writer::resume(self)).await?;
+        self.backup
+            .say(format!("The backup to {} has started.", self.backup.url));
+        let (mut survey, mut positions, mut last_expiry) = Default::default();
+        let mut jobs = vec![
+            self.jobs.repeat("looking for topics", 1, async move || {
+                self.survey(&mut survey).await
+            }),
+            self.jobs
+                .repeat(COMPLETING, 5, async move || self.complete(&mut positions).await),
+            Box::pin(self.keep_fetching()),
+            Box::pin(self.keep_reporting()),
+        ];
+        match self.settings.is_single {
+            true => self.jobs.note(EXPIRING, Box::pin(self.choose_oldest()).await),
+            false => jobs.push(
+                self.jobs
+                    .repeat(EXPIRING, 60, async move || self.expire(&mut last_expiry).await),
+            ),
+        }
+        let mut result = tokio::select! {
+            biased;
+            result = Box::pin(writer.run()) => result,
+            (error, ..) = select_all(jobs) => Err(error),
+        };
+        if result.is_ok() && self.settings.is_single && self.settings.keep.is_some() {
+            result = Box::pin(self.backup.delete_expired())
+                .await
+                .or_else(|error| refuse!("The backup is taken, but it has failed in {EXPIRING}. {error}"));
+        }
+        Box::pin(self.report_end(&result)).await;
+        result
+    }
+
+    /// Fails unless the store takes writes, can fence a second process, and has no other cluster's backup.
+    async fn check_label(&self) -> MirrorResult {
+        let (backup, cluster_id) = (self.backup, self.cluster_id.clone());
+        let label = format::wrap(&Label { cluster_id })?.into();
+        let found = match backup.read_wrapped::<Label>(LABEL_KEY).await {
+            Err(MirrorError::Store(StoreError::Missing(_))) => {
+                backup.create_new(LABEL_KEY, &label).await?;
+                backup.read_wrapped(LABEL_KEY).await?
+            }
+            found => found?,
+        };
+        if found.cluster_id != self.cluster_id {
+            refuse!(
+                "{} has a backup of the cluster {}, but this is {}. Give each cluster a place of its own.",
+                backup.url,
+                found.cluster_id,
+                self.cluster_id
+            );
+        }
+        if backup.create_new(LABEL_KEY, &label).await? {
+            refuse!(
+                "The store ignores the condition that an object must be new, so a second process could damage the backup."
+            );
+        }
+        Ok(())
+    }
+
+    /// A restore of the oldest time that is kept needs the checkpoint before that time.
+    async fn choose_oldest(&self) -> MirrorResult {
+        let Some(keep) = self.settings.keep else {
+            return Ok(());
+        };
+        let mut numbers = self.backup.checkpoint_numbers().await?;
+        let Some(Checkpoint {
+            number: newest,
+            complete_ms: Some(complete_ms),
+            ..
+        }) = *self.newest.borrow()
+        else {
+            return Ok(());
+        };
+        numbers.retain(|number| (self.oldest.get()..=newest).contains(number));
+        // Nothing more expires while the backup cannot become complete.
+        let since_ms = self
+            .now_ms()
+            .min(complete_ms)
+            .saturating_sub(keep.as_millis().try_into().unwrap_or(i64::MAX));
+        if let Some(oldest) = self.backup.search(&numbers, since_ms).await? {
+            self.oldest.set(oldest.number);
+        }
+        Ok(())
+    }
+
+    /// It lists the whole store, so it does its work only thirty times within `keep`.
+    async fn expire(&self, last: &mut Option<Instant>) -> MirrorResult {
+        if self
+            .settings
+            .keep
+            .is_none_or(|keep| last.is_some_and(|last| last.elapsed() < keep / 30))
+        {
+            return Ok(());
+        }
+        self.choose_oldest().await?;
+        while self
+            .newest
+            .borrow()
+            .as_ref()
+            .is_none_or(|it| it.oldest < self.oldest.get())
+        {
+            sleep(self.backup.second).await;
+        }
+        self.backup.delete_expired().await?;
+        *last = Some(Instant::now());
+        Ok(())
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.backup.clock.now_ms()
+    }
+
+    /// The jobs look at what they wait for so often.
+    async fn pause(&self) {
+        sleep(self.backup.second / 10).await;
+    }
+
+    /// The last checkpoint must not wait long for a cluster that is lost, nor take anything from another.
+    async fn unless_stopping<T>(&self, read: LocalBoxFuture<'_, MirrorResult<T>>) -> MirrorResult<T> {
+        let stopped = async {
+            while !self.is_stopping.get() {
+                self.pause().await;
+            }
+            if !self.is_source_replaced.get() {
+                sleep(self.backup.seconds(3)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = stopped => refuse!("The backup is ending."),
+            result = read => result,
+        }
+    }
+
+    fn has_lost_patience(&self) -> bool {
+        self.settings.is_single && self.last_progress.get().elapsed() > self.backup.seconds(PATIENCE_SECONDS)
+    }
+}

@@ -1,0 +1,278 @@
+//! Keeps the ledger in step with the cluster's topics, their leaders and their configs.
+
+use std::collections::BTreeSet;
+
+use tokio::time::Instant;
+
+use super::ledger::{Cause, Topic};
+use super::{CHOOSING, Recorder};
+use crate::clusters::{cluster_id, read_upstream};
+use crate::configs::{self, COPIED_KEYS, Retention, TOPICS_AT_ONCE, TopicConfigs, Values};
+use crate::error::{At, refuse};
+use crate::reading::{Place, about, id_of, may_be};
+use crate::{MirrorError, MirrorResult};
+use kavka_cluster_client::Metadata;
+use kavka_concepts::copy_append::MARK_KEY;
+use kavka_concepts::{ConfigResource, TopicPartition};
+use kavka_config::describe::ConfigSource;
+use kavka_protocol::ErrorCode;
+use kavka_tools::mirror_state::{RestorePhase, State};
+
+/// A compacted topic is copied anew when its generation has grown by this factor since it was first complete.
+const GROWTH_MAX: u64 = 3;
+
+#[derive(Default)]
+pub(super) struct SurveyMemory {
+    state: State,
+    last_survey: Option<Instant>,
+    /// When all configs were last read.
+    last_full_pass: Option<Instant>,
+}
+
+impl Recorder<'_> {
+    pub(super) fn chosen<'m>(
+        &self,
+        metadata: &'m Metadata,
+    ) -> impl Iterator<Item = (&'m str, &'m kavka_cluster_client::Topic)> {
+        let topics = metadata
+            .known_topics()
+            .filter(|(_, it)| !it.is_internal && !it.partitions.is_empty());
+        topics.filter(|(name, _)| self.settings.selection.has_topic(name))
+    }
+
+    pub(super) async fn survey(&self, memory: &mut SurveyMemory) -> MirrorResult {
+        let is_older = |time: Option<Instant>, seconds| {
+            time.is_none_or(|it| it.elapsed() > self.backup.seconds(seconds))
+        };
+        if !self.needs_survey.take() && !is_older(memory.last_survey, 10) {
+            return Ok(());
+        }
+        memory.last_survey = None;
+        let metadata = self.brief.metadata(None).await.at_source()?;
+        if cluster_id(&self.brief).await.at_source()? != self.cluster_id {
+            self.is_source_replaced.set(true);
+            self.is_stopping.set(true);
+            return Ok(());
+        }
+        self.follow_leaders(&metadata);
+        // No step waits for the success of another.
+        let mut result = Box::pin(self.end_generations(&metadata)).await;
+        let mut names = Vec::from_iter(self.chosen(&metadata).map(|(name, _)| name));
+        if memory.last_full_pass.is_none()
+            && let Some(pattern) = self.settings.selection.topic_patterns().unmatched(&names)
+        {
+            self.backup.say(format!(
+                "Warning: No topic that this user can see matches '{pattern}'."
+            ));
+        }
+        let is_empty = names.is_empty() && !self.settings.selection.begins_with_all();
+        let error = is_empty.then(|| MirrorError::Refused("--topics matches nothing.".to_owned()));
+        self.jobs.note(CHOOSING, error.map_or(Ok(()), Err));
+        self.ledger
+            .borrow_mut()
+            .left_out
+            .retain(|name, _| metadata.topic(name).is_ok());
+        self.ledger
+            .borrow_mut()
+            .being_restored
+            .retain(|name| metadata.topic(name).is_ok());
+        if is_older(memory.last_full_pass, 25 + names.len() as u32 / 100) {
+            memory.last_full_pass = Some(Instant::now());
+        } else {
+            let ledger = self.ledger.borrow();
+            names.retain(|name| {
+                ledger.left_out.contains_key(*name)
+                    || ledger.topics.get(*name).is_none_or(|it| it.retention.is_none())
+            });
+        }
+        for names in names.chunks(TOPICS_AT_ONCE) {
+            result = result.and(Box::pin(self.read_configs(names, &metadata, &mut memory.state)).await);
+        }
+        memory.last_survey = result.is_ok().then(Instant::now);
+        result
+    }
+
+    fn follow_leaders(&self, metadata: &Metadata) {
+        let ledger = &mut *self.ledger.borrow_mut();
+        for (name, found) in metadata.known_topics() {
+            let Some(topic) = ledger
+                .topics
+                .get_mut(name)
+                .filter(|it| it.retention.is_some() && may_be(found, &it.manifest.id))
+            else {
+                continue;
+            };
+            let name = std::sync::Arc::<str>::from(name);
+            let place = |index| {
+                Place::of(metadata, &TopicPartition::new(name.clone(), index))
+                    .map_err(|error| error.to_string())
+            };
+            ledger.version +=
+                u64::from(topic.set_places((0..found.partitions.len() as i32).map(place).collect()));
+            topic.manifest.id = topic.manifest.id.take().or_else(|| id_of(found));
+            // A partition that is being moved has more.
+            topic.manifest.replicas = found
+                .partitions
+                .iter()
+                .map(|it| it.replicas.len() as i16)
+                .min()
+                .unwrap_or(1);
+            if topic.cursors.iter().any(|it| it.place.is_none()) {
+                self.needs_survey.set(true);
+            }
+        }
+    }
+
+    async fn end_generations(&self, metadata: &Metadata) -> MirrorResult {
+        let is_there = |view: &Metadata, name: &str| {
+            let ledger = self.ledger.borrow();
+            let both = view.topic(name).ok().zip(ledger.topics.get(name));
+            both.is_some_and(|(found, it)| {
+                may_be(found, &it.manifest.id)
+                    && (it.manifest.id.is_some() || found.partitions.len() >= it.cursors.len())
+            })
+        };
+        let (mut missing, mut ends) = (BTreeSet::new(), Vec::new());
+        for (name, topic) in self
+            .ledger
+            .borrow()
+            .topics
+            .iter()
+            .filter(|(_, it)| it.end.is_none())
+        {
+            let first_bytes = topic
+                .manifest
+                .first_bytes
+                .filter(|_| Retention::of(&topic.manifest.configs).tombstones_ms.is_some());
+            if !self.settings.selection.has_topic(name) {
+                ends.push((name.clone(), Cause::Gone, format!("{name} is no longer chosen.")));
+            } else if !is_there(metadata, name) {
+                missing.insert(name.clone());
+            } else if first_bytes.is_some_and(|first| {
+                topic.manifest.bytes / GROWTH_MAX > first.max(self.settings.object_bytes as u64)
+            }) {
+                ends.push((
+                    name.clone(),
+                    Cause::Compacted,
+                    format!("The backup of the compacted topic {name} has tripled."),
+                ));
+            }
+        }
+        ends.into_iter()
+            .for_each(|(name, cause, reason)| self.ledger.borrow_mut().end(&name, cause, reason));
+        // One broker may lag. And only a request by name tells a deleted topic from one that is now
+        // forbidden.
+        let mut result = Ok(());
+        for broker in &metadata.brokers {
+            let names = Vec::from_iter(missing.iter().map(String::as_str));
+            if names.is_empty() {
+                break;
+            }
+            let view = self
+                .brief
+                .only_at(broker.address.clone())
+                .metadata(Some(&names))
+                .await
+                .at_source()?;
+            missing.retain(|name| match view.topic(name) {
+                Err(error) if error.code() != ErrorCode::UnknownTopicOrPartition => {
+                    result = Err(about(name, &error)).at_source();
+                    false
+                }
+                _ => !is_there(&view, name),
+            });
+        }
+        if metadata.brokers.is_empty() {
+            refuse!("The cluster names no broker.");
+        }
+        for name in missing {
+            self.ledger
+                .borrow_mut()
+                .end(&name, Cause::Gone, format!("{name} was deleted."));
+        }
+        result
+    }
+
+    /// Begins the topics that are new.
+    async fn read_configs(&self, names: &[&str], before: &Metadata, state: &mut State) -> MirrorResult {
+        let resources = Vec::from_iter(names.iter().copied().map(ConfigResource::topic));
+        let described = self.brief.describe_configs(&resources, None).await.at_source()?;
+        let all = Vec::from_iter(described.into_iter().map(|(topic, entries)| {
+            let values = entries.map(|entries| {
+                // A throttle names brokers, and belongs to a move that will long be over.
+                let kept = entries.iter().filter(|it| {
+                    let is_own = it.config_source == ConfigSource::TopicConfig as i8
+                        && !it.name.ends_with(".throttled.replicas");
+                    !it.is_sensitive && (is_own || COPIED_KEYS.contains(&it.name.as_str()))
+                });
+                Values::from_iter(
+                    kept.filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string()))),
+                )
+            });
+            (topic.name.to_string(), values.at_source())
+        }));
+        let result = match all
+            .iter()
+            .any(|(_, values)| values.as_ref().is_ok_and(configs::is_marked))
+        {
+            true => read_upstream(&self.brief, before, state).await,
+            false => Ok(()),
+        };
+        let after = self.brief.metadata(Some(names)).await.at_source()?;
+        for (name, values) in all {
+            // The configs of a topic that was made anew are not those of the old one.
+            let found = after.topic(&name).ok().filter(|it| {
+                !it.partitions.is_empty() && before.topic(&name).is_ok_and(|old| old.id == it.id)
+            });
+            if let Some(found) = found {
+                self.apply_configs(name, found, values, state);
+            }
+        }
+        self.follow_leaders(&after);
+        result
+    }
+
+    fn apply_configs(
+        &self,
+        name: String,
+        found: &kavka_cluster_client::Topic,
+        values: MirrorResult<Values>,
+        state: &State,
+    ) {
+        let mut ledger = self.ledger.borrow_mut();
+        let restore = state
+            .restores
+            .get(&name)
+            .filter(|it| it.phase < RestorePhase::Done && may_be(found, &it.id));
+        let is_mirrored = state.topics.get(&name).is_some_and(|it| it.id == id_of(found));
+        ledger.left_out.remove(&name);
+        if restore.is_some() && !is_mirrored && values.as_ref().is_ok_and(configs::is_marked) {
+            ledger.being_restored.insert(name);
+            return;
+        }
+        ledger.being_restored.remove(&name);
+        match values.and_then(|values| TopicConfigs::of(values, state.topics.get(&name), &Values::new())) {
+            Err(error) => drop(ledger.left_out.insert(name, error.to_string())),
+            Ok(mut configs) => {
+                let topic = ledger.topics.entry(name).or_insert_with_key(|name| {
+                    Topic::new(name, id_of(found), fastrand::u64(..), self.now_ms())
+                });
+                if topic.end.is_none() && may_be(found, &topic.manifest.id) {
+                    // Until it has caught up, its gaps may be from the time of the former configs.
+                    let former = topic.retention.unwrap_or(Retention::of(&topic.manifest.configs));
+                    if !self.has_completed.get() && topic.manifest.first_bytes.is_some() {
+                        configs.retention.tombstones_ms = former
+                            .tombstones_ms
+                            .into_iter()
+                            .chain(configs.retention.tombstones_ms)
+                            .min();
+                    }
+                    configs
+                        .values
+                        .insert(MARK_KEY.to_owned(), configs.max_message_bytes);
+                    (topic.manifest.configs, topic.retention) = (configs.values, Some(configs.retention));
+                }
+            }
+        }
+    }
+}

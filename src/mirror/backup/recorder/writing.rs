@@ -1,0 +1,460 @@
+//! Uploads the drafts, and writes a checkpoint last of all that it needs.
+//!
+//! No step is ever given up or undone while the process lives. So each object is either part of the very
+//! checkpoint for which it was written, or of none.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::ledger::{Cause, Topic};
+use super::{CHOOSING, COMPLETING, Recorder};
+use crate::backup::acls::read_acls;
+use crate::backup::format::{
+    self, CLUSTER, Catalog, CatalogEntry, Checkpoint, Ending, Manifest, Object, PIECES_IN_A_LIST, Piece,
+    checkpoint_key, encode, joined,
+};
+use crate::backup::schemas::SchemaReader;
+use crate::error::refuse;
+use crate::{MirrorError, MirrorResult};
+use kavka_buckets::StoreError;
+use kavka_io::switches::{Rule, is_off};
+use kavka_tools::shell::time::iso;
+use kavka_tools::shell::units::{bytes, counted};
+
+const OBJECTS_AT_ONCE: usize = 16;
+const READING_ACLS: &str = "reading the ACLs";
+const READING_SCHEMAS: &str = "reading the schemas";
+
+pub(super) struct Writer<'a> {
+    recorder: &'a Recorder<'a>,
+    /// The number of the next checkpoint.
+    number: u64,
+    /// That of the last checkpoint, and the id of each of its topics.
+    catalog: Catalog,
+    ids: BTreeMap<String, Option<String>>,
+    /// By the generation's folder.
+    pieces: BTreeMap<String, Vec<Piece>>,
+    schemas: SchemaReader,
+}
+
+impl<'a> Writer<'a> {
+    /// Fills the ledger from the newest checkpoint.
+    pub async fn resume(recorder: &'a Recorder<'a>) -> MirrorResult<Self> {
+        let backup = recorder.backup;
+        let writer = Self {
+            recorder,
+            number: 1,
+            catalog: Catalog::default(),
+            ids: BTreeMap::new(),
+            pieces: BTreeMap::new(),
+            schemas: SchemaReader::default(),
+        };
+        let Some(number) = backup.checkpoint_numbers().await?.pop() else {
+            return Ok(writer);
+        };
+        match writer.go_on_from(number).await {
+            Err(error) if error.is_loss() => {
+                Err(MirrorError::Fatal(match backup.has_expired(number).await {
+                    Ok(true) => format!("Another process writes to {}. So this one ends.", backup.url),
+                    Err(outage @ MirrorError::Store(_)) => return Err(outage),
+                    _ => format!(
+                        "{error}\nThe backup cannot go on from there. Keep it for restores, and begin another in a new place."
+                    ),
+                }))
+            }
+            result => result,
+        }
+    }
+
+    async fn go_on_from(mut self, number: u64) -> MirrorResult<Self> {
+        let (recorder, backup) = (self.recorder, self.recorder.backup);
+        let newest = backup.read_checkpoint(number).await?;
+        let catalog: Catalog = backup.read_document(&newest.catalog).await?;
+        catalog.check_size()?;
+        let mut manifests = stream::iter(&catalog.topics)
+            .map(|(name, it)| backup.read_manifest(name, &it.manifest))
+            .buffered(OBJECTS_AT_ONCE);
+        while let Some(manifest) = manifests.next().await {
+            let mut manifest = manifest?;
+            self.ids.insert(manifest.topic.clone(), manifest.id.clone());
+            self.pieces
+                .insert(manifest.folder.clone(), std::mem::take(&mut manifest.pieces));
+            recorder.ledger.borrow_mut().topics.insert(
+                manifest.topic.clone(),
+                Topic::resumed(manifest, newest.complete_ms),
+            );
+        }
+        drop(manifests);
+        if self.pieces.len() < self.ids.len() {
+            return Err(format::damaged(&newest.catalog.key, "two topics have one folder"));
+        }
+        recorder.ledger.borrow_mut().complete_ms = newest.complete_ms;
+        recorder.oldest.set(newest.oldest);
+        recorder.newest.replace(Some(newest));
+        recorder.last_progress.set(Instant::now());
+        Ok(Self {
+            number: number + 1,
+            catalog,
+            ..self
+        })
+    }
+
+    pub async fn run(&mut self) -> MirrorResult {
+        let (recorder, settings, mut last) = (self.recorder, self.recorder.settings, Instant::now());
+        let mut last_line = (Instant::now(), 0);
+        loop {
+            let is_done = settings.is_single && recorder.has_completed.get();
+            let is_last = is_done || recorder.is_stopping.get() || recorder.has_lost_patience();
+            let is_wanted =
+                recorder.ledger.borrow().wants_checkpoint && last.elapsed() >= recorder.backup.second;
+            if is_last || is_wanted || last.elapsed() >= settings.interval {
+                last = Instant::now();
+                Box::pin(self.write_checkpoint(is_last || is_wanted)).await?;
+            }
+            if is_last {
+                return self.verdict(is_done);
+            }
+            let _ = timeout(recorder.backup.second / 10, recorder.has_drafts.notified()).await;
+            self.upload_drafts().await?;
+            let uploaded = recorder.uploaded_bytes.get();
+            if !recorder.has_completed.get()
+                && last_line.0.elapsed() > recorder.backup.seconds(5)
+                && uploaded > last_line.1
+            {
+                last_line = (Instant::now(), uploaded);
+                recorder.backup.say(format!(
+                    "{} are stored, and {} records are left.",
+                    bytes(uploaded),
+                    recorder.ledger.borrow().lag()
+                ));
+            }
+        }
+    }
+
+    fn verdict(&self, is_done: bool) -> MirrorResult {
+        let failures = self.recorder.jobs.failures.borrow();
+        match failures.get(READING_SCHEMAS).or(failures.get(READING_ACLS)) {
+            _ if self.recorder.is_source_replaced.get() => {
+                refuse!("Another cluster now answers at the source's address.")
+            }
+            _ if !self.recorder.settings.is_single => Ok(()),
+            _ if !is_done => refuse!(
+                "The backup is not complete, and its next start goes on from here. {}",
+                self.holdup().unwrap_or_default()
+            ),
+            _ if failures.contains_key(CHOOSING) => refuse!("No topic was backed up."),
+            Some(failure) => {
+                refuse!("The backup has the records, but not all that goes with them. {failure}")
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn holdup(&self) -> Option<String> {
+        let failure = self.recorder.jobs.failures.borrow().get(COMPLETING).cloned();
+        let failure =
+            failure.or((!self.recorder.has_completed.get()).then(|| "It is still catching up.".to_owned()));
+        self.recorder
+            .ledger
+            .borrow()
+            .holdup
+            .clone()
+            .or(failure)
+            .map(|text| format!("{text:.1000}"))
+    }
+
+    async fn insist<T>(&self, step: impl AsyncFn() -> MirrorResult<T>) -> MirrorResult<T> {
+        const JOB: &str = "writing to the store";
+        loop {
+            match step().await {
+                Err(error @ MirrorError::Store(StoreError::Unavailable(_)))
+                    if !self.recorder.has_lost_patience() =>
+                {
+                    self.recorder.jobs.note(JOB, Err(error))
+                }
+                result => return result.inspect(|_| self.recorder.jobs.note(JOB, Ok(()))),
+            }
+            sleep(self.recorder.backup.second).await;
+        }
+    }
+
+    async fn upload(&self, folder: &str, ending: &str, content: Bytes) -> MirrorResult<Object> {
+        let (backup, uploaded) = (self.recorder.backup, &self.recorder.uploaded_bytes);
+        let object =
+            Box::pin(self.insist(async || backup.write(folder, self.number, ending, content.clone()).await))
+                .await?;
+        uploaded.set(uploaded.get() + object.bytes as u64);
+        Ok(object)
+    }
+
+    /// Writes the document, unless the `old` object of the last checkpoint has it.
+    async fn share(&self, folder: &str, document: String, old: Option<&Object>) -> MirrorResult<Object> {
+        match old {
+            Some(old) if old.parts()?.sha256 == format::sha256(document.as_bytes()) => Ok(old.clone()),
+            _ => self.upload(folder, "json", document.into()).await,
+        }
+    }
+
+    /// It takes the drafts that are ready before it first waits.
+    async fn upload_drafts(&mut self) -> MirrorResult {
+        let (recorder, mut all) = (self.recorder, std::mem::take(&mut self.pieces));
+        let ready = std::mem::take(&mut recorder.ledger.borrow_mut().ready);
+        let uploads = stream::iter(ready).map(async |(folder, draft)| {
+            let object = self.upload(&folder, "records", draft.bytes.into()).await?;
+            recorder.ledger.borrow_mut().held_bytes -= object.bytes;
+            recorder.has_room.notify_waiters();
+            MirrorResult::Ok((
+                folder,
+                Piece {
+                    object,
+                    level: 0,
+                    spans: draft.spans.into_values().collect(),
+                },
+            ))
+        });
+        let mut uploads = uploads.buffered(OBJECTS_AT_ONCE);
+        while let Some((folder, piece)) = uploads.next().await.transpose()? {
+            all.entry(folder).or_default().push(piece);
+        }
+        drop(uploads);
+        self.pieces = all;
+        Ok(())
+    }
+
+    async fn write_manifest(
+        &self,
+        mut manifest: Manifest,
+        pieces: Vec<Piece>,
+    ) -> MirrorResult<(Manifest, CatalogEntry)> {
+        let starts = manifest.starts();
+        for piece in pieces
+            .into_iter()
+            .filter(|it| it.beyond(&starts).next().is_some())
+        {
+            let kept = &mut manifest.pieces;
+            kept.push(piece);
+            while let Some(last) = kept
+                .last_chunk::<PIECES_IN_A_LIST>()
+                .filter(|last| last.iter().all(|it| it.level == last[0].level))
+            {
+                let object = self
+                    .share(&manifest.folder, encode(&last.as_slice())?, None)
+                    .await?;
+                let list = Piece {
+                    object,
+                    level: last[0].level + 1,
+                    spans: joined(last.iter().flat_map(|it| &it.spans)),
+                };
+                kept.splice(kept.len() - PIECES_IN_A_LIST.., [list]);
+            }
+        }
+        let old = self.catalog.topics.get(&manifest.topic);
+        let previous = match old.filter(|_| {
+            !manifest.has_caught_up()
+                && manifest.first_bytes.is_none()
+                && self.ids.get(&manifest.topic) == Some(&manifest.id)
+        }) {
+            Some(old) if old.manifest.key.starts_with(&manifest.folder) => old.previous.clone(),
+            old => old.map(|it| it.restorable().clone()),
+        };
+        let object = self
+            .share(&manifest.folder, encode(&manifest)?, old.map(|it| &it.manifest))
+            .await?;
+        Ok((
+            manifest,
+            CatalogEntry {
+                manifest: object,
+                previous,
+            },
+        ))
+    }
+
+    /// Returns the manifests without their pieces, and what to tell of the generations that end with them.
+    fn take_snapshot(&mut self, at_ms: i64, oldest: u64) -> (Vec<Manifest>, Vec<String>) {
+        let (mut ledger, mut lines, endings) = (
+            self.recorder.ledger.borrow_mut(),
+            Vec::new(),
+            &mut self.catalog.endings,
+        );
+        let manifests = Vec::from_iter(ledger.topics.values().map(|it| it.manifest.clone()));
+        // A process that was killed just then has left an ending that is now found again.
+        endings.retain(|it| {
+            it.checkpoint >= oldest
+                && ledger
+                    .topics
+                    .get(&it.topic)
+                    .is_none_or(|topic| topic.manifest.folder != it.folder)
+        });
+        for Topic { manifest, end, .. } in ledger.topics.values() {
+            match end.clone() {
+                Some((Cause::Gone | Cause::Diverged, reason)) => {
+                    let ending = Ending {
+                        topic: manifest.topic.clone(),
+                        folder: manifest.folder.clone(),
+                        checkpoint: self.number,
+                        at_ms,
+                        reason: format!(
+                            "{reason} It had {} in {}.",
+                            counted(manifest.offset_count() as usize, "offset"),
+                            counted(manifest.partitions.len(), "partition")
+                        ),
+                    };
+                    lines.push(ending.advice());
+                    endings.push(ending);
+                }
+                Some((_, reason)) => lines.push(format!("{reason} It is copied anew.")),
+                None => {}
+            }
+        }
+        ledger.wants_checkpoint = false;
+        ledger.close_drafts(0);
+        ledger.note_checkpoint(self.recorder.now_ms(), || fastrand::u64(..));
+        (manifests, lines)
+    }
+
+    async fn write_topics(&mut self, manifests: Vec<Manifest>) -> MirrorResult {
+        self.upload_drafts().await?;
+        let (mut old_pieces, mut written) = (std::mem::take(&mut self.pieces), Vec::new());
+        let writes = stream::iter(manifests).map(|manifest| {
+            let pieces = old_pieces.remove(&manifest.folder).unwrap_or_default();
+            self.write_manifest(manifest, pieces)
+        });
+        let mut writes = writes.buffer_unordered(OBJECTS_AT_ONCE);
+        while let Some(result) = writes.next().await {
+            written.push(result?);
+        }
+        drop(writes);
+        (self.catalog.topics, self.ids) = Default::default();
+        for (manifest, entry) in written {
+            self.ids.insert(manifest.topic.clone(), manifest.id);
+            self.catalog.topics.insert(manifest.topic, entry);
+            self.pieces.insert(manifest.folder, manifest.pieces);
+        }
+        self.catalog.check_size()
+    }
+
+    /// What cannot be read now stays as it was.
+    async fn write_beside(
+        &self,
+        job: &str,
+        read: MirrorResult<Option<String>>,
+        old: Option<&Object>,
+    ) -> MirrorResult<Option<Object>> {
+        self.recorder
+            .jobs
+            .note(job, read.as_ref().map(drop).map_err(Clone::clone));
+        match read {
+            Ok(Some(document)) => self.share(CLUSTER, document, old).await.map(Some),
+            _ => Ok(old.cloned()),
+        }
+    }
+
+    /// The search for a time needs them in order, even if the clock was set back.
+    fn time_after(&self, last: Option<&Checkpoint>) -> i64 {
+        let now_ms = self.recorder.now_ms();
+        let at_ms = now_ms.max(last.map_or(0, |it| it.at_ms.saturating_add(1)));
+        let text = "The last checkpoint lies in the future, so the times of new ones are wrong too. Correct \
+                    the clock, or begin another backup.";
+        let error = (at_ms > now_ms + 60_000).then(|| MirrorError::Refused(text.to_owned()));
+        self.recorder.jobs.note("keeping time", error.map_or(Ok(()), Err));
+        at_ms
+    }
+
+    /// It prints a line if something has changed, or if it `is_told`.
+    async fn write_checkpoint(&mut self, is_told: bool) -> MirrorResult {
+        let (recorder, last) = (self.recorder, self.recorder.newest.borrow().clone());
+        let (backup, last) = (recorder.backup, last.as_ref());
+        let at_ms = self.time_after(last);
+        let (complete_ms, holdup, oldest) = (
+            recorder.ledger.borrow().complete_ms,
+            self.holdup(),
+            recorder.oldest.get(),
+        );
+        let (manifests, lines) = self.take_snapshot(at_ms, oldest);
+        self.write_topics(manifests).await?;
+        // The schemas are read after the records, which may need the newest.
+        let began = Instant::now();
+        let schemas = recorder
+            .unless_stopping(Box::pin(self.schemas.read(
+                backup,
+                recorder.settings,
+                &self.catalog,
+            )))
+            .await;
+        // A large registry must not use up the patience of a single backup.
+        if schemas.is_ok() {
+            recorder
+                .last_progress
+                .update(|it| (it + began.elapsed()).min(Instant::now()));
+        }
+        let acls = read_acls(
+            &recorder.brief,
+            &recorder.settings.selection,
+            last.is_some_and(|it| it.acls.is_some()),
+        );
+        let acls = recorder.unless_stopping(Box::pin(acls)).await;
+        let checkpoint = Checkpoint {
+            number: self.number,
+            at_ms,
+            complete_ms,
+            holdup: holdup.or(schemas
+                .as_ref()
+                .err()
+                .map(|error| format!("The schemas are older. {:.1000}", error.to_string()))),
+            oldest,
+            topic_count: self.ids.len(),
+            catalog: self
+                .share(CLUSTER, encode(&self.catalog)?, last.map(|it| &it.catalog))
+                .await?,
+            acls: self
+                .write_beside(READING_ACLS, acls, last.and_then(|it| it.acls.as_ref()))
+                .await?,
+            schemas: self
+                .write_beside(READING_SCHEMAS, schemas, last.and_then(|it| it.schemas.as_ref()))
+                .await?,
+        };
+        if !self.insist(async || self.commit(&checkpoint, last).await).await? {
+            return Err(MirrorError::Fatal(format!(
+                "Another process writes to {}, or the store has lost the last checkpoint. So this one ends.",
+                backup.url
+            )));
+        }
+        if is_told || last.is_none_or(|it| it.catalog != checkpoint.catalog || it.holdup != checkpoint.holdup)
+        {
+            backup.say(format!(
+                "Stored {} at {}. {}",
+                counted(checkpoint.topic_count, "topic"),
+                iso(at_ms),
+                checkpoint.completeness()
+            ));
+        }
+        lines.iter().for_each(|line| backup.say(line));
+        recorder.newest.replace(Some(checkpoint));
+        self.number += 1;
+        Ok(())
+    }
+
+    /// False if this process has not written the checkpoint, or if its number had already expired.
+    async fn commit(&self, checkpoint: &Checkpoint, last: Option<&Checkpoint>) -> MirrorResult<bool> {
+        let (backup, key, content) = (
+            self.recorder.backup,
+            checkpoint_key(self.number),
+            format::wrap(checkpoint)?.into(),
+        );
+        if is_off(Rule::FenceBackup) {
+            return backup.replace(&key, &content).await.map(|()| true);
+        }
+        let has = async |expected: &Checkpoint| match backup.read_checkpoint(expected.number).await {
+            Err(MirrorError::Store(StoreError::Missing(_))) => Ok(false),
+            read => read.map(|found| found == *expected),
+        };
+        let is_own = backup.create_new(&key, &content).await? || has(checkpoint).await?;
+        Ok(match last {
+            Some(last) => is_own && has(last).await?,
+            None => is_own && backup.checkpoint_numbers().await? == [self.number],
+        })
+    }
+}

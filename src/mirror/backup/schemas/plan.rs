@@ -1,0 +1,386 @@
+//! Finds the versions that the destination's registry lacks, and imports them with their ids.
+//!
+//! The mirrors' state has each subject from before it gets the mode IMPORT until it is finished. By that, a
+//! restore that is run again tells its own work from what was there before.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::{Schemas, Subject};
+use crate::backup::{Backup, Checkpoint};
+use crate::check::some_of;
+use crate::error::{At, refuse};
+use crate::restore::{Restoration, Target};
+use crate::schemas::import::{REFERENCE_DEPTH_MAX, is_present, write_floor};
+use crate::schemas::rules::{ID_GAP, topic_of};
+use crate::schemas::unless_hidden;
+use crate::store::Store;
+use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
+use kavka_registry::client::{RegistryCallError, RegistryClient, SubjectVersion};
+use kavka_registry::copying::{SubjectConfig, context_and_name};
+use kavka_tools::mirror_state::{Change, STATE_TOPIC, SubjectEntry, SubjectRestore};
+use kavka_tools::shell::units::counted;
+
+const ENTRIES_AT_ONCE: usize = 1000;
+const STILL_REFERRED_TO: u32 = 42206;
+const WAY_OUT: &str = "A restore that is given no registry leaves the schemas out.";
+
+pub(crate) struct SchemaPlan {
+    store: Store,
+    /// Each comes after those that it refers to. Only the missing ones are imported.
+    versions: Vec<Wanted>,
+    /// The subjects that are written to.
+    subjects: BTreeMap<String, (SubjectRestore, SubjectConfig)>,
+    highest_ids: BTreeMap<String, u32>,
+}
+
+struct Wanted {
+    version: SubjectVersion,
+    is_deleted: bool,
+    is_missing: bool,
+}
+
+/// The subjects and versions of a restore, by their names at the destination.
+#[derive(Default)]
+struct Choice<'a> {
+    subjects: BTreeMap<String, &'a Subject>,
+    ids: BTreeMap<(String, u32), u32>,
+    versions: Vec<Wanted>,
+}
+
+impl<'a> Choice<'a> {
+    fn new(all: &'a Schemas, settings: &Restoration, targets: &[Target]) -> MirrorResult<Self> {
+        let mut choice = Self::default();
+        let new_names = BTreeMap::from_iter(targets.iter().map(|it| (it.manifest.topic.as_str(), &it.name)));
+        for (name, subject) in &all.subjects {
+            let (topic, (context, rest)) = (topic_of(name), context_and_name(name));
+            let name = match new_names.get(topic) {
+                Some(new) => format!("{context}{new}{}", &rest[topic.len()..]),
+                None if settings.renames.values().any(|new| new == topic) => continue,
+                None if subject.is_shared || settings.selection.matches_topic(topic) => name.clone(),
+                None => continue,
+            };
+            choice.subjects.insert(name.clone(), subject);
+            for number in subject.versions.keys() {
+                choice.add(all, (name.clone(), *number), subject, 0)?;
+            }
+        }
+        Ok(choice)
+    }
+
+    /// A reference is part of what an id means, so it keeps the old name of a renamed subject.
+    fn add(
+        &mut self,
+        all: &'a Schemas,
+        key: (String, u32),
+        subject: &'a Subject,
+        depth: usize,
+    ) -> MirrorResult {
+        let (name, number) = key.clone();
+        self.subjects.entry(name.clone()).or_insert(subject);
+        let Some(found) = subject.versions.get(&number) else {
+            return Ok(());
+        };
+        match self.ids.insert(key, found.id) {
+            Some(id) if id == found.id => return Ok(()),
+            Some(_) => refuse!("With --rename, two schemas would be version {number} of {name}."),
+            None if depth > REFERENCE_DEPTH_MAX => {
+                refuse!("The references to {name} have over {REFERENCE_DEPTH_MAX} levels.")
+            }
+            None => {}
+        }
+        for reference in found.schema.references() {
+            let target = reference.subject_seen_from(&name);
+            if let Some(referred) = all.subjects.get(&target) {
+                let latest = referred.versions.keys().next_back().copied().unwrap_or(0);
+                self.add(
+                    all,
+                    (target, reference.version.try_into().unwrap_or(latest)),
+                    referred,
+                    depth + 1,
+                )?;
+            }
+        }
+        let version = SubjectVersion {
+            subject: name,
+            version: number,
+            id: found.id,
+            schema: found.schema.clone(),
+        };
+        self.versions.push(Wanted {
+            version,
+            is_deleted: found.is_deleted,
+            is_missing: false,
+        });
+        Ok(())
+    }
+}
+
+/// Fails if the subject has a mode of its own, which an import would replace.
+async fn new_entry(
+    registry: &RegistryClient,
+    name: &str,
+    is_new: bool,
+    config: &SubjectConfig,
+) -> MirrorResult<SubjectRestore> {
+    if let Some(mode) = registry.own_mode(name).await.at_destination()? {
+        refuse!("{name} lacks versions, but has the mode {mode}. Delete that mode first.");
+    }
+    let context = Some(context_and_name(name).0)
+        .filter(|it| !it.is_empty())
+        .unwrap_or(":.:");
+    let here = registry.config_in_force(name).await.at_destination()?;
+    let sets_config = is_new
+        && (here != *config || here.contains_key("normalize"))
+        && here == registry.config_in_force(context).await.at_destination()?;
+    Ok(SubjectRestore {
+        sets_config: sets_config && !config.is_empty(),
+        to_delete: Vec::new(),
+    })
+}
+
+impl SchemaPlan {
+    /// It prints what `apply` will do, and writes nothing.
+    pub async fn new(
+        backup: &Backup,
+        checkpoint: &Checkpoint,
+        settings: &Restoration,
+        targets: &[Target],
+    ) -> MirrorResult<Self> {
+        let mut plan = Self {
+            store: Store::new(settings.destination.clone(), backup.clock.clone()),
+            versions: Vec::new(),
+            subjects: BTreeMap::new(),
+            highest_ids: BTreeMap::new(),
+        };
+        let Some(object) = &checkpoint.schemas else {
+            if settings.registry.is_some() {
+                backup.say("Warning: The backup has no schemas of that time.");
+            }
+            return Ok(plan);
+        };
+        let planned = async {
+            let all: Schemas = backup.read_document(object).await?;
+            let choice = Choice::new(&all, settings, targets)?;
+            plan.highest_ids = all.highest_ids();
+            match &settings.registry {
+                _ if choice.subjects.is_empty() => Ok(()),
+                Some(registry) => plan.compare(backup, registry, choice).await,
+                None => refuse!("If the registry has lost them, name it with --schema-registry."),
+            }
+        };
+        match planned.await {
+            Ok(()) => {}
+            Err(error) if settings.registry.is_none() || settings.skips_damaged && error.is_loss() => {
+                backup.say(format!("Warning: The backup's schemas are left out. {error}"))
+            }
+            Err(error) => refuse!("The schemas cannot be restored. {error}\n{WAY_OUT}"),
+        }
+        Ok(plan)
+    }
+
+    async fn compare(
+        &mut self,
+        backup: &Backup,
+        registry: &RegistryClient,
+        mut choice: Choice<'_>,
+    ) -> MirrorResult {
+        // Any other web server answers "not found" too, and would look like an empty registry.
+        registry.all_subjects().await.at_destination()?;
+        self.store.refresh().await?;
+        let mut by_subject = BTreeMap::<_, Vec<_>>::new();
+        for wanted in &mut choice.versions {
+            by_subject
+                .entry(wanted.version.subject.clone())
+                .or_default()
+                .push(wanted);
+        }
+        let (store, subjects) = (&self.store, &choice.subjects);
+        let compared = stream::iter(by_subject).map(|(name, versions)| async move {
+            let (config, here) = (
+                &subjects[&name].config,
+                registry.all_versions(&name).await.at_destination()?,
+            );
+            let mut entry = store
+                .state()
+                .subjects
+                .get(&name)
+                .and_then(|it| it.restore.clone());
+            let mut stays_deleted = false;
+            for wanted in versions {
+                let number = wanted.version.version;
+                stays_deleted |= !wanted.is_deleted && here.get(&number) == Some(&false);
+                wanted.is_missing = !is_present(registry, &wanted.version).await?;
+                if wanted.is_missing && entry.is_none() {
+                    entry = Some(new_entry(registry, &name, here.is_empty(), config).await?);
+                }
+                if let Some(entry) = &mut entry
+                    && wanted.is_missing
+                    && wanted.is_deleted
+                    && !entry.to_delete.contains(&number)
+                {
+                    entry.to_delete.push(number);
+                }
+            }
+            MirrorResult::Ok((name, entry.map(|it| (it, config.clone())), stays_deleted))
+        });
+        let (compared, mut deleted): (Vec<_>, _) = (
+            compared.buffered(SIDE_BY_SIDE).try_collect().await?,
+            BTreeSet::new(),
+        );
+        for (name, work, stays_deleted) in compared {
+            deleted.extend(stays_deleted.then(|| name.clone()));
+            self.subjects.extend(work.map(|it| (name, it)));
+        }
+        self.versions = choice.versions;
+        self.print(backup, subjects, deleted);
+        Ok(())
+    }
+
+    fn print(&self, backup: &Backup, subjects: &BTreeMap<String, &Subject>, deleted: BTreeSet<String>) {
+        backup.say(match self.versions.iter().filter(|it| it.is_missing).count() {
+            0 => format!(
+                "The registry has the schemas of {} already.",
+                counted(subjects.len(), "subject")
+            ),
+            count => format!(
+                "The registry gets {} of {}.",
+                counted(count, "version"),
+                some_of(self.subjects.keys().cloned())
+            ),
+        });
+        let outdated = subjects
+            .iter()
+            .filter(|(_, it)| it.is_outdated)
+            .map(|(name, _)| name.clone());
+        for (text, names) in [
+            (
+                "The backup could not read these subjects, so it may lack versions",
+                outdated.collect(),
+            ),
+            (
+                "Versions of these subjects were softly deleted since, and stay so. Their ids still work",
+                deleted,
+            ),
+        ] {
+            if !names.is_empty() {
+                backup.say(format!("Warning: {text}: {}.", some_of(names)));
+            }
+        }
+    }
+
+    pub async fn apply(&self, settings: &Restoration) -> MirrorResult {
+        let Some(registry) = &settings.registry else {
+            return Ok(());
+        };
+        if !self.subjects.is_empty() {
+            self.store.create_if_absent(None).await?;
+        }
+        self.change_entries(&|name, it| {
+            Change::put(
+                name,
+                &SubjectEntry {
+                    mirror: String::new(),
+                    restore: Some(it.clone()),
+                },
+            )
+        })
+        .await?;
+        let imported = self.import(registry).await;
+        // Producers need these subjects even if the import has failed.
+        let ended = async {
+            for name in self.subjects.keys() {
+                registry.end_import(name).await.at_destination()?;
+            }
+            Ok(())
+        };
+        imported.and(ended.await)?;
+        self.change_entries(&|name, _| Change::remove::<SubjectEntry>(name))
+            .await?;
+        self.reserve_ids(registry).await
+    }
+
+    async fn change_entries(&self, change: &dyn Fn(&str, &SubjectRestore) -> Change) -> MirrorResult {
+        for subjects in Vec::from_iter(&self.subjects).chunks(ENTRIES_AT_ONCE) {
+            self.store
+                .update(&|_| Ok(subjects.iter().map(|(name, (it, _))| change(name, it)).collect()))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// A version that the registry refuses does not keep out the others.
+    async fn import(&self, registry: &RegistryClient) -> MirrorResult {
+        for (name, (entry, _)) in &self.subjects {
+            registry.begin_import(name).await.at_destination()?;
+            if entry.sets_config {
+                // The registry would change the texts, and then not know them under another subject.
+                registry
+                    .replace_config(name, [("normalize".to_owned(), false.into())].into())
+                    .await
+                    .at_destination()?;
+            }
+        }
+        let mut refusal = None;
+        for Wanted { version: it, .. } in self.versions.iter().filter(|it| it.is_missing) {
+            match registry.import(it).await.at_destination() {
+                Err(MirrorError::Refused(why)) => {
+                    refusal.get_or_insert(format!(
+                        "Version {} of {} is refused. {why}",
+                        it.version, it.subject
+                    ));
+                }
+                imported => imported?,
+            }
+        }
+        // A version can be deleted only after those that refer to it.
+        for Wanted { version: it, .. } in self.versions.iter().rev().filter(|it| it.is_deleted) {
+            if self
+                .subjects
+                .get(&it.subject)
+                .is_some_and(|(entry, _)| entry.to_delete.contains(&it.version))
+            {
+                match registry.delete(&it.subject, Some(it.version), false).await {
+                    Err(
+                        RegistryCallError::Refused { status: 404, .. }
+                        | RegistryCallError::Refused {
+                            code: STILL_REFERRED_TO,
+                            ..
+                        },
+                    ) => {}
+                    deleted => drop(deleted.at_destination()?),
+                }
+            }
+        }
+        for (name, (_, config)) in self.subjects.iter().filter(|(_, (it, _))| it.sets_config) {
+            registry
+                .replace_config(name, config.clone())
+                .await
+                .at_destination()?;
+        }
+        refusal.map_or(Ok(()), |why| refuse!("{why}\n{WAY_OUT}"))
+    }
+
+    /// Keeps a new registry from giving out the ids that a later restore of the other topics needs.
+    async fn reserve_ids(&self, registry: &RegistryClient) -> MirrorResult {
+        let present = self
+            .versions
+            .iter()
+            .map(|it| (context_and_name(&it.version.subject).0, it.version.id));
+        for (context, id) in BTreeMap::from_iter(present) {
+            let (subject, needed) = (
+                format!("{context}{STATE_TOPIC}"),
+                self.highest_ids.get(context).copied().unwrap_or(0),
+            );
+            let Some(highest) = registry.highest_id(context, id).await.at_destination()? else {
+                continue;
+            };
+            let mode = unless_hidden(registry.own_mode(&subject).await).at_destination()?;
+            if highest < needed || mode.as_deref() == Some("IMPORT") {
+                write_floor(registry, &subject, highest.max(needed).saturating_add(ID_GAP)).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,75 @@
+//! Repeats the jobs of a process that outlasts outages, and tells when one begins or ceases to fail.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use tokio::time::sleep;
+
+use crate::{MirrorError, MirrorResult};
+
+pub(crate) struct Jobs<'p> {
+    /// It is "mirror" or "backup".
+    owner: &'static str,
+    second: Duration,
+    print: &'p dyn Fn(&str),
+    pub failures: RefCell<BTreeMap<String, String>>,
+}
+
+impl<'p> Jobs<'p> {
+    pub fn new(owner: &'static str, second: Duration, print: &'p dyn Fn(&str)) -> Self {
+        Self {
+            owner,
+            second,
+            print,
+            failures: RefCell::default(),
+        }
+    }
+
+    /// Ends only with an error that is fatal.
+    pub fn repeat<'a>(
+        &'a self,
+        job: &'a str,
+        seconds: u32,
+        mut step: impl AsyncFnMut() -> MirrorResult + 'a,
+    ) -> LocalBoxFuture<'a, MirrorError> {
+        Box::pin(async move {
+            let mut has_failed = false;
+            loop {
+                match step().await {
+                    Err(error @ MirrorError::Fatal(_)) => return error,
+                    // One failure is normal while a leader moves.
+                    Err(_) if !has_failed => {
+                        has_failed = true;
+                        sleep(self.second).await;
+                        continue;
+                    }
+                    result => {
+                        has_failed = result.is_err();
+                        self.note(job, result);
+                    }
+                }
+                sleep(self.second * seconds).await;
+            }
+        })
+    }
+
+    pub fn note(&self, job: &str, result: MirrorResult) {
+        let mut failures = self.failures.borrow_mut();
+        match result {
+            Ok(()) if failures.remove(job).is_some() => {
+                (self.print)(&format!("The {} goes on {job}.", self.owner))
+            }
+            Ok(()) => {}
+            Err(error) => {
+                if failures.insert(job.to_owned(), error.to_string()) != Some(error.to_string()) {
+                    (self.print)(&format!(
+                        "The {} fails in {job}, and keeps trying. {error}",
+                        self.owner
+                    ));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! The command line of `kavka restore`.
+
+use std::collections::BTreeMap;
+
+use clap::Command;
+
+use super::Restoration;
+use crate::backup::command::{cluster_flags, connect, open, selection, store_flags, time_of};
+use crate::command::await_signal;
+use kavka_tools::shell::flags::{switch, value};
+use kavka_tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+
+pub const TOOL: Tool = Tool {
+    name: "restore",
+    classes: &[],
+    summary: "brings topics back from a backup, with their offsets and their groups' positions",
+    syntax: Syntax::Plain,
+    old_spellings: &[],
+    has_json: false,
+    flags,
+    main: |call| Box::pin(run(call)),
+};
+
+const EXAMPLE: &str = "Examples:
+  kavka restore --from s3://bucket/prod --topics orders
+  kavka restore --from s3://bucket/prod --topics orders --at 2026-01-31T09:00Z --rename orders=old --no-groups
+docs/backup.md says what a restore promises.";
+
+fn flags(command: Command) -> Command {
+    let own = [
+        value(
+            "at",
+            "TIME",
+            "Takes the backup's last time up to this one. The default is the newest, or the last of a deleted topic.",
+        ),
+        switch("dry-run", "Only prints what it would do."),
+        value("rename", "OLD=NEW", "Gives a topic another name."),
+        value(
+            "replication-factor",
+            "COUNT",
+            "The default is the topic's own, or the number of brokers if that is lower.",
+        ),
+        value("config", "KEY=VALUE", "A config of all restored topics."),
+        switch("no-groups", "Restores no positions."),
+        switch(
+            "acls",
+            "Also restores ACLs, although they may have been revoked since.",
+        ),
+        switch(
+            "apply-retention",
+            "Puts retention back even where it deletes restored records.",
+        ),
+        switch(
+            "partial-copy",
+            "Of a topic that was being copied anew, takes the new copy as far as it had come.",
+        ),
+        switch(
+            "skip-damaged",
+            "Leaves a gap for each damaged or missing object, and names it.",
+        ),
+    ];
+    command
+        .after_help(EXAMPLE)
+        .args(store_flags("from"))
+        .args(own)
+        .args(cluster_flags())
+}
+
+fn pairs(call: &Call, flag: &str) -> ToolResult<BTreeMap<String, String>> {
+    let pair = |text: &String| match text.split_once('=') {
+        Some((key, value)) => Ok((key.trim().to_owned(), value.trim().to_owned())),
+        None => Err(ToolError::Usage(format!(
+            "--{flag} needs an equals sign between its two parts."
+        ))),
+    };
+    call.flags.texts(flag).iter().map(pair).collect()
+}
+
+async fn run(call: &Call) -> ToolResult {
+    let (flags, at_ms, selection, backup) =
+        (&call.flags, time_of(call)?, selection(call)?, open(call, false)?);
+    let (destination, registry) = connect(call).await?;
+    let restoration = Restoration {
+        destination,
+        registry,
+        at_ms,
+        selection,
+        renames: pairs(call, "rename")?,
+        replication_factor: flags.number("replication-factor")?,
+        configs: pairs(call, "config")?,
+        has_groups: !flags.has("no-groups"),
+        has_acls: flags.has("acls"),
+        applies_retention: flags.has("apply-retention"),
+        skips_damaged: flags.has("skip-damaged"),
+        takes_partial_copies: flags.has("partial-copy"),
+        is_dry_run: flags.has("dry-run"),
+    };
+    tokio::select! {
+        restored = backup.restore(&restoration) => Ok(restored.map(drop)?),
+        Ok(()) = await_signal() => Err(ToolError::Failed("The restore is not finished. It goes on when it is run again.".to_owned())),
+    }
+}

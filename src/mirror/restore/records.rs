@@ -1,0 +1,229 @@
+//! Appends the records of a backup. While one object is appended, the next is read.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+use futures_util::future::join;
+use futures_util::{StreamExt, stream};
+use tokio::time::{Instant, sleep};
+
+use super::{Restore, Target};
+use crate::backup::Checkpoint;
+use crate::backup::format::{Piece, Span};
+use crate::backup::walk::{Step, Walk};
+use crate::batches::Copies;
+use crate::check::some_of;
+use crate::error::{At, refuse};
+use crate::reading::{Place, answer_for};
+use crate::{MirrorError, MirrorResult};
+use kavka_cluster_client::Metadata;
+use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
+use kavka_protocol::ErrorCode;
+use kavka_tools::shell::time::iso;
+use kavka_tools::shell::units::bytes;
+
+/// Each holds about four objects in memory.
+const TOPICS_AT_ONCE: usize = 4;
+/// A topic gives up after so long without an append.
+const PATIENCE_SECONDS: u32 = 60;
+
+struct Filling<'a> {
+    restore: &'a Restore<'a>,
+    checkpoint: &'a Checkpoint,
+    target: &'a Target,
+    /// The end of each log, as far as that is known.
+    ends: Vec<Cell<i64>>,
+    bytes: Cell<u64>,
+    /// When it began to fail.
+    failing_since: Cell<Option<Instant>>,
+}
+
+impl Restore<'_> {
+    /// A topic with damage holds up no other.
+    pub(super) async fn copy(&self, checkpoint: &Checkpoint, targets: &[Target]) -> MirrorResult {
+        let fillings = Vec::from_iter(targets.iter().filter(|it| it.is_copying()).map(|target| Filling {
+            restore: self,
+            checkpoint,
+            target,
+            ends: target.manifest.starts().into_iter().map(Cell::new).collect(),
+            bytes: Cell::new(0),
+            failing_since: Cell::new(None),
+        }));
+        let mut results = stream::iter(&fillings)
+            .map(async |it| (&it.target.name, it.run().await))
+            .buffer_unordered(TOPICS_AT_ONCE);
+        let (mut damaged, mut next_line) = (Vec::new(), Instant::now() + self.backup.seconds(2));
+        loop {
+            match tokio::time::timeout_at(next_line, results.next()).await {
+                Ok(Some((name, Err(MirrorError::Stop(damage))))) => {
+                    self.backup.say(damage);
+                    damaged.push(name.clone());
+                }
+                Ok(Some((_, result))) => result?,
+                Ok(None) if damaged.is_empty() => return Ok(()),
+                Ok(None) => refuse!(
+                    "The backup of these topics is damaged: {}. `kavka backup verify` names all that is lost. --skip-damaged restores the rest, and --exclude-topics the other topics.",
+                    some_of(damaged)
+                ),
+                Err(_) => {
+                    self.tell_of_progress(&fillings);
+                    next_line = Instant::now() + self.backup.seconds(5);
+                }
+            }
+        }
+    }
+
+    fn tell_of_progress(&self, fillings: &[Filling<'_>]) {
+        let (mut done, mut all) = (0.0, 1.0);
+        for (partition, end) in fillings
+            .iter()
+            .flat_map(|it| it.target.manifest.partitions.iter().zip(&it.ends))
+        {
+            done += end.get().saturating_sub(partition.start).max(0) as f64;
+            all += (partition.end - partition.start) as f64;
+        }
+        let written = bytes(fillings.iter().map(|it| it.bytes.get()).sum());
+        self.backup.say(format!(
+            "{} % of the offsets are restored, and {written} were written.",
+            (100.0 * done / all) as u32
+        ));
+    }
+}
+
+impl Filling<'_> {
+    async fn run(&self) -> MirrorResult {
+        let backup = self.restore.backup;
+        loop {
+            let Err(error) = Box::pin(self.attempt()).await else {
+                return Ok(());
+            };
+            let may_pass = match &error {
+                MirrorError::Destination(error) => {
+                    error.code().is_retriable() || error.code() == ErrorCode::OffsetOutOfRange
+                }
+                error => matches!(error, MirrorError::Store(_)) && !error.is_loss(),
+            };
+            let since = self.failing_since.get().unwrap_or_else(Instant::now);
+            if !may_pass || since.elapsed() > backup.seconds(PATIENCE_SECONDS) {
+                return Err(error);
+            }
+            self.failing_since.set(Some(since));
+            sleep(backup.second / 5).await;
+        }
+    }
+
+    /// Goes on from wherever the logs end.
+    async fn attempt(&self) -> MirrorResult {
+        let (here, manifest) = (self.restore.locate(&[self.target]).await?, &self.target.manifest);
+        let (logs, mut gaps) = (self.logs(&here).await?, Vec::new());
+        for (partition, (log, wanted)) in logs.iter().zip(&manifest.partitions).enumerate() {
+            if self.ends[partition].replace(log.log_end) < log.log_end {
+                self.failing_since.set(None);
+            }
+            gaps.extend((log.log_end < wanted.start).then_some(Span {
+                partition,
+                start: log.log_end,
+                end: wanted.start,
+                bytes: 0,
+            }));
+        }
+        self.append(&here, &gaps, self.fillers(&gaps, &logs)?).await?;
+        let mut walk = Walk::new(
+            self.restore.backup,
+            manifest,
+            self.ends.iter().map(Cell::get).collect(),
+        );
+        let all = &mut |_: &Piece| true;
+        let mut next = walk.next(all).await?;
+        while let Some(Step { spans, copies }) = next {
+            let skipped = spans
+                .iter()
+                .filter(|_| copies.is_err())
+                .map(|it| it.end - it.start)
+                .fold(0, i64::saturating_add);
+            let copies = match copies {
+                Ok(copies) => copies,
+                Err(damage) => Box::pin(self.skip(&here, &spans, damage)).await?,
+            };
+            let (read, appended) = join(walk.next(all), self.append(&here, &spans, copies)).await;
+            appended?;
+            self.restore
+                .skipped_offsets
+                .update(|sum| sum.saturating_add(skipped));
+            next = read?;
+        }
+        Ok(())
+    }
+
+    async fn logs(&self, here: &Metadata) -> MirrorResult<Vec<CopyAnswer>> {
+        let names = Vec::from_iter(self.target.partitions());
+        let answers = self.restore.destination.take_tickets(here, &names).await?;
+        names
+            .iter()
+            .map(|name| answer_for(&answers, name).at_destination())
+            .collect()
+    }
+
+    async fn skip(&self, here: &Metadata, spans: &[Span], damage: String) -> MirrorResult<Vec<Copies>> {
+        let backup = self.restore.backup;
+        if backup.has_expired(self.checkpoint.number).await? {
+            refuse!(
+                "The time {} has expired meanwhile. Delete the half restored topics, and choose a later one.",
+                iso(self.checkpoint.at_ms)
+            );
+        } else if !self.restore.settings.skips_damaged {
+            return Err(MirrorError::Stop(damage));
+        }
+        backup.say(format!(
+            "Warning: {damage} They are skipped, and transactions that were open there are aborted."
+        ));
+        self.fillers(spans, &self.logs(here).await?)
+    }
+
+    /// The marker of an open transaction may have been in a gap. The producer's next commit would then show
+    /// it.
+    fn fillers(&self, gaps: &[Span], logs: &[CopyAnswer]) -> MirrorResult<Vec<Copies>> {
+        let fillers = gaps.iter().map(|gap| {
+            let open = &logs[gap.partition].open_transactions;
+            match Copies::of_gap(gap.start..gap.end, -1, open, self.restore.backup.clock.now_ms()) {
+                Ok(copies) if copies.offsets.end == gap.end => Ok(copies),
+                _ => refuse!("The skipped offsets of {} are too few to abort its open transactions. Restore an earlier time.", self.target.partition(gap.partition)),
+            }
+        });
+        fillers.collect()
+    }
+
+    async fn append(&self, here: &Metadata, spans: &[Span], copies: Vec<Copies>) -> MirrorResult {
+        let names = Vec::from_iter(spans.iter().map(|it| self.target.partition(it.partition)));
+        let loads = BTreeMap::from_iter(
+            spans
+                .iter()
+                .zip(copies)
+                .map(|(span, it)| (span.partition, (span.start, it.bytes.freeze()))),
+        );
+        let append = |place: &Place| {
+            let index = place.name.partition as usize;
+            let (expected_end, batches) = loads[&index].clone();
+            CopyAppend {
+                topic_id: place.topic_id,
+                expected_end,
+                log_start: self.target.manifest.partitions[index].start,
+                batches,
+                ..CopyAppend::default()
+            }
+        };
+        let answers = self
+            .restore
+            .destination
+            .append_to_each(here, &names, &append)
+            .await?;
+        for (name, span) in names.iter().zip(spans) {
+            answer_for(&answers, name).at_destination()?;
+            self.ends[span.partition].set(span.end);
+            self.bytes
+                .set(self.bytes.get() + loads[&span.partition].1.len() as u64);
+            self.failing_since.set(None);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,278 @@
+//! Creates the topics of a restore with the mark, and in the end makes them writable.
+//!
+//! A topic is claimed in the state before it is created, so that of somebody else is never adopted.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::time::Instant;
+
+use super::{Restore, Target};
+use crate::configs::{self, Retention, TOPICS_AT_ONCE};
+use crate::error::{At, refuse};
+use crate::positions::{GROUPS_AT_ONCE, Positions};
+use crate::reading::{Offsets, Place, about, id_of, may_be, offsets};
+use crate::{MirrorResult, SIDE_BY_SIDE};
+use kavka_cluster_client::Metadata;
+use kavka_cluster_client::admin::configs::ConfigChange;
+use kavka_cluster_client::admin::topics::NewTopic;
+use kavka_concepts::copy_append::{CopyAppend, MARK, MARK_KEY};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::special_timestamps::LATEST;
+use kavka_tools::mirror_state::{Change, RestoreEntry, RestorePhase, State};
+
+const RETENTION_KEYS: [&str; 2] = ["retention.ms", "retention.bytes"];
+
+impl Restore<'_> {
+    pub(super) async fn create(&self, targets: &mut [Target]) -> MirrorResult {
+        // These are the entries on which the plan rests.
+        let planned = self.store.state().restores.clone();
+        self.store.create_if_absent(None).await?;
+        for targets in
+            Vec::from_iter(targets.iter_mut().filter(|it| it.entry.id.is_none())).chunks_mut(TOPICS_AT_ONCE)
+        {
+            let claim = |state: &State| {
+                let changes =
+                    targets
+                        .iter()
+                        .map(|Target { name, entry, .. }| match state.restores.get(name) {
+                            found if found == planned.get(name) || found == Some(entry) => {
+                                Ok(Change::put(name, entry))
+                            }
+                            _ => refuse!("Another process is restoring {name}."),
+                        });
+                changes.collect()
+            };
+            self.store.update(&claim).await?;
+            stream::iter(&*targets)
+                .map(|it| self.create_topic(it))
+                .buffer_unordered(4 * SIDE_BY_SIDE)
+                .try_collect::<()>()
+                .await?;
+            self.destination.settle().await;
+            let here = self
+                .destination
+                .persist(async || self.confirm(targets).await)
+                .await?;
+            targets
+                .iter_mut()
+                .for_each(|it| it.entry.id = here.topic(&it.name).ok().and_then(id_of));
+        }
+        Ok(())
+    }
+
+    async fn create_topic(&self, Target { name, manifest, .. }: &Target) -> MirrorResult {
+        let mut topic = NewTopic {
+            name: name.clone(),
+            partitions: Some(manifest.partitions.len() as i32),
+            replication_factor: Some(manifest.replicas),
+            configs: manifest.configs.clone(),
+            ..NewTopic::default()
+        };
+        topic.configs.insert(MARK_KEY.to_owned(), MARK.to_string());
+        // The records keep their times, so retention could delete them at once.
+        topic
+            .configs
+            .extend(RETENTION_KEYS.map(|key| (key.to_owned(), "-1".to_owned())));
+        match self.destination.create_topic(&topic).await {
+            Err(error) if error.code() != ErrorCode::TopicAlreadyExists => {
+                Err(about(name, &error)).at_destination()
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) async fn are_marked(&self, names: &[&str]) -> MirrorResult<bool> {
+        let described = configs::describe(&self.destination, names, &[MARK_KEY])
+            .await
+            .at_destination()?;
+        described.into_values().try_fold(true, |all, values| {
+            Ok(all && configs::is_marked(&values.at_destination()?))
+        })
+    }
+
+    /// Stores the ids of the claimed topics, if they have the mark, no records and no other owner.
+    async fn confirm(&self, targets: &[&mut Target]) -> MirrorResult<Metadata> {
+        let names = Vec::from_iter(targets.iter().map(|it| it.name.as_str()));
+        let here = self.destination.metadata(Some(&names)).await.at_destination()?;
+        let partitions = Vec::from_iter(targets.iter().flat_map(|it| it.partitions()));
+        if !self.are_marked(&names).await?
+            || offsets(&self.destination, &partitions, LATEST)
+                .await
+                .at_destination()?
+                .values()
+                .any(|end| *end > 0)
+        {
+            refuse!("Somebody else has just created one of the topics.");
+        }
+        let confirm = |state: &State| {
+            let changes = targets.iter().map(
+                |Target {
+                     name,
+                     entry,
+                     manifest,
+                 }| {
+                    let found = here.topic(name).at_destination()?;
+                    let new = RestoreEntry {
+                        id: id_of(found),
+                        ..entry.clone()
+                    };
+                    if ![Some(entry), Some(&new)].contains(&state.restores.get(name))
+                        || state.topics.get(name).is_some_and(|it| may_be(found, &it.id))
+                        || found.partitions.len() != manifest.partitions.len()
+                    {
+                        refuse!("A mirror or another restore has claimed {name}.");
+                    }
+                    Ok(Change::put(name, &new))
+                },
+            );
+            changes.collect()
+        };
+        self.store.update(&confirm).await?;
+        Ok(here)
+    }
+
+    /// The metadata of these very topics.
+    pub(super) async fn locate(&self, targets: &[&Target]) -> MirrorResult<Metadata> {
+        let names = Vec::from_iter(targets.iter().map(|it| it.name.as_str()));
+        let here = self.destination.metadata(Some(&names)).await.at_destination()?;
+        for Target { name, entry, .. } in targets {
+            if id_of(
+                here.topic(name)
+                    .map_err(|error| about(name, &error))
+                    .at_destination()?,
+            ) != entry.id
+            {
+                refuse!("{name} was deleted meanwhile.");
+            }
+        }
+        Ok(here)
+    }
+
+    /// It fails if another restore of these topics is further.
+    async fn advance(&self, targets: &[&Target], phase: RestorePhase) -> MirrorResult {
+        let advance = |state: &State| {
+            let changes = targets
+                .iter()
+                .map(|Target { name, entry, .. }| match state.restores.get(name) {
+                    Some(found) if found.id == entry.id && found.phase <= phase => Ok(Change::put(
+                        name,
+                        &RestoreEntry {
+                            phase,
+                            ..entry.clone()
+                        },
+                    )),
+                    _ => refuse!("Another process is restoring {name}."),
+                });
+            changes.collect()
+        };
+        self.store.update(&advance).await
+    }
+
+    /// No topic becomes writable before all have their positions.
+    pub(super) async fn open(&self, targets: &[Target]) -> MirrorResult {
+        let (destination, all) = (&self.destination, Vec::from_iter(targets));
+        let copied = Vec::from_iter(targets.iter().filter(|it| it.is_copying()));
+        let mut positions = Positions::new();
+        for (group, more) in copied.iter().flat_map(|it| it.manifest.positions(&it.name)) {
+            positions.entry(group).or_default().extend(more);
+        }
+        Box::pin(destination.persist(async || self.raise_starts(&copied).await)).await?;
+        for groups in Vec::from_iter(positions).chunks(GROUPS_AT_ONCE) {
+            // A process that was paused must not commit after another has finished the restore.
+            let commit = async || {
+                let deadline = Instant::now() + self.backup.seconds(10);
+                self.advance(&copied, RestorePhase::Copying).await?;
+                destination
+                    .commit(&groups.iter().cloned().collect(), Some(deadline))
+                    .await
+                    .into_values()
+                    .collect::<MirrorResult>()
+            };
+            Box::pin(destination.persist(commit)).await?;
+        }
+        self.advance(&all, RestorePhase::Opening).await?;
+        let checks =
+            stream::iter(targets).map(|it| destination.persist(async move || self.last_configs(it).await));
+        let changes = checks.buffered(SIDE_BY_SIDE).try_concat().await?;
+        let ends = Offsets::from_iter(targets.iter().flat_map(|it| {
+            it.partitions()
+                .zip(it.manifest.partitions.iter().map(|it| it.end))
+        }));
+        let unmark = async || {
+            let here = self.locate(&all).await?;
+            destination.alter_topics(changes.clone()).await?;
+            destination.await_open(&here, &ends, &self.backup.print).await
+        };
+        Box::pin(destination.persist(unmark)).await?;
+        self.advance(&all, RestorePhase::Done).await
+    }
+
+    /// This also proves that each log still ends where its manifest does.
+    async fn raise_starts(&self, targets: &[&Target]) -> MirrorResult {
+        let all = BTreeMap::from_iter(
+            targets
+                .iter()
+                .flat_map(|it| it.partitions().zip(&it.manifest.partitions)),
+        );
+        let raise = |place: &Place| CopyAppend {
+            topic_id: place.topic_id,
+            expected_end: all[&place.name].end,
+            log_start: all[&place.name].start,
+            ..CopyAppend::default()
+        };
+        let (here, names) = (self.locate(targets).await?, Vec::from_iter(all.keys().cloned()));
+        for (name, answer) in self.destination.append_to_each(&here, &names, &raise).await? {
+            answer.map_err(|error| about(name, &error)).at_destination()?;
+        }
+        Ok(())
+    }
+
+    /// What replaces the mark, and the retention if it deletes nothing now or the user has asked for it.
+    async fn last_configs(&self, target: &Target) -> MirrorResult<Vec<(String, ConfigChange)>> {
+        let (name, values, mut withheld) = (&target.name, &target.manifest.configs, BTreeSet::new());
+        let [by_time, by_size] = RETENTION_KEYS;
+        if let Some(ms) = Retention::of(values).records_ms {
+            let (names, limit_ms) = (
+                Vec::from_iter(target.partitions()),
+                self.backup.clock.now_ms().saturating_sub(ms).max(0),
+            );
+            if offsets(&self.destination, &names, 0).await.at_destination()?
+                != offsets(&self.destination, &names, limit_ms)
+                    .await
+                    .at_destination()?
+            {
+                withheld.insert(by_time);
+            }
+        }
+        let limit = configs::number(values, by_size).filter(|_| {
+            values
+                .get("cleanup.policy")
+                .is_none_or(|it| it.contains("delete"))
+        });
+        if limit
+            .and_then(|it| u64::try_from(it).ok())
+            .is_some_and(|limit| target.manifest.sizes().any(|size| size >= limit))
+        {
+            withheld.insert(by_size);
+        }
+        withheld.retain(|key| !self.settings.applies_retention && !self.settings.configs.contains_key(*key));
+        for key in &withheld {
+            self.backup.say(format!(
+                "Warning: {name} keeps {key}=-1, because its own could delete restored records. This puts it back: kavka configs --alter --topic {name} --add-config {key}={}",
+                values[*key].trim()
+            ));
+        }
+        let change = |key: &str| match values.get(key) {
+            Some(value) => ConfigChange::Set(key.to_owned(), value.clone()),
+            None => ConfigChange::Delete(key.to_owned()),
+        };
+        let keys = RETENTION_KEYS
+            .into_iter()
+            .filter(|key| values.contains_key(*key) && !withheld.contains(key));
+        Ok(keys
+            .chain([MARK_KEY])
+            .map(|key| (name.clone(), change(key)))
+            .collect())
+    }
+}
