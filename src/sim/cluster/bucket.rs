@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use futures_util::stream::{self, BoxStream, TryStreamExt};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -89,20 +90,26 @@ impl SimBucket {
         batches.map(|batch| (batch.id(), batch.clone())).collect()
     }
 
-    /// Runs `effect` as one request, with a delay and a chance of failure both before and after it.
     async fn request<T>(&self, effect: impl FnOnce(&mut State) -> StoreResult<T>) -> StoreResult<T> {
         let mood = self.0.lock().mood;
+        mood.request(|| effect(&mut self.0.lock())).await
+    }
+}
+
+impl Mood {
+    /// Runs `effect` as one request, with a delay and a chance of failure both before and after it.
+    pub async fn request<T>(self, effect: impl FnOnce() -> StoreResult<T>) -> StoreResult<T> {
         let delay = |more_ms: i64| {
-            let latency_ms = fastrand::u64(..=mood.latency_ms_max / 2);
+            let latency_ms = fastrand::u64(..=self.latency_ms_max / 2);
             tokio::time::sleep(Duration::from_millis(latency_ms + more_ms.max(0) as u64))
         };
-        let maybe_fail = || match fastrand::u8(..200) < mood.failure_percent {
+        let maybe_fail = || match fastrand::u8(..200) < self.failure_percent {
             true => Err(StoreError::Unavailable("the simulated store fails".to_owned())),
             false => Ok(()),
         };
-        delay(mood.stalls_until_ms - now_ms()).await;
+        delay(self.stalls_until_ms - now_ms()).await;
         maybe_fail()?;
-        let result = effect(&mut self.0.lock());
+        let result = effect();
         delay(0).await;
         maybe_fail()?;
         result
@@ -163,6 +170,25 @@ impl Bucket for SimBucket {
             bytes: Vec::new(),
         };
         Box::pin(async { Ok(Box::new(upload) as Box<dyn Upload>) })
+    }
+
+    fn create_new<'a>(&'a self, key: &'a str, bytes: Bytes) -> BoxFuture<'a, StoreResult<bool>> {
+        Box::pin(self.request(move |state| {
+            let is_new = !state.objects.contains_key(key);
+            if is_new {
+                state.put(key.to_owned(), bytes);
+            }
+            Ok(is_new)
+        }))
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> BoxStream<'a, StoreResult<String>> {
+        let listed = self.request(move |state| {
+            let is_listed = |key: &&String| key.starts_with(folder) && !state.lost.contains(key);
+            let keys = state.objects.keys().filter(is_listed).cloned();
+            Ok(stream::iter(Vec::from_iter(keys.map(Ok))))
+        });
+        Box::pin(stream::once(listed).try_flatten())
     }
 
     fn get<'a>(

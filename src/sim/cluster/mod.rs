@@ -9,7 +9,7 @@
 //! workloads/   the clients, each with its own topics and verdict, and an operator
 //! invariants/  judges every partition after every step of a node
 //! registry/    runs of their own, with instances of the schema registry as the clients
-//! mirror/      runs of their own, with several clusters and `kavka mirror` between them
+//! mirror/      runs of their own, with several clusters and `kavka mirror` or a backup between them
 //! ```
 //!
 //! A run injects faults for a while, then heals everything and demands that the cluster recovers. A failure

@@ -137,6 +137,7 @@ impl Sites {
                     self.strike_program(link, host, pick(&[10, 10, 500, 1700]) + fastrand::i64(0..400));
                 }
             }
+            Fault::SecondCopier if self.recorders.is_some() => self.start_recorder(),
             Fault::SecondCopier => {
                 self.disturb(0);
                 self.start_copier(link);

@@ -58,11 +58,11 @@ pub struct Judge {
     pub has_left_records: bool,
 }
 
-/// The group and the offset of a commit in the offsets topic. All groups here read only one partition.
+/// The group and the offset of a commit on the input, which has only one partition.
 fn position_in(entry: &Entry) -> Option<(String, i64)> {
     let mut key = entry.record.key.clone()?;
-    (!entry.is_marker() && key.get_i16() == 1).then(|| {
-        let length = usize::from(key.get_u16());
+    let length = (!entry.is_marker() && key.get_i16() == 1).then(|| usize::from(key.get_u16()))?;
+    key[length + 2..].starts_with(INPUT.name.as_bytes()).then(|| {
         let offset = entry
             .record
             .value
@@ -80,7 +80,7 @@ impl Judge {
         )
     }
 
-    fn ledger_by_id(&self, id: Option<Uuid>, index: i32) -> &Ledger {
+    pub fn ledger_by_id(&self, id: Option<Uuid>, index: i32) -> &Ledger {
         id.and_then(|id| self.ledgers.get(&(id, index)))
             .unwrap_or(&self.no_ledger)
     }
@@ -90,6 +90,10 @@ impl Judge {
         let text = self
             .sources
             .get(&uuid_text(*self.sites[site].topic_ids.get(topic)?))?;
+        self.id_of(text)
+    }
+
+    pub fn id_of(&self, text: &str) -> Option<Uuid> {
         self.ledgers
             .keys()
             .map(|(id, _)| *id)

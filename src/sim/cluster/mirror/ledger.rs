@@ -33,7 +33,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    fn all_in(StoredBatch { header, bytes }: &StoredBatch) -> Vec<Self> {
+    pub fn all_in(StoredBatch { header, bytes }: &StoredBatch) -> Vec<Self> {
         let kind = match header.is_control() {
             _ if header.records_count == 0 => return Vec::new(),
             true if control_type_of(bytes).unwrap() == ControlRecordType::Commit => Kind::Commit,
@@ -248,6 +248,15 @@ impl Ledger {
         })
     }
 
+    /// True if any later leader has lacked it, although another may have brought it back.
+    pub fn was_ever_lost(&self, entry: &Entry) -> bool {
+        self.epochs.range(entry.epoch + 1..).any(|(later, _)| {
+            let mut path = self.path(*later, i64::MAX);
+            let holder = path.find(|(number, _)| self.epochs[number].offsets.start <= entry.offset());
+            holder.is_some_and(|(number, _)| number != entry.epoch)
+        })
+    }
+
     /// What precedes `entry` in its branch, backwards.
     pub fn before<'a>(&'a self, entry: &Entry) -> impl Iterator<Item = &'a Entry> + use<'a> {
         self.branch(entry.epoch, entry.offset())
@@ -260,15 +269,7 @@ impl Ledger {
 
     /// What `read_committed` would show of the newest branch if nothing were ever removed, backwards.
     pub fn visible(&self) -> impl Iterator<Item = &Entry> {
-        let mut next_markers = BTreeMap::new();
-        self.newest().filter(move |entry| match entry.kind {
-            Kind::Plain => true,
-            Kind::Transactional => next_markers.get(&entry.producer_id) == Some(&Kind::Commit),
-            marker => {
-                next_markers.insert(entry.producer_id, marker);
-                false
-            }
-        })
+        visible(self.newest())
     }
 
     /// The committed entries of all branches from `offset` on.
@@ -278,4 +279,17 @@ impl Ledger {
         });
         tails.filter(|it| it.committed_ms.is_some())
     }
+}
+
+/// What `read_committed` shows of `entries`, which go backwards, once all open transactions are aborted.
+pub fn visible<'a>(entries: impl Iterator<Item = &'a Entry>) -> impl Iterator<Item = &'a Entry> {
+    let mut next_markers = BTreeMap::new();
+    entries.filter(move |entry| match entry.kind {
+        Kind::Plain => true,
+        Kind::Transactional => next_markers.get(&entry.producer_id) == Some(&Kind::Commit),
+        marker => {
+            next_markers.insert(entry.producer_id, marker);
+            false
+        }
+    })
 }

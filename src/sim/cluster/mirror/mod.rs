@@ -8,12 +8,14 @@
 //! ledger         every record that a partition has ever had
 //! judge          judges each record, position and stop when it is written
 //! verdicts       judges a copy when the faults are over
+//! backup/        runs of their own, with `kavka backup` and `kavka restore` in the place of the mirror
 //! ```
 //!
 //! A *site* is one cluster, and a *link* is a mirror from one site to another. Site 0 is mirrored to site 1,
 //! which is then promoted. Some runs also mirror site 1 to site 2 all along, and some go back to site 0.
 
 mod applications;
+mod backup;
 mod faults;
 mod judge;
 mod ledger;

@@ -18,11 +18,13 @@ use super::super::workloads::offsets::OFFSETS;
 use super::super::workloads::transactions::STATE;
 use super::super::world::{CLIENTS, World};
 use super::applications::{Applications, SEGMENT_BYTES, TOPICS, create};
+use super::backup::Recorders;
 use super::faults::Faults;
 use super::judge::Judge;
 use super::ledger::Outline;
 use crate::isolation::{note, now_ms, set_position};
 use kavka_cluster_client::Properties;
+use kavka_io::clock::Clock;
 use kavka_io::sim_network::{HostId, SimHost, SimNetwork};
 use kavka_log::TopicPartition;
 use kavka_mirror::{Mirror, MirrorError, MirrorResult, Settings};
@@ -69,7 +71,7 @@ impl Link {
 }
 
 /// What a process of the mirror has printed, and its result unless it still runs or was killed.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Output {
     pub lines: String,
     pub result: Option<MirrorResult>,
@@ -86,6 +88,8 @@ pub struct Sites {
     pub active: SiteId,
     /// Each of these gets a new copier when it has none.
     pub links: Vec<Link>,
+    /// In a run with a backup, these take the place of the copiers.
+    pub recorders: Option<Rc<Recorders>>,
     pub programs: BTreeMap<HostId, (Guest, Rc<RefCell<Output>>)>,
 }
 
@@ -102,6 +106,24 @@ fn random_setup(site: SiteId) -> Setup {
         replica_lag_ms: 600,
         log_dir_count: 1,
         ..Setup::random()
+    }
+}
+
+pub fn add_client_settings(properties: &mut Properties, prefix: &str, setup: &Setup) {
+    let addresses = setup
+        .brokers
+        .iter()
+        .map(|id| format!("{}:{BROKER_PORT}", SimHost::ip_of(*id)));
+    properties.set(
+        &format!("{prefix}bootstrap.servers"),
+        Vec::from_iter(addresses).join(","),
+    );
+    for (timeout, ms) in [
+        ("request", 400),
+        ("socket.connection.setup", 300),
+        ("default.api", 1200),
+    ] {
+        properties.set(&format!("{prefix}{timeout}.timeout.ms"), ms);
     }
 }
 
@@ -157,7 +179,9 @@ impl Sites {
                 self.judge.observe(&self.worlds, site, id);
             }
         }
-        if now_ms % 50 == 0 {
+        if self.recorders.is_some() {
+            self.tend_backup();
+        } else if now_ms % 50 == 0 {
             self.supervise_copiers();
         }
         self.inject();
@@ -241,21 +265,7 @@ impl Sites {
             [link.from.min(link.to), link.from.max(link.to)].map(|it| &self.worlds[it].setup);
         let mut properties = Properties(BTreeMap::new());
         for (side, setup) in [("source", source), ("destination", destination)] {
-            let addresses = setup
-                .brokers
-                .iter()
-                .map(|id| format!("{}:{BROKER_PORT}", SimHost::ip_of(*id)));
-            properties.set(
-                &format!("{side}.bootstrap.servers"),
-                Vec::from_iter(addresses).join(","),
-            );
-            for (timeout, ms) in [
-                ("request", 400),
-                ("socket.connection.setup", 300),
-                ("default.api", 1200),
-            ] {
-                properties.set(&format!("{side}.{timeout}.timeout.ms"), ms);
-            }
+            add_client_settings(&mut properties, &format!("{side}."), setup);
         }
         properties.set("acls", "none");
         properties.set("replication.factor", destination.replicas);
@@ -278,18 +288,29 @@ impl Sites {
     }
 
     fn launch(&mut self, link: Link, host: HostId, run: impl AsyncFnOnce(&Mirror) -> MirrorResult + 'static) {
+        let settings = self.settings(link);
+        self.start_program(host, async move |clock, print| {
+            run(&Mirror::new(settings, clock, print)).await
+        });
+    }
+
+    pub fn start_program(
+        &mut self,
+        host: HostId,
+        run: impl AsyncFnOnce(Arc<dyn Clock>, Box<dyn Fn(&str)>) -> MirrorResult + 'static,
+    ) {
         let (process, output) = (
             Process::new(host, &self.network),
             Rc::<RefCell<Output>>::default(),
         );
-        let (settings, clock) = (self.settings(link), process.clock(Arc::default()));
+        let clock = process.clock(Arc::default());
         let (printed, returned) = (output.clone(), output.clone());
         process.spawn(async move {
             let print = move |line: &str| {
                 note(format_args!("program {host}: {line}"));
                 printed.borrow_mut().lines.extend([line, "\n"]);
             };
-            let result = run(&Mirror::new(settings, clock, Box::new(print))).await;
+            let result = run(clock, Box::new(print)).await;
             note(format_args!("program {host} ends with {result:?}"));
             returned.borrow_mut().result = Some(result);
         });
@@ -303,10 +324,10 @@ impl Sites {
     pub fn end_program(&mut self, host: HostId) -> Output {
         let (guest, output) = self.programs.remove(&host).unwrap_or_default();
         guest.process.into_iter().for_each(|process| process.end(()));
-        output.take()
+        output.borrow().clone()
     }
 
-    fn has_ended(&self, host: HostId) -> bool {
+    pub fn has_ended(&self, host: HostId) -> bool {
         self.programs
             .get(&host)
             .is_none_or(|(_, output)| output.borrow().result.is_some())

@@ -18,7 +18,7 @@ use kavka_tools::mirror_state::Phase;
 pub const HANGS: &str = "a transaction hangs";
 
 /// The offset of the value of each key. `entries` go backwards.
-fn table<'a>(entries: &[&'a Entry]) -> BTreeMap<&'a [u8], i64> {
+pub fn table<'a>(entries: &[&'a Entry]) -> BTreeMap<&'a [u8], i64> {
     let last = BTreeMap::from_iter(
         entries
             .iter()
@@ -108,10 +108,10 @@ impl Sites {
     /// A replica that is truncated after a loss does not get back what it has removed because of the lost
     /// records. So it may end in a gap, or know nothing of a transaction that is open in another replica.
     fn was_cut_after_cleaning(&self, site: SiteId, name: &TopicPartition) -> bool {
-        *name.topic == *COMPACTED.name && self.judge.ledger(site, name).lost_ms.is_some()
+        name.topic.ends_with(COMPACTED.name) && self.judge.ledger(site, name).lost_ms.is_some()
     }
 
-    fn check_decided(&self, site: SiteId, name: &TopicPartition) -> Result<(), String> {
+    pub fn check_decided(&self, site: SiteId, name: &TopicPartition) -> Result<(), String> {
         let (log, world) = (self.outline(site, name)?, &self.worlds[site]);
         let mut replicas = world
             .setup
@@ -122,12 +122,12 @@ impl Sites {
             self.was_cut_after_cleaning(site, name) && replicas.any(|it| it.last_stable_offset() == log.end);
         match log.stable_end == log.end || is_hidden {
             true => Ok(()),
-            false => Err(format!("{HANGS} in the promoted {name}: {log:?}")),
+            false => Err(format!("{HANGS} in the opened {name}: {log:?}")),
         }
     }
 
     /// Returns the offsets that a consumer with `read_committed` gets, and up to where it has read.
-    fn read(&mut self, site: SiteId, name: &TopicPartition) -> (Vec<i64>, i64) {
+    pub fn read(&mut self, site: SiteId, name: &TopicPartition) -> (Vec<i64>, i64) {
         let (mut offsets, mut next) = (Vec::new(), 0);
         let may_end_in_gap = self.was_cut_after_cleaning(site, name);
         for _ in 0..200 {
@@ -225,22 +225,21 @@ impl Sites {
         for group in GROUPS {
             self.check_promoted_position(link, group, rest_ms);
         }
-        let names = self.partitions(link.to);
-        self.complete(
-            link.to,
-            "the promoted topics are written",
-            async move |mut client| {
-                for name in names {
-                    loop {
-                        match produce_plainly(&mut client, &name).await {
-                            ErrorCode::None => break,
-                            error => assert!(error.is_retriable(), "the promoted {name} answers {error}"),
-                        }
-                        pause(20..50).await;
+        self.check_writable(link.to, self.partitions(link.to));
+    }
+
+    pub fn check_writable(&mut self, site: SiteId, names: Vec<TopicPartition>) {
+        self.complete(site, "the opened topics are written", async move |mut client| {
+            for name in names {
+                loop {
+                    match produce_plainly(&mut client, &name).await {
+                        ErrorCode::None => break,
+                        error => assert!(error.is_retriable(), "the opened {name} answers {error}"),
                     }
+                    pause(20..50).await;
                 }
-            },
-        );
+            }
+        });
     }
 
     fn check_promoted_position(&self, link: Link, group: &str, rest_ms: Option<i64>) {

@@ -1,0 +1,218 @@
+//! Compares each time of a backup with the ledgers of its source, when its checkpoint is written.
+
+use std::collections::BTreeSet;
+
+use super::super::applications::{GROUPS, OUTPUT};
+use super::super::judge::{AHEAD_OF_OUTPUT, LIVES_ON, TWO_BRANCHES};
+use super::super::ledger::{Entry, Kind, Ledger, visible};
+use super::super::sites::Sites;
+use super::super::verdicts::table;
+use super::times::{StoredLog, StoredTopic, Time};
+use crate::cluster::workloads::producers::COMPACTED;
+use crate::cluster::workloads::transactions::INPUT;
+use kavka_concepts::ids::uuid_text;
+use kavka_log::TopicPartition;
+
+impl StoredLog {
+    pub fn at(&self, offset: i64) -> Option<&Entry> {
+        let index = self.entries.binary_search_by_key(&offset, Entry::offset);
+        index.ok().map(|index| &self.entries[index])
+    }
+
+    /// `check_prefix` says whether it may be left out.
+    fn has_passed(&self, entry: &Entry) -> bool {
+        entry.offset() < self.offsets.end && self.at(entry.offset()).is_none_or(|it| it.is_like(entry))
+    }
+
+    /// It goes backwards.
+    pub fn visible(&self) -> Vec<&Entry> {
+        visible(self.entries.iter().rev()).collect()
+    }
+}
+
+/// The last record that was acknowledged before that time, and that the source has had ever since.
+fn last_before(ledger: &Ledger, at_ms: i64) -> Option<&Entry> {
+    ledger
+        .newest()
+        .find(|it| it.committed_ms.is_some_and(|ms| ms < at_ms) && !ledger.was_ever_lost(it))
+}
+
+/// Returns the branch of the source that ends with the last of `entries`, backwards down to `start`.
+fn branch_of<'a>(source: &'a Ledger, entries: &[Entry], start: i64) -> Result<Vec<&'a Entry>, String> {
+    let mut branch = Vec::new();
+    for (index, entry) in entries.iter().enumerate().rev() {
+        let mut originals = source.committed_from(entry.offset());
+        let original = originals.find(|it| it.epoch == entry.epoch && it.is_like(entry));
+        branch.push(original.ok_or_else(|| format!("has what its source never committed: {entry:?}"))?);
+        let previous = entries[..index].last();
+        let from = previous.map_or(start, |it| it.offset() + 1);
+        branch.extend(source.before(entry).take_while(|it| it.offset() >= from));
+        // The ledger does not know what a branch continues if all that was deleted when it began.
+        let follows = |previous| match source.before(entry).find(|it| it.offset() < from) {
+            Some(original) => original.is_like(previous),
+            None => from <= source.deleted_below,
+        };
+        if !previous.is_none_or(follows) {
+            return Err(format!("{TWO_BRANCHES} at offset {from}"));
+        }
+    }
+    Ok(branch)
+}
+
+/// Compaction must change nothing that a consumer makes of the log, except for keys that have later records.
+fn check_compacted(source: &Ledger, log: &StoredLog, branch: &[&Entry]) -> Result<(), String> {
+    let (shown, expected) = (log.visible(), Vec::from_iter(visible(branch.iter().copied())));
+    let kept = expected.iter().filter_map(|it| log.at(it.offset()));
+    if !kept.map(Entry::offset).eq(shown.iter().map(|it| it.offset())) {
+        return Err("lacks a marker, so a transaction ends otherwise than at the source".to_owned());
+    }
+    let (values, mut seen) = (table(&shown), BTreeSet::new());
+    for last in expected.iter().filter(|it| seen.insert(&it.record.key)) {
+        let (key, offset) = (&last.record.key, last.offset());
+        if values.get(key.as_deref().unwrap()) != last.record.value.as_ref().and(Some(&offset))
+            && !source.committed_from(offset + 1).any(|it| it.record.key == *key)
+        {
+            let fault = if last.record.value.is_some() {
+                "a last value is gone"
+            } else {
+                LIVES_ON
+            };
+            return Err(format!("leaves out offset {offset}, and {fault}"));
+        }
+    }
+    Ok(())
+}
+
+impl Sites {
+    pub fn judge_time(&self, time: &Time) {
+        for (name, topic) in &time.topics {
+            for index in 0..topic.logs.len() {
+                if let Err(fault) = self.check_prefix(time, name, topic, index) {
+                    panic!("{name}-{index} of time {} {fault}", time.number);
+                }
+            }
+        }
+        for (group, position) in time.topics.get(INPUT.name).iter().flat_map(|it| &it.positions) {
+            // A position at the log's start skips nothing.
+            if *position > time.topics[INPUT.name].logs[0].offsets.start {
+                self.check_stored_position(time, group, *position);
+            }
+        }
+        for name in self.backed_up_partitions(time.complete_ms.unwrap_or(0)) {
+            if let Some(last) = time
+                .complete_ms
+                .and_then(|ms| last_before(self.judge.ledger(0, &name), ms))
+            {
+                let has_it = self.stored_log(time, &name).is_some_and(|it| it.has_passed(last));
+                assert!(
+                    has_it,
+                    "time {} is called complete, but lacks {name}: {last:?}",
+                    time.number
+                );
+            }
+        }
+    }
+
+    /// A topic is left out until its restore has ended.
+    fn backed_up_partitions(&self, at_ms: i64) -> Vec<TopicPartition> {
+        let (mut names, restored) = (self.partitions(0), self.recorders().restored_ms.borrow());
+        names.retain(|it| restored.get(&*it.topic).is_none_or(|ms| *ms < at_ms));
+        names
+    }
+
+    /// It is that of the very topic that the source has now.
+    fn stored_log<'a>(&self, time: &'a Time, name: &TopicPartition) -> Option<&'a StoredLog> {
+        let id = self.worlds[0].metadata().topics.by_name(&name.topic)?.id;
+        let topic = time
+            .topics
+            .get(&*name.topic)
+            .filter(|it| it.id == uuid_text(id))?;
+        topic.logs.get(name.partition as usize)
+    }
+
+    fn check_prefix(&self, time: &Time, name: &str, topic: &StoredTopic, index: usize) -> Result<(), String> {
+        let (id, log) = (self.judge.id_of(&topic.id).unwrap(), &topic.logs[index]);
+        let (source, mut entries) = (self.judge.ledger_by_id(Some(id), index as i32), &log.entries[..]);
+        if self.worlds[0].metadata().topics.by_id(id).is_none() {
+            // A broker can take a record, serve it and drop its deleted log in one turn, so no ledger has it.
+            let new = self.judge.ledger(0, &TopicPartition::new(name, index as i32));
+            while let [rest @ .., last] = entries
+                && source.committed_from(last.offset()).next().is_none()
+                && !new.committed_from(0).any(|it| it.is_like(last))
+            {
+                entries = rest;
+            }
+        }
+        let branch = branch_of(source, entries, log.offsets.start)?;
+        if branch.iter().any(|it| it.written_ms > time.at_ms) {
+            Err("has a record from after its time".to_owned())
+        } else if log.offsets.start > source.deleted_below {
+            Err("starts later than its source ever has".to_owned())
+        } else if !name.ends_with(COMPACTED.name) {
+            let is_dense = log.entries.iter().map(Entry::offset).eq(log.offsets.clone());
+            is_dense.then_some(()).ok_or_else(|| "has a gap".to_owned())
+        } else if topic.warning.is_none() {
+            check_compacted(source, log, &branch)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn check_stored_position(&self, time: &Time, group: &str, position: i64) {
+        let (commits, number) = (self.judge.positions(0, group), time.number);
+        let first = commits
+            .iter()
+            .rfind(|(offset, at_ms)| *offset >= position && *at_ms <= time.at_ms);
+        let Some((_, at_ms)) = first else {
+            panic!("{group} had not committed {position} by time {number}: {commits:?}");
+        };
+        let source = self.judge.ledger(0, &OUTPUT.partition(0));
+        if let Some(output) = last_before(source, *at_ms) {
+            let log = &time.topics[OUTPUT.name].logs[0];
+            let ends_it = |it: &Entry| {
+                it.is_marker() && it.producer_id == output.producer_id && it.offset() > output.offset()
+            };
+            let marker = source.committed_from(output.offset()).find(|it| ends_it(it));
+            let needs_marker =
+                output.kind == Kind::Transactional && !marker.is_some_and(|it| source.was_ever_lost(it));
+            assert!(
+                log.has_passed(output) && (!needs_marker || log.entries.iter().any(ends_it)),
+                "the position {position} of {group} in time {number} {AHEAD_OF_OUTPUT}, {output:?}"
+            );
+        }
+    }
+
+    /// The applications and the faults have ended at `rest_ms`.
+    pub fn check_backup_caught_up(&self, rest_ms: i64) -> Result<(), String> {
+        let time = self.kept_times().pop().ok_or("the backup has no time")?;
+        for name in self.backed_up_partitions(rest_ms) {
+            let (end, last) = (
+                self.outline(0, &name)?.end,
+                self.judge.ledger(0, &name).newest().next(),
+            );
+            let is_whole =
+                |log: &StoredLog| log.offsets.end == end && last.is_none_or(|it| log.has_passed(it));
+            if !self.stored_log(&time, &name).is_some_and(is_whole) {
+                return Err(format!("{name} ends at {end}, but the backup stays at {time}"));
+            }
+        }
+        // No time can be complete while a transaction hangs at the source.
+        if self.has_open_transaction(0) {
+            return Ok(());
+        }
+        let input = &time.topics[INPUT.name];
+        let offsets = &input.logs[0].offsets;
+        let is_current = |group: &&str| {
+            let last = self
+                .judge
+                .positions(0, group)
+                .first()
+                .map(|it| it.0.clamp(offsets.start, offsets.end));
+            last.is_none() || input.positions.get(*group) == last.as_ref()
+        };
+        match time.complete_ms > Some(rest_ms) && GROUPS.iter().all(is_current) {
+            true => Ok(()),
+            false => Err(format!("the backup does not become complete: {time}")),
+        }
+    }
+}

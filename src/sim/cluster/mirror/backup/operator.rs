@@ -1,0 +1,258 @@
+//! Runs `list`, `verify` and `restore`, damages objects, and judges what the commands say.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::super::applications::GROUPS;
+use super::super::sites::{Link, Output, PATIENCE_MS, SiteId, Sites};
+use super::recorders::selection;
+use super::store::garble;
+use super::times::{PREFIX, Spans, Time};
+use crate::cluster::setup::pick;
+use crate::isolation::{note, now_ms};
+use kavka_cluster_client::Cluster;
+use kavka_mirror::backup::Backup;
+use kavka_mirror::restore::Restoration;
+use kavka_mirror::{MirrorError, MirrorResult};
+use kavka_remote::store::StoreError;
+
+/// What the operator wants restored.
+#[derive(Clone)]
+pub struct Wish {
+    pub time: Arc<Time>,
+    pub site: SiteId,
+    /// The new name of each topic.
+    pub names: BTreeMap<String, String>,
+    /// The topic and the offsets of a damaged object that is to be skipped.
+    pub skipped: Option<(String, Spans)>,
+}
+
+impl Wish {
+    pub fn new(time: Arc<Time>, site: SiteId, prefix: &str, is_wanted: impl Fn(&str) -> bool) -> Self {
+        let names = time.topics.keys().filter(|it| is_wanted(it));
+        let names = names.map(|it| (it.clone(), format!("{prefix}{it}"))).collect();
+        Self {
+            time,
+            site,
+            names,
+            skipped: None,
+        }
+    }
+}
+
+impl Output {
+    fn says(&self, words: &str) -> bool {
+        self.lines.contains(words)
+            || matches!(&self.result, Some(Err(error)) if error.to_string().contains(words))
+    }
+
+    fn fails_with(&self, words: &str) -> bool {
+        matches!(self.result, Some(Err(_))) && self.says(words)
+    }
+}
+
+impl Sites {
+    fn run_on_backup(
+        &mut self,
+        site: SiteId,
+        run: impl AsyncFnOnce(&Backup, Cluster) -> MirrorResult + 'static,
+    ) -> Output {
+        let host = Link { from: 0, to: site }.command_host();
+        self.start_on_backup(host, site, run);
+        let output = self.programs[&host].1.clone();
+        self.maybe_let_expiry_overtake(host);
+        self.run_until("a command has ended", |sites| sites.has_ended(host));
+        self.end_program(host);
+        output.take()
+    }
+
+    fn has_expired(&self, time: &Time) -> bool {
+        time.number < self.kept_times()[0].number
+    }
+
+    /// Lists all times, and verifies one or all. Only an outage of the store or an expiry may hinder that.
+    pub fn inspect_backup(&mut self, verifies_all: bool) {
+        let (before, store) = (self.kept_times(), self.recorders().store.clone());
+        let chosen = if verifies_all {
+            before.last()
+        } else {
+            fastrand::choice(&before)
+        };
+        let Some(time) = chosen.cloned() else { return };
+        let at_ms = (!verifies_all).then(|| time.wall_ms());
+        let output = self.run_on_backup(0, async move |backup, _| {
+            let listed = backup.list(None, usize::MAX).await?;
+            let listed = Vec::from_iter(listed.iter().map(|it| (it.number as usize, it.at_ms)));
+            let all = store.0.lock().times.clone();
+            let is_genuine = |(number, at_ms): &(usize, i64)| {
+                *number >= before[0].number && all[number - 1].wall_ms() == *at_ms
+            };
+            let mut kept = before.iter().filter(|it| it.number >= all.last().unwrap().oldest);
+            assert!(
+                listed.iter().all(is_genuine) && kept.all(|it| listed.contains(&(it.number, it.wall_ms()))),
+                "the list is wrong: {listed:?}"
+            );
+            backup.verify(at_ms).await
+        });
+        match &output.result {
+            None | Some(Ok(()) | Err(MirrorError::Store(StoreError::Unavailable(_)))) => {}
+            Some(Err(error)) => assert!(
+                self.has_expired(&time) && !error.to_string().contains("fault"),
+                "time {} is not verified: {error}",
+                time.number
+            ),
+        }
+    }
+
+    fn attempt_restore(&mut self, wish: &Wish) -> Output {
+        let Wish {
+            time,
+            site,
+            names,
+            skipped,
+        } = wish.clone();
+        note(format_args!(
+            "time {} is restored at site {site}: {names:?}",
+            time.number
+        ));
+        // Any moment before the next checkpoint means this one.
+        let next = self.recorders().store.0.lock().times.get(time.number).cloned();
+        let at_ms = next.map_or(time.wall_ms(), |it| pick(&[time.wall_ms(), it.wall_ms() - 1]));
+        self.run_on_backup(site, async move |backup, destination| {
+            let restoration = Restoration {
+                destination,
+                registry: None,
+                at_ms: Some(at_ms),
+                selection: selection(&Vec::from_iter(names.keys().cloned()).join(",")),
+                renames: names.into_iter().filter(|(old, new)| old != new).collect(),
+                replication_factor: None,
+                configs: BTreeMap::new(),
+                has_groups: true,
+                has_acls: false,
+                applies_retention: false,
+                skips_damaged: skipped.is_some(),
+                takes_partial_copies: false,
+                is_dry_run: false,
+            };
+            let taken = backup.restore(&restoration).await?;
+            assert_eq!(taken.at_ms, time.wall_ms(), "another time is restored");
+            Ok(())
+        })
+    }
+
+    fn note_restore(&self, wish: &Wish, end_ms: i64) {
+        let names = wish.names.values().filter(|_| wish.site == 0);
+        self.recorders()
+            .restored_ms
+            .borrow_mut()
+            .extend(names.map(|it| (it.clone(), end_ms)));
+    }
+
+    /// Repeats the command, which is struck too, until it has succeeded. Returns false if it never can.
+    pub fn restore(&mut self, wish: &Wish) -> bool {
+        let (began_ms, mut strikes, mut lines) = (now_ms(), 0..pick(&[0, 1, 3]), String::new());
+        self.note_restore(wish, i64::MAX);
+        loop {
+            if strikes.next().is_some() {
+                self.strike_command_after(
+                    Link {
+                        from: 0,
+                        to: wish.site,
+                    },
+                    fastrand::i64(10..pick(&[150, 400])),
+                );
+            }
+            let output = self.attempt_restore(wish);
+            lines += &output.lines;
+            if output.result == Some(Ok(())) {
+                break;
+            } else if self.has_expired(&wish.time)
+                || (wish.skipped.is_some() && output.says("too few to abort"))
+            {
+                note("the restore is given up");
+                return false;
+            }
+            assert!(
+                now_ms() < began_ms + PATIENCE_MS,
+                "no progress: the restore ends with {:?}",
+                output.result
+            );
+            self.run_for(fastrand::i64(1..200));
+        }
+        self.note_restore(wish, now_ms());
+        let warnings = wish
+            .names
+            .keys()
+            .filter_map(|it| wish.time.topics[it].warning.clone());
+        for words in warnings.chain(
+            wish.skipped
+                .iter()
+                .flat_map(|(topic, spans)| ranges(topic, spans)),
+        ) {
+            assert!(lines.contains(&words), "the restore does not tell of {words}");
+        }
+        true
+    }
+
+    /// The source must be at rest, and have the topics.
+    pub fn restore_over_existing(&mut self, wish: &Wish) {
+        let look = |sites: &Self| {
+            let ids = Vec::from_iter(sites.worlds[0].metadata().topics.partitions().map(|it| it.0.id));
+            let ends = Vec::from_iter(
+                sites
+                    .partitions(0)
+                    .iter()
+                    .map(|it| sites.outline(0, it).unwrap().end),
+            );
+            (ids, ends, GROUPS.map(|group| sites.judge.positions(0, group)))
+        };
+        let (before, output) = (look(self), self.attempt_restore(wish));
+        assert!(
+            output.fails_with("a topic that exists"),
+            "a restore is not refused: {output:?}"
+        );
+        assert_eq!(before, look(self), "a refused restore has changed something");
+    }
+
+    /// Damages or removes an object that `wish` needs. Afterwards it is put back, or the wish is to skip it.
+    pub fn damage_object(&mut self, wish: &mut Wish) {
+        let name = fastrand::choice(wish.names.keys()).unwrap().clone();
+        let (topic, store) = (&wish.time.topics[&name], self.recorders().store.clone());
+        let piece = fastrand::choice(&topic.pieces).filter(|_| fastrand::u8(..6) > 0);
+        let (key, mut words) = match piece {
+            Some((key, spans)) => (key, ranges(&name, spans)),
+            None => (&topic.manifest_key, vec![format!("all offsets of {name}")]),
+        };
+        words.push(key[PREFIX.len()..].to_owned());
+        note(format_args!("an object is damaged: {words:?}"));
+        let bytes = store.0.lock().objects.remove(key).unwrap();
+        if fastrand::bool() {
+            store.0.lock().objects.insert(key.clone(), garble(&bytes));
+        }
+        let at_ms = Some(wish.time.wall_ms());
+        let [of_all, of_one] = [None, at_ms]
+            .map(|at_ms| self.run_on_backup(0, async move |backup, _| backup.verify(at_ms).await));
+        assert!(
+            of_all.fails_with(&key[PREFIX.len()..]),
+            "the damage is not found: {of_all:?}"
+        );
+        for output in [of_one, self.attempt_restore(wish)] {
+            assert!(
+                words.iter().all(|it| output.fails_with(it)),
+                "the damage is not named: {output:?}"
+            );
+        }
+        wish.skipped = piece.filter(|_| fastrand::bool()).map(|it| (name, it.1.clone()));
+        if wish.skipped.is_none() {
+            store.0.lock().objects.insert(key.clone(), bytes);
+        }
+    }
+}
+
+fn ranges(topic: &str, spans: &Spans) -> Vec<String> {
+    Vec::from_iter(
+        spans
+            .iter()
+            .map(|(index, it)| format!(" {} to {} of {topic}-{index}", it.start, it.end - 1)),
+    )
+}

@@ -1,0 +1,234 @@
+//! Keeps a recorder running, and adds the faults that only a backup has.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Notify;
+
+use super::super::sites::{SECOND, SiteId, Sites, add_client_settings};
+use super::HOME;
+use super::store::Store;
+use super::times::{PREFIX, Time};
+use crate::cluster::bucket::Mood;
+use crate::cluster::setup::pick;
+use crate::isolation::{note, now_ms};
+use kavka_cluster_client::{ClientSettings, Cluster, Properties};
+use kavka_io::sim_network::HostId;
+use kavka_mirror::backup::{Backup, Recording};
+use kavka_mirror::{MirrorError, MirrorResult, Selection};
+
+/// A recorder that will be paused for longer than this is taken for dead, and gets a successor.
+const GIVEN_UP_MS: i64 = 300;
+
+pub struct Recorders {
+    pub store: Store,
+    /// The share of the recorders that take a single backup.
+    pub single_percent: Cell<u8>,
+    /// When each restore into the source has ended, by the topic's name.
+    pub restored_ms: RefCell<BTreeMap<String, i64>>,
+    pub has_own_faults: bool,
+    pub are_wanted: Cell<bool>,
+    interval: Duration,
+    object_bytes: usize,
+    stop: Notify,
+    judged_count: Cell<usize>,
+}
+
+impl Recorders {
+    pub fn random() -> Self {
+        Self {
+            store: Store::new(pick(&[None, Some(100), Some(500), Some(1500), Some(3000)])),
+            single_percent: Cell::new(pick(&[0, 0, 60, 100])),
+            restored_ms: RefCell::default(),
+            has_own_faults: fastrand::u8(..5) > 0,
+            are_wanted: Cell::new(true),
+            interval: SECOND * pick(&[2, 4, 8]),
+            object_bytes: pick(&[100, 500, 3000]),
+            stop: Notify::new(),
+            judged_count: Cell::new(0),
+        }
+    }
+}
+
+pub fn selection(topics: &str) -> Selection {
+    Selection::new(&Properties([("topics".to_owned(), topics.to_owned())].into())).unwrap()
+}
+
+impl Sites {
+    pub fn recorders(&self) -> &Recorders {
+        self.recorders.as_ref().unwrap()
+    }
+
+    pub fn kept_times(&self) -> Vec<Arc<Time>> {
+        self.recorders().store.0.lock().kept().to_vec()
+    }
+
+    /// `run` gets a client of `site`.
+    pub fn start_on_backup(
+        &mut self,
+        host: HostId,
+        site: SiteId,
+        run: impl AsyncFnOnce(&Backup, Cluster) -> MirrorResult + 'static,
+    ) {
+        let (bucket, mut properties) = (
+            Arc::new(self.recorders().store.clone()),
+            Properties(BTreeMap::new()),
+        );
+        add_client_settings(&mut properties, "", &self.worlds[site].setup);
+        self.start_program(host, async move |clock, print| {
+            let (url, prefix) = (format!("simulated://{PREFIX}"), PREFIX.to_owned());
+            let backup = Backup {
+                url,
+                bucket,
+                prefix,
+                clock,
+                print,
+                second: SECOND,
+            };
+            run(&backup, Cluster::new(ClientSettings::new(&properties).unwrap())).await
+        });
+    }
+
+    /// It does nothing if there are two.
+    pub fn start_recorder(&mut self) {
+        let (all, began_ms) = (self.recorders.clone().unwrap(), now_ms());
+        let free = HOME
+            .copier_hosts()
+            .into_iter()
+            .find(|it| !self.programs.contains_key(it));
+        let Some(host) = free.filter(|_| all.are_wanted.get()) else {
+            return;
+        };
+        let is_single = fastrand::u8(..100) < all.single_percent.get();
+        let (bytes_per_second, keep_ms) = (
+            self.judge.has_rate_limit.then_some(12_000),
+            all.store.0.lock().keep_ms,
+        );
+        note(format_args!("program {host} records, once: {is_single}"));
+        self.start_on_backup(host, 0, async move |backup, source| {
+            let recording = Recording {
+                source,
+                registry: None,
+                selection: selection(".*"),
+                is_single,
+                interval: all.interval,
+                keep: keep_ms.map(|ms| Duration::from_millis(ms as u64)),
+                max_age: SECOND * 600,
+                bytes_per_second,
+                metrics_listener: None,
+                object_bytes: all.object_bytes,
+            };
+            backup.run(&recording, Box::pin(all.stop.notified())).await?;
+            let newest = all.store.0.lock().times.last().cloned().unwrap();
+            let reached_ms = if is_single {
+                newest.complete_ms
+            } else {
+                Some(newest.at_ms)
+            };
+            assert!(
+                reached_ms >= Some(began_ms),
+                "a recorder succeeds, but has left {newest}"
+            );
+            Ok(())
+        });
+    }
+
+    /// Sends SIGTERM until they have ended. They get no successor.
+    pub fn stop_recorders(&mut self) {
+        self.recorders().are_wanted.set(false);
+        self.run_until("the recorders have ended", |sites| {
+            sites.recorders().stop.notify_waiters();
+            HOME.copier_hosts().iter().all(|it| sites.has_ended(*it))
+        });
+    }
+
+    /// This follows each millisecond.
+    pub fn tend_backup(&mut self) {
+        let all = self.recorders.clone().unwrap();
+        let mut store = all.store.0.lock();
+        store.apply_late_changes();
+        let new = store.times[all.judged_count.replace(store.times.len())..].to_vec();
+        drop(store);
+        new.iter().for_each(|time| self.judge_time(time));
+        if now_ms() % 50 == 0 {
+            self.supervise_recorders();
+            if all.has_own_faults && now_ms() < self.faults.end_ms && fastrand::u8(..12) == 0 {
+                self.strike_backup();
+            }
+        }
+    }
+
+    fn supervise_recorders(&mut self) {
+        for host in HOME.copier_hosts() {
+            if self.has_ended(host)
+                && let Some(result) = self.end_program(host).result
+            {
+                if let Err(MirrorError::Fatal(reason)) = result {
+                    assert!(
+                        reason.contains("Another process"),
+                        "a recorder gives up: {reason}"
+                    );
+                }
+                self.faults.no_start_until_ms = self
+                    .faults
+                    .no_start_until_ms
+                    .max(now_ms() + fastrand::i64(0..500));
+            }
+        }
+        let is_away = |host| {
+            self.programs
+                .get(host)
+                .is_none_or(|it| it.0.paused_until_ms > now_ms() + GIVEN_UP_MS)
+        };
+        if now_ms() >= self.faults.no_start_until_ms && HOME.copier_hosts().iter().all(is_away) {
+            self.start_recorder();
+        }
+    }
+
+    fn pause_for_long(&mut self, host: HostId) {
+        if !self.has_ended(host) {
+            let end_ms = self.disturb(fastrand::i64(1000..2500));
+            note(format_args!("program {host} is paused until {end_ms} ms"));
+            self.programs.get_mut(&host).unwrap().0.paused_until_ms = end_ms;
+        }
+    }
+
+    /// A command is over so soon that a pause has to be aimed at it. Single backups delete most often.
+    pub fn maybe_let_expiry_overtake(&mut self, host: HostId) {
+        let all = self.recorders();
+        let is_soon = all.single_percent.get() > 0 && matches!(all.store.0.lock().keep_ms, Some(..1000));
+        if is_soon && all.are_wanted.get() && fastrand::bool() {
+            let mood = Mood {
+                latency_ms_max: 10,
+                ..Mood::default()
+            };
+            all.store.0.lock().mood = (mood, now_ms() + 200);
+            self.run_for(fastrand::i64(1..200));
+            self.pause_for_long(host);
+        }
+    }
+
+    fn strike_backup(&mut self) {
+        let mut mood = Mood {
+            latency_ms_max: pick(&[0, 10, 40]),
+            ..Mood::default()
+        };
+        let end_ms = self.disturb(fastrand::i64(100..1500));
+        match fastrand::u8(..9) {
+            0 => {
+                note("the recorders are told to stop");
+                self.recorders().stop.notify_waiters();
+            }
+            1 | 2 => self.pause_for_long(pick(&HOME.copier_hosts())),
+            // The requests that begin meanwhile may never be answered.
+            3 => mood.stalls_until_ms = end_ms + pick(&[0, 0, 0, 1_000_000]),
+            4 | 5 => mood.failure_percent = pick(&[10, 40, 200]),
+            6 => mood.refuses_deletions = true,
+            _ => mood.lie_percent = pick(&[10, 40]),
+        }
+        note(format_args!("the store has {mood:?} until {end_ms} ms"));
+        self.recorders().store.0.lock().mood = (mood, end_ms);
+    }
+}
