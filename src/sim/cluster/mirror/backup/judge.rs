@@ -149,7 +149,13 @@ impl Sites {
         } else if log.offsets.start > source.deleted_below {
             Err("starts later than its source ever has".to_owned())
         } else if !name.ends_with(COMPACTED.name) {
-            let is_dense = log.entries.iter().map(Entry::offset).eq(log.offsets.clone());
+            let mut offsets = log.offsets.clone();
+            if self.recorders().restored_ms.borrow().contains_key(name) {
+                // It never had records below its first log start, which a killed broker can forget.
+                let first = source.committed_from(0).map(Entry::offset).min();
+                offsets.start = offsets.start.max(first.unwrap_or(source.deleted_below));
+            }
+            let is_dense = log.entries.iter().map(Entry::offset).eq(offsets);
             is_dense.then_some(()).ok_or_else(|| "has a gap".to_owned())
         } else if topic.warning.is_none() {
             check_compacted(source, log, &branch)
