@@ -52,6 +52,17 @@ impl Sites {
         last.is_some_and(|last| !source.newest().any(|it| it.is_like(last)))
     }
 
+    /// True if the source has lost the marker of the transaction that begins at `offset`. Its log start can
+    /// pass that transaction while the copy's start still waits.
+    fn never_ends_at_source(&self, link: Link, name: &TopicPartition, offset: i64) -> bool {
+        let source = self.judge.source_ledger(link.to, name);
+        let later = || source.newest().take_while(|it| it.offset() >= offset);
+        let first = later().last().filter(|it| it.offset() == offset);
+        source.lost_ms.is_some()
+            && first
+                .is_some_and(|first| !later().any(|it| it.is_marker() && it.producer_id == first.producer_id))
+    }
+
     fn check_caught_up(&self, link: Link) -> Result<(), String> {
         let (judge, image) = (&self.judge, self.worlds[link.from].metadata());
         // A start rises only with a checkpoint that has all topics.
@@ -73,7 +84,9 @@ impl Sites {
                 ));
             }
             // A transaction that hangs at the source too holds each log's stable end at that log's own start.
-            if copy.stable_end.max(source.start) < source.stable_end {
+            if copy.stable_end.max(source.start) < source.stable_end
+                && !(may_keep_starts && self.never_ends_at_source(link, name, copy.stable_end))
+            {
                 return Err(format!(
                     "{HANGS} in {name} of {link:?}, with {copy:?} of {source:?}"
                 ));

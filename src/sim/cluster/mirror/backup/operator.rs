@@ -118,6 +118,8 @@ impl Sites {
         // Any moment before the next checkpoint means this one.
         let next = self.recorders().store.0.lock().times.get(time.number).cloned();
         let at_ms = next.map_or(time.wall_ms(), |it| pick(&[time.wall_ms(), it.wall_ms() - 1]));
+        // A site's invariants go by its own setup, but a topic would bring along that of its source.
+        let is_unclean = self.worlds[site].setup.has_unclean_elections.to_string();
         self.run_on_backup(site, async move |backup, destination| {
             let restoration = Restoration {
                 destination,
@@ -126,7 +128,7 @@ impl Sites {
                 selection: selection(&Vec::from_iter(names.keys().cloned()).join(",")),
                 renames: names.into_iter().filter(|(old, new)| old != new).collect(),
                 replication_factor: None,
-                configs: BTreeMap::new(),
+                configs: [("unclean.leader.election.enable".to_owned(), is_unclean)].into(),
                 has_groups: true,
                 has_acls: false,
                 applies_retention: false,
