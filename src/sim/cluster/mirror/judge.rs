@@ -219,8 +219,14 @@ impl Judge {
         } else if says("has lost") {
             has_lost(source_id)
         } else if says("has compacted") {
+            // A preferred leader returns long after its fault, and may do so during a first copy.
+            let has_new_leader = ledgers(source_id).any(|it| {
+                it.elected_ms > self.disturbed_until_ms + AFTERMATH_MS / 2 && now_ms() < it.elected_ms + 500
+            });
             topic == COMPACTED.name
-                && (self.has_rate_limit || now_ms() < self.disturbed_until_ms + AFTERMATH_MS)
+                && (self.has_rate_limit
+                    || has_new_leader
+                    || now_ms() < self.disturbed_until_ms + AFTERMATH_MS)
         } else if says("has deleted offsets") {
             ledgers(source_id).any(|it| it.deleted_below > 0)
         } else {

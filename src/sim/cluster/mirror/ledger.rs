@@ -131,6 +131,8 @@ pub struct Ledger {
     /// When committed records were last left out of the newest branch.
     pub lost_ms: Option<i64>,
     lost_count: i64,
+    /// When its latest leader epoch was first seen.
+    pub elected_ms: i64,
 }
 
 /// What one turn of a broker has brought.
@@ -166,6 +168,9 @@ impl Ledger {
     }
 
     fn epoch(&mut self, log: &UnifiedLog, number: i32, start: i64) -> &mut Epoch {
+        if !self.epochs.contains_key(&number) {
+            self.elected_ms = now_ms();
+        }
         self.epochs.entry(number).or_insert_with(|| Epoch {
             parent: log
                 .epoch_for_offset(start - 1)
