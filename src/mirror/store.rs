@@ -37,6 +37,8 @@ pub(crate) struct Store {
     clock: Arc<dyn Clock>,
     state: RefCell<State>,
     home: Cell<Option<Home>>,
+    /// The highest that the state has been read under.
+    leader_epoch: Cell<i32>,
     /// In a copier, the mirror's name and the owner that the state must show.
     owner: OnceCell<(String, u64)>,
     /// Of the writes at one end only one can succeed, so it would be a waste to have more in flight.
@@ -61,6 +63,7 @@ impl Store {
             clock,
             state: RefCell::default(),
             home: Cell::new(None),
+            leader_epoch: Cell::new(-1),
             owner: OnceCell::new(),
             writes_in_flight: Semaphore::new(1),
         }
@@ -132,7 +135,14 @@ impl Store {
         else {
             return Ok(());
         };
-        if end < from || self.home.get().is_some_and(|home| home.topic_id != topic.id) {
+        let is_made_anew = self.home.get().is_some_and(|home| home.topic_id != topic.id);
+        let epoch = topic.partitions.first().map_or(-1, |it| it.leader_epoch);
+        self.leader_epoch.update(|known| known.max(epoch));
+        // A deposed leader that is cut off from its controller still answers, with an end that is too low.
+        if end < from && epoch < self.leader_epoch.get() && !is_made_anew {
+            return Err(MirrorError::Destination(ErrorCode::NotLeaderOrFollower.into()));
+        }
+        if end < from || is_made_anew {
             return Err(MirrorError::Fatal(format!(
                 "{STATE_TOPIC} has lost records. Start the command again."
             )));
