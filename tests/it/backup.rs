@@ -384,13 +384,12 @@ fn kept_backup_of_format_1_is_restored() {
         &["max.message.bytes=5000"],
     );
     assert_eq!(next_value(&node, "shop"), "d\n");
-    assert_eq!(
-        run(
-            &node,
-            "console-share-consumer --topic orders --group workers --max-messages 1"
-        ),
-        "f\n"
+    // The group has no position in `orders-1`, whose record may come first.
+    let shared = run(
+        &node,
+        "console-share-consumer --topic orders --group workers --max-messages 2",
     );
+    assert_eq!(shared.lines().find(|it| *it != "y"), Some("f"));
     assert_has(
         &run(&node, "acls --list --topic orders"),
         &[
