@@ -3,13 +3,14 @@
 //! The output has the framing that every Kafka client reads: gzip members, snappy-java streams, LZ4 frames of
 //! independent 64 KiB blocks, and zstd frames.
 
+use std::cell::Cell;
 use std::fmt;
 use std::io::Write;
 
 use flate2::write::GzEncoder;
-use zstd::zstd_safe::CParameter;
+use zstd::zstd_safe::{self, CCtx, CParameter};
 
-use crate::decompress::Inflater;
+use crate::decompress::{Inflater, KEPT_SIZE_MAX};
 use crate::{RecordError, lz4_high};
 
 /// A snappy-java stream starts with these bytes, its version and the lowest compatible version.
@@ -36,6 +37,10 @@ const ZSTD_STREAM_LIMITS: [CParameter; 3] = [
     CParameter::HashLog(21),
     CParameter::ChainLog(21),
 ];
+
+thread_local! {
+    static KEPT_ZSTD: Cell<Option<CCtx<'static>>> = const { Cell::new(None) };
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Compression {
@@ -100,13 +105,28 @@ pub fn compress(
     payload: &[u8],
 ) -> Result<Vec<u8>, RecordError> {
     if compression == Compression::Zstd {
-        // Since it knows the size, zstd takes only the memory that this payload needs.
         let level = level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL);
-        return zstd::bulk::compress(payload, level).map_err(failed(compression));
+        return compress_zstd(payload, level).map_err(failed(compression));
     }
     let mut deflater = Deflater::new(compression, level, Vec::with_capacity(payload.len() / 2 + 16))?;
     deflater.write(payload)?;
     deflater.finish()
+}
+
+/// Since it knows the size, zstd takes only the memory that this payload needs. The thread keeps the context,
+/// because making one is a quarter of the work for a small batch.
+fn compress_zstd(payload: &[u8], level: i32) -> Result<Vec<u8>, &'static str> {
+    let kept = KEPT_ZSTD.try_with(Cell::take).ok().flatten();
+    let mut context = kept.or_else(CCtx::try_create).ok_or("no memory for a context")?;
+    let mut out = Vec::with_capacity(zstd_safe::compress_bound(payload.len()));
+    context
+        .compress(&mut out, payload, level)
+        .map_err(zstd_safe::get_error_name)?;
+    if context.sizeof() <= KEPT_SIZE_MAX {
+        // The context is dropped if the thread is ending.
+        let _ = KEPT_ZSTD.try_with(|kept| kept.set(Some(context)));
+    }
+    Ok(out)
 }
 
 fn failed<E: fmt::Display>(compression: Compression) -> impl Fn(E) -> RecordError {

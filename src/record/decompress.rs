@@ -3,7 +3,7 @@
 //! Sizes in the data are not trusted. An LZ4 block holds at most 4 MiB, a larger snappy block is inflated in
 //! pieces, and gzip and zstd pass through a fixed buffer. The window of zstd has at most 128 MiB, as in
 //! Kafka, and takes memory only as it fills. Each thread keeps its buffers for the next batch, so a produce
-//! usually allocates nothing here.
+//! usually allocates nothing here. The work follows the bytes that came, not a size that a header declares.
 //!
 //! It accepts what Kafka accepts: snappy-java streams and raw snappy, LZ4 frames of independent blocks (with
 //! the wrong header checksum of magic 0), and concatenated gzip members and zstd frames.
@@ -13,14 +13,15 @@
 
 use std::cell::RefCell;
 use std::fmt::Display;
-use std::io::{ErrorKind, Read};
+use std::io::ErrorKind;
 
 use bytes::BytesMut;
-use flate2::bufread::GzDecoder;
+use lz4_flex::block::DecompressError;
 use zstd::zstd_safe;
 
 use crate::compression::{LZ4_MAGIC, LZ4_UNCOMPRESSED_BLOCK, SNAPPY_MAGIC, lz4_header_checksum};
-use crate::effort::EffortMeter;
+use crate::effort::{EffortMeter, HELD_BYTES_MAX};
+use crate::gzip::GzipMember;
 use crate::large_snappy::LargeSnappyBlock;
 use crate::record_batch::read_i32;
 use crate::varint::{read_varint, read_varlong};
@@ -28,9 +29,8 @@ use crate::{Compression, RecordError};
 
 /// Gzip and zstd produce this many bytes at a time.
 const CHUNK_SIZE: usize = 64 * 1024;
-/// A thread keeps nothing larger than these limits between batches.
-const KEPT_BUFFER_SIZE_MAX: usize = 1024 * 1024;
-const KEPT_CONTEXT_SIZE_MAX: usize = 4 * 1024 * 1024;
+/// Between batches, a thread keeps no buffer or context that takes more memory than this.
+pub(crate) const KEPT_SIZE_MAX: usize = 4 * 1024 * 1024;
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// Three bytes of snappy yield at most 64, so a block that declares more than 22 times its size is damaged.
 const SNAPPY_EXPANSION_MAX: usize = 22;
@@ -58,13 +58,13 @@ thread_local! {
 #[derive(Default)]
 struct Buffers {
     output: Vec<u8>,
+    gzip: Option<flate2::Decompress>,
     zstd: Option<zstd_safe::DCtx<'static>>,
 }
 
-enum Codec<'a> {
+enum Codec {
     Stored,
-    /// The decoder of the current gzip member.
-    Gzip(Box<GzDecoder<&'a [u8]>>),
+    Gzip(GzipMember),
     /// If `framed`, each block has a length prefix. Otherwise the payload is one raw block.
     Snappy {
         framed: bool,
@@ -96,11 +96,13 @@ enum Chunk<'a> {
 
 pub struct Inflater<'a> {
     compression: Compression,
-    codec: Codec<'a>,
-    /// The unread part of the payload. The gzip decoder holds its own.
+    codec: Codec,
+    /// The unread part of the payload.
     input: &'a [u8],
     chunk: Chunk<'a>,
     buffers: Buffers,
+    /// How much zstd may have written to its window, apart from the block that it works on.
+    zstd_filled: usize,
 }
 
 impl<'a> Inflater<'a> {
@@ -109,7 +111,7 @@ impl<'a> Inflater<'a> {
         let mut input = payload;
         let codec = match compression {
             Compression::None => Codec::Stored,
-            Compression::Gzip => Codec::Gzip(Box::new(GzDecoder::new(payload))),
+            Compression::Gzip => Codec::Gzip(GzipMember::default()),
             Compression::Snappy => {
                 let framed = read_snappy_header(&mut input);
                 Codec::Snappy { framed }
@@ -127,6 +129,7 @@ impl<'a> Inflater<'a> {
             input,
             chunk: Chunk::Output(0),
             buffers,
+            zstd_filled: 0,
         };
         if let Codec::Zstd { .. } = inflater.codec {
             inflater.prepare_zstd()?;
@@ -205,18 +208,21 @@ impl<'a> Inflater<'a> {
         let Codec::Gzip(member) = &mut self.codec else {
             return Ok(false);
         };
+        let state = self
+            .buffers
+            .gzip
+            .get_or_insert_with(|| flate2::Decompress::new(false));
         let mut size = 0;
         while size < CHUNK_SIZE {
-            match member.read(&mut self.buffers.output[size..CHUNK_SIZE]) {
+            match member.read(state, &mut self.input, &mut self.buffers.output[size..CHUNK_SIZE]) {
                 Ok(0) if size > 0 => break,
                 Ok(0) => {
                     // Like java.util.zip, this reads another member if one follows, and ignores other bytes.
-                    let rest = *member.get_ref();
-                    if !rest.starts_with(&GZIP_MAGIC) {
+                    if !self.input.starts_with(&GZIP_MAGIC) {
                         self.codec = Codec::Finished;
                         return Ok(false);
                     }
-                    self.codec = Codec::Gzip(Box::new(GzDecoder::new(rest)));
+                    self.codec = Codec::Gzip(GzipMember::default());
                     return Ok(true);
                 }
                 Ok(read) => size += read,
@@ -314,11 +320,23 @@ impl<'a> Inflater<'a> {
             self.chunk = Chunk::Input(block);
             return Ok(true);
         }
-        self.reserve_output(block_size_max);
-        let output = &mut self.buffers.output[..block_size_max];
-        let inflated = lz4_flex::block::decompress_into(block, output);
-        self.chunk = Chunk::Output(inflated.map_err(|error| self.damaged(error))?);
+        self.chunk = Chunk::Output(self.inflate_lz4_block(block, block_size_max)?);
         Ok(true)
+    }
+
+    /// Returns the inflated size. A block does not tell it, and franz-go declares a `size_max` of 4 MiB for
+    /// the smallest batch. So the buffer grows only when a block has not fitted.
+    fn inflate_lz4_block(&mut self, block: &[u8], size_max: usize) -> Result<usize, RecordError> {
+        self.reserve_output(CHUNK_SIZE);
+        loop {
+            let room = self.buffers.output.len().min(size_max);
+            match lz4_flex::block::decompress_into(block, &mut self.buffers.output[..room]) {
+                Err(DecompressError::OutputTooSmall { .. }) if room < size_max => {
+                    self.reserve_output(size_max.min(room * 2));
+                }
+                inflated => return inflated.map_err(|error| self.damaged(error)),
+            }
+        }
     }
 
     fn prepare_zstd(&mut self) -> Result<(), RecordError> {
@@ -337,6 +355,8 @@ impl<'a> Inflater<'a> {
         }
     }
 
+    /// zstd's call for a whole payload would save a copy, but it accepts frames that Kafka's clients, which
+    /// read a stream, refuse.
     fn next_zstd_chunk(&mut self, frame_finished: bool) -> Result<bool, RecordError> {
         self.reserve_output(CHUNK_SIZE);
         if self.input.is_empty() && frame_finished {
@@ -346,7 +366,8 @@ impl<'a> Inflater<'a> {
             return Ok(false);
         };
         let mut input = zstd_safe::InBuffer::around(self.input);
-        let mut output = zstd_safe::OutBuffer::around(&mut self.buffers.output[..]);
+        let mut output = zstd_safe::OutBuffer::around(&mut self.buffers.output[..CHUNK_SIZE]);
+        self.zstd_filled = self.zstd_filled.saturating_add(CHUNK_SIZE);
         // zstd returns a hint of how much more input the frame needs, which is 0 once it is complete.
         let hint = context.decompress_stream(&mut output, &mut input);
         let (read, written) = (input.pos, output.pos());
@@ -366,12 +387,17 @@ impl<'a> Inflater<'a> {
 impl Drop for Inflater<'_> {
     fn drop(&mut self) {
         let mut buffers = std::mem::take(&mut self.buffers);
-        if buffers.output.capacity() > KEPT_BUFFER_SIZE_MAX {
+        if buffers.output.capacity() > KEPT_SIZE_MAX {
             buffers.output = Vec::new();
         }
-        buffers.zstd = buffers
-            .zstd
-            .filter(|context| context.sizeof() <= KEPT_CONTEXT_SIZE_MAX);
+        // High levels declare a large window for the smallest batch, but only its filled part takes memory.
+        // A window beyond `HELD_BYTES_MAX` would count against the allowances of later batches.
+        let size_max = if self.zstd_filled < KEPT_SIZE_MAX {
+            HELD_BYTES_MAX
+        } else {
+            KEPT_SIZE_MAX
+        };
+        buffers.zstd = buffers.zstd.filter(|context| context.sizeof() <= size_max);
         // The buffers are dropped if the thread is ending.
         let _ = KEPT.try_with(|kept| {
             if let Ok(mut kept) = kept.try_borrow_mut() {
@@ -604,3 +630,7 @@ impl<'a> InflatedReader<'a> {
         self.read_pieces(size, |piece| buffer.extend_from_slice(piece))
     }
 }
+
+#[cfg(test)]
+#[path = "decompress_test.rs"]
+mod decompress_test;

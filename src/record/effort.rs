@@ -12,7 +12,7 @@ use crate::{Compression, RecordError};
 pub const BRIEF_WORK_MAX: u64 = 16 << 20;
 /// The memory that `Brief` and `Long` allow. It covers the zstd windows of the levels up to 19, whose largest
 /// has 8 MiB.
-const HELD_BYTES_MAX: usize = 12 << 20;
+pub(crate) const HELD_BYTES_MAX: usize = 12 << 20;
 
 /// How much an attempt may take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

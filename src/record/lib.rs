@@ -28,6 +28,7 @@ pub mod inflate {
     //! Decompresses the records of a batch in bounded memory.
     pub use super::decompress::*;
 }
+mod gzip;
 mod large_snappy;
 pub mod legacy;
 mod lz4_high;
