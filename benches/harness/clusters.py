@@ -15,13 +15,21 @@ TIMEOUT_SECONDS = 120
 
 
 @contextlib.contextmanager
-def running_cluster(system: System, roles: list[str], properties: Mapping[str, object]) -> Iterator[Cluster]:
-    """Runs a node for each item of `roles`. The node ids begin at 1."""
+def running_cluster(
+    system: System,
+    roles: list[str],
+    properties: Mapping[str, object],
+    configure: Callable[[Cluster], None] | None = None,
+) -> Iterator[Cluster]:
+    """Runs a node for each item of `roles`. The node ids begin at 1. `configure` runs before the format."""
     flags = ["-Xmx1G", *KAFKA_JVM_FLAGS]
     nodes = [Node(index, KINDS[system.kind], role, jvm_flags=flags) for index, role in enumerate(roles, 1)]
     overrides = dict(line.split("=", 1) for line in system.properties)
     system.fresh()
-    with Cluster(nodes, properties={**properties, **overrides}, directory=system.directory) as cluster:
+    cluster = Cluster(nodes, properties={**properties, **overrides}, directory=system.directory)
+    if configure:
+        configure(cluster)
+    with cluster:
         try:
             yield cluster
         except Exception as error:

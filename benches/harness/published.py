@@ -8,7 +8,7 @@ from harness.chart import svg
 from harness.figures import LEGEND, Rows, markdown
 
 # `scale` is last, because ext4 is slow to create files after its deletions.
-BENCHES = ("startup", "produce", "fetch", "tiered", "cluster", "guards", "share", "scale")
+BENCHES = ("production", "startup", "produce", "fetch", "tiered", "cluster", "guards", "share", "scale")
 ROUNDS = 3
 # To keep the table short, it omits these figures of a bench. Other rows say much the same.
 OMITTED = {
