@@ -1,6 +1,6 @@
 """The load that production has: three replicas, TLS, SCRAM, ACLs, compression, groups and stock clients.
 
-`--match` selects among the loads by their labels. They share one cluster, so that its JVMs warm up once.
+`--match` selects among the loads by their labels. Those with TLS share a cluster, whose JVMs warm up once.
 """
 
 import contextlib
@@ -38,8 +38,8 @@ RATE, FRANZ_GO_RATE, FULL_SPEED = 5_000, 10_000, 0
 SAMPLE_SECONDS, BARE_SAMPLE_SECONDS, FULL_SPEED_RECORDS = 3, 1.5, 150_000
 # A rate is kept if both groups have read the median sample within this multiple of its planned time.
 LATENESS_MAX = 1.1
-# All warm-ups of a round share this time. With kavka, only the Java client needs it.
-WARM_UP_SECONDS = {"apache": 350, "kavka": 90}
+# All warm-ups of a cluster share this time. With kavka, only the Java client needs it.
+WARM_UP_SECONDS = {"apache": 600, "kavka": 90}
 # A warm-up leaves this share of that time to each later one.
 WARM_UP_RESERVE = 0.04
 # The bytes that the generator's batch of one record has beside the value.
@@ -99,7 +99,7 @@ def cpu_seconds(*pids: int) -> float:
 
 
 def secure(cluster: Cluster) -> None:
-    """The listener PLAINTEXT stays, for the harness itself and for the one load without TLS."""
+    """The listener PLAINTEXT stays, for the harness itself."""
     authority = Authority(cluster.directory / "authority")
     identity = authority.issue("node")
     cluster.format_arguments = secured.add_scram_arguments(USER)
@@ -175,17 +175,21 @@ def committed_records(cluster: Cluster, group: str) -> int:
 def production(round: Round, system: System) -> None:
     """Stock clients with TLS, SCRAM, ACLs, compression and two groups, on three replicas."""
     loads = [load for load in LOADS if round.wants(load.label)]
-    if loads:
-        (measure_limits if system.kind == "bare" else measure_brokers)(round, loads)
+    if system.kind == "bare":
+        return measure_limits(round, loads)
+    for is_secured, of_cluster in itertools.groupby(loads, lambda load: load.setup.is_secured):
+        measure_brokers(round, list(of_cluster), is_secured)
 
 
-def measure_brokers(round: Round, loads: Sequence[Load]) -> None:
+def measure_brokers(round: Round, loads: Sequence[Load], is_secured: bool) -> None:
     seconds = WARM_UP_SECONDS[round.system.kind] * min(1, round.scale)
     reserve = seconds * WARM_UP_RESERVE
     spare = seconds - reserve * len(loads)
     resident = []
-    with running_cluster(round.system, [COMBINED] * NODES, PROPERTIES, secure) as cluster:
-        secured.allow(cluster, f"User:{USER}", "load-")
+    configure = secure if is_secured else None
+    with running_cluster(round.system, [COMBINED] * NODES, PROPERTIES, configure) as cluster:
+        if is_secured:
+            secured.allow(cluster, f"User:{USER}", "load-")
         for setup, of_setup in itertools.groupby(loads, lambda load: load.setup):
             with running_application(round.system, cluster, setup) as application:
                 for load in of_setup:
@@ -195,7 +199,8 @@ def measure_brokers(round: Round, loads: Sequence[Load]) -> None:
                     spare = max(0, deadline - time.monotonic())
                     measure(round, application, load, cluster[1].data)
                     resident.append(resident_mib(cluster.brokers))
-    round.lower("resident memory of the three nodes", "MiB", max(resident))
+    if is_secured:
+        round.lower("resident memory of the three nodes", "MiB", max(resident))
 
 
 def sample_records(round: Round, load: Load) -> int:
@@ -251,15 +256,13 @@ def batch_sizes(segment: Path, position: int) -> Iterator[int]:
 
 def measure_limits(round: Round, loads: Sequence[Load]) -> None:
     decrypt, encrypt = cipher_seconds_per_gb("-decrypt") / GB, cipher_seconds_per_gb() / GB
-    replicates_in_plain_text = "inter.broker.listener.name=PLAINTEXT" in round.system.properties
-    for_followers = 0 if replicates_in_plain_text else (NODES - 1) * (encrypt + decrypt)
+    for_a_byte = NODES * decrypt + (NODES - 1 + GROUPS) * encrypt
     for load in loads:
         batch = round.shared.get(load.label)
         if not isinstance(batch, MeanBatch):
             raise RuntimeError(f"{load.label}: the limit needs the batches of a broker in the same run")
-        for_clients = decrypt + GROUPS * encrypt if load.setup.is_secured else 0
         with topic_of_bare_program(round.system, PARTITIONS, False) as topic:
-            measure_limit(round, topic, load, batch, (for_followers + for_clients) * batch.size)
+            measure_limit(round, topic, load, batch, for_a_byte * batch.size if load.setup.is_secured else 0)
 
 
 def measure_limit(round: Round, topic: Topic, load: Load, batch: MeanBatch, cipher_seconds: float) -> None:
