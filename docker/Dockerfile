@@ -22,7 +22,7 @@ COPY Cargo.toml Cargo.lock ./
 COPY benches benches
 COPY tests tests
 COPY src src
-COPY scripts/cross-cargo scripts/
+COPY scripts/cross-cargo scripts/zig scripts/
 ARG TARGETARCH
 WORKDIR /build
 # This folder outlives a build and serves every checkout. Cargo goes by file times, and those of another checkout may be
