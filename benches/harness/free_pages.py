@@ -14,6 +14,9 @@ MARGIN_BYTES = 3 << 30
 
 def touch(bytes_to_write: int) -> None:
     """The kernel uses first what was freed last."""
+    # scripts/build-pgo reads no figure, and this would take half of its time for the benches.
+    if "LLVM_PROFILE_FILE" in os.environ:
+        return
     free_bytes = os.sysconf("SC_AVPHYS_PAGES") * mmap.PAGESIZE
     size = min(bytes_to_write + MARGIN_BYTES, free_bytes * 3 // 4)
     mmap.mmap(-1, size, mmap.MAP_PRIVATE | mmap.MAP_POPULATE).close()
