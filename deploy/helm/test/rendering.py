@@ -19,6 +19,8 @@ HIGH_IDS = {"brokerSets": {"a": SET | {"firstId": 2767}}}
 EVERYTHING = TLS | {"scram": SCRAM, "external": OUTSIDE, "brokerSets": {"a": SET}}
 REGISTRY = {"schemaRegistry": {"enabled": True}}
 LEVEL = "kavka.schema.registry.compatibility.level"
+CONSOLE = "kavka.console.listener"
+DEDICATED = {"controllers": {"dedicated": True}, "brokerSets": {"a": SET}}
 S3 = {"url": "s3://bucket/a"}
 SECRET_KEY = "rsm.config.storage.aws.secret.access.key"
 AZURE = {"url": "az://b"}
@@ -44,6 +46,8 @@ NEWER_KEYS = ["tieredStorage", "serviceAccount", "extraVolumes", "extraVolumeMou
 # The values of each option, and texts that they must add to the rendering.
 OPTIONS: list[tuple[Values, list[str]]] = [
     ({"clusterId": "5L6g3nShT-eMCtK--X86sw"}, ['"5L6g3nShT-eMCtK--X86sw"']),
+    ({"config": {CONSOLE: "localhost:8080"}}, [f"{CONSOLE}=localhost:8080"]),
+    (DEDICATED | {"config": {CONSOLE: ""}}, [f"{CONSOLE}=\n"]),
     ({"clusterDomain": "k8s.test"}, ["servers=kavka-0.kavka-nodes.default.svc.k8s.test:9093,kavka-1."]),
     ({"controllers": {"replicas": 1}}, ["default.replication.factor=1", "min.insync.replicas=1"]),
     (
@@ -174,6 +178,7 @@ REFUSALS: list[tuple[Values, str]] = [
     ({"config": {"listener.name.controller.ssl.client.auth": "none"}}, "ssl.client.auth itself"),
     ({"config": {"a\nlisteners": "b"}}, "does not match pattern"),
     ({"config": {"log.flush.interval.messages": 2**63 - 1}}, "in quotes"),
+    (DEDICATED | {"config": {CONSOLE: "localhost:8080"}}, "dedicated controllers would not start"),
     ({"env": [{"name": "KAFKA_LISTENERS", "value": ""}]}, "would override"),
     ({"podLabels": {"app.kubernetes.io/component": "a"}}, "selects its pods"),
     ({"tls": {"enabled": True}}, "set together"),

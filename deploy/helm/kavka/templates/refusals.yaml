@@ -75,6 +75,9 @@
     {{- fail (printf "config: put the value of %s in quotes, because Helm rounds so large a number." $key) }}
   {{- end }}
 {{- end }}
+{{- if and $values.controllers.dedicated (get $settings "kavka.console.listener" | toString | trim) }}
+  {{- fail "config: dedicated controllers would not start with kavka.console.listener. Run `kavka console` as a client." }}
+{{- end }}
 {{- range $values.env }}
   {{- if and (regexMatch "^(KAFKA_|CLUSTER_ID$)" .name) (not (regexMatch "^KAFKA_(OPTS$|LOG4J_)" .name)) }}
     {{- fail (printf "env: %s would override the chart's settings. Use config or clusterId." .name) }}
