@@ -14,7 +14,7 @@ ARG RUST_IMAGE=rust:1.95.0-slim-bookworm
 # The layers take their files from this image. It can be any Debian 12 with binutils, ca-certificates and libgssapi-krb5-2.
 ARG LAYER_IMAGE=$RUST_IMAGE
 
-FROM --platform=$BUILDPLATFORM $RUST_IMAGE AS build
+FROM --platform=$BUILDPLATFORM $RUST_IMAGE AS source
 RUN apt-get update && apt-get install -y --no-install-recommends python3-venv rsync
 WORKDIR /source
 # All that Cargo.toml names, for Cargo wants to see it, whatever it builds.
@@ -22,6 +22,16 @@ COPY Cargo.toml Cargo.lock ./
 COPY benches benches
 COPY tests tests
 COPY src src
+
+# This stage is apart from the build, because a program from --build-context needs the notices too.
+FROM source AS notices
+COPY scripts/notices scripts/
+COPY deploy/other-notices deploy/
+ARG TARGETARCH
+RUN --mount=type=cache,target=/usr/local/cargo/registry,id=cargo-$TARGETARCH,sharing=locked \
+    scripts/notices >/THIRD-PARTY-NOTICES
+
+FROM source AS build
 COPY scripts/cross-cargo scripts/zig scripts/
 ARG TARGETARCH
 WORKDIR /build
@@ -39,6 +49,7 @@ COPY --from=build /image/usr/local/bin/kavka /kavka
 # Each of the next stages fills /layer with one layer of the images.
 FROM $LAYER_IMAGE AS bare-layer
 COPY --from=binary /kavka /usr/local/bin/kavka
+COPY --from=notices /THIRD-PARTY-NOTICES /source/
 COPY LICENSE docker/image/assemble /source/
 RUN /source/assemble bare
 
