@@ -14,6 +14,7 @@ import group_loads
 import interrupted_swap
 import jvm
 import manual
+import recreated_topic
 import refusals
 import replicas
 import servers
@@ -200,6 +201,7 @@ def main() -> None:
     scenarios: dict[str, Callable[[], None]] = {
         "refused": refusals.hidden_authorizer,
         "killed before a swap": interrupted_swap.give_back,
+        "topic made anew meanwhile": recreated_topic.there_and_back,
     }
     if selection := os.environ.get("TAKEOVER", ""):
         scenarios |= {

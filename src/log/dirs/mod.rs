@@ -188,6 +188,13 @@ impl LogDir {
         written.map_err(|error| self.write_failed(path, "writing", error))
     }
 
+    pub(crate) fn remove_durably(&self, name: &str) -> Result<(), LogError> {
+        let path = self.path.join(name);
+        partition_files::remove_if_exists(&*self.disk, &path)
+            .and_then(|()| self.disk.sync_dir(&self.path))
+            .map_err(|error| self.fail(&path, "deleting", error))
+    }
+
     /// A damaged checkpoint counts as empty, as in Kafka. That only makes the node repeat work.
     pub fn read_checkpoint(&self, name: &str) -> Result<PartitionOffsets, LogError> {
         let path = self.path.join(name);

@@ -5,7 +5,8 @@
 //! that the log is the former topic's. It costs one sync for each topic, where `partition.metadata` would
 //! cost two for each partition.
 //!
-//! Each line has a name and an id, and the last line of a name counts.
+//! Each line has a name and an id, and the last line of a name counts. Other software does not update the
+//! file, so `manager/seal.rs` discards it after such software has run.
 
 use std::collections::BTreeMap;
 
@@ -81,6 +82,24 @@ impl LogDir {
             noted.ids.insert(topic.to_owned(), id);
             Ok(())
         })
+    }
+
+    /// Notes the ids of logs that exist already. The logs of former topics must be gone for good.
+    pub fn correct_topic_ids(&self, found: BTreeMap<String, Uuid>) -> Result<(), LogError> {
+        self.with_topic_ids(|noted| {
+            if found.iter().any(|(topic, id)| noted.ids.get(topic) != Some(id)) {
+                noted.ids.extend(found);
+                noted.length = None;
+                noted.length = Some(self.rewrite_topic_ids(noted, "")?);
+            }
+            Ok(())
+        })
+    }
+
+    pub fn discard_topic_ids(&self) -> Result<(), LogError> {
+        let mut cached = self.topic_ids.lock();
+        *cached = None;
+        self.remove_durably(TOPIC_IDS)
     }
 
     /// Replaces the file with the noted ids and `line`. Returns its new length.

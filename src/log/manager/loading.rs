@@ -20,7 +20,7 @@ use crate::checkpoint::{
 use crate::dirs::context::TierPolicies;
 use crate::dirs::deferred::Deletion;
 use crate::dirs::folder::{Folder, FolderKind};
-use crate::dirs::partition_files::{PartitionDir, PartitionFiles, remove_if_exists};
+use crate::dirs::partition_files::{PartitionDir, PartitionFiles};
 use crate::error::unless_disk_full;
 use crate::recovery::{CheckpointedOffsets, LogLoader};
 use crate::{LogConfig, LogError, LogManager, RecoveryProgress, TopicPartition, UnifiedLog};
@@ -134,6 +134,7 @@ impl LogManager {
         self.is_assigned.lock().take();
         self.dismissed.lock().clear();
         self.publish_logs(logs, future_logs, &loaded_dirs.into_inner());
+        self.seal_dirs();
         Ok(())
     }
 
@@ -198,13 +199,9 @@ impl LogManager {
         standing_of: &(dyn Fn(&UnifiedLog) -> LogStanding + Sync),
         loaded: &Mutex<FoundLogs>,
     ) -> Result<Vec<TopicPartition>, LogError> {
-        let disk = self.disk();
-        let clean_shutdown = dir.path().join(CLEAN_SHUTDOWN);
         if dir.had_clean_shutdown {
             // From here on, a crash must not look like a clean shutdown.
-            remove_if_exists(disk, &clean_shutdown)
-                .and_then(|()| disk.sync_dir(dir.path()))
-                .map_err(|error| dir.dir.fail(&clean_shutdown, "deleting", error))?;
+            dir.dir.remove_durably(CLEAN_SHUTDOWN)?;
         }
         self.finish_interrupted_replacements(dir)?;
         let checkpoints = DirCheckpoints::read(dir)?;
@@ -369,14 +366,16 @@ impl LogManager {
         self.ensure_folder(&dir, &path)?;
         // Even a new metadata log is checked as after a crash.
         let skips_recovery = false;
-        self.open_log(
+        let log = self.open_log(
             &dir,
             &path,
             topic_partition,
             Some(topic_id),
             config,
             skips_recovery,
-        )
+        )?;
+        self.check_seal(&log)?;
+        Ok(log)
     }
 
     /// Creates a log in `folder`. If that folder exists already, its log is recovered as after a crash.

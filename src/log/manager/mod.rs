@@ -19,6 +19,7 @@ pub(super) mod metrics;
 pub(super) mod moves;
 mod replacement;
 pub(super) mod scrub;
+mod seal;
 mod shutdown;
 mod space_trend;
 pub(super) mod strays;
@@ -37,6 +38,7 @@ use uuid::Uuid;
 
 use self::checkpoints::{Departures, WrittenCheckpoints, new_checkpointer};
 use self::moves::IsAssigned;
+use self::seal::Seal;
 use self::troubles::DirCondition;
 use super::checkpoint::CLEAN_SHUTDOWN;
 use super::cleaner::Cleaner;
@@ -131,6 +133,8 @@ pub struct LogManager {
     pub(super) dirs: Vec<Arc<ManagedDir>>,
     /// The metadata log's directory, if it is not in `log.dirs`.
     metadata_dir: Mutex<Option<Arc<ManagedDir>>>,
+    /// It is here from the opening of the metadata log until the other logs are loaded.
+    seal: Mutex<Option<Seal>>,
     pub(super) logs: Arc<ArcSwap<Logs>>,
     /// The targets of moves between log directories. They are not served.
     pub(super) future_logs: ArcSwap<Logs>,
@@ -261,6 +265,7 @@ impl LogManager {
             context,
             dirs,
             metadata_dir: Mutex::new(None),
+            seal: Mutex::new(None),
             logs,
             future_logs: ArcSwap::default(),
             preferred_dirs: Mutex::default(),

@@ -38,7 +38,7 @@ fn parse_file_name(name: &str) -> Option<(i64, FileKind)> {
 
 /// Removes or renames each file that has a temporary suffix, and returns the files of the log. Only the gap
 /// mark is left alone. That file says up to which offset gaps come from compaction, and is named like a
-/// `.cleaned` file on purpose.
+/// `.cleaned` file on purpose. The seal of `manager/seal.rs` shares its stem, and so stays too.
 pub(super) fn list_segment_files(files: &PartitionFiles) -> Result<SegmentFiles, LogError> {
     let folder = files.dir.path();
     let entries = files.disk().list(&folder);
