@@ -163,19 +163,24 @@ fn subject_that_was_deleted_with_its_topic_comes_back_and_one_that_exists_stays(
 
 /// Returns a port that leads to `port` until so many changes have passed, and to nothing from the next on.
 fn breaking_after(changes: i32, port: u16) -> u16 {
-    let (listener, left) = (
-        TcpListener::bind("127.0.0.1:0").unwrap(),
-        Arc::new(AtomicI32::new(changes)),
-    );
+    let left = Arc::new(AtomicI32::new(changes));
+    proxy(port, move |request| {
+        let is_change = ["PUT ", "POST ", "DELETE "]
+            .iter()
+            .any(|it| request.starts_with(it.as_bytes()));
+        left.fetch_sub(is_change.into(), SeqCst);
+        (left.load(SeqCst) >= 0).then(|| request.to_vec())
+    })
+}
+
+/// Returns a port that leads to `port`. `edit` gets what a client sends, and ends the connection with `None`.
+fn proxy(port: u16, edit: impl Fn(&[u8]) -> Option<Vec<u8>> + Clone + Send + 'static) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let own = listener.local_addr().unwrap().port();
     let pass_on = move |mut client: &TcpStream, mut server: &TcpStream| {
         let mut buffer = [0; 4096];
         while let Ok(count @ 1..) = client.read(&mut buffer) {
-            let is_change = ["PUT ", "POST ", "DELETE "]
-                .iter()
-                .any(|it| buffer.starts_with(it.as_bytes()));
-            left.fetch_sub(is_change.into(), SeqCst);
-            if left.load(SeqCst) < 0 || server.write_all(&buffer[..count]).is_err() {
+            if edit(&buffer[..count]).is_none_or(|bytes| server.write_all(&bytes).is_err()) {
                 break;
             }
         }
@@ -260,4 +265,24 @@ fn running_backup_has_new_ids_at_once_and_outlasts_a_silent_registry() {
     registry.resume();
     register(&port, "orders-value", "Last");
     wait_until("the backup goes on", || count("orders-value") > 0);
+}
+
+#[test]
+fn single_backup_fails_if_a_subject_cannot_be_read_and_still_has_the_others() {
+    let ((node, port), backup) = (node_with_registry(&[]), Folder::new());
+    create_topics(&node, "orders hidden");
+    register(&port, "orders-value", "Shown");
+    register(&port, "hidden-value", "Withheld");
+    let hiding = proxy(port.number(), |request| {
+        let text = String::from_utf8_lossy(request);
+        Some(
+            text.replace("hidden-value/versions/1", "hidden-value/versions/9")
+                .into(),
+        )
+    });
+    let told = "goes with them. The subject hidden-value cannot be read";
+    backup.expect(&node, &with(hiding, "backup run --once"), 1, &[told]);
+    assert!(!files_with(&backup, "Shown").is_empty() && files_with(&backup, "Withheld").is_empty());
+    backup.expect(&node, &with(&port, "backup run --once"), 0, &[]);
+    assert!(!files_with(&backup, "Withheld").is_empty());
 }

@@ -48,16 +48,16 @@ impl Backup {
         let needs = self.needs_of(&oldest).await?;
         for folder in [TOPICS, CLUSTER] {
             loop {
-                let mut keys = Vec::new();
+                // They are sorted, because a directory syncs once for neighbours.
+                let mut keys = BTreeSet::new();
                 self.visit_keys(folder, &mut |key| {
                     if Key::parse(key).is_some_and(|it| it.number <= oldest.number && !needs.has(&it)) {
-                        keys.push(key.to_owned());
+                        keys.insert(key.to_owned());
                     }
                     keys.len() < KEYS_IN_MEMORY
                 })
                 .await?;
-                // A directory syncs once for neighbours.
-                keys.sort_unstable();
+                let keys = Vec::from_iter(keys);
                 for keys in keys.chunks(DELETIONS_AT_ONCE) {
                     self.delete(keys).await?;
                 }

@@ -23,6 +23,8 @@ pub const CLUSTER: &str = "cluster/";
 pub const TOPICS: &str = "topics/";
 pub const CHECKPOINT_BYTES_MAX: usize = 1 << 20;
 pub const DOCUMENT_BYTES_MAX: usize = 64 << 20;
+/// All manifests of a backup or of a restore are in memory at once.
+const MANIFESTS_BYTES_MAX: usize = 512 << 20;
 const RECORDS_BYTES_MAX: usize = 96 << 20;
 /// So many pieces of one level are gathered into one of the next, which keeps a manifest short.
 pub const PIECES_IN_A_LIST: usize = 8;
@@ -263,16 +265,37 @@ impl Object {
 }
 
 impl Catalog {
-    /// All manifests of a backup or of a restore are in memory at once.
+    fn manifest_bytes(&self) -> usize {
+        let manifests = self.topics.values().flat_map(CatalogEntry::manifests);
+        manifests.map(|it| it.bytes).fold(0, usize::saturating_add)
+    }
+
     pub fn check_size(&self) -> MirrorResult {
-        let sizes = self
-            .topics
-            .values()
-            .flat_map(CatalogEntry::manifests)
-            .map(|it| it.bytes);
-        if sizes.fold(0, usize::saturating_add) > 512 << 20 {
+        if self.manifest_bytes() > MANIFESTS_BYTES_MAX {
             refuse!(
-                "The manifests of these topics have more than 512 MiB, which is too much for one process."
+                "The manifests of these topics have more than {} MiB, which is too much for one process.",
+                MANIFESTS_BYTES_MAX >> 20
+            );
+        }
+        Ok(())
+    }
+
+    /// Fails above three quarters of a limit. The text has no present size, so that it is printed only once.
+    pub fn check_headroom(&self) -> MirrorResult {
+        let is_near = |bytes: usize, limit: usize| bytes > limit / 4 * 3;
+        let mut topics = self.topics.iter();
+        if let Some((name, _)) = topics.find(|(_, it)| is_near(it.manifest.bytes, DOCUMENT_BYTES_MAX)) {
+            refuse!(
+                "The manifest of {name} is nearing {} MiB, at which the backup ends. Back up fewer of its \
+                 groups.",
+                DOCUMENT_BYTES_MAX >> 20
+            );
+        }
+        if is_near(self.manifest_bytes(), MANIFESTS_BYTES_MAX) {
+            refuse!(
+                "The manifests are nearing {} MiB in all, at which the backup ends. Split the topics among \
+                 several backups.",
+                MANIFESTS_BYTES_MAX >> 20
             );
         }
         Ok(())
@@ -381,4 +404,34 @@ pub fn joined<'a>(spans: impl IntoIterator<Item = &'a Span>) -> Vec<Span> {
         (sum.end, sum.bytes) = (sum.end.max(span.end), sum.bytes.saturating_add(span.bytes));
     }
     all.into_values().collect()
+}
+
+#[cfg(test)]
+mod format_test {
+    use super::*;
+
+    #[test]
+    fn warning_comes_before_each_limit_of_the_manifests() {
+        let warning = |topics: usize, mebibytes: usize| {
+            let manifest = Object {
+                key: String::new(),
+                bytes: mebibytes << 20,
+            };
+            let (entry, mut catalog) = (
+                CatalogEntry {
+                    manifest,
+                    previous: None,
+                },
+                Catalog::default(),
+            );
+            catalog
+                .topics
+                .extend((0..topics).map(|index| (format!("t{index}"), entry.clone())));
+            catalog.check_size().unwrap();
+            catalog.check_headroom().err().map(|error| error.to_string())
+        };
+        assert_eq!(warning(8, 48), None);
+        assert!(warning(1, 49).unwrap().contains("t0 is nearing 64 MiB"));
+        assert!(warning(385, 1).unwrap().contains("nearing 512 MiB"));
+    }
 }

@@ -36,6 +36,10 @@ impl MirrorError {
 }
 
 impl Backup {
+    fn may_retry(&self, first_failure: &mut Option<Instant>) -> bool {
+        first_failure.get_or_insert_with(Instant::now).elapsed() < self.seconds(RETRY_SECONDS)
+    }
+
     async fn call<'a, T>(
         &self,
         bytes: usize,
@@ -46,10 +50,7 @@ impl Backup {
         let mut doubts = 0..2;
         loop {
             match timeout(limit, attempt()).await.unwrap_or_else(|_| Err(silence())) {
-                Err(StoreError::Unavailable(_))
-                    if first_failure.get_or_insert_with(Instant::now).elapsed()
-                        < self.seconds(RETRY_SECONDS) =>
-                {
+                Err(StoreError::Unavailable(_)) if self.may_retry(&mut first_failure) => {
                     sleep(self.second).await
                 }
                 Err(StoreError::Damaged(_)) if doubts.next().is_some() => {}
@@ -178,8 +179,21 @@ impl Backup {
         Ok(self.call(0, &|| self.bucket.delete(&paths)).await?)
     }
 
-    /// Hands each key below `folder` to `visit`, until that returns false.
+    /// Hands each key below `folder` to `visit`, until that returns false. A listing that fails begins anew,
+    /// so a key may come several times.
     pub(super) async fn visit_keys(&self, folder: &str, visit: &mut dyn FnMut(&str) -> bool) -> MirrorResult {
+        let mut first_failure = None;
+        loop {
+            match self.list_once(folder, visit).await {
+                Err(StoreError::Unavailable(_)) if self.may_retry(&mut first_failure) => {
+                    sleep(self.second).await
+                }
+                result => return Ok(result?),
+            }
+        }
+    }
+
+    async fn list_once(&self, folder: &str, visit: &mut dyn FnMut(&str) -> bool) -> StoreResult<()> {
         let folder = self.prefix.clone() + folder;
         let mut paths = self.bucket.list(&folder);
         while let Some(path) = timeout(self.seconds(CALL_SECONDS), paths.next())
@@ -193,3 +207,7 @@ impl Backup {
         Ok(())
     }
 }
+
+#[cfg(test)]
+#[path = "objects_test.rs"]
+mod objects_test;

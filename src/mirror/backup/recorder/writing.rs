@@ -27,6 +27,7 @@ use kavka_tools::shell::units::{bytes, counted};
 const OBJECTS_AT_ONCE: usize = 16;
 const READING_ACLS: &str = "reading the ACLs";
 const READING_SCHEMAS: &str = "reading the schemas";
+const READING_SUBJECTS: &str = "reading all subjects";
 
 pub(super) struct Writer<'a> {
     recorder: &'a Recorder<'a>,
@@ -136,7 +137,8 @@ impl<'a> Writer<'a> {
 
     fn verdict(&self, is_done: bool) -> MirrorResult {
         let failures = self.recorder.jobs.failures.borrow();
-        match failures.get(READING_SCHEMAS).or(failures.get(READING_ACLS)) {
+        let readings = [READING_SCHEMAS, READING_SUBJECTS, READING_ACLS];
+        match readings.into_iter().find_map(|job| failures.get(job)) {
             _ if self.recorder.is_source_replaced.get() => {
                 refuse!("Another cluster now answers at the source's address.")
             }
@@ -333,7 +335,30 @@ impl<'a> Writer<'a> {
             self.catalog.topics.insert(manifest.topic, entry);
             self.pieces.insert(manifest.folder, manifest.pieces);
         }
+        self.recorder
+            .jobs
+            .note("keeping clear of its size limits", self.catalog.check_headroom());
         self.catalog.check_size()
+    }
+
+    async fn read_schemas(&mut self) -> MirrorResult<Option<String>> {
+        let (recorder, backup) = (self.recorder, self.recorder.backup);
+        let began = Instant::now();
+        let schemas = recorder
+            .unless_stopping(Box::pin(self.schemas.read(
+                backup,
+                recorder.settings,
+                &self.catalog,
+            )))
+            .await;
+        // A large registry must not use up the patience of a single backup.
+        if schemas.is_ok() {
+            recorder
+                .last_progress
+                .update(|it| (it + began.elapsed()).min(Instant::now()));
+        }
+        recorder.jobs.note(READING_SUBJECTS, self.schemas.check_whole());
+        schemas
     }
 
     /// What cannot be read now stays as it was.
@@ -376,20 +401,7 @@ impl<'a> Writer<'a> {
         let (manifests, lines) = self.take_snapshot(at_ms, oldest);
         self.write_topics(manifests).await?;
         // The schemas are read after the records, which may need the newest.
-        let began = Instant::now();
-        let schemas = recorder
-            .unless_stopping(Box::pin(self.schemas.read(
-                backup,
-                recorder.settings,
-                &self.catalog,
-            )))
-            .await;
-        // A large registry must not use up the patience of a single backup.
-        if schemas.is_ok() {
-            recorder
-                .last_progress
-                .update(|it| (it + began.elapsed()).min(Instant::now()));
-        }
+        let schemas = self.read_schemas().await;
         let acls = read_acls(
             &recorder.brief,
             &recorder.settings.selection,

@@ -149,6 +149,14 @@ impl SchemaReader {
         check_size(document.len()).map(|()| Some(document))
     }
 
+    /// Fails if the registry has refused to show a subject when it was last asked.
+    pub fn check_whole(&self) -> MirrorResult {
+        match self.visits.iter().find(|(_, visit)| visit.was_refused) {
+            Some((name, _)) => refuse!("The subject {name} cannot be read."),
+            None => Ok(()),
+        }
+    }
+
     /// Adds the subjects that were deleted for good just now, or together with their topic.
     fn with_vanished(
         &mut self,
@@ -293,6 +301,7 @@ impl SchemaReader {
             .buffer_unordered(SIDE_BY_SIDE);
         while let Some((name, result)) = results.next().await {
             let visit = self.visits.entry(name.clone()).or_default();
+            visit.was_refused &= result.is_err();
             visit.fetched = match result {
                 Ok(None) => visit.fetched,
                 Ok(Some(subject)) => {
