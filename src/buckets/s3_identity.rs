@@ -25,6 +25,7 @@ use kavka_security::aws::environment::{
     CONTAINER_TOKEN_FILE, CREDENTIAL_PROPERTIES, CREDENTIAL_VARIABLES, FULL_URI, RELATIVE_URI,
     is_switched_on, setting,
 };
+use kavka_security::aws::is_safe_for_token;
 use kavka_security::aws::profile::{Profile, Reading};
 use kavka_telemetry::warn;
 
@@ -278,14 +279,24 @@ fn of_web_identity(recipe: &Recipe) -> Option<Source> {
 }
 
 fn of_container(recipe: &Recipe) -> Result<Option<Source>, ConfigError> {
-    match (recipe.variable(RELATIVE_URI), recipe.variable(FULL_URI)) {
-        (None, None) => Ok(None),
+    let url = match (recipe.variable(RELATIVE_URI), recipe.variable(FULL_URI)) {
+        (None, None) => return Ok(None),
         // `object_store` parses the URL of a request first as a `Uri` and then as a `Url`, so both must pass.
         (None, Some(url)) if url.parse::<hyper::Uri>().is_err() || reqwest::Url::parse(url).is_err() => {
-            Err(ConfigError::rule(format!("{FULL_URI} is not a URL.")))
+            return Err(ConfigError::rule(format!("{FULL_URI} is not a URL.")));
         }
-        _ => Ok(Some(Source::Container)),
+        (None, Some(url)) => url,
+        // This request goes to the agent of ECS, and has no token.
+        (Some(_), _) => return Ok(Some(Source::Container)),
+    };
+    let token = recipe
+        .variable(CONTAINER_TOKEN_FILE)
+        .or(recipe.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN"));
+    if token.is_some() && !url.parse().is_ok_and(|url| is_safe_for_token(&url)) {
+        // Amazon's libraries refuse this, but 0.1.1 has accepted it.
+        warn!("{FULL_URI} gets the container's token without TLS. Give it an https:// URL");
     }
+    Ok(Some(Source::Container))
 }
 
 fn of_credentials_file(path: &Path) -> Result<Source, ConfigError> {

@@ -172,7 +172,7 @@ fn sts_url(environment: &dyn Environment, region: &str) -> String {
 
 /// As in Amazon's libraries, a container's token goes without TLS only to this machine, or to the agents of
 /// ECS and EKS. No name but `localhost` counts, because a name may resolve otherwise for the request.
-fn is_safe_for_token(url: &Uri) -> bool {
+pub fn is_safe_for_token(url: &Uri) -> bool {
     const EKS: Ipv6Addr = Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x23);
     let host = url.host().unwrap_or_default();
     let is_local = match host.trim_matches(['[', ']']).parse() {

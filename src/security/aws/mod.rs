@@ -8,3 +8,6 @@ pub(crate) mod credentials;
 pub mod environment;
 pub mod profile;
 pub(crate) mod signature;
+
+#[doc(hidden)]
+pub use credentials::is_safe_for_token;
