@@ -54,7 +54,8 @@ impl Socket {
 
     /// Like [`Self::readable`], and cheaper. But only the task that called this last is woken.
     pub async fn readable_for_one_task(&self) -> io::Result<()> {
-        match self.is_tls() {
+        // `poll_read_ready` uses up the budget too.
+        match self.session().is_some_and(TlsSession::has_unread) {
             true => self.readable().await,
             false => std::future::poll_fn(|context| self.tcp.poll_read_ready(context)).await,
         }
@@ -72,7 +73,7 @@ impl Socket {
 
     pub fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         match &self.session {
-            None => self.read_and_note_if_drained(buffer.len(), || self.tcp.try_read(buffer)),
+            None => read_and_note_if_drained(&self.tcp, buffer.len(), || self.tcp.try_read(buffer)),
             Some(session) => session.try_read(&self.tcp, buffer),
         }
     }
@@ -80,7 +81,7 @@ impl Socket {
     /// Like [`Self::try_read`]. Without TLS, only the part of the buffer that is filled is touched.
     pub fn try_read_uncleared(&self, buffer: &mut ReadBuf<'_>) -> io::Result<usize> {
         let Some(session) = &self.session else {
-            return self.read_and_note_if_drained(buffer.remaining(), || self.tcp.try_read_buf(buffer));
+            return read_and_note_if_drained(&self.tcp, buffer.remaining(), || self.tcp.try_read_buf(buffer));
         };
         let count = session.try_read(&self.tcp, buffer.initialize_unfilled())?;
         buffer.advance(count);
@@ -92,29 +93,12 @@ impl Socket {
         match &self.session {
             None => {
                 let room = limit.min(buffer.capacity() - buffer.len());
-                self.read_and_note_if_drained(room, || self.tcp.try_read_buf(&mut buffer.limit(limit)))
+                read_and_note_if_drained(&self.tcp, room, || {
+                    self.tcp.try_read_buf(&mut buffer.limit(limit))
+                })
             }
             Some(session) => session.try_read_buf(&self.tcp, buffer, limit),
         }
-    }
-
-    /// A read that leaves room has emptied the socket. Telling tokio so saves a call that finds nothing.
-    /// The read runs inside `try_io`, so tokio keeps the socket readable if bytes are reported meanwhile.
-    fn read_and_note_if_drained(
-        &self,
-        room: usize,
-        read: impl FnOnce() -> io::Result<usize>,
-    ) -> io::Result<usize> {
-        let mut outcome = Err(io::ErrorKind::WouldBlock.into());
-        let _ = self.tcp.try_io(Interest::READABLE, || {
-            outcome = read();
-            match outcome {
-                // This error is only for tokio, which then clears the readiness. The caller gets `outcome`.
-                Ok(count) if (1..room).contains(&count) => Err(io::ErrorKind::WouldBlock.into()),
-                _ => Ok(()),
-            }
-        });
-        outcome
     }
 
     /// Waits for bytes and appends them to `buffer`, which must have spare room. Cancel-safe.
@@ -123,7 +107,7 @@ impl Socket {
             return tokio::io::AsyncReadExt::read_buf(&mut self.tcp, buffer).await;
         }
         loop {
-            self.readable().await?;
+            self.readable_for_one_task().await?;
             match self.try_read_buf(buffer, usize::MAX) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 result => return result,
@@ -152,6 +136,25 @@ impl Socket {
         session.end_message();
         Ok(())
     }
+}
+
+/// A read that leaves room has emptied the socket. Telling tokio so saves a call that finds nothing.
+/// The read runs inside `try_io`, so tokio keeps the socket readable if bytes are reported meanwhile.
+pub(crate) fn read_and_note_if_drained(
+    tcp: &TcpStream,
+    room: usize,
+    read: impl FnOnce() -> io::Result<usize>,
+) -> io::Result<usize> {
+    let mut outcome = Err(io::ErrorKind::WouldBlock.into());
+    let _ = tcp.try_io(Interest::READABLE, || {
+        outcome = read();
+        match outcome {
+            // This error is only for tokio, which then clears the readiness. The caller gets `outcome`.
+            Ok(count) if (1..room).contains(&count) => Err(io::ErrorKind::WouldBlock.into()),
+            _ => Ok(()),
+        }
+    });
+    outcome
 }
 
 impl Drop for Socket {

@@ -21,6 +21,7 @@ use super::record::{
     self, CONTENT_BYTES_MAX, Cipher, RECORD_BYTES_MAX, RecordError, RecordKey, RecordReader,
 };
 use super::{kernel, writer};
+use crate::socket::read_and_note_if_drained;
 use kavka_io::platform;
 
 /// A read goes straight into a caller's buffer with this much room. A smaller one would need a system call
@@ -142,10 +143,10 @@ impl SessionState {
         }
         let start = buffer.len();
         buffer.extend_from_slice(&self.incomplete_record);
-        let read = tcp.try_read_buf(&mut BufMut::limit(
-            &mut *buffer,
-            room - self.incomplete_record.len(),
-        ));
+        let room = room - self.incomplete_record.len();
+        let read = read_and_note_if_drained(tcp, room, || {
+            tcp.try_read_buf(&mut BufMut::limit(&mut *buffer, room))
+        });
         if !matches!(read, Ok(1..)) {
             // Nothing has arrived. An end of the stream without close_notify passes as a normal end, because
             // each frame of Kafka carries its size and so cannot be cut short unnoticed.
