@@ -30,6 +30,12 @@ IN_FLIGHT = 100
 STEADY = f"{RATE} records a second"
 STEADY_SYNCED = f"{RATE} a second, flush.messages=1"
 SYNCED = f"{MANY_PARTITIONS} partitions"
+# Whether each record is synced, and whether the producer is idempotent.
+SYNCED_CASES = {
+    "without syncs": (False, False),
+    "flush.messages=1": (True, False),
+    "flush.messages=1, idempotent": (True, True),
+}
 # The records of 1 KiB in a batch, and the megabytes of one sample.
 FULL_SPEED = {"batches of 16 KiB": (16, 300), "batches of 1 MB": (960, 500)}
 PROPERTIES = {"min.insync.replicas": 2, "log.initial.task.delay.ms": 500, "log.segment.delete.delay.ms": 500}
@@ -50,10 +56,11 @@ class Topic:
         options |= {"find_leaders": "true", "acks": -1}
         return run_generator(generator_command([self.system.load_binary, "run"], options), self.pids)
 
-    def run_steadily(self, rate: int, seconds: float) -> Report:
+    def run_steadily(self, rate: int, seconds: float, is_idempotent: bool = False) -> Report:
         """Each record goes alone to the next partition, and one consumer reads them all."""
         sessions = str(self.system.kind != "bare").lower()
         options = {"producers": 1, "consumers": 1, "sessions": sessions, "batch_records": 1}
+        options["idempotent"] = str(is_idempotent).lower()
         return self.run(rate=rate, seconds=seconds, skip_ms=500, in_flight=IN_FLIGHT, **options)
 
 
@@ -183,10 +190,10 @@ def system_calls_for_a_record(pids: Sequence[int], step: Callable[[], Report]) -
 
 def synced(round: Round, new_topic: NewTopic, rate: int) -> None:
     label, medians = f"{rate:,} a second on {SYNCED}", []
-    for syncs, case in ((False, "without syncs"), (True, "flush.messages=1")):
+    for case, (syncs, is_idempotent) in SYNCED_CASES.items():
         with new_topic(MANY_PARTITIONS, syncs) as topic:
             os.sync()
-            step = partial(topic.run_steadily, rate, round.seconds(3))
+            step = partial(topic.run_steadily, rate, round.seconds(3), is_idempotent)
             warm_up.until_steady(round.system.kind, topic.pids, step, round.scale)
             samples = [step()["end_to_end_us"]["p50"] for _ in range(SAMPLES)]
         for sample in samples:

@@ -29,7 +29,7 @@ use kavka_metadata::MetadataCache;
 use kavka_protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
 use kavka_quota::{ClientQuotas, MutationQuota, Mute, QuotaClient, QuotaType, Throttle};
 use kavka_raft::RaftClient;
-use kavka_replica::{ProducerIdManager, ReplicaManager};
+use kavka_replica::{PartitionKey, ProducerIdManager, ReplicaManager};
 use kavka_security::Principal;
 use kavka_security::acl::Authorizer;
 use kavka_security::tls::NodeTls;
@@ -183,6 +183,7 @@ pub struct LastContext {
     context: Option<Box<RequestContext>>,
     /// True once the connection has produced or consumed.
     pub(super) has_worked: bool,
+    idempotent_partition: Option<PartitionKey>,
 }
 
 impl LastContext {
@@ -191,6 +192,12 @@ impl LastContext {
 
     pub(super) fn client_id(&self) -> Option<&StrBytes> {
         self.context.as_ref()?.client_id.as_ref()
+    }
+
+    /// The partition of the last request, if that was one small batch of an idempotent producer, and waits.
+    #[doc(hidden)]
+    pub fn take_idempotent_partition(&mut self) -> Option<PartitionKey> {
+        self.idempotent_partition.take()
     }
 
     /// Returns what `RequestContext::new` would, but reuses the kept context if it is of this connection.
@@ -221,6 +228,7 @@ impl LastContext {
     pub(super) fn keep(&mut self, mut context: Box<RequestContext>) {
         context.charges = Charges::default();
         context.unsent = None;
+        self.idempotent_partition = context.idempotent_partition.take();
         if context.client_id_or_empty().len() > Self::CLIENT_ID_BYTES_MAX {
             context.client_id = None;
         }
@@ -251,6 +259,8 @@ pub struct RequestContext {
     /// never is. With `None`, they count as delivered when the handler returns.
     pub(super) unsent: Option<UnsentDeliveries>,
     pub(super) listener_view: OnceLock<Arc<ListenerView>>,
+    /// A produce leaves this for [`LastContext::take_idempotent_partition`].
+    pub(super) idempotent_partition: OnceLock<PartitionKey>,
 }
 
 impl RequestContext {
@@ -275,6 +285,7 @@ impl RequestContext {
             charges: Charges::default(),
             unsent: None,
             listener_view: OnceLock::new(),
+            idempotent_partition: OnceLock::new(),
         }
     }
 

@@ -39,7 +39,8 @@ use kavka_security::Socket;
 use kavka_security::tls::{HandshakeError, ListenerTls};
 use kavka_telemetry::debug;
 
-/// The highest value of `kavka.max.in.flight.requests.per.connection`.
+/// The most answers that a connection owes, and the highest value of
+/// `kavka.max.in.flight.requests.per.connection`.
 pub const PENDING_ANSWERS_MAX: usize = 128;
 
 /// Small answers are held back for at most this many bytes of further requests.
@@ -309,7 +310,7 @@ impl ServedConnection {
             timed.throttle = mute.as_ref().map(|mute| mute.duration).unwrap_or_default();
             self.note_handled(timed, &answer);
         }
-        pending.push(answer);
+        pending.push(answer, dispatcher.last_context.take_idempotent_partition());
         if has_deliveries {
             self.write_ready(pending).await?;
             // Without this, dropping the watch would make the records available again.

@@ -3,6 +3,9 @@
 //! If the leader changes while a produce is appended but not answered, its records may survive although the
 //! client sends them again. To limit such duplicates, only a few requests wait at a time. A request that has
 //! waited unusually long is late: a leader change has become likely, so no request is begun behind it.
+//!
+//! A leader recognizes the last five batches that an idempotent producer has sent to a partition. So a
+//! request with one such batch is counted only among those of its own partition.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -11,9 +14,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::connection::PENDING_ANSWERS_MAX;
 use kavka_api::reply::{BoxFuture, EncodeError};
 use kavka_api::{Answer, ResponseFrame};
 use kavka_config::KafkaConfig;
+use kavka_replica::PartitionKey;
 
 /// How many small answers are held back to be sent by one call. Producers keep five requests in flight; if
 /// all five were answered at once, client and broker would take turns at being idle.
@@ -29,7 +34,7 @@ const AVERAGED_WAITS: u32 = 8;
 
 #[derive(Debug, Clone, Copy)]
 pub struct InFlightLimits {
-    /// While this many answers are pending, no further request is read.
+    /// While this many pending answers are counted together, no further request is read.
     pub(super) requests_max: usize,
     /// No request is late before it has waited this long.
     pub(super) patience_min: Duration,
@@ -76,7 +81,8 @@ enum PendingAnswer {
 }
 
 pub(super) struct PendingAnswers {
-    queue: VecDeque<PendingAnswer>,
+    /// An answer to one batch of an idempotent producer has its partition with it.
+    queue: VecDeque<(PendingAnswer, Option<PartitionKey>)>,
     limits: InFlightLimits,
     usual_wait: Duration,
 }
@@ -94,21 +100,28 @@ impl PendingAnswers {
         self.queue.is_empty()
     }
 
-    pub(super) fn push(&mut self, answer: Answer) {
-        match answer {
-            Answer::Ready(frame) => self.queue.push_back(PendingAnswer::Ready(frame)),
-            Answer::Later(later) => self.queue.push_back(PendingAnswer::Later(Instant::now(), later)),
-            Answer::Nothing => {}
-        }
+    pub(super) fn push(&mut self, answer: Answer, idempotent_partition: Option<PartitionKey>) {
+        let answer = match answer {
+            Answer::Ready(frame) => PendingAnswer::Ready(frame),
+            Answer::Later(later) => PendingAnswer::Later(Instant::now(), later),
+            Answer::Nothing => return,
+        };
+        self.queue.push_back((answer, idempotent_partition));
     }
 
+    /// The next request is unknown, so there must be room for any. Only the count of the newest answer can be
+    /// at its limit, because nothing is read once one is.
     pub(super) fn has_room(&self) -> bool {
-        self.queue.len() < self.limits.requests_max
+        let Some((_, newest)) = self.queue.back() else {
+            return true;
+        };
+        let alike = self.queue.iter().filter(|(_, partition)| partition == newest);
+        self.queue.len() < PENDING_ANSWERS_MAX && alike.count() < self.limits.requests_max
     }
 
     /// Returns a test that fails once the oldest request that is waiting now has become late.
     pub(super) fn timeliness(&self) -> impl Fn() -> bool + use<> {
-        let late_at = self.queue.iter().find_map(|answer| match answer {
+        let late_at = self.queue.iter().find_map(|(answer, _)| match answer {
             PendingAnswer::Ready(_) => None,
             PendingAnswer::Later(since, _) => Some(*since + self.limits.patience(self.usual_wait)),
         });
@@ -124,7 +137,7 @@ impl PendingAnswers {
     }
 
     fn is_last_large(&self) -> bool {
-        matches!(self.queue.back(), Some(PendingAnswer::Ready(frame)) if frame.len() > SMALL_ANSWER_MAX)
+        matches!(self.queue.back(), Some((PendingAnswer::Ready(frame), _)) if frame.len() > SMALL_ANSWER_MAX)
     }
 
     fn may_begin_request(&self) -> bool {
@@ -133,11 +146,11 @@ impl PendingAnswers {
     }
 
     fn is_front_ready(&self) -> bool {
-        matches!(self.queue.front(), Some(PendingAnswer::Ready(_)))
+        matches!(self.queue.front(), Some((PendingAnswer::Ready(_), _)))
     }
 
     pub(super) fn pop_ready(&mut self) -> Option<ResponseFrame> {
-        let PendingAnswer::Ready(frame) = self.queue.front_mut()? else {
+        let (PendingAnswer::Ready(frame), _) = self.queue.front_mut()? else {
             return None;
         };
         let frame = std::mem::take(frame);
@@ -149,7 +162,7 @@ impl PendingAnswers {
     /// the high watermark often completes several produces, which can then leave by one call. Cancel-safe.
     pub(super) async fn front_ready(&mut self) -> Result<(), EncodeError> {
         poll_fn(|context| {
-            for answer in &mut self.queue {
+            for (answer, _) in &mut self.queue {
                 if let PendingAnswer::Later(since, later) = answer {
                     let Poll::Ready(frame) = later.as_mut().poll(context)? else {
                         break;

@@ -2,7 +2,10 @@ use super::*;
 
 /// Lets one request wait so long, and returns whether another could have begun just before its answer.
 async fn is_timely(pending: &mut PendingAnswers, wait_ms: u64) -> bool {
-    pending.push(Answer::Later(Box::pin(async { Ok(ResponseFrame::default()) })));
+    pending.push(
+        Answer::Later(Box::pin(async { Ok(ResponseFrame::default()) })),
+        None,
+    );
     tokio::time::advance(Duration::from_millis(wait_ms)).await;
     let is_timely = pending.timeliness()();
     pending.front_ready().await.unwrap();
@@ -24,4 +27,27 @@ async fn request_is_late_by_the_measure_of_its_connection() {
     for _ in 0..50 {
         assert!(!is_timely(&mut pending, 500).await);
     }
+}
+
+/// How many requests begin while none is answered. `partition_of` gets the number of the request.
+fn begun(requests_max: usize, partition_of: fn(i32) -> Option<i32>) -> usize {
+    let mut pending = PendingAnswers::new(InFlightLimits {
+        requests_max,
+        ..InFlightLimits::default()
+    });
+    while pending.has_room() {
+        let partition = partition_of(pending.queue.len() as i32).map(|index| (Default::default(), index));
+        pending.push(Answer::Later(Box::pin(std::future::pending())), partition);
+    }
+    pending.queue.len()
+}
+
+#[test]
+fn idempotent_batches_are_counted_by_partition_and_all_other_requests_together() {
+    assert_eq!(begun(5, |_| None), 5);
+    assert_eq!(begun(5, |_| Some(0)), 5);
+    assert_eq!(begun(5, |number| Some(number % 3)), 13);
+    assert_eq!(begun(5, |number| (number % 2 == 0).then_some(number)), 10);
+    assert_eq!(begun(5, Some), PENDING_ANSWERS_MAX);
+    assert_eq!(begun(1, Some), 1);
 }

@@ -4,7 +4,6 @@
 //! how many may wait. `peer_watch` ends a waiting request when its peer closes the connection.
 #![allow(clippy::expect_used)]
 
-use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -130,7 +129,7 @@ impl SimConnection {
         request: Bytes,
     ) -> Result<(), MustClose> {
         let watch = PeerWatch::of(context, &request);
-        let mut handling = pin!(watch.handle(handler, (context, last), request));
+        let mut handling = Box::pin(watch.handle(handler, (context, last), request));
         let answer = loop {
             tokio::select! {
                 biased;
@@ -141,10 +140,11 @@ impl SimConnection {
                 }
             }
         };
+        drop(handling);
         match answer {
             // The peer has closed the connection while the request waited.
             None => {}
-            Some(Ok(answer)) => self.pending.push(answer),
+            Some(Ok(answer)) => self.pending.push(answer, last.take_idempotent_partition()),
             // The handler wants the connection closed, as after a failed produce with acks=0.
             Some(Err(RequestError::Unanswered(_))) => {
                 self.write_all_pending().await?;

@@ -55,6 +55,47 @@ fn at_most_five_produces_wait_and_none_is_begun_behind_a_late_one() {
 }
 
 #[test]
+fn more_than_five_produces_wait_only_if_they_are_idempotent() {
+    const PARTITIONS: i32 = 8;
+    let mut cluster = Cluster::with_own_controller(2, &[("broker.session.timeout.ms", "3600000")]);
+    cluster.create_topic("t", &[&[1, 2][..]; PARTITIONS as usize], &[]);
+    for partition in 0..PARTITIONS {
+        cluster.produce("t", partition, "first");
+    }
+    cluster.node(2).pause();
+    // Sends a batch to each partition, and tells whether the last one was appended.
+    let are_all_appended = |producer: Option<topic::Producer>| {
+        let request = |partition, acks, producer| {
+            topic::produce_request("t", partition, acks, topic::batch(producer, &["x".to_owned()]))
+        };
+        let (mut client, mut other) = (cluster.client(1), cluster.client(1));
+        let mut append = |request: ProduceRequest| {
+            other.call(PRODUCE, &request).responses[0].partition_responses[0].base_offset
+        };
+        let before = append(request(PARTITIONS - 1, 1, None));
+        (0..PARTITIONS).for_each(|partition| {
+            client.send(
+                PRODUCE,
+                &request(partition, -1, producer).with_timeout_ms(600_000),
+            )
+        });
+        append(produce(-1).with_timeout_ms(200));
+        append(request(PARTITIONS - 1, 1, None)) > before + 1
+    };
+    assert!(!are_all_appended(None));
+    // On a busy machine, the first request may be late before the last one is read.
+    let mut id = 0;
+    wait_until("all batches of an idempotent producer wait together", || {
+        id += 1;
+        are_all_appended(Some(topic::Producer {
+            id,
+            epoch: 0,
+            sequence: 0,
+        }))
+    });
+}
+
+#[test]
 fn strict_order_begins_no_request_before_the_last_is_answered() {
     let mut cluster = stalled_cluster(&[("kavka.max.in.flight.requests.per.connection", "1")]);
     let mut producer = cluster.client(1);

@@ -94,6 +94,16 @@ pub fn build_keyed(codec: Codec, keys: &[String], size: usize) -> Result<Vec<u8>
     build_records(codec, keys.iter().map(|key| Some(key.as_bytes())), size)
 }
 
+/// Makes `batch` one of an idempotent producer.
+pub fn set_producer(batch: &mut [u8], producer_id: i64, producer_epoch: i16, sequence: i32) {
+    const PRODUCER_AT: usize = 43;
+    batch[PRODUCER_AT..PRODUCER_AT + 8].copy_from_slice(&producer_id.to_be_bytes());
+    batch[PRODUCER_AT + 8..PRODUCER_AT + 10].copy_from_slice(&producer_epoch.to_be_bytes());
+    batch[PRODUCER_AT + 10..PRODUCER_AT + 14].copy_from_slice(&sequence.to_be_bytes());
+    let crc = crc32c::crc32c(&batch[CRC_FROM..]);
+    batch[CRC_AT..CRC_FROM].copy_from_slice(&crc.to_be_bytes());
+}
+
 fn build_records<'a>(
     codec: Codec,
     keys: impl ExactSizeIterator<Item = Option<&'a [u8]>>,

@@ -32,6 +32,8 @@ pub struct Plan {
     pub partitions: i32,
     pub acks: i16,
     pub in_flight: usize,
+    /// Each batch has a producer id and a sequence number. It then needs a checksum of its own.
+    pub is_idempotent: bool,
     pub record_size: usize,
     pub batch_records: usize,
     pub fetch: wire::FetchLimits,
@@ -310,6 +312,7 @@ pub fn run(mut arguments: Arguments) -> Result<()> {
         partitions: arguments.get("partitions", 1)?,
         acks: arguments.get("acks", 1)?,
         in_flight: arguments.get("in-flight", 5)?,
+        is_idempotent: arguments.get("idempotent", false)?,
         record_size,
         batch_records,
         fetch: wire::FetchLimits {

@@ -64,14 +64,9 @@ impl ProduceFrame {
     }
 
     fn of(&mut self, producer_id: i64, producer_epoch: i16, sequence: i32) -> &[u8] {
-        const PRODUCER_AT: usize = 43;
         let batch_end = self.bytes.len() - 3;
         let batch = &mut self.bytes[self.batch_at..batch_end];
-        batch[PRODUCER_AT..PRODUCER_AT + 8].copy_from_slice(&producer_id.to_be_bytes());
-        batch[PRODUCER_AT + 8..PRODUCER_AT + 10].copy_from_slice(&producer_epoch.to_be_bytes());
-        batch[PRODUCER_AT + 10..PRODUCER_AT + 14].copy_from_slice(&sequence.to_be_bytes());
-        let crc = crc32c::crc32c(&batch[batch::CRC_FROM..]);
-        batch[batch::CRC_AT..batch::CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
+        batch::set_producer(batch, producer_id, producer_epoch, sequence);
         &self.bytes
     }
 }

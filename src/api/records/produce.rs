@@ -41,7 +41,7 @@ use kavka_protocol::{ApiKey, ErrorCode, StrBytes};
 use kavka_record::record_batch::{
     ATTRIBUTES_OFFSET, COMPRESSION_CODEC_MASK, LENGTH_OFFSET, TRANSACTIONAL_MASK,
 };
-use kavka_record::{Compression, LOG_OVERHEAD, MAGIC_OFFSET, legacy};
+use kavka_record::{BatchHeader, Compression, LOG_OVERHEAD, MAGIC_OFFSET, legacy};
 use kavka_replica::waiting::delayed_produce::SentBatches;
 use kavka_replica::{Appended, TopicIdPartition, VerificationGuards};
 use kavka_security::acl::{AclOperation, ResourceType};
@@ -52,6 +52,8 @@ const ADMIN_CLIENT_ID: &str = "__admin_client";
 /// The highest id of a codec.
 const ZSTD: i16 = Compression::Zstd as i16;
 const FIRST_VERSION_WITH_ZSTD: i16 = 7;
+/// A request keeps its memory while it waits, so only small ones may wait in great numbers.
+const SMALL_REQUEST_BYTES_MAX: usize = 32 * 1024;
 
 pub async fn handle(
     context: &RequestContext,
@@ -85,6 +87,7 @@ pub(crate) fn answer_by_hand(context: &RequestContext, body: Bytes) -> Result<Ha
     let Some(fields) = ProduceFields::read(context.api_version, &body) else {
         return Err(body);
     };
+    let is_small_and_idempotent = body.len() <= SMALL_REQUEST_BYTES_MAX && is_one_idempotent_batch(&fields);
     Ok(Box::pin(async move {
         let appended = match context.check_authorizer_is_ready() {
             Ok(()) => append(context, fields).await,
@@ -92,15 +95,28 @@ pub(crate) fn answer_by_hand(context: &RequestContext, body: Bytes) -> Result<Ha
         };
         match appended {
             Ok(FirstStage::Owed(owed)) if owed.appended.is_complete() => Ok(Answer::Ready(owed.frame()?)),
-            Ok(FirstStage::Owed(mut owed)) => Ok(Answer::Later(Box::pin(async move {
-                owed.appended.complete().await;
-                owed.frame()
-            }))),
+            Ok(FirstStage::Owed(mut owed)) => {
+                if is_small_and_idempotent && let [(partition, _)] = owed.appended.results() {
+                    let _ = context.idempotent_partition.set(partition.key());
+                }
+                Ok(Answer::Later(Box::pin(async move {
+                    owed.appended.complete().await;
+                    owed.frame()
+                })))
+            }
             Ok(FirstStage::Nothing) => Ok(Answer::Nothing),
             Ok(FirstStage::CloseConnection) => Err(RequestError::Unanswered(context.api_key.name())),
             Err(error) => dispatch::fail::<ProduceRequest, ProduceResponse>(context, body, error),
         }
     }))
+}
+
+fn is_one_idempotent_batch(fields: &ProduceFields) -> bool {
+    let [topic] = &fields.topics[..] else { return false };
+    let [(_, Some(batch))] = &topic.partitions[..] else {
+        return false;
+    };
+    BatchHeader::parse(batch).is_ok_and(|header| header.has_producer_id())
 }
 
 /// Runs only the parser of `answer_by_hand`, for fuzzers.

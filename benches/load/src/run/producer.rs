@@ -6,8 +6,8 @@ use std::io::{ErrorKind, IoSlice, Read, Write};
 use anyhow::{Result, bail};
 
 use super::{Link, Plan, Timings};
-use crate::now_ns;
 use crate::wire::{self, CORRELATION_AT};
+use crate::{batch, now_ns};
 
 /// What is still to be sent, and the bytes that every request shares.
 pub struct Load {
@@ -84,10 +84,13 @@ pub struct Producer {
     /// The partitions of this connection's broker, which take turns.
     partitions: Vec<i32>,
     turn: usize,
+    /// A broker accepts an id that it has not handed out.
+    producer_id: i64,
+    sent_batches: usize,
     correlation_id: i32,
     /// With acks=0: the closing request with acks=1 was sent.
     closed: bool,
-    sent_any: bool,
+
     buffer: Vec<u8>,
     filled: usize,
 }
@@ -100,9 +103,11 @@ impl Producer {
             in_flight: VecDeque::new(),
             partitions: partitions.to_vec(),
             turn,
+            producer_id: now_ns() as i64,
+            sent_batches: 0,
             correlation_id: 0,
             closed: false,
-            sent_any: false,
+
             buffer: vec![0; 16 * 1024],
             filled: 0,
         }
@@ -113,8 +118,11 @@ impl Producer {
     }
 
     fn next_request(&mut self, plan: &Plan, load: &mut Load) -> Option<Sending> {
-        let closing =
-            plan.acks == 0 && load.is_used_up() && self.queue.is_empty() && self.sent_any && !self.closed;
+        let closing = plan.acks == 0
+            && load.is_used_up()
+            && self.queue.is_empty()
+            && self.sent_batches > 0
+            && !self.closed;
         let due = if closing {
             self.closed = true;
             now_ns()
@@ -132,7 +140,13 @@ impl Producer {
         let mut head = heads[partition as usize].clone();
         self.correlation_id = self.correlation_id.wrapping_add(1);
         head[CORRELATION_AT..CORRELATION_AT + 4].copy_from_slice(&self.correlation_id.to_be_bytes());
-        self.sent_any = true;
+        if plan.is_idempotent {
+            let sequence = self.sent_batches / self.partitions.len() * plan.batch_records;
+            let start = head.len();
+            head.extend_from_slice(&load.batch);
+            batch::set_producer(&mut head[start..], self.producer_id, 0, sequence as i32);
+        }
+        self.sent_batches += 1;
         Some(Sending {
             head,
             sent: 0,
@@ -152,11 +166,13 @@ impl Producer {
                 return Ok(false);
             };
             let head = sending.head.len();
-            let total = head + load.batch.len();
+            // An idempotent request has its own batch in its head.
+            let shared = if plan.is_idempotent { &[] } else { &load.batch[..] };
+            let total = head + shared.len();
             while sending.sent < total {
                 let slices = [
                     IoSlice::new(&sending.head[sending.sent.min(head)..]),
-                    IoSlice::new(&load.batch[sending.sent.saturating_sub(head)..]),
+                    IoSlice::new(&shared[sending.sent.saturating_sub(head)..]),
                 ];
                 match stream.write_vectored(&slices) {
                     Ok(count) => sending.sent += count,

@@ -146,31 +146,25 @@ impl Client {
         Ok(offset)
     }
 
-    /// Makes one attempt with a request for each record, without waiting for the responses in between.
-    /// Returns how many of the first records were acknowledged.
-    async fn produce_together(
-        &self,
-        partition: &TopicPartition,
-        sequence: &mut Sequence,
-        records: &[NewRecord],
-    ) -> usize {
-        let Some(connection) = OpenConnection::to(self.guess_leader(partition)).await else {
+    /// Makes one attempt with a request for each record, without waiting for the responses in between. Each
+    /// record has the index of its partition of `PLAIN`. Returns how many of the first were acknowledged.
+    async fn produce_together(&self, sequences: &mut [Sequence; 2], records: &[(i32, NewRecord)]) -> usize {
+        let Some(connection) = OpenConnection::to(self.guess_leader(&PLAIN.partition(1))).await else {
             return 0;
         };
         let version = 11;
         // In two attempts of three, the requests follow each other without a pause.
         let gap_ms_max = pick(&[1, 1, 20]);
-        for (number, record) in (0..).zip(records) {
-            let own = Sequence {
-                next: sequence.next + number,
-                ..*sequence
-            };
-            let request = produce_request(partition, None, &own, &[*record]);
+        let mut sent = *sequences;
+        for (number, (index, record)) in (0..).zip(records) {
+            let sequence = &mut sent[*index as usize];
+            let request = produce_request(&PLAIN.partition(*index), None, sequence, &[*record]);
+            sequence.next += 1;
             // The correlation id is the number of the record.
             connection.send(version, number, &request);
             pause(0..gap_ms_max).await;
         }
-        for (number, (_, value)) in records.iter().enumerate() {
+        for (number, (index, (_, value))) in records.iter().enumerate() {
             let Some(response) = connection.receive::<ProduceRequest>(version, number as i32).await else {
                 return number;
             };
@@ -179,9 +173,9 @@ impl Client {
                 return number;
             }
             let mut invariants = self.invariants.borrow_mut();
-            let committed = &invariants.partition(partition).committed;
+            let committed = &invariants.partition(&PLAIN.partition(*index)).committed;
             committed.check_acknowledgement(answer.base_offset, bytes_of(*value).as_deref());
-            sequence.next += 1;
+            sequences[*index as usize].next += 1;
         }
         records.len()
     }
@@ -242,20 +236,27 @@ pub async fn keep_producing(
     }
 }
 
-/// A broker recognizes the retries of a producer's last five batches, so no more may be in flight.
-async fn keep_several_in_flight(mut client: Client, activity: &Activity, name: TopicPartition) {
-    let mut sequence = client.new_producer().await;
+/// A broker recognizes the retries of a producer's last five batches in a partition, so no more may be in
+/// flight there. If both partitions have one leader, up to ten share the connection.
+async fn keep_several_in_flight(mut client: Client, activity: &Activity) {
+    let mut sequences = [client.new_producer().await; 2];
     while activity.goes_on() {
-        let records = Vec::from_iter((0..fastrand::u8(2..=5)).map(|_| (None, Some(new_value()))));
+        let mut indexes = vec![1; fastrand::usize(2..=5)];
+        if client.guess_leader(&PLAIN.partition(0)) == client.guess_leader(&PLAIN.partition(1)) {
+            indexes.extend(vec![0; fastrand::usize(2..=5)]);
+            fastrand::shuffle(&mut indexes);
+        }
+        let records = Vec::from_iter(indexes.iter().map(|index| (*index, (None, Some(new_value())))));
         // A broker accepts any sequence number from a producer that it does not know yet, so a later batch
         // could overtake a failed first one. The first records are therefore sent one at a time.
-        let acknowledged = match sequence.next {
-            0 => 0,
-            _ => client.produce_together(&name, &mut sequence, &records).await,
+        let acknowledged = match indexes.iter().any(|index| sequences[*index as usize].next == 0) {
+            true => 0,
+            false => client.produce_together(&mut sequences, &records).await,
         };
-        for record in &records[acknowledged..] {
+        for (index, record) in &records[acknowledged..] {
+            let sequence = &mut sequences[*index as usize];
             client
-                .produce_until_acknowledged(&name, &mut sequence, &[*record])
+                .produce_until_acknowledged(&PLAIN.partition(*index), sequence, &[*record])
                 .await;
         }
         activity.count_success();
@@ -284,7 +285,7 @@ impl Workload for Plain {
             world,
             "a producer with several requests in flight",
             async |client, activity| {
-                keep_several_in_flight(client, activity, PLAIN.partition(1)).await;
+                keep_several_in_flight(client, activity).await;
             },
         );
     }
