@@ -35,7 +35,7 @@ fn pages() -> Vec<PathBuf> {
     for folder in ["benches/results", "docs", "tests/golden"] {
         paths.extend(files_below(&root().join(folder)));
     }
-    paths.push(root().join("benches/README.md"));
+    paths.extend(["benches", "compat-tests", "tests"].map(|folder| root().join(folder).join("README.md")));
     paths.retain(|path| has_extension(path, "md"));
     paths
 }
