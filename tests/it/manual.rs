@@ -32,10 +32,10 @@ fn has_extension(path: &Path, wanted: &str) -> bool {
 fn pages() -> Vec<PathBuf> {
     let top = fs::read_dir(root()).unwrap();
     let mut paths: Vec<PathBuf> = top.map(|entry| entry.unwrap().path()).collect();
-    for folder in ["benches/results", "docs", "tests/golden"] {
+    for folder in ["benches", "docs", "tests/golden"] {
         paths.extend(files_below(&root().join(folder)));
     }
-    paths.extend(["benches", "compat-tests", "tests"].map(|folder| root().join(folder).join("README.md")));
+    paths.extend(["compat-tests", "tests"].map(|folder| root().join(folder).join("README.md")));
     paths.retain(|path| has_extension(path, "md"));
     paths
 }
