@@ -20,6 +20,7 @@ jobs:
         with:
           persist-credentials: false
       - run: scripts/publish check "$GITHUB_REF_NAME"
+      - uses: mamba-org/setup-micromamba@v2
       - run: .github/prepare-runner
       - run: scripts/publish build "$GITHUB_REF_NAME" --pgo
       - uses: actions/upload-artifact@v4
