@@ -5,7 +5,8 @@
 //! waited unusually long is late: a leader change has become likely, so no request is begun behind it.
 //!
 //! A leader recognizes the last five batches that an idempotent producer has sent to a partition. So a
-//! request with one such batch is counted only among those of its own partition.
+//! small request with one such batch is counted only among those of its own partition. All other requests
+//! share one count.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -34,7 +35,7 @@ const AVERAGED_WAITS: u32 = 8;
 
 #[derive(Debug, Clone, Copy)]
 pub struct InFlightLimits {
-    /// While this many pending answers are counted together, no further request is read.
+    /// Nothing is read while the count of a partition, or that of all other requests, is this high.
     pub(super) requests_max: usize,
     /// No request is late before it has waited this long.
     pub(super) patience_min: Duration,
@@ -109,8 +110,8 @@ impl PendingAnswers {
         self.queue.push_back((answer, idempotent_partition));
     }
 
-    /// The next request is unknown, so there must be room for any. Only the count of the newest answer can be
-    /// at its limit, because nothing is read once one is.
+    /// The next request may add to any count, so all must be below the limit. Reading stops as soon as one
+    /// reaches it, so only the count that includes the newest answer needs a check.
     pub(super) fn has_room(&self) -> bool {
         let Some((_, newest)) = self.queue.back() else {
             return true;

@@ -54,7 +54,7 @@ impl Socket {
 
     /// Like [`Self::readable`], and cheaper. But only the task that called this last is woken.
     pub async fn readable_for_one_task(&self) -> io::Result<()> {
-        // `poll_read_ready` uses up the budget too.
+        // Both branches use up tokio's budget, so a peer that keeps sending cannot hold the worker.
         match self.session().is_some_and(TlsSession::has_unread) {
             true => self.readable().await,
             false => std::future::poll_fn(|context| self.tcp.poll_read_ready(context)).await,

@@ -90,7 +90,6 @@ pub struct Producer {
     correlation_id: i32,
     /// With acks=0: the closing request with acks=1 was sent.
     closed: bool,
-
     buffer: Vec<u8>,
     filled: usize,
 }
@@ -107,7 +106,6 @@ impl Producer {
             sent_batches: 0,
             correlation_id: 0,
             closed: false,
-
             buffer: vec![0; 16 * 1024],
             filled: 0,
         }
