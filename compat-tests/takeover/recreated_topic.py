@@ -3,6 +3,8 @@
 The new log must keep its records, even if it then loses its `partition.metadata`.
 """
 
+import shutil
+
 import wire
 from asking import ask_any, produce
 from cluster import APACHE, KAVKA, Cluster, Kind, Node, wait_for
@@ -16,6 +18,9 @@ def there_and_back(other: Kind = APACHE) -> None:
         cluster.create_topic("orders")
         produce(cluster, "orders", wire.batch(["old"]))
         cluster.kill()
+        # A metadata log that kavka has saved must neither hinder a start nor be deleted.
+        saved = node.data / "__cluster_metadata-0.7-stray"
+        shutil.copytree(node.data / "__cluster_metadata-0", saved)
 
         cluster.exchange(node.id, other)
         ask_any([node], "DeleteTopics", 6, topics=[{"name": "orders"}], timeoutMs=30_000)
@@ -29,3 +34,4 @@ def there_and_back(other: Kind = APACHE) -> None:
         produce(cluster, "orders", wire.batch(["last"]))
         with node.connect() as connection:
             expect(list(wire.committed_values(connection, "orders")), ["new", "last"], "the records")
+        assert (saved / "quorum-state").exists()

@@ -234,6 +234,22 @@ impl<'a> MetadataMove<'a> {
     }
 }
 
+/// Copies the metadata log of `dir` to a stray's folder, which no release and no Apache Kafka loads or
+/// deletes. The name has the committed offset, so a node that fails again and again makes only one copy.
+pub fn save_as_stray(disk: &dyn Disk, dir: &Path, committed: i64) -> MoveResult<PathBuf> {
+    let named = |label: &str| dir.join(format!("{CLUSTER_METADATA_DIR_NAME}.{label}-stray"));
+    let (partial, saved) = (named("partial"), named(&committed.to_string()));
+    let mover = MetadataMove::new(disk, &[], dir);
+    if !disk.exists(&saved) {
+        mover.delete_scrap(dir, &partial)?;
+        mover
+            .copy(&log_in(dir), &partial)
+            .inspect_err(|_| drop(disk.remove_dir_all(&partial)))?;
+        disk.rename(&partial, &saved).map_err(at(&saved))?;
+    }
+    mover.sync(dir).map(|()| saved)
+}
+
 fn log_in(dir: &Path) -> PathBuf {
     dir.join(CLUSTER_METADATA_DIR_NAME)
 }

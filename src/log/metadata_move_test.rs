@@ -96,6 +96,26 @@ fn log_and_vote_survive_two_crashes_at_any_steps_and_a_change_of_mind() {
 }
 
 #[test]
+fn saved_copy_is_whole_after_a_crash_at_any_step_and_is_never_replaced() {
+    let [dir, ..] = dirs();
+    for step in 0.. {
+        let disk = disk_with_log();
+        disk.fail_from(SimOperation::AnyChange, step, io::ErrorKind::Other);
+        let has_ended = save_as_stray(&disk, &dir, 9).is_ok();
+        disk.heal();
+        disk.lose_power(step);
+        let saved = save_as_stray(&disk, &dir, 9).unwrap();
+        disk.lose_power(step);
+        write_log(&disk, &dir, &[("0.log", 5)]);
+        save_as_stray(&disk, &dir, 9).unwrap();
+        assert!(is_whole(&disk, &saved), "{step}");
+        if has_ended {
+            return;
+        }
+    }
+}
+
+#[test]
 fn full_volume_leaves_the_log_where_it_is() {
     let disk = disk_with_log();
     let used = disk.used();

@@ -66,7 +66,7 @@ fn last_copies_of_the_metadata_survive_two_voters_with_new_disks() {
             cluster.node(id).start_again();
         }
     }
-    for id in [3, 4] {
+    for id in [3, 4, 3, 4] {
         cluster.node(id).launch();
         cluster.node(id).wait_for_failure("may be the last copy");
         assert!(has_in_its_metadata_log(cluster.node(id), "orders"));
@@ -77,6 +77,11 @@ fn last_copies_of_the_metadata_survive_two_voters_with_new_disks() {
         cluster.node(id).kill();
         cluster.exchange_disk(id);
     }
+    // The voter goes on from its saved copy, as if a later start had spoiled the log. The broker keeps both.
+    let [saved] = folders(cluster.node(3), "-stray").try_into().unwrap();
+    let log = cluster.node(3).data().join("__cluster_metadata-0");
+    std::fs::remove_dir_all(&log).unwrap();
+    copy_dir(&saved, &log);
     for id in [3, 1] {
         cluster.node(id).start_again();
     }
@@ -87,6 +92,7 @@ fn last_copies_of_the_metadata_survive_two_voters_with_new_disks() {
         cluster.node(id).start_again();
     }
     assert_eq!(cluster.values("orders", 0), ["kept"]);
+    assert_eq!(folders(cluster.node(4), "-stray").len(), 1);
 }
 
 #[test]

@@ -247,7 +247,7 @@ impl LogManager {
             .iter()
             .filter(|(_, is_directory)| *is_directory)
             .filter_map(|(name, _)| Folder::parse(name.to_str()?))
-            .filter(|folder| &*folder.topic_partition.topic != CLUSTER_METADATA_TOPIC)
+            .filter(|it| &*it.topic_partition.topic != CLUSTER_METADATA_TOPIC || it.kind == FolderKind::Stray)
             .collect();
         Ok(folders)
     }

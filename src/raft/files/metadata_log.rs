@@ -27,10 +27,11 @@ use crate::{
     SnapshotContents,
 };
 use kavka_io::disk::{Disk, OpenMode, is_no_space};
+use kavka_log::metadata_move::save_as_stray;
 use kavka_log::{FetchIsolation, LogError, UnifiedLog};
 use kavka_protocol::ErrorCode;
 use kavka_record::{BatchHeader, Batches, RecordError};
-use kavka_telemetry::error;
+use kavka_telemetry::{error, warn};
 
 /// Kafka's `file.delete.delay.ms`.
 const FILE_DELETE_DELAY_MS: i64 = 60_000;
@@ -177,6 +178,22 @@ impl MetadataLog {
                 Err(RaftError::CommittedRecordsDiverge { offset, committed })
             }
             _ => Ok(()),
+        }
+    }
+
+    /// Logs are compared only by epoch and offset. So a node that is restarted after that failure may take
+    /// the new leader's log for the continuation of its own, or replace its own with a snapshot.
+    pub(crate) fn save_copy(&self, committed: i64) {
+        let save = || save_as_stray(&*self.disk, self.log.log_dir().path(), committed);
+        // A snapshot that is being written can change its name during the first attempt.
+        match save().or_else(|_| save()) {
+            Ok(saved) => warn!(
+                "the metadata log is saved in {}; docs/quorum.md says how to recover from it",
+                saved.display()
+            ),
+            Err(error) => {
+                error!(%error, "the metadata log is not saved, so copy it before this node starts again")
+            }
         }
     }
 

@@ -162,6 +162,9 @@ impl RaftDriver {
             self.shared.log.report_to_log_dir(error);
             self.shared.appends.lock().ended = Some(error.clone());
             self.publish_no_leader();
+            if let RaftError::CommittedRecordsDiverge { committed, .. } = error {
+                self.shared.log.save_copy(*committed);
+            }
         }
         for command in self.commands.try_iter() {
             if let RaftCommand::Register(listener) = command {
