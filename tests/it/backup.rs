@@ -75,6 +75,17 @@ impl Folder {
         new.pop_first().unwrap()
     }
 
+    /// Starts the process, and returns what it prints from then on.
+    fn run_until_complete(&mut self, node: &Node) -> impl Iterator<Item = String> + use<> {
+        let mut process = self.command(Some(node), "backup run").spawn().unwrap();
+        let mut lines = BufReader::new(process.stdout.take().unwrap())
+            .lines()
+            .map(Result::unwrap);
+        self.1 = Some(process);
+        assert!(lines.any(|line| line.contains("It is complete")));
+        lines
+    }
+
     pub fn files(&self) -> BTreeSet<PathBuf> {
         let (mut files, mut paths) = (BTreeSet::new(), vec![self.0.path().to_owned()]);
         while let Some(path) = paths.pop() {
@@ -170,7 +181,11 @@ fn topic_comes_back_as_of_a_time_and_overwrites_nothing() {
         &node,
         "restore --topics orders --dry-run",
         0,
-        &["shop", "Nothing was changed"],
+        &[
+            "shop",
+            "has not seen the deletion of orders",
+            "Nothing was changed",
+        ],
     );
     let _member = RunningTool::start(
         node.address(),
@@ -284,6 +299,12 @@ fn expiry_leaves_what_is_needed_and_what_is_foreign() {
     foreign.iter().for_each(|path| fs::write(path, "mine").unwrap());
     run(&node, "topics --delete --topic orders");
     create_topics(&node, "orders");
+    backup.expect(
+        &node,
+        "restore --rename orders=old --dry-run",
+        0,
+        &["has not seen the deletion of orders"],
+    );
     let needed = backup.add(&node, "b");
     let early = backup.times().pop().unwrap();
     backup.expect(
@@ -305,12 +326,20 @@ fn expiry_leaves_what_is_needed_and_what_is_foreign() {
 }
 
 #[test]
+fn restore_right_after_a_deletion_takes_the_last_checkpoint() {
+    let (node, mut backup) = node_with_orders(&[]);
+    let mut lines = backup.run_until_complete(&node);
+    run(&node, "topics --delete --topic orders");
+    let printed = backup.expect(&node, "restore --topics orders", 0, &["Restored 1 topic"]);
+    let taken = printed.split_once("takes the backup of ").unwrap().1;
+    let advice = lines.find(|line| line.contains("orders was deleted")).unwrap();
+    assert_has(&advice, &[taken.split_once(". ").unwrap().0]);
+}
+
+#[test]
 fn of_two_processes_one_ends() {
     let (node, mut backup) = node_with_orders(&[]);
-    let mut first = backup.command(Some(&node), "backup run").spawn().unwrap();
-    let mut lines = BufReader::new(first.stdout.take().unwrap()).lines();
-    backup.1 = Some(first);
-    assert!(lines.any(|line| line.unwrap().contains("It is complete")));
+    let _lines = backup.run_until_complete(&node);
     backup.add(&node, "a");
     let times = backup.times();
     // A deletion makes the first process write its next checkpoint at once.

@@ -14,6 +14,8 @@ pub struct Timeline {
     pub newest: Checkpoint,
     /// Those that count and exist, in rising order.
     pub numbers: Vec<u64>,
+    /// It is unknown if the label is lost.
+    pub cluster_id: Option<String>,
 }
 
 impl Backup {
@@ -56,7 +58,7 @@ impl Backup {
             label => label,
         };
         let mut numbers = self.checkpoint_numbers().await?;
-        let newest = match (self.last_readable(&mut &numbers[..]).await?, label) {
+        let newest = match (self.last_readable(&mut &numbers[..]).await?, &label) {
             (Some(newest), _) => newest,
             (None, Err(MirrorError::Store(StoreError::Missing(_)))) => {
                 refuse!("There is no backup at {}.", self.url)
@@ -64,7 +66,12 @@ impl Backup {
             (None, _) => refuse!("The backup at {} has no checkpoint yet.", self.url),
         };
         numbers.retain(|number| *number >= newest.oldest);
-        Ok(Timeline { newest, numbers })
+        let cluster_id = label.ok().map(|it| it.cluster_id);
+        Ok(Timeline {
+            newest,
+            numbers,
+            cluster_id,
+        })
     }
 
     /// The last checkpoint that is not after `at_ms`.

@@ -4,10 +4,13 @@
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::time::{Instant, sleep};
 
 use super::{Restore, Target};
 use crate::backup::format::{Catalog, Checkpoint, Object};
+use crate::backup::timeline::Timeline;
 use crate::check::some_of;
+use crate::clusters::cluster_id;
 use crate::configs::{self, COPIED_KEYS, Values};
 use crate::error::{At, refuse};
 use crate::reading::{about, may_be};
@@ -20,6 +23,8 @@ use kavka_tools::mirror_state::{RestoreEntry, RestorePhase};
 use kavka_tools::shell::table::aligned;
 use kavka_tools::shell::time::iso;
 use kavka_tools::shell::units::bytes;
+
+const DELETION_WAIT_SECONDS: u32 = 5;
 
 impl Restore<'_> {
     pub(super) async fn plan(&self) -> MirrorResult<(Checkpoint, Vec<Target>)> {
@@ -83,7 +88,11 @@ impl Restore<'_> {
                 it.phase != RestorePhase::Done && here.topic(name).is_ok_and(|found| may_be(found, &it.id));
             (is_unfinished && it.backup == backup.url && is_target(name)).then_some(it.at_ms)
         });
-        let (timeline, at_ms) = (backup.timeline().await?, settings.at_ms.or(begun_ms));
+        let at_ms = settings.at_ms.or(begun_ms);
+        let timeline = match at_ms {
+            Some(_) => backup.timeline().await?,
+            None => Box::pin(self.await_deletions(here)).await?,
+        };
         let mut checkpoint = backup.checkpoint_at(&timeline, at_ms).await?;
         let mut catalog: Catalog = backup.read_document(&checkpoint.catalog).await?;
         let mut endings = std::mem::take(&mut catalog.endings);
@@ -118,6 +127,54 @@ impl Restore<'_> {
             );
         }
         Ok((checkpoint, catalog))
+    }
+
+    /// A running backup gives a deleted topic a last checkpoint, which takes it about a second. A restore
+    /// that came before that would lack the records of up to one interval.
+    async fn await_deletions(&self, here: &Metadata) -> MirrorResult<Timeline> {
+        let (backup, began) = (self.backup, Instant::now());
+        let own_id = Some(cluster_id(&self.destination).await.at_destination()?);
+        loop {
+            let timeline = backup.timeline().await?;
+            if timeline.cluster_id != own_id {
+                return Ok(timeline);
+            }
+            let unseen = self.unseen_deletions(&timeline.newest, here).await?;
+            if unseen.is_empty() {
+                return Ok(timeline);
+            }
+            if began.elapsed() >= backup.seconds(DELETION_WAIT_SECONDS) {
+                backup.say(format!(
+                    "Warning: The backup has not seen the deletion of {}, so it lacks any records after {}. If it is running, it may still store them.",
+                    some_of(unseen),
+                    iso(timeline.newest.at_ms)
+                ));
+                return Ok(timeline);
+            }
+            sleep(backup.second).await;
+        }
+    }
+
+    /// The chosen topics that the cluster no longer has, although `newest` is not their last checkpoint.
+    async fn unseen_deletions(&self, newest: &Checkpoint, here: &Metadata) -> MirrorResult<Vec<String>> {
+        let Catalog { mut topics, endings } = self.backup.read_document(&newest.catalog).await?;
+        topics.retain(|name, _| self.settings.selection.matches_topic(name));
+        for ending in endings.iter().filter(|it| it.checkpoint == newest.number) {
+            topics.remove(&ending.topic);
+        }
+        let mut unseen = Vec::new();
+        for (name, entry) in topics {
+            let is_gone = match here.topic(&name) {
+                // A client may have created it again, and then only another name can take the old one.
+                Ok(found) if self.settings.renames.contains_key(&name) => !may_be(
+                    found,
+                    &self.backup.read_manifest(&name, entry.restorable()).await?.id,
+                ),
+                found => found.is_err(),
+            };
+            unseen.extend(is_gone.then_some(name));
+        }
+        Ok(unseen)
     }
 
     fn check_names(&self, catalog: &Catalog) -> MirrorResult {
