@@ -11,7 +11,7 @@ use super::faults::has_key;
 use super::invariants::{progress, registration};
 use super::log_files;
 use super::machine::Machine;
-use super::setup::{DATA_DIR, Setup};
+use super::setup::{DATA_DIR, METADATA_DIR, Setup};
 use super::workloads::admin::Topic;
 use super::workloads::producers::Sequence;
 use super::world::World;
@@ -234,6 +234,40 @@ fn early_fencing_of_the_last_intact_replica_loses_nothing() {
         scene.restart_until_unfenced(A);
         assert_eq!(scene.recover(), 1);
     });
+}
+
+/// The only replica's disk is left as by other software that has made the topic anew: the noted id is that of
+/// a former topic, and the log has lost its own. The next starts are cut short by power losses.
+fn other_software_has_run(variant: u64, removes_seal: bool) {
+    let mut scene = Scene::new(variant, &[A]);
+    scene.stop_until_ended(A);
+    let (disk, data) = (&scene.world.machine(A).disk, Path::new(DATA_DIR));
+    let outdated = format!("t {}\n", uuid::Uuid::max());
+    disk.replace(&data.join(".kavka_topic_ids"), outdated.as_bytes())
+        .unwrap();
+    disk.remove_file(&data.join("t-0/partition.metadata")).unwrap();
+    if removes_seal {
+        let seal = "__cluster_metadata-0/09223372036854775807.snapshot.deleted";
+        disk.remove_file(&Path::new(METADATA_DIR).join(seal)).unwrap();
+    }
+    disk.write_back();
+    for doublings in 0..9 {
+        scene.world.restart_after(A, 0);
+        scene.world.run_for(1 << doublings);
+        scene.world.cut_power(A);
+    }
+    assert_eq!(scene.recover(), 1, "committed records");
+}
+
+#[test]
+fn log_that_other_software_has_made_is_no_stray() {
+    passes(|variant| other_software_has_run(variant, true));
+}
+
+#[test]
+fn records_are_lost_if_other_software_leaves_the_seal() {
+    let simulation = Isolated::new(|variant| other_software_has_run(variant, false));
+    (0..VARIANTS).for_each(|variant| simulation.expect_violation(variant, "committed records"));
 }
 
 fn all_stop_and_the_last_loses_its_folder(variant: u64) {
