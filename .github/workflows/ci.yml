@@ -17,6 +17,10 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: compat-tests/franz-go/go.mod
+          cache: false
       - uses: mamba-org/setup-micromamba@v2
       - run: .github/prepare-runner
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run

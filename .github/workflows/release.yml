@@ -20,6 +20,10 @@ jobs:
         with:
           persist-credentials: false
       - run: scripts/publish check "$GITHUB_REF_NAME"
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: compat-tests/franz-go/go.mod
+          cache: false
       - uses: mamba-org/setup-micromamba@v2
       - run: .github/prepare-runner
       - run: scripts/publish build "$GITHUB_REF_NAME" --pgo
