@@ -98,7 +98,10 @@ pub(super) async fn drive<T>(
     let mut signals = Signals::new()?;
     let second_signal = async {
         signals.next().await;
-        signals.next().await
+        let code = signals.next().await;
+        // The program `timeout` sends its signal twice, which must not cost the last commit.
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        code
     };
     tokio::select! {
         ended = source.drive(work) => Ok(ended),
