@@ -7,7 +7,7 @@ use kavka::record::BatchOptions;
 use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
 use serde_json::{Value, json};
 
-use crate::diagnosis::{Operator, kinds};
+use crate::diagnosis::{Operator, own_kinds};
 use crate::metrics;
 use crate::mirror_status::{Running, console_page, stage};
 use crate::support::client::Client;
@@ -31,7 +31,7 @@ fn node_with_orders(settings: &[(&str, &str)]) -> (Node, Operator) {
 /// Waits for exactly these findings, and returns the first backup.
 fn sees_only(operator: &Operator, expected: &[&str]) -> Value {
     operator.waits_for(&format!("{expected:?}"), |_, it| {
-        (kinds(it) == expected).then(|| it["backups"][0].clone())
+        (own_kinds(it) == expected).then(|| it["backups"][0].clone())
     })
 }
 
@@ -48,10 +48,10 @@ fn backup_grows_old_while_its_store_fails_and_after_its_death() {
     );
     assert!(!operator.status("").1.contains("Backups"));
     let process = Running(operator.command(&run).spawn().unwrap());
-    wait_until("the backup is fresh", || {
+    operator.waits_for("a fresh backup", |_, document| {
         let (_, text, _) = operator.status("");
         assert!(!text.contains("Mirrors"), "{text}");
-        text.contains("all is well") && text.contains("Backups: 1 of 1 fresh")
+        (operator.is_all_well(document) && text.contains("Backups: 1 of 1 fresh")).then_some(())
     });
     let page = console_page(&console, "");
     assert!(page.contains("<h2>Backups") && page.contains("&lt;i&gt; a") && !page.contains("<h2>Mirrors"));

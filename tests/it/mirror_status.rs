@@ -8,7 +8,7 @@ use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
 use serde_json::json;
 
 use crate::copy_append::{Copier, MARKED};
-use crate::diagnosis::{Operator, kinds};
+use crate::diagnosis::{Operator, own_kinds};
 use crate::metrics;
 use crate::support::client::Client;
 use crate::support::node::{Node, wait_until};
@@ -82,7 +82,7 @@ fn running_mirror_shows_with_what_holds_it_up() {
     operator.waits_for("the copy", |code, document| {
         let mirror = &document["mirrors"][0];
         let is_copied = mirror["topics"] == 1 && mirror["lag"] == 0 && mirror["checkpoint_ms_ago"].is_i64();
-        (code == 0 && is_copied && kinds(document) == ["mirror_topic_left_out"]).then_some(())
+        (code == 0 && is_copied && own_kinds(document) == ["mirror_topic_left_out"]).then_some(())
     });
     assert!(operator.status("").1.contains("Mirrors: 1 of 1 running"));
     let metric = |name: &str| metrics::value(&metrics::page(port), &format!("kavka_mirror_{name}")).unwrap();
@@ -134,7 +134,7 @@ fn dead_promotion_is_named_only_to_those_who_may_read_the_state() {
     let operator = Operator::at(&node);
     let sees_only = |expected: &[&str]| {
         operator.waits_for(&format!("{expected:?}"), |code, it| {
-            (kinds(it) == expected).then_some(code)
+            (own_kinds(it) == expected).then_some(code)
         })
     };
     assert_eq!(sees_only(&["mirror_silent", "promotion_unfinished"]), 2);
@@ -184,7 +184,7 @@ fn copied_transactions_and_positions_are_findings_only_without_the_mark() {
     };
     assert!(!hangs());
     operator.waits_for("the marks alone", |_, it| {
-        (kinds(it) == ["mark_without_owner"; 2]).then_some(())
+        (own_kinds(it) == ["mark_without_owner"; 2]).then_some(())
     });
 
     for name in ["orders", "clicks"] {

@@ -142,6 +142,14 @@ impl Operator {
         });
     }
 
+    /// True if the text says so too, unless the machine's disk is the one finding.
+    pub fn is_all_well(&self, document: &Value) -> bool {
+        match kinds(document)[..] {
+            [] => self.status("").1.contains("all is well"),
+            _ => own_kinds(document).is_empty(),
+        }
+    }
+
     /// Runs the commands of the step whose text has these words.
     pub fn follows(&self, finding: &Finding, words: &str) {
         let steps = finding.json["advice"].as_array().unwrap();
@@ -163,4 +171,11 @@ pub fn kinds(document: &Value) -> Vec<&str> {
     findings
         .map(|finding| finding["kind"].as_str().unwrap())
         .collect()
+}
+
+/// The disk of the machine that runs the tests may be nearly full, which is rightly advice.
+pub fn own_kinds(document: &Value) -> Vec<&str> {
+    let mut kinds = kinds(document);
+    kinds.retain(|kind| *kind != "disk_nearly_full");
+    kinds
 }

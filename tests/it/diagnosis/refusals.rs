@@ -193,11 +193,7 @@ fn cluster_under_load_is_well_after_a_clean_roll() {
         cluster.node(id).start_again();
     }
     operator.waits_for("all to be well", |code, document| {
-        // The machine's disk may be nearly full, which is rightly advice.
-        let is_well = match kinds(document)[..] {
-            [] => operator.status("").1.contains("all is well"),
-            ref kinds => kinds.iter().all(|kind| *kind == "disk_nearly_full"),
-        };
+        let is_well = operator.is_all_well(document);
         (code == 0 && has_commits(document) && is_well).then_some(())
     });
     drop(load.stdin.take());
