@@ -255,11 +255,16 @@ fn creatable_topic(config: &KafkaConfig, name: &str) -> CreatableTopic {
             config.share_coordinator_state_topic_replication_factor,
             share_group_state_configs(config),
         ),
-        _ => (
-            config.num_partitions,
-            i16::try_from(config.default_replication_factor).unwrap_or(i16::MAX),
-            Vec::new(),
-        ),
+        _ => {
+            // With -1, the controller takes its own default.
+            let if_set = |key: &str, value: i32| config.original(key).map_or(-1, |_| value);
+            let factor = if_set("default.replication.factor", config.default_replication_factor);
+            (
+                if_set("num.partitions", config.num_partitions),
+                i16::try_from(factor).unwrap_or(i16::MAX),
+                Vec::new(),
+            )
+        }
     };
     let mut topic = CreatableTopic::default();
     topic.name = TopicName(StrBytes::from_string(name.to_owned()));
