@@ -3,14 +3,15 @@
 //! A broker has one throttle for what it sends as a leader and one for what it fetches as a follower. All
 //! traffic of throttled replicas counts, but only replicas outside the ISR are held back.
 
-/// Unused time is credited up to this long, so that the pauses between fetches do not lower the rate.
-const CREDIT_MAX_MS: f64 = 1_000.0;
+const USUAL_CREDIT_MS: i64 = 1_000;
 
 #[derive(Debug)]
 pub struct ReplicationThrottle {
     bytes_per_second: Option<u64>,
     /// Traffic is forgotten after this time. In-sync replicas could build up an endless pause otherwise.
     window_ms: i64,
+    /// Unused time is credited up to this long, so that the pauses between fetches do not lower the rate.
+    credit_ms: i64,
     /// The time at which the recorded bytes would have passed at the allowed rate.
     exceeded_until_ms: f64,
 }
@@ -20,6 +21,7 @@ impl ReplicationThrottle {
         Self {
             bytes_per_second: None,
             window_ms,
+            credit_ms: USUAL_CREDIT_MS,
             exceeded_until_ms: 0.0,
         }
     }
@@ -36,10 +38,17 @@ impl ReplicationThrottle {
 
     pub fn record(&mut self, now_ms: i64, bytes: usize) {
         let Some(rate) = self.bytes_per_second else { return };
-        let start_ms = self.exceeded_until_ms.max(now_ms as f64 - CREDIT_MAX_MS);
+        let start_ms = self.exceeded_until_ms.max((now_ms - self.credit_ms) as f64);
         let duration_ms = bytes as f64 * 1_000.0 / rate.max(1) as f64;
         let window_end_ms = now_ms.saturating_add(self.window_ms) as f64;
         self.exceeded_until_ms = (start_ms + duration_ms).min(window_end_ms);
+    }
+
+    /// Like `is_exceeded`, for a leader. A fetch that it holds back sleeps for as long as the follower has
+    /// chosen, so the credit grows to make up for that.
+    pub(crate) fn holds_back_fetch(&mut self, now_ms: i64, max_wait_ms: u64) -> bool {
+        self.credit_ms = self.credit_ms.max(self.window_ms.min(max_wait_ms as i64));
+        self.is_exceeded(now_ms)
     }
 
     pub fn is_exceeded(&self, now_ms: i64) -> bool {
@@ -53,4 +62,29 @@ pub fn is_listed(replicas: &[String], partition: i32, broker_id: i32) -> bool {
         Some((index, broker)) => index.parse() == Ok(partition) && broker.parse() == Ok(broker_id),
         None => entry.trim() == "*",
     })
+}
+
+#[cfg(test)]
+mod throttle_test {
+    use super::*;
+
+    #[test]
+    fn follower_gets_the_rate_however_long_its_fetches_wait() {
+        for wait_ms in [100, 500, 5_000] {
+            let (mut throttle, mut now_ms, mut bytes) = (ReplicationThrottle::new(11_000), 0, 0);
+            throttle.set_rate(Some(1_000));
+            while now_ms <= 100_000 {
+                if throttle.holds_back_fetch(now_ms, wait_ms) {
+                    now_ms += wait_ms as i64;
+                } else {
+                    throttle.record(now_ms, 100);
+                    bytes += 100;
+                }
+            }
+            assert!(
+                (99_000..101_000).contains(&bytes),
+                "{bytes} with a wait of {wait_ms} ms"
+            );
+        }
+    }
 }

@@ -17,6 +17,8 @@ struct SessionEntry {
     /// What the last request fetched, whether it named the partition or not.
     sent: Option<FetchPartition>,
     is_listed_as_changed: bool,
+    /// The number of the last response that had records of the partition.
+    last_served: u64,
 }
 
 impl SessionEntry {
@@ -37,7 +39,6 @@ pub(super) struct ClientSession {
     wanted_count: usize,
     /// The partitions in which `wanted` may differ from `sent`, each once.
     changed: Vec<PartitionKey>,
-    full_requests: usize,
 }
 
 impl ClientSession {
@@ -45,12 +46,12 @@ impl ClientSession {
         self.wanted_count == 0
     }
 
-    pub fn insert(&mut self, key: PartitionKey, fetch: FetchPartition) {
+    pub fn insert(&mut self, key: PartitionKey, fetch: FetchPartition, last_served: u64) {
         let entry = self.partitions.entry(key).or_default();
         if entry.wanted.is_none() {
             self.wanted_count += 1;
         }
-        entry.wanted = Some(fetch);
+        (entry.wanted, entry.last_served) = (Some(fetch), last_served);
         entry.list_as_changed(key, &mut self.changed);
     }
 
@@ -64,14 +65,18 @@ impl ClientSession {
         }
     }
 
-    /// Prepares a full request. If the leader grants no session, all requests are full, and the first
-    /// partitions could fill every response. So each full request begins one partition further on.
-    fn list_all_as_changed(&mut self) {
-        self.partitions.retain(|_, entry| entry.wanted.is_some());
-        self.changed = self.partitions.keys().copied().collect();
-        let first = self.full_requests % self.changed.len().max(1);
-        self.changed.rotate_left(first);
-        self.full_requests += 1;
+    /// The leader fills a response in the order in which the partitions have entered the session. A throttle,
+    /// or a leader that grants no session, makes them enter again and again. So those that have waited
+    /// longest for records come first. Among equals, the partitions of a topic stay together to keep the
+    /// request small.
+    fn sort_changed(&mut self, is_full: bool) {
+        self.changed.sort_unstable_by_key(|key| {
+            let entering = self
+                .partitions
+                .get(key)
+                .filter(|entry| is_full || entry.sent.is_none());
+            (entering.map_or(0, |entry| entry.last_served), *key)
+        });
     }
 
     /// Sets the session's fields and the partitions of `request`, which may be an earlier request whose
@@ -81,11 +86,10 @@ impl ClientSession {
         // A full request names all partitions, and an incremental one only the changed ones.
         let is_full = self.epoch == INITIAL_EPOCH;
         if is_full {
-            self.list_all_as_changed();
-        } else {
-            // Sorting puts the partitions of a topic together, so the request names each topic once.
-            self.changed.sort_unstable();
+            self.partitions.retain(|_, entry| entry.wanted.is_some());
+            self.changed = self.partitions.keys().copied().collect();
         }
+        self.sort_changed(is_full);
         // Most requests name one topic, so one list of partitions is kept from the earlier request for reuse.
         let mut spare = request
             .topics

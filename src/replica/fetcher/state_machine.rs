@@ -123,6 +123,8 @@ struct FollowedPartition {
     leader_high_watermark: Option<i64>,
     /// The errors since the last successful append.
     failures: u32,
+    /// The number of the last response that had records of the partition.
+    last_served: u64,
 }
 
 #[derive(Debug)]
@@ -141,6 +143,7 @@ pub struct ReplicaFetcher {
     burst_until_ms: i64,
     /// The last fetch may wait on the leader for longer than `SHORT_WAIT_MS`.
     is_long_fetch: bool,
+    responses: u64,
     request_failures: u32,
     no_request_before_ms: i64,
     /// The last response has refused a partition that keeps failing.
@@ -165,6 +168,7 @@ impl ReplicaFetcher {
             has_new_partitions: false,
             burst_until_ms: 0,
             is_long_fetch: false,
+            responses: 0,
             request_failures: 0,
             no_request_before_ms: 0,
             was_refused_again: false,
@@ -187,6 +191,7 @@ impl ReplicaFetcher {
             last_fetched_epoch: None,
             leader_high_watermark: None,
             failures: 0,
+            last_served: 0,
         };
         self.partitions.insert(key, partition);
         self.queue_update(key, LogChange::Start);
@@ -274,7 +279,9 @@ impl ReplicaFetcher {
             return FetcherAction::ListOffsets(self.list_offsets_request());
         }
         if is_throttle_exceeded {
-            let until_ms = now_ms + THROTTLE_PAUSE_MS;
+            // All pauses end together, in all fetchers. Otherwise the first to return could take the whole
+            // rate.
+            let until_ms = (now_ms / THROTTLE_PAUSE_MS + 1) * THROTTLE_PAUSE_MS;
             for key in std::mem::take(&mut self.throttled) {
                 self.set_phase(key, FetchPhase::Paused { until_ms });
             }
@@ -371,6 +378,7 @@ impl ReplicaFetcher {
             return Vec::new();
         }
         self.request_failures = 0;
+        self.responses += 1;
         self.session.on_response(response.session_id);
         let mut errors = Vec::new();
         for answer in answers {
@@ -393,6 +401,9 @@ impl ReplicaFetcher {
             (ErrorCode::None, Some(diverging)) => self.queue_update(key, LogChange::Diverged(diverging)),
             (ErrorCode::None, None) => {
                 partition.leader_high_watermark = Some(data.high_watermark);
+                if !data.records.is_empty() {
+                    partition.last_served = self.responses;
+                }
                 let change = LogChange::Append {
                     records: data.records,
                     high_watermark: data.high_watermark,
@@ -516,7 +527,7 @@ impl ReplicaFetcher {
             current_leader_epoch: Some(partition.leader_epoch),
             last_fetched_epoch: position.last_fetched_epoch,
         };
-        self.session.insert(key, fetch);
+        self.session.insert(key, fetch, partition.last_served);
         false
     }
 

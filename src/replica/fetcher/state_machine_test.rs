@@ -7,6 +7,7 @@ use kavka_protocol::messages::fetch_response::{FetchableTopicResponse, Partition
 
 const SESSION_ID: i32 = 42;
 const NOW: i64 = 10_000;
+const FIRST_THROTTLED: i32 = 100;
 
 fn partition(index: i32) -> TopicIdPartition {
     TopicIdPartition::new(id(0), "t", index)
@@ -14,8 +15,16 @@ fn partition(index: i32) -> TopicIdPartition {
 
 /// Each log starts at offset 0, and each append adds one offset.
 fn next_fetch(fetcher: &mut ReplicaFetcher, now_ms: i64) -> Option<FetchRequest> {
+    next_fetch_with_throttle(fetcher, now_ms, false)
+}
+
+fn next_fetch_with_throttle(
+    fetcher: &mut ReplicaFetcher,
+    now_ms: i64,
+    is_exceeded: bool,
+) -> Option<FetchRequest> {
     loop {
-        match fetcher.next_action(now_ms, 7, false) {
+        match fetcher.next_action(now_ms, 7, is_exceeded) {
             FetcherAction::UpdateLogs(updates) => {
                 for update in updates {
                     let fetch_offset = update.fetch_offset.map_or(0, |offset| offset + 1);
@@ -23,7 +32,7 @@ fn next_fetch(fetcher: &mut ReplicaFetcher, now_ms: i64) -> Option<FetchRequest>
                         fetch_offset,
                         last_fetched_epoch: None,
                         log_start_offset: 0,
-                        is_throttled: false,
+                        is_throttled: update.partition.topic_partition.partition >= FIRST_THROTTLED,
                     };
                     fetcher.on_log_updated(now_ms, &update, Some(position));
                 }
@@ -151,5 +160,28 @@ fn fetcher_connects_anew_now_and_then_while_every_partition_is_refused() {
             reconnects += i32::from(fetcher.should_reconnect(now_ms));
         }
         assert_eq!(reconnects, expected);
+    }
+}
+
+#[test]
+fn throttled_partitions_take_turns_with_a_session_and_without() {
+    for session_id in [SESSION_ID, INVALID_SESSION_ID] {
+        let (mut fetcher, mut served) = (in_session(), BTreeSet::new());
+        (0..20).for_each(|index| fetcher.add(partition(FIRST_THROTTLED + index), 0));
+        for now_ms in (1..=4).map(|round| NOW + round * THROTTLE_PAUSE_MS) {
+            fetcher.on_fetch_response(now_ms, response(&[]).with_session_id(session_id));
+            // The first five partitions with a backlog fill the response, and exceed the throttle.
+            let request = next_fetch(&mut fetcher, now_ms).unwrap();
+            let asked = request.topics.iter().flat_map(|topic| &topic.partitions);
+            let first = asked.filter(|it| it.partition >= FIRST_THROTTLED).take(5);
+            let mut answer = response(&Vec::from_iter(first.map(|it| (it.partition, ErrorCode::None))));
+            for data in &mut answer.responses[0].partitions {
+                (data.records, data.high_watermark) = (Some("records".into()), 1_000);
+                served.insert(data.partition_index);
+            }
+            fetcher.on_fetch_response(now_ms, answer.with_session_id(session_id));
+            next_fetch_with_throttle(&mut fetcher, now_ms, true).unwrap();
+        }
+        assert_eq!(served.len(), 20, "{served:?}");
     }
 }

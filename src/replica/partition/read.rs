@@ -144,7 +144,7 @@ impl Partition {
                 .context
                 .leader_throttle
                 .lock()
-                .is_exceeded(self.context.now_ms());
+                .holds_back_fetch(self.context.now_ms(), params.max_wait_ms);
         let limits = if is_held_back { ReadLimits::NOTHING } else { limits };
         // Taken before the read, so that a concurrent append does not make the follower look slow.
         let leader_end_offset = log.log_end_offset();
