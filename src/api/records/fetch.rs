@@ -296,8 +296,17 @@ fn params(context: &RequestContext, fields: &FetchFields) -> FetchParams {
         allow_follower: context.api_version >= 11 || is_debugging_consumer,
         // A quota may replace a consumer's response by an empty one, whose records must not count as sent.
         may_be_withheld: is_consumer && !context.broker.quotas.is_empty(),
-        rack: fields.rack.clone(),
+        rack: fields.rack.clone().filter(|rack| can_reach_rack(context, rack)),
     }
+}
+
+/// A consumer would read nothing if it were sent to a follower that lacks its listener.
+fn can_reach_rack(context: &RequestContext, rack: &str) -> bool {
+    let image = context.broker.metadata.load();
+    let brokers = image.cluster.brokers.values();
+    brokers
+        .filter(|broker| !broker.fenced && broker.rack.as_deref() == Some(rack))
+        .all(|broker| broker.listener(context.listener_name()).is_some())
 }
 
 /// Only read_uncommitted and read_committed exist. Kafka answers other levels with UNKNOWN_SERVER_ERROR.
