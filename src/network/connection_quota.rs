@@ -47,14 +47,48 @@ struct QuotaLimits {
 }
 
 impl QuotaLimits {
-    fn new(max_connections: i32, per_ip_max: i32, overrides: &str) -> Result<Self, NetworkError> {
+    /// `overrides` has the form `host:count,...`. An entry that cannot be used is left out, and the second
+    /// result names it.
+    fn new(max_connections: i32, per_ip_max: i32, overrides: &str) -> (Self, Result<(), NetworkError>) {
         let max_connections = usize::try_from(max_connections).unwrap_or(0);
-        Ok(Self {
+        let mut limits = Self {
             per_ip_max: usize::try_from(per_ip_max).unwrap_or(0),
-            per_ip_overrides: parse_overrides(overrides)?,
+            per_ip_overrides: HashMap::new(),
             // Kafka's default of `i32::MAX` means no limit.
             total_max: (max_connections < i32::MAX as usize).then_some(max_connections),
-        })
+        };
+        let mut outcome = Ok(());
+        for entry in overrides
+            .split(',')
+            .map(str::trim)
+            .filter(|entry| !entry.is_empty())
+        {
+            outcome = outcome.and(limits.add_override(entry));
+        }
+        (limits, outcome)
+    }
+
+    /// A host name stands for all its addresses. As in Kafka, a negative count shuts the host out.
+    fn add_override(&mut self, entry: &str) -> Result<(), NetworkError> {
+        let failed = |reason: &str| NetworkError::PerIpOverride {
+            entry: entry.to_owned(),
+            reason: reason.to_owned(),
+        };
+        let (host, count) = entry
+            .rsplit_once(':')
+            .ok_or_else(|| failed("expected host:count"))?;
+        let count: i64 = count
+            .trim()
+            .parse()
+            .map_err(|_| failed("the count is not a number"))?;
+        let count = usize::try_from(count).unwrap_or(0);
+        let host = host.trim().trim_start_matches('[').trim_end_matches(']');
+        let addresses = (host, 0u16)
+            .to_socket_addrs()
+            .map_err(|error| failed(&error.to_string()))?;
+        self.per_ip_overrides
+            .extend(addresses.map(|address| (address.ip().to_canonical(), count)));
+        Ok(())
     }
 
     fn of(&self, address: IpAddr) -> usize {
@@ -264,8 +298,10 @@ impl ConnectionQuota {
         open_max: usize,
         request_bytes_max: usize,
     ) -> Result<Arc<Self>, NetworkError> {
+        let (limits, outcome) = QuotaLimits::new(max_connections, per_ip_max, overrides);
+        outcome?;
         let state = OpenConnections {
-            limits: QuotaLimits::new(max_connections, per_ip_max, overrides)?,
+            limits,
             ..OpenConnections::default()
         };
         Ok(Arc::new(Self {
@@ -291,12 +327,21 @@ impl ConnectionQuota {
         }
     }
 
-    /// Changes the limits. Connections above them stay open until another needs their place.
+    /// Changes the limits. Connections above them stay open until another needs their place. An error names
+    /// an override that is left out, and all else applies even then.
     pub fn update(&self, max_connections: i32, per_ip_max: i32, overrides: &str) -> Result<(), NetworkError> {
-        let limits = QuotaLimits::new(max_connections, per_ip_max, overrides)?;
-        self.state.lock().limits = limits;
+        let (mut limits, outcome) = QuotaLimits::new(max_connections, per_ip_max, overrides);
+        let mut state = self.state.lock();
+        if outcome.is_err() {
+            // A name may have no address only for a moment, and its host must not lose its limit by that.
+            for (address, count) in &state.limits.per_ip_overrides {
+                limits.per_ip_overrides.entry(*address).or_insert(*count);
+            }
+        }
+        state.limits = limits;
+        drop(state);
         self.slot_freed.notify_waiters();
-        Ok(())
+        outcome
     }
 
     /// True if the limit of `address` is 0. For an unknown address (`None`), true if any limit is.
@@ -457,30 +502,6 @@ impl Drop for ConnectionSlot {
         drop(state);
         self.quota.slot_freed.notify_waiters();
     }
-}
-
-/// Parses `host:count,...`. A host name stands for all its addresses.
-fn parse_overrides(text: &str) -> Result<HashMap<IpAddr, usize>, NetworkError> {
-    let mut overrides = HashMap::new();
-    for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
-        let failed = |reason: &str| NetworkError::PerIpOverride {
-            entry: entry.to_owned(),
-            reason: reason.to_owned(),
-        };
-        let (host, count) = entry
-            .rsplit_once(':')
-            .ok_or_else(|| failed("expected host:count"))?;
-        let count = count
-            .trim()
-            .parse()
-            .map_err(|_| failed("the count is not a number"))?;
-        let host = host.trim().trim_start_matches('[').trim_end_matches(']');
-        let addresses = (host, 0u16)
-            .to_socket_addrs()
-            .map_err(|error| failed(&error.to_string()))?;
-        overrides.extend(addresses.map(|address| (address.ip().to_canonical(), count)));
-    }
-    Ok(overrides)
 }
 
 #[cfg(test)]

@@ -40,6 +40,13 @@ async fn total_reached_waits_but_not_on_the_protected_listener() {
 }
 
 #[test]
+fn failed_look_up_lifts_no_limit_of_a_host() {
+    let quota = quota_of(9, 9, "127.0.0.2:0").unwrap();
+    assert!(quota.update(9, 9, "no\0name:0,127.0.0.3:0").is_err());
+    assert!(quota.may_shut_out(Some(ip("127.0.0.2"))) && quota.may_shut_out(Some(ip("127.0.0.3"))));
+}
+
+#[test]
 fn override_without_a_count_is_refused() {
     assert!(quota_of(1, 1, "127.0.0.1").is_err());
     assert!(quota_of(1, 1, "127.0.0.1:x").is_err());

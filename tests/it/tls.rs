@@ -366,6 +366,23 @@ fn dynamic_key_store_is_validated_and_outlives_a_restart() {
 }
 
 #[test]
+fn stored_option_that_cannot_be_used_does_not_bring_the_stores_of_the_file_back() {
+    let authority = Authority::new("root");
+    let (first, second) = (authority.issue("node"), authority.issue("node"));
+    let mut node = authority.node(&first, &[]);
+    node.start_again();
+    let changes = [
+        (KEY_STORE_OF_LISTENER, SET, &*second.path),
+        ("listener.name.plaintext.ssl.enabled.protocols", SET, "TLSv1"),
+    ];
+    let mut controller = Client::connect(node.controller_address());
+    assert_eq!(alter(&mut controller, BROKER, "1", &changes).0, ErrorCode::None);
+    node.terminate();
+    node.start_again();
+    assert!(authority.is_presented(&node, &second));
+}
+
+#[test]
 fn changed_file_is_read_once_it_is_whole() {
     let authority = Authority::new("root");
     let (first, second) = (authority.issue("node"), authority.issue("renamed"));

@@ -186,7 +186,7 @@ impl ListenerTls {
         // These empty stores stand in until `reload` below has read the real ones.
         let stores = Stores::trusting_nobody();
         let rules: String = settings.get(RULES)?;
-        let delay_ms: i32 = settings.get("connection.failed.authentication.delay.ms")?;
+        let delay_ms: i32 = config.get("connection.failed.authentication.delay.ms")?;
         let listener = Self {
             name: name.to_owned(),
             authenticated: AtomicU64::new(0),
@@ -339,8 +339,13 @@ impl ListenerTls {
     /// Applies dynamic configs. As in Kafka, only the stores change after the start.
     pub(super) fn reconfigure(&self, config: &KafkaConfig, is_start: bool) -> Result<(), ConfigError> {
         let settings = ListenerSettings::new(config, &self.name);
-        let options = TlsOptions::new(&settings, self.has_sasl)?;
-        let settings = StoreSettings::new(&settings)?;
+        // Options that cannot be used must not keep a trust store in force that was meant to be replaced.
+        let of_options = self.change_options(&settings, is_start);
+        self.change_stores(&settings, is_start).and(of_options)
+    }
+
+    fn change_options(&self, settings: &ListenerSettings<'_>, is_start: bool) -> Result<(), ConfigError> {
+        let options = TlsOptions::new(settings, self.has_sasl)?;
         let mut state = self.state.lock();
         if options != state.options && is_start {
             state.options = options;
@@ -351,6 +356,12 @@ impl ListenerTls {
                 "TLS settings other than the stores change with the next restart"
             );
         }
+        Ok(())
+    }
+
+    fn change_stores(&self, settings: &ListenerSettings<'_>, is_start: bool) -> Result<(), ConfigError> {
+        let settings = StoreSettings::new(settings)?;
+        let mut state = self.state.lock();
         let is_current = settings == state.settings && settings.stamps() == state.stamps_read;
         if is_current && state.looks_since_refusal.is_none() {
             return Ok(());
