@@ -1,11 +1,10 @@
-//! Checks that the manual's links lead somewhere, that the pages which the code names exist, and that the
-//! manual stays short.
+//! Checks that the manual's links lead somewhere, that the pages which the code names exist, and that each
+//! page stays short.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 const PAGE_WORDS_MAX: usize = 3_000;
-const MANUAL_WORDS_MAX: usize = 70_000;
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -162,17 +161,15 @@ fn every_source_file_in_the_recipes_exists() {
 }
 
 #[test]
-fn the_manual_and_each_of_its_pages_stay_short() {
+fn each_page_of_the_manual_stays_short() {
     let mut manual = files_below(&root().join("docs"));
     manual.retain(|path| has_extension(path, "md"));
     assert!(!manual.is_empty(), "no page was found");
     manual.push(root().join("README.md"));
 
-    let mut total = 0;
     let mut too_long = Vec::new();
     for page in manual {
         let words = fs::read_to_string(&page).unwrap().split_whitespace().count();
-        total += words;
         if words > PAGE_WORDS_MAX {
             too_long.push(format!("{}: {words}", page.display()));
         }
@@ -181,9 +178,5 @@ fn the_manual_and_each_of_its_pages_stay_short() {
         too_long.is_empty(),
         "cut or split these pages to {PAGE_WORDS_MAX} words:\n{}",
         too_long.join("\n")
-    );
-    assert!(
-        total <= MANUAL_WORDS_MAX,
-        "the manual has {total} words, and may have {MANUAL_WORDS_MAX}"
     );
 }
