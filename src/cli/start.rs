@@ -20,6 +20,7 @@ use kavka_network::descriptors;
 use kavka_registry::NodeRegistry;
 use kavka_server::security::own_connector;
 use kavka_server::{NodeProgress, Reread};
+use kavka_telemetry::complaints::Cause;
 use kavka_telemetry::{info, logging, warn};
 use kavka_tools::shell::Flags;
 use kavka_tools::shell::flags::value;
@@ -67,9 +68,8 @@ pub(super) fn run_node(
     progress: Arc<NodeProgress>,
 ) -> Result<(), CliError> {
     info!("{} is starting", help::VERSION);
-    for warning in config.warnings().into_iter().chain(pattern_warnings::of(&config)) {
-        warn!("{warning}");
-    }
+    let warnings = config.warnings().into_iter().chain(pattern_warnings::of(&config));
+    let _shown_in_status = Vec::from_iter(warnings.map(|warning| Cause::of_setting(|| warn!("{warning}"))));
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
     let has_console_by_default = matches!(launch, Launch::WithoutFile);
     // The console's port is bound first, so that a start that fails here has formatted nothing.

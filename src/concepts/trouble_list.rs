@@ -6,6 +6,7 @@ use super::node_report::{NodeReport, NodeTrouble, TROUBLES_OF_A_KIND_MAX, Troubl
 use super::refusals::RefusalKind;
 use kavka_collections::stable_sort::StableSort;
 use kavka_io::clock::Clock;
+use kavka_telemetry::complaints;
 
 /// The names that the metrics always show. The partitions that wait for replicas have a metric of their own.
 const MEASURED_KINDS: [&str; 30] = [
@@ -68,6 +69,7 @@ fn name_of(kind: &TroubleKind) -> &'static str {
             RefusalKind::Throttle { .. } => "throttled_client",
             RefusalKind::Connection { .. } => "failed_connections",
         },
+        TroubleKind::Complaint { module, .. } if module == complaints::SETTINGS => "setting",
         TroubleKind::Complaint { .. } => "complaint",
         TroubleKind::ListenerMissing { .. } => "listener_missing",
         TroubleKind::SharedAddress { .. } => "shared_address",

@@ -298,7 +298,7 @@ fn synonyms_of(config: &KafkaConfig, name: &str) -> Vec<ConfigSynonym> {
 }
 
 /// The keys that set the same thing as `name`, including itself (`DynamicBrokerConfig.brokerConfigSynonyms`).
-fn broker_synonyms(name: &str) -> Vec<&str> {
+pub(super) fn broker_synonyms(name: &str) -> Vec<&str> {
     const FAMILIES: &[&[&str]] = &[
         &["log.retention.ms", "log.retention.minutes", "log.retention.hours"],
         &["log.roll.ms", "log.roll.hours"],

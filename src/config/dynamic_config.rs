@@ -1,7 +1,8 @@
 //! Validates and applies changes to a running node's configs (`DynamicBrokerConfig`). Pure.
 //!
-//! The broker that is asked checks a change against the configuration that would result, and the controller
-//! checks it again. A key that asks for a feature which kavka lacks is refused here, as it is at the start.
+//! The broker that is asked checks a change against the configuration that would result. A key that asks for
+//! a feature which kavka lacks is refused here, as it is at the start. A change that is sent straight to a
+//! controller gets none of these checks, as in Kafka.
 //!
 //! Stored configs may still be unusable on this node, so `effective` leaves those out when it applies them.
 
@@ -337,6 +338,10 @@ fn why_unusable(name: &str, text: &str, for_one_broker: bool) -> Option<LeftOut>
     if !for_one_broker && is_per_broker(name) {
         return left_out("it can be changed for one broker only");
     }
+    let is_limit = dynamic_key(name).is_some_and(|key| LISTENER_LIMITS.contains(&key.name));
+    if is_limit && text.trim().parse() == Ok(0) {
+        return left_out("with 0, no tool could connect to undo it");
+    }
     let error = check_value(name, text).err()?;
     Some(LeftOut::refused(name, for_one_broker, &error))
 }
@@ -356,12 +361,29 @@ pub fn effective(
 ) -> Effective {
     let mut left_out = Vec::new();
     let default = filter_usable(cluster_default, FOR_CLUSTER, &mut left_out);
-    let own = filter_usable(own, FOR_ONE_BROKER, &mut left_out);
+    let mut own = filter_usable(own, FOR_ONE_BROKER, &mut left_out);
+    drop_stale_cordons(file, &mut own, &mut left_out);
     let config = match file.with_dynamic(&default, &own) {
         Ok(config) => config,
         Err(_) => key_by_key(file, default, own, &mut left_out),
     };
     Effective { config, left_out }
+}
+
+/// A cordon outlives the removal of its disk from `log.dirs`. The cordons of the other disks stay in force.
+fn drop_stale_cordons(file: &KafkaConfig, own: &mut BTreeMap<String, String>, left_out: &mut Vec<LeftOut>) {
+    const KEY: &str = "cordoned.log.dirs";
+    let Some(text) = own.get_mut(KEY) else { return };
+    let is_log_dir = |path: &String| file.log_dirs.iter().any(|dir| dir.as_os_str() == path.as_str());
+    let (kept, stale): (Vec<_>, Vec<_>) = value::split_list(text).into_iter().partition(is_log_dir);
+    if !kept.is_empty() && !stale.is_empty() {
+        *text = kept.join(",");
+        let reason = format!(
+            "log.dirs lacks {}, so only the other entries apply",
+            stale.join(", ")
+        );
+        left_out.push(LeftOut::new(KEY, FOR_ONE_BROKER, reason));
+    }
 }
 
 struct StoredSetting {

@@ -478,7 +478,7 @@ impl KafkaConfig {
 
     /// The warnings to log at start.
     pub fn warnings(&self) -> Vec<String> {
-        support::warnings(self)
+        crate::warnings::of_file(self)
     }
 }
 

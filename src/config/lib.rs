@@ -1,9 +1,9 @@
 //! CONFIGURATION of nodes, topics and groups. Nothing here opens a socket or knows a request.
 //!
 //! A file is read by `properties`, typed by `value` against the table in `definition`, and becomes a
-//! [`KafkaConfig`]. `support` says which keys kavka acts on. `dynamic_config` applies the changes that are
-//! stored in the metadata log, and `describe` reports the result. `tiering`, `tiering_checks` and
-//! `store_settings` are about tiered storage.
+//! [`KafkaConfig`]. `support` says which keys kavka acts on, and `warnings` names the settings that have no
+//! effect. `dynamic_config` applies the changes that are stored in the metadata log, and `describe` reports
+//! the result. `tiering`, `tiering_checks` and `store_settings` are about tiered storage.
 //!
 //! The *stored* configs are a broker's dynamic configs in the metadata. They have two *levels*: the cluster's
 //! default, and those of one broker, which win. A stored config is in force unless the broker has left it out
@@ -38,6 +38,8 @@ pub mod tiering;
 mod tiering_checks;
 pub mod topic_config;
 pub mod value;
+#[doc(hidden)]
+pub mod warnings;
 
 // The folder `java` is private to the crate, so other crates reach these two modules here.
 pub use java::{java_order, jvm_options};

@@ -6,10 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use super::definition::{ConfigDefinition, ConfigKey, ConfigType, topic_synonym};
-use super::listeners::LISTENER_LIMITS;
-use super::tiering_checks::{self, ManagerKey};
-use super::{ConfigError, KafkaConfig, authorizer_config, group_config, properties, providers, value};
+use super::definition::{ConfigDefinition, ConfigKey, ConfigType};
+use super::{ConfigError, KafkaConfig, authorizer_config, tiering_checks, value};
 
 /// Keys whose values change what kavka does.
 pub const ACTED_ON: &[&str] = &[
@@ -396,7 +394,7 @@ const fn refused(key: &'static str, harmless: &'static [&'static str], reason: &
 const JMX_REPORTER: &str = "org.apache.kafka.common.metrics.JmxReporter";
 const REPORTER_KEYS: [&str; 2] = ["metric.reporters", "kafka.metrics.reporters"];
 /// With this key in the file, the operator accepts that Java reporters do not run.
-const REPORTERS_ALLOWED: &str = "kavka.unserved.metric.reporters.allowed";
+pub(super) const REPORTERS_ALLOWED: &str = "kavka.unserved.metric.reporters.allowed";
 
 pub const REFUSED: &[RefusedKey] = &[
     // Security
@@ -454,7 +452,7 @@ pub const REFUSED: &[RefusedKey] = &[
 const DESCRIPTION_PLUGIN: &str = "group.streams.topology.description.plugin.class";
 
 /// `listener.name.<listener>.<key>` sets a key for one listener. A SASL key also names its mechanism.
-const LISTENER_PREFIX: &str = "listener.name.";
+pub(super) const LISTENER_PREFIX: &str = "listener.name.";
 
 /// Finds the definition of a key, with or without a listener's prefix.
 pub fn base_key(name: &str) -> Option<&'static ConfigKey> {
@@ -592,143 +590,6 @@ pub fn neglected(properties: &BTreeMap<String, String>) -> Vec<&str> {
         .map(String::as_str)
         .filter(|name| is_neglected(name))
         .collect()
-}
-
-/// Warns of unknown keys, of keys without effect, and of the values that Kafka warns of.
-pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
-    let mut warnings = authorizer_config::warnings(config);
-    warnings.extend(providers::warnings(config.file_properties()));
-    let mut neglected = Vec::new();
-    for (name, text) in config.file_properties() {
-        if ACTED_ON.contains(&name.as_str())
-            && let Some(hint) = properties::syntax_hint(name, text)
-        {
-            warnings.push(format!("In a properties file, {hint}."));
-        }
-        let remark = match base_key(name) {
-            Some(key) => remark_on_defined_key(key, name, text),
-            None => remark_on_undefined_key(config, name, text),
-        };
-        match remark {
-            KeyRemark::Nothing => {}
-            KeyRemark::Neglected => neglected.push(name.as_str()),
-            KeyRemark::Warning(warning) => warnings.push(warning),
-        }
-    }
-    if !neglected.is_empty() {
-        warnings.push(format!(
-            "Configurations that kavka accepts but does not act on: {}.",
-            neglected.join(", ")
-        ));
-    }
-    warnings.extend(warnings_of_values(config));
-    warnings
-}
-
-/// What the operator is told about one key of the file.
-enum KeyRemark {
-    Nothing,
-    /// The key is named in the one warning that lists all keys without effect.
-    Neglected,
-    Warning(String),
-}
-
-/// `key` is the definition of `name`, which may have a listener's prefix.
-fn remark_on_defined_key(key: &ConfigKey, name: &str, text: &str) -> KeyRemark {
-    if name == "sasl.jaas.config" {
-        return KeyRemark::Warning(format!(
-            "Configuration {name} is ignored: a node reads listener.name.<listener>.<mechanism>.{name}."
-        ));
-    }
-    // Behind a listener's prefix, kavka acts only on the keys of SASL and TLS, and on limits of connections.
-    let has_no_prefix = key.name == name;
-    let is_of_security = is_sasl_key(key.name) || key.name.starts_with("ssl.");
-    let is_acted_on = ACTED_ON.contains(&key.name) && (has_no_prefix || is_of_security);
-    let has_default_value = key.default == Some(text.trim());
-    if is_acted_on || LISTENER_LIMITS.contains(&key.name) || has_default_value {
-        return KeyRemark::Nothing;
-    }
-    // A refused value gets this far only if it is a reporter whose loss the operator has accepted.
-    if refusal_of(name, text).is_some() {
-        return KeyRemark::Warning(format!(
-            "The Java classes of {name} do not run, which {REPORTERS_ALLOWED} accepts: {text}."
-        ));
-    }
-    // The value was not refused, so it is one of the harmless ones.
-    if REFUSED.iter().any(|refused| refused.key == key.name) {
-        return KeyRemark::Nothing;
-    }
-    KeyRemark::Neglected
-}
-
-/// For a name that the table of a node's keys lacks. Tiered storage's two managers, the authorizer and the
-/// config providers have such keys.
-fn remark_on_undefined_key(config: &KafkaConfig, name: &str, text: &str) -> KeyRemark {
-    if let Some(of_manager) = tiering_checks::manager_key(config, name) {
-        return match of_manager {
-            ManagerKey::ActedOn => KeyRemark::Nothing,
-            ManagerKey::WithoutEffect => KeyRemark::Neglected,
-            ManagerKey::Unknown => KeyRemark::Warning(format!(
-                "Unknown configuration {name} of tiered storage is ignored."
-            )),
-        };
-    }
-    if let Some(synonym) = topic_synonym(name) {
-        return KeyRemark::Warning(format!(
-            "Configuration {name} is ignored: it is a topic's key, and the node's is {synonym}."
-        ));
-    }
-    if authorizer_config::KEYS.contains(&name) || name.starts_with(providers::KEY) {
-        return KeyRemark::Nothing;
-    }
-    // In a file that holds secrets, a key without a value may be a password on a line of its own.
-    let may_be_secret = |key: &str| is_password(key) || tiering_checks::manager_key(config, key).is_some();
-    let warning = if text.is_empty() && config.file_properties().keys().any(|key| may_be_secret(key)) {
-        "A line with an unknown key and no value is ignored. It may be a password that has slipped \
-         into the next line, so it is not shown."
-            .to_owned()
-    } else if name.starts_with("kavka.") {
-        format!("Unknown configuration {name} is ignored.")
-    } else {
-        format!("Unknown configuration {name} is ignored: Apache Kafka 4.4 has no such key.")
-    };
-    KeyRemark::Warning(warning)
-}
-
-fn warnings_of_values(config: &KafkaConfig) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for entry in &config.group_consumer_assignors {
-        if group_config::built_in_assignor(entry).is_none() {
-            warnings.push(format!(
-                "The assignor {entry} of group.consumer.assignors is left out, because kavka cannot load Java classes."
-            ));
-        }
-    }
-    for entry in config
-        .get::<Vec<String>>("group.streams.assignors")
-        .unwrap_or_default()
-    {
-        if entry != "sticky" && !entry.ends_with(".streams.assignor.StickyTaskAssignor") {
-            warnings.push(format!(
-                "The assignor {entry} of group.streams.assignors is left out, because kavka cannot load Java classes."
-            ));
-        }
-    }
-    if config.is_broker() && config.broker_heartbeat_interval_ms > config.broker_session_timeout_ms / 2 {
-        warnings.push(format!(
-            "broker.heartbeat.interval.ms ({} ms) must be less than or equal to half of broker.session.timeout.ms \
-             ({} ms), or this broker may lose its lease.",
-            config.broker_heartbeat_interval_ms, config.broker_session_timeout_ms
-        ));
-    }
-    if !config.is_controller() && config.controller_listener_names.len() > 1 {
-        warnings.push(format!(
-            "controller.listener.names has multiple entries; only the first will be used since \
-             process.roles=broker: {}",
-            config.controller_listener_names.join(",")
-        ));
-    }
-    warnings
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
 use super::*;
+use crate::listeners::LISTENER_LIMITS;
 
 fn load(overrides: &[(&str, &str)]) -> Result<KafkaConfig, String> {
     KafkaConfig::development_with(overrides).map_err(|error| error.to_string())

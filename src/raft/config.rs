@@ -132,7 +132,11 @@ pub fn metadata_log_config(config: &KafkaConfig) -> LogConfig {
         segment_bytes: config
             .internal_metadata_log_segment_bytes
             .unwrap_or(config.metadata_log_segment_bytes),
-        segment_ms: config.metadata_log_segment_ms,
+        // Kafka refuses a value below 1, with which each append would begin a new segment.
+        segment_ms: match config.metadata_log_segment_ms {
+            ..1 => i64::MAX,
+            segment_ms => segment_ms,
+        },
         file_delete_delay_ms: config.internal_metadata_delete_delay_millis,
         retention_ms: -1,
         retention_bytes: -1,

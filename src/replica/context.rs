@@ -22,7 +22,6 @@ use kavka_io::clock::Clock;
 use kavka_log::{LogManager, TopicPartition};
 use kavka_metadata::lifecycle::log_report_board::LogReportBoard;
 use kavka_metadata::{ConfigResource, MetadataCache};
-use kavka_telemetry::warn;
 
 pub const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
@@ -41,9 +40,6 @@ pub struct ReplicationConfig {
 impl From<&KafkaConfig> for ReplicationConfig {
     fn from(config: &KafkaConfig) -> Self {
         let selector = config.replica_selector_class.as_deref().unwrap_or_default();
-        if !["", RACK_AWARE_SELECTOR].contains(&selector) {
-            warn!("kavka cannot load replica.selector.class {selector}: consumers read from leaders");
-        }
         Self {
             fetcher: FetcherConfig {
                 wait_max_ms: config.replica_fetch_wait_max_ms,

@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use super::broker_listeners::BrokerListeners;
 use super::log_tasks::log_cleaner_config;
-use kavka_config::{CurrentConfig, KafkaConfig, dynamic_config, support};
+use kavka_config::{CurrentConfig, KafkaConfig};
 use kavka_coordinator::group::GroupCoordinatorService;
 use kavka_log::LogManager;
 use kavka_metadata::{ConfigResource, MetadataDelta, MetadataImage, MetadataPublisher};
 use kavka_network::ConnectionLimits;
 use kavka_replica::ReplicaManager;
 use kavka_telemetry::complaints::Cause;
-use kavka_telemetry::{error, info, warn};
+use kavka_telemetry::{error, info};
 
 pub(super) struct DynamicConfigPublisher {
     pub current: Arc<CurrentConfig>,
@@ -38,8 +38,12 @@ impl DynamicConfigPublisher {
         if before.log_config != now.log_config {
             self.replica_manager.update_log_configs(image);
         }
-        if let Err(error) = self.connection_limits.update(now) {
-            error!(%error, "the limits of connections stay as they were");
+        static BAD_OVERRIDE: Cause = Cause::new();
+        match self.connection_limits.update(now) {
+            Ok(()) => BAD_OVERRIDE.end(),
+            Err(error) => {
+                BAD_OVERRIDE.log(|| error!(%error, "one host's limit of connections is not in force"))
+            }
         }
         if let Err(error) = self.log_manager.update_cleaner(log_cleaner_config(now)) {
             error!(%error, "more threads of the log cleaner could not be started");
@@ -78,8 +82,9 @@ impl MetadataPublisher for DynamicConfigPublisher {
         let (now, left_out) = self.current.update(cluster_default, own);
         static LEFT_OUT: Cause = Cause::new();
         LEFT_OUT.end();
-        for config in left_out {
-            LEFT_OUT.log(|| error!("a stored configuration is not in force: {config}"));
+        if !left_out.is_empty() {
+            let configs = Vec::from_iter(left_out.iter().map(ToString::to_string)).join("; ");
+            LEFT_OUT.log(|| error!("a stored configuration is not in force: {configs}"));
         }
         self.apply(&before, &now, image);
         // This comes after the limits, so that a new listener has them from its first connection.
@@ -87,25 +92,6 @@ impl MetadataPublisher for DynamicConfigPublisher {
             listeners.update(now.clone(), own);
         }
         info!("the node's configs were changed by the metadata log");
-        warn_of_configs_without_effect(self.current.file(), &now);
-    }
-}
-
-fn warn_of_configs_without_effect(file: &KafkaConfig, now: &KafkaConfig) {
-    let waiting = dynamic_config::waiting_for_restart(file, now);
-    if !waiting.is_empty() {
-        warn!(
-            "Stored configurations that differ from the file's, by which this node goes on: {}.",
-            waiting.join(", ")
-        );
-    }
-    let stored = [now.dynamic_default(), now.dynamic_broker()];
-    let neglected: Vec<&str> = stored.into_iter().flat_map(support::neglected).collect();
-    if !neglected.is_empty() {
-        warn!(
-            "Configurations that kavka accepts but does not act on: {}.",
-            neglected.join(", ")
-        );
     }
 }
 

@@ -29,6 +29,7 @@ pub mod sasl;
 #[doc(hidden)]
 pub mod security;
 mod services;
+mod setting_warnings;
 mod storage;
 mod tiered_topics;
 

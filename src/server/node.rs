@@ -20,6 +20,7 @@ use super::log_tasks::LogTasks;
 use super::monitoring::{self, Monitoring};
 use super::peer_names::PeerNames;
 use super::quota_publisher::QuotaPublisher;
+use super::setting_warnings::SettingWarnings;
 use super::storage::{self, Storage};
 use super::{
     NodeEnvironment, Observation, ServerError, claims, cluster_checks, millis, registration, services,
@@ -158,6 +159,7 @@ impl Node {
                 self.dynamic_config(),
                 self.tls_publisher(),
                 self.quotas(),
+                SettingWarnings::start(&self.broker, control),
                 Arc::new(PeerNames(self.environment.config.clone())),
             ]);
             &self.listeners.advertised_controller
@@ -302,6 +304,7 @@ impl Node {
             self.dynamic_config(),
             self.tls_publisher(),
             self.quotas(),
+            SettingWarnings::start(broker, &self.environment.control),
             cordons,
             Arc::new(PeerNames(config.clone())),
             tiered_topics::guard(config, &self.environment.fatal),
@@ -353,11 +356,13 @@ impl Node {
             _ => None,
         };
         let connector = node.security.to_brokers.in_cluster(&self.broker.cluster_id);
+        // Kafka gives a fetch `request.timeout.ms`, and the other key limits only the time to connect.
+        let timeout_ms = (node.config.request_timeout_ms).max(node.config.replica_socket_timeout_ms);
         let links = ClusterLinks {
             connector: connector.with_receive_buffer(receive_buffer_bytes),
             controller: self.plane.channel.with_own_connection(),
             listener_name: node.config.inter_broker_listener_name.clone(),
-            socket_timeout: millis(node.config.replica_socket_timeout_ms),
+            socket_timeout: millis(timeout_ms) + millis(node.config.replica_fetch_wait_max_ms),
             broker_epoch: Box::new(move || lifecycle.broker_epoch()),
         };
         let (replicas, fatal) = (self.broker.replica_manager.clone(), node.fatal.clone());

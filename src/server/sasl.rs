@@ -85,15 +85,17 @@ impl NodeSasl {
         }
     }
 
-    /// Handles the SASL settings that `kafka-configs.sh` has stored for the listeners of the file. Kafka
-    /// ignores them. kavka applies them if the file sets `STORED_SETTINGS`, and warns in either case.
+    /// Applies the SASL settings that `kafka-configs.sh` has stored for the listeners of the file, if the
+    /// file sets `STORED_SETTINGS`.
     pub fn consider_stored_settings(
         &self,
         file: &KafkaConfig,
         current: &KafkaConfig,
         to_brokers: &Connector,
     ) -> Result<(), ConfigError> {
-        let is_wanted = file.get::<bool>(STORED_SETTINGS) == Ok(true);
+        if file.get::<bool>(STORED_SETTINGS) != Ok(true) {
+            return Ok(());
+        }
         for endpoint in file.broker_listeners() {
             let name = &endpoint.listener_name;
             let keys = stored_keys(current, name).join(", ");
@@ -103,14 +105,6 @@ impl NodeSasl {
             let Some(login) = self.of_listener(name) else {
                 continue;
             };
-            if !is_wanted {
-                warn!(
-                    "The listener {name} follows the file and ignores these stored SASL settings, as Apache \
-                     Kafka does: {keys}. Delete them with kafka-configs.sh. Only if an older kavka has \
-                     applied them, copy their values into the file first."
-                );
-                continue;
-            }
             self.apply_stored_settings(&login, current, to_brokers)
                 .map_err(|error| {
                     ConfigError::rule(format!(
@@ -188,6 +182,40 @@ impl NodeSasl {
         let store: Arc<dyn CredentialStore> = self.credentials.clone();
         SaslServer::new(&ListenerSettings::new(config, listener_name), &store)
     }
+}
+
+/// Names the stored SASL settings that the listeners of the file ignore.
+pub(super) fn warnings_of_stored_settings(file: &KafkaConfig, current: &KafkaConfig) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for endpoint in file
+        .listeners
+        .iter()
+        .filter(|it| it.security_protocol.uses_sasl())
+    {
+        let name = &endpoint.listener_name;
+        if file.get::<bool>(STORED_SETTINGS) == Ok(true) && !file.controller_listener_names.contains(name) {
+            continue;
+        }
+        let stored = stored_keys(current, name).into_iter();
+        let differing = stored.filter(|key| file.original(key) != current.original(key));
+        let (plain, prefixed): (Vec<_>, Vec<_>) = differing.partition(|key| support::is_sasl_key(key));
+        if !prefixed.is_empty() {
+            warnings.push(format!(
+                "The listener {name} follows the file and ignores these stored SASL settings, as Apache Kafka \
+                 does: {}. Delete them with kafka-configs.sh. Only if an older kavka has applied them, copy \
+                 their values into the file first.",
+                prefixed.join(", ")
+            ));
+        }
+        if !plain.is_empty() {
+            warnings.push(format!(
+                "The listener {name} follows the file and ignores these stored SASL settings, which Apache Kafka \
+                 may apply at a restart: {}. Put the values that you want into the file.",
+                plain.join(", ")
+            ));
+        }
+    }
+    warnings
 }
 
 /// Returns the stored SASL keys that name this listener or none.

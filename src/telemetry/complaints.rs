@@ -29,6 +29,9 @@ const SPAN_MIN_MS: i64 = 10_000;
 const PAUSE_MAX_MS: i64 = 330_000;
 
 const IGNORED: u64 = u64::MAX;
+/// This stands for the module in a complaint about a setting. Such a complaint sets off no alert.
+#[doc(hidden)]
+pub const SETTINGS: &str = "settings";
 
 static LINES: Mutex<Lines> = Mutex::new(Lines::EMPTY);
 static CLOCK: LazyLock<SystemClock> = LazyLock::new(SystemClock::new);
@@ -76,6 +79,17 @@ impl Cause {
             .id
             .compare_exchange(0, new, Ordering::Relaxed, Ordering::Relaxed);
         with_cause(id.err().unwrap_or(new), work)
+    }
+
+    /// Logs that a setting does not do what it says. `kavka status` shows that until the result is dropped.
+    #[doc(hidden)]
+    pub fn of_setting(log: impl FnOnce()) -> Self {
+        let cause = Self::new();
+        cause.log(log);
+        if let Some(series) = LINES.lock().by_cause.get_mut(&cause.id.load(Ordering::Relaxed)) {
+            series.latest.module = SETTINGS;
+        }
+        cause
     }
 
     pub fn stands(&self) -> bool {

@@ -42,6 +42,7 @@ mod mirror_schemas;
 mod mirror_status;
 mod msk_login;
 mod odd_requests;
+mod odd_settings;
 mod odd_surroundings;
 mod offsets;
 mod operators;

@@ -215,6 +215,27 @@ fn check_dynamic(
                 }
             }
             None => {
+                // Apache Kafka reads a SASL key without a prefix from its snapshot, and kavka does not. With
+                // `ssl.client.auth` behind a prefix, it is the other way round. Either could let somebody in.
+                let is_of_file_listener = file.listeners.iter().any(|endpoint| {
+                    key == format!(
+                        "listener.name.{}.ssl.client.auth",
+                        endpoint.listener_name.to_lowercase()
+                    )
+                });
+                let decides_logins = [
+                    "sasl.enabled.mechanisms",
+                    "sasl.kerberos.principal.to.local.rules",
+                ];
+                if (is_of_file_listener || decides_logins.contains(&key.as_str()))
+                    && file.original(&key) != Some(text.as_str())
+                {
+                    let fact = format!(
+                        "{key} is stored as {text}, so kavka and Apache Kafka may admit different clients."
+                    );
+                    let advice = "Put the value that you want into the file, and delete the stored one.";
+                    report.obstacle(Subject::Settings, fact, advice);
+                }
                 harmless.insert(key, text);
             }
         }

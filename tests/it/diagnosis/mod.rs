@@ -10,6 +10,7 @@ mod refusals;
 mod reports;
 mod restarts;
 mod routes;
+mod settings;
 mod shares;
 mod store;
 mod topics;

@@ -88,6 +88,20 @@ fn forgotten_cordon_is_named_also_after_its_disk_has_gone() {
 }
 
 #[test]
+fn cordon_of_a_disk_that_has_gone_leaves_the_other_cordons_in_force() {
+    let (mut node, [first, second]) = node_with_two_disks();
+    let operator = Operator::at(&node);
+    let cordon = format!("--alter --broker 1 --add-config 'cordoned.log.dirs=[{first},{second}]'");
+    operator.run("configs", &cordon);
+    node.terminate();
+    node.configure(&[("log.dirs", &first)]);
+    node.start_again();
+    operator.sees("cordon", &first);
+    follows_advice(&operator, "stale_cordon", "keep those of the other disks");
+    operator.sees("cordon", &first);
+}
+
+#[test]
 fn lopsided_disks_are_balanced() {
     let (node, [_, second]) = node_with_two_disks();
     let (mut client, operator) = (Client::connect(node.address()), Operator::at(&node));

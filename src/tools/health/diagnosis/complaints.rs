@@ -1,8 +1,13 @@
-//! Findings about what nodes keep logging, unless another finding explains it. Pure.
+//! Findings about what nodes keep logging, unless another finding explains it, and about the settings that
+//! they have warned of. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
+use super::wording::named;
 use kavka_concepts::node_report::TroubleKind::{self, DiskFailed, DiskFull, DiskStalled};
+use kavka_telemetry::complaints::SETTINGS;
 
 const OF_NODES: &[Kind] = &[
     Kind::NoQuorum,
@@ -62,7 +67,33 @@ pub(super) fn findings(case: &Case<'_>, known: &[Finding]) -> Vec<Finding> {
             .step("Remove the cause that it names. The node's log has what came before.");
         let is_in = |modules: &[&str]| modules.iter().any(|start| module.starts_with(start));
         let is_of_disk = with_bad_disk.contains(&reported.node) && is_in(&MODULES_ON_DISKS);
-        (!is_of_disk && !is_in(&explained)).then_some(finding)
+        (module != SETTINGS && !is_of_disk && !is_in(&explained)).then_some(finding)
+    });
+    findings.chain(settings(case)).collect()
+}
+
+/// Nodes mostly have the same settings, so those with the same warning share a finding.
+fn settings(case: &Case<'_>) -> Vec<Finding> {
+    let mut nodes_by_warning = BTreeMap::<&str, BTreeSet<i32>>::new();
+    for reported in case.reported() {
+        if let TroubleKind::Complaint { module, text, .. } = reported.kind
+            && module == SETTINGS
+        {
+            nodes_by_warning.entry(text).or_default().insert(reported.node);
+        }
+    }
+    let findings = nodes_by_warning.into_iter().map(|(warning, nodes)| {
+        let title = format!("On {}: {warning}", named("node", nodes));
+        Finding::new(
+            Kind::Setting,
+            Level::Advice,
+            title,
+            "The cluster may not do what you have set.",
+        )
+        .step(
+            "Correct or remove the setting. A change in a properties file needs a restart, and one with \
+             `kavka configs` does not.",
+        )
     });
     findings.collect()
 }

@@ -111,6 +111,7 @@ pub(super) enum Kind {
     Throttle,
     StaleCordon,
     Cordon,
+    Setting,
     LopsidedReplicas,
     LopsidedDisks,
     LopsidedLeaders,

@@ -7,6 +7,7 @@ use serde_json::json;
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed, name, named, partitions_are};
+use crate::shell::quoting::shell_word;
 use kavka_cluster_client::admin::reassignments::Reassignment;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::TroubleKind;
@@ -236,11 +237,25 @@ fn stale_cordons(case: &Case<'_>) -> Vec<Finding> {
             title,
             "No other config of this broker can be changed.",
         );
-        Some(
-            finding
-                .step("Lift the cordon:")
-                .command(lift_cordon(case, reported.node)),
-        )
+        let directories = case
+            .overview
+            .brokers
+            .get(&reported.node)?
+            .log_dirs
+            .iter()
+            .flatten();
+        let others = Vec::from_iter(directories.filter(|it| it.is_cordoned).map(|it| &*it.path));
+        if others.is_empty() {
+            return Some(
+                finding
+                    .step("Lift the cordon:")
+                    .command(lift_cordon(case, reported.node)),
+            );
+        }
+        let config = shell_word(&format!("cordoned.log.dirs=[{}]", others.join(",")));
+        let arguments = format!("--alter --broker {} --add-config {config}", reported.node);
+        let finding = finding.step("Lift the cordon, and keep those of the other disks:");
+        Some(finding.command(case.command("configs", &arguments)))
     });
     findings.collect()
 }

@@ -1,0 +1,150 @@
+//! Keeps the warnings about settings up to date while stored configs and the active controller change. Each
+//! is logged when it begins, and `kavka status` shows it until it ends.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::sasl;
+use kavka_api::Broker;
+use kavka_client::{ClientError, ControllerChannel};
+use kavka_config::describe::ConfigSource;
+use kavka_config::warnings::{roles, stored};
+use kavka_config::{CurrentConfig, KafkaConfig};
+use kavka_metadata::{ConfigResourceType, MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_protocol::messages::DescribeConfigsRequest;
+use kavka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kavka_telemetry::complaints::Cause;
+use kavka_telemetry::warn;
+
+/// A round visits the configs of all topics, so a burst of changes shares one.
+const ROUND_PAUSE: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Whoever may alter configs can store any number of unknown keys.
+const WARNINGS_MAX: usize = 100;
+
+/// It must be installed after the publisher that updates the configuration. Its task ends when it is dropped.
+pub(super) struct SettingWarnings {
+    /// It announces each change of configs, and counts those that can change a comparison with the
+    /// controller.
+    changes: watch::Sender<u64>,
+}
+
+impl SettingWarnings {
+    pub(super) fn start(broker: &Broker, runtime: &tokio::runtime::Handle) -> Arc<Self> {
+        let (changes, receiver) = watch::channel(0);
+        let (config, metadata) = (broker.current_config.clone(), broker.metadata.clone());
+        runtime.spawn(run(config, metadata, broker.controller_channel.clone(), receiver));
+        Arc::new(Self { changes })
+    }
+}
+
+impl MetadataPublisher for SettingWarnings {
+    fn name(&self) -> &'static str {
+        "SettingWarnings"
+    }
+
+    fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
+        let changed = delta.changed_configs();
+        // A controller that has restarted with another file leads in a new epoch.
+        let must_compare = delta.previous().provenance.last_contained_epoch
+            != image.provenance.last_contained_epoch
+            || changed
+                .iter()
+                .any(|it| it.resource_type == ConfigResourceType::Broker);
+        if must_compare || !changed.is_empty() {
+            self.changes
+                .send_modify(|count| *count += u64::from(must_compare));
+        }
+    }
+}
+
+async fn run(
+    current: Arc<CurrentConfig>,
+    metadata: MetadataCache,
+    channel: ControllerChannel,
+    mut changes: watch::Receiver<u64>,
+) {
+    let mut standing = BTreeMap::<String, Cause>::new();
+    let (mut of_roles, mut compared_at) = (Vec::new(), None);
+    while changes.changed().await.is_ok() {
+        let (count, config) = (*changes.borrow(), current.load());
+        if compared_at != Some(count) {
+            match compare_with_controller(&config, &channel).await {
+                Ok(warnings) => (of_roles, compared_at) = (warnings, Some(count)),
+                // The next round asks again, unless the node has stopped.
+                Err(_) if changes.has_changed().is_ok() => changes.mark_changed(),
+                Err(_) => return,
+            }
+        }
+        let mut warnings = of_roles.clone();
+        warnings.extend(sasl::warnings_of_stored_settings(current.file(), &config));
+        if config.is_broker() {
+            warnings.extend(of_topics_and_groups(&metadata.image()));
+        }
+        warnings.extend(stored::of_node(current.file(), &config));
+        warnings.truncate(WARNINGS_MAX);
+        standing.retain(|warning, _| warnings.contains(warning));
+        for warning in warnings {
+            let entry = standing.entry(warning);
+            entry.or_insert_with_key(|warning| {
+                Cause::of_setting(|| warn!("{}", warning.replace(char::is_control, " ")))
+            });
+        }
+        tokio::time::sleep(ROUND_PAUSE).await;
+    }
+}
+
+async fn compare_with_controller(
+    config: &KafkaConfig,
+    channel: &ControllerChannel,
+) -> Result<Vec<String>, ClientError> {
+    let active = channel
+        .active_controller()
+        .borrow()
+        .as_ref()
+        .map(|controller| controller.id);
+    let controller_id = active.ok_or(ClientError::NoController)?;
+    if controller_id == config.node_id || !roles::is_worth_comparing(config) {
+        return Ok(Vec::new());
+    }
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(ConfigResourceType::Broker.id())
+        .with_resource_name(controller_id.to_string().into())
+        .with_configuration_keys(None);
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let results = match channel.send(REQUEST_TIMEOUT, |_| request).await {
+        Err(ClientError::UnsupportedVersion { .. }) => Vec::new(),
+        response => response?.results,
+    };
+    let Some(described) = results.first().filter(|result| result.error_code == 0) else {
+        return Ok(roles::not_compared(config));
+    };
+    let set = (described.configs.iter())
+        .filter(|it| it.config_source != ConfigSource::DefaultConfig as i8)
+        .filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())));
+    Ok(roles::compared(config, &set.collect()))
+}
+
+/// There is one warning for each key, however many topics or groups set it.
+fn of_topics_and_groups(image: &MetadataImage) -> Vec<String> {
+    let (mut warnings, mut named) = (Vec::new(), BTreeSet::new());
+    for (resource, configs) in image.configs.iter() {
+        for key in configs.keys() {
+            let (kind, reason) = match resource.resource_type {
+                ConfigResourceType::Topic => ("topic", stored::why_topic_ignores(key, configs)),
+                ConfigResourceType::Group => ("group", stored::why_group_ignores(key)),
+                _ => continue,
+            };
+            if let Some(reason) = reason.filter(|_| named.insert(key)) {
+                let name = &resource.name;
+                warnings.push(format!(
+                    "{key} has no effect on {kind}s such as {name:?}, because {reason}."
+                ));
+            }
+        }
+    }
+    warnings
+}

@@ -1,0 +1,104 @@
+//! Settings that are accepted, but do not do what they say.
+
+use super::{Operator, kinds};
+use crate::support::cluster::Cluster;
+use crate::support::node::{Node, wait_until};
+
+/// The words must be in the node's log, and in a finding that is only advice.
+fn assert_named(node: &Node, words: &str) {
+    let finding = Operator::at(node).sees("setting", words);
+    assert_eq!(
+        (finding.json["level"].as_str(), finding.exit_code),
+        (Some("advice"), 0)
+    );
+    wait_until(words, || node.output().contains(words));
+}
+
+#[test]
+fn keys_of_the_file_without_effect_are_named() {
+    let node = Node::start(&[
+        ("num.io.threads", "99"),
+        ("listener.name.PLAINTEXT.max.connections", "5"),
+        ("listener.name.typo.ssl.client.auth", "required"),
+        ("listener.name.plaintext.ssl.client.auth", "required"),
+        ("metadata.log.segment.ms", "0"),
+    ]);
+    for words in [
+        "num.io.threads",
+        "lower case",
+        "no listener TYPO",
+        "has no TLS",
+        "rolls only by size",
+    ] {
+        assert_named(&node, words);
+    }
+}
+
+#[test]
+fn stored_configs_without_effect_are_named_until_they_are_deleted() {
+    let node = Node::start(&[("log.retention.hours", "48")]);
+    let operator = Operator::at(&node);
+    operator.run("topics", "--create --topic orders");
+    let configs = [
+        (
+            "--broker-defaults",
+            "retention.ms=5",
+            "the node's is log.retention.ms",
+        ),
+        (
+            "--broker-defaults",
+            "log.retention.ms=-1",
+            "log.retention.hours=48 in the file is overruled",
+        ),
+        (
+            "--broker 1",
+            "num.io.threads=9",
+            "num.io.threads is stored for this node",
+        ),
+        ("--broker 1", "pasword=hunter2", "pasword is stored for this node"),
+        ("--topic orders", "preallocate=true", "preallocate has no effect"),
+        ("--group app", "streams.num.warmup.replicas=1", "no warm-up tasks"),
+    ];
+    for (entity, config, _) in configs {
+        operator.run("configs", &format!("--alter {entity} --add-config {config}"));
+    }
+    for (entity, config, words) in configs {
+        assert_named(&node, words);
+        let key = config.split('=').next().unwrap();
+        operator.run("configs", &format!("--alter {entity} --delete-config {key}"));
+    }
+    operator.sees_it_go("setting");
+    assert!(!node.output().contains("hunter2"));
+}
+
+#[test]
+fn key_in_the_file_of_the_wrong_role_is_named_until_the_deciding_node_agrees() {
+    let mut cluster = Cluster::formatted(&[(1, "broker"), (2, "controller")], &[("num.partitions", "3")]);
+    let of_broker = [("delete.topic.enable", "false"), ("min.insync.replicas", "2")];
+    cluster.node(1).configure(&of_broker);
+    cluster
+        .node(2)
+        .configure(&[("auto.create.topics.enable", "false")]);
+    let mut cluster = cluster.started();
+    for words in [
+        "delete.topic.enable=false is overruled by the active controller's value true",
+        "min.insync.replicas=2 in the file is overruled by the stored min.insync.replicas=1",
+        "auto.create.topics.enable=false, which does not apply to this broker",
+    ] {
+        assert_named(cluster.node(1), words);
+    }
+    let operator = Operator::at(cluster.node(1));
+    operator.run(
+        "configs",
+        "--alter --broker-defaults --add-config min.insync.replicas=2",
+    );
+    operator.waits_for("only two warnings", |_, document| {
+        (kinds(document).iter().filter(|kind| **kind == "setting").count() == 2).then_some(())
+    });
+    cluster.node(2).terminate();
+    cluster
+        .node(2)
+        .configure(&[of_broker[0], ("auto.create.topics.enable", "true")]);
+    cluster.node(2).start_again();
+    operator.sees_it_go("setting");
+}
