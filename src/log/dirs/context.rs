@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use super::LogDir;
 use super::open_file_cache::OpenFileCache;
+use crate::unified_log::settings::SettingsByPartition;
 use crate::{LogConfig, LogError, LogManagerConfig, RecoveryProgress, Reserve, TopicPartition};
 use kavka_concepts::copy_append::MARK;
 use kavka_config::tiering::TierPolicy;
@@ -41,6 +42,7 @@ pub struct LogContext {
     pub tier_policies: OnceLock<TierPolicies>,
     pub own_limits: OnceLock<OwnLimits>,
     pub recovery: Arc<RecoveryProgress>,
+    pub(crate) settings: SettingsByPartition,
     checkpointer: Checkpointer,
     recent_configs: Mutex<VecDeque<Arc<LogConfig>>>,
     random_state: AtomicU64,
@@ -74,6 +76,7 @@ impl LogContext {
             tier_policies: OnceLock::new(),
             own_limits: OnceLock::new(),
             recovery: Arc::default(),
+            settings: SettingsByPartition::default(),
             checkpointer,
             recent_configs: Mutex::default(),
         })

@@ -347,6 +347,8 @@ impl LogManager {
             }
         }
         let log = created?;
+        // The log may share the settings of a leftover of an earlier topic that is still open.
+        log.update_config(config);
         self.set_current(topic_partition, Some(&log));
         Ok(log)
     }
@@ -442,6 +444,7 @@ impl LogManager {
         let _changes = self.changes.lock();
         let current = self.set_current(topic_partition, None);
         let future = self.take_future(topic_partition);
+        self.context.settings.forget(topic_partition);
         let mut result = Ok(());
         for log in [current, future].into_iter().flatten() {
             if !log.log_dir().is_online() {
@@ -493,9 +496,9 @@ impl LogManager {
 
     /// Gives every log its topic's configuration again, after the node's defaults have changed.
     pub fn update_configs(&self, config_of: &dyn Fn(&str) -> LogConfig) {
-        let logs = self.logs.load_full();
+        let logs = self.all_and_future_logs();
         let mut by_topic: HashMap<&str, LogConfig> = HashMap::new();
-        for log in logs.values() {
+        for (log, _is_future) in &logs {
             let topic = &*log.topic_partition().topic;
             let config = by_topic.entry(topic).or_insert_with(|| config_of(topic));
             log.update_config(config.clone());

@@ -103,7 +103,6 @@ impl LogManager {
             self.rename_to_stray(current)?;
         }
         rename(&partition.to_string())?;
-        replacement.update_config((*current.config()).clone());
         self.set_current(partition, Some(replacement));
         self.cleaner.manager.forget(partition);
         // The swap is done, so the caller must not take an error for its failure.

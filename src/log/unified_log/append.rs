@@ -102,7 +102,7 @@ impl UnifiedLog {
         // The validator needs the epoch to refuse a Raft leader's batch that names another one.
         let config = ValidatorConfig {
             partition_leader_epoch: leader_epoch,
-            ..self.settings.load().validator.clone()
+            ..self.settings.current.load().validator.clone()
         };
         let batch = ValidatedAppend {
             outcome: validator::validate(records, 0, &config, now_ms, origin),
@@ -123,7 +123,7 @@ impl UnifiedLog {
         now_ms: i64,
         allowance: &Allowance,
     ) -> ValidatedAppend {
-        let config = &self.settings.load().validator;
+        let config = &self.settings.current.load().validator;
         ValidatedAppend {
             outcome: validator::validate_within(&records, 0, config, now_ms, origin, allowance),
             records,

@@ -31,7 +31,7 @@ pub enum CopyError {
 impl UnifiedLog {
     #[doc(hidden)]
     pub fn is_marked(&self) -> bool {
-        self.is_marked.load(Ordering::Acquire)
+        self.settings.is_marked.load(Ordering::Acquire)
     }
 
     /// Stands in for a leader's ordinary append. A marker would take an offset of the source, so one that

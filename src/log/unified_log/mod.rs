@@ -57,6 +57,7 @@ mod roll;
 pub(super) mod scrub;
 pub(super) mod search;
 mod set_aside;
+pub(super) mod settings;
 pub(super) mod tier_state;
 pub(super) mod tiered;
 mod truncate;
@@ -73,6 +74,7 @@ use uuid::Uuid;
 
 use self::epochs::EpochFile;
 use self::published::Published;
+use self::settings::PartitionSettings;
 use self::tier_state::TierState;
 use super::checkpoint::{PARTITION_METADATA, format_partition_metadata};
 use super::dirs::LogDir;
@@ -81,9 +83,7 @@ use super::error::unless_disk_full;
 use super::leader_epoch_cache::LeaderEpochCache;
 use super::producer_state::{BatchStart, ProducerState, ProducerStateEntry};
 use super::segment::{LogSegment, Segments, floor_segment};
-use super::validator::ValidatorConfig;
 use super::{LogConfig, LogError, LogOffsetMetadata, ProducerStateSummary, Reserve, TopicPartition};
-use kavka_record::{Compression, NO_PARTITION_LEADER_EPOCH, TimestampType};
 
 /// Retention, the cleaner and a truncation remove this many segments before they let other work in.
 pub(super) const SEGMENTS_A_STEP: usize = 64;
@@ -112,51 +112,11 @@ struct WriterState {
     offset_listener: Option<Arc<dyn OffsetListener>>,
 }
 
-/// The topic's configuration, and the part of it that the validator needs.
-#[derive(Debug)]
-struct Settings {
-    config: Arc<LogConfig>,
-    validator: ValidatorConfig,
-}
-
-impl Settings {
-    pub fn new(topic_partition: &TopicPartition, config: Arc<LogConfig>) -> Self {
-        let compression = match config.compression_type.as_str() {
-            "producer" => None,
-            "uncompressed" => Some(Compression::None),
-            name => Compression::from_name(name),
-        };
-        let compression_level = match compression {
-            Some(Compression::Gzip) => Some(config.compression_gzip_level),
-            Some(Compression::Lz4) => Some(config.compression_lz4_level),
-            Some(Compression::Zstd) => Some(config.compression_zstd_level),
-            Some(Compression::None | Compression::Snappy) | None => None,
-        };
-        let validator = ValidatorConfig {
-            topic_partition: topic_partition.clone(),
-            compression,
-            compression_level,
-            compacted: config.is_compacted(),
-            timestamp_type: if config.message_timestamp_type == "LogAppendTime" {
-                TimestampType::LogAppendTime
-            } else {
-                TimestampType::CreateTime
-            },
-            timestamp_before_max_ms: config.message_timestamp_before_max_ms,
-            timestamp_after_max_ms: config.message_timestamp_after_max_ms,
-            max_message_bytes: config.max_message_bytes,
-            max_decompressed_message_bytes: config.max_decompressed_message_bytes,
-            partition_leader_epoch: NO_PARTITION_LEADER_EPOCH,
-        };
-        Self { config, validator }
-    }
-}
-
 #[derive(Debug)]
 pub struct UnifiedLog {
     topic_partition: TopicPartition,
     files: PartitionFiles,
-    settings: ArcSwap<Settings>,
+    settings: Arc<PartitionSettings>,
     topic_id: Published<Option<Uuid>>,
     /// Never empty.
     segments: ArcSwap<Segments>,
@@ -174,8 +134,6 @@ pub struct UnifiedLog {
     truncations: Arc<AtomicU64>,
     is_closed: AtomicBool,
     is_follower: AtomicBool,
-    /// See `marked`.
-    is_marked: AtomicBool,
     /// While this is false, no segment needs to be asked for damaged ranges.
     has_seen_damage: AtomicBool,
     // The five locks of the table above.
@@ -209,13 +167,8 @@ impl UnifiedLog {
         let active = Arc::clone(&loaded.segments[loaded.segments.len() - 1]);
         let is_damaged = |segment: &Arc<LogSegment>| !segment.damaged_ranges().is_empty();
         let now_ms = loaded.files.now_ms();
-        let config = loaded
-            .files
-            .context
-            .share_config(&loaded.topic_partition, loaded.config);
         let log = Arc::new_cyclic(|weak| UnifiedLog {
-            is_marked: AtomicBool::new(loaded.files.context.is_marked(&loaded.topic_partition, &config)),
-            settings: ArcSwap::from_pointee(Settings::new(&loaded.topic_partition, config)),
+            settings: PartitionSettings::of(&loaded.files.context, &loaded.topic_partition, loaded.config),
             tiers: TierState::new(&loaded.topic_partition, loaded.files.has_tier_mark()),
             topic_partition: loaded.topic_partition,
             files: loaded.files,
@@ -335,33 +288,6 @@ impl UnifiedLog {
     /// The partition's folder.
     pub fn dir(&self) -> PathBuf {
         self.files.dir.path().to_path_buf()
-    }
-
-    pub fn config(&self) -> Arc<LogConfig> {
-        Arc::clone(&self.settings.load().config)
-    }
-
-    /// Like `config`, but cheaper: it does not clone an `Arc` that all logs with equal configs share.
-    pub(crate) fn setting<T>(&self, read: impl FnOnce(&LogConfig) -> T) -> T {
-        read(&self.settings.load().config)
-    }
-
-    pub fn min_insync_replicas(&self) -> i32 {
-        self.setting(|config| config.min_insync_replicas)
-    }
-
-    /// True if `flush.messages` is set, so that an append may have to wait for a sync.
-    pub fn syncs_appends(&self) -> bool {
-        self.setting(|config| config.flush_messages < i64::MAX)
-    }
-
-    pub fn update_config(&self, config: LogConfig) {
-        let config = self.files.context.share_config(&self.topic_partition, config);
-        let is_marked = self.files.context.is_marked(&self.topic_partition, &config);
-        self.settings
-            .store(Arc::new(Settings::new(&self.topic_partition, config)));
-        // This comes last, so that producers can write as soon as copies are refused.
-        self.is_marked.store(is_marked, Ordering::Release);
     }
 
     /// A follower's log does not let a jump of this node's clock delete anything, because it would pass the
