@@ -494,11 +494,15 @@ impl LogManager {
         Ok(Some(to))
     }
 
-    /// Gives every log its topic's configuration again, after the node's defaults have changed.
-    pub fn update_configs(&self, config_of: &dyn Fn(&str) -> LogConfig) {
+    /// Gives the logs their topics' configurations again, after the node's defaults have changed.
+    pub fn update_configs(
+        &self,
+        config_of: &dyn Fn(&str) -> LogConfig,
+        is_affected: &dyn Fn(&UnifiedLog) -> bool,
+    ) {
         let logs = self.all_and_future_logs();
         let mut by_topic: HashMap<&str, LogConfig> = HashMap::new();
-        for (log, _is_future) in &logs {
+        for (log, _is_future) in logs.iter().filter(|(log, _)| is_affected(log)) {
             let topic = &*log.topic_partition().topic;
             let config = by_topic.entry(topic).or_insert_with(|| config_of(topic));
             log.update_config(config.clone());
@@ -510,12 +514,6 @@ impl LogManager {
         self.context
             .producer_id_expiration_ms
             .store(producer_id_expiration_ms, Ordering::Relaxed);
-    }
-
-    pub fn update_topic_config(&self, topic: &str, config: LogConfig) {
-        for log in self.logs_of(topic) {
-            log.update_config(config.clone());
-        }
     }
 
     /// The current and the future logs of one topic.

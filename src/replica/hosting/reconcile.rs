@@ -20,7 +20,7 @@ use crate::hosting::hosted_partitions::HostedPartition;
 use crate::hosting::reconcile_queues::QueueId;
 use crate::{Partition, ReplicaManager};
 use kavka_io::threads;
-use kavka_log::{LogConfig, LogError, TopicPartition};
+use kavka_log::{LogConfig, LogError, TopicPartition, UnifiedLog};
 use kavka_metadata::{
     ConfigResourceType, MetadataDelta, MetadataImage, MetadataPublisher, PartitionRegistration,
 };
@@ -79,6 +79,12 @@ fn changed_partitions_of(delta: &MetadataDelta, node_id: i32) -> Vec<TopicPartit
     deleted
         .chain(assigned.map(|info| TopicPartition::new(info.topic, info.partition)))
         .collect()
+}
+
+/// A log whose topic is gone keeps its settings. It may be about to become a stray, and neither the defaults
+/// nor the retention of a new topic of its name may empty it first.
+fn has_topic_of(image: &MetadataImage, log: &UnifiedLog) -> bool {
+    log.topic_id().is_none_or(|id| image.topics.name_of(id).is_some())
 }
 
 impl ReplicaManager {
@@ -298,8 +304,10 @@ impl ReplicaManager {
     pub fn update_log_configs(&self, image: &MetadataImage) {
         let mut config_changes = self.config_changes.lock();
         *config_changes += 1;
-        self.log_manager()
-            .update_configs(&|topic| (self.topic_log_config)(&image.configs.topic_overrides(topic)));
+        self.log_manager().update_configs(
+            &|topic| (self.topic_log_config)(&image.configs.topic_overrides(topic)),
+            &|log| has_topic_of(image, log),
+        );
         drop(config_changes);
         // A lower `min.insync.replicas` can let the high watermarks rise.
         self.reconcile(
@@ -320,10 +328,12 @@ impl ReplicaManager {
         if logs.is_empty() && partitions.is_empty() {
             return Vec::new();
         }
-        let config = self.log_config_of(topic);
-        self.log_manager().update_topic_config(topic, config.clone());
+        let (config, image) = (self.log_config_of(topic), self.metadata.image());
+        for log in logs.iter().filter(|log| has_topic_of(&image, log)) {
+            log.update_config(config.clone());
+        }
         for partition in &partitions {
-            partition.update_config(config.clone());
+            partition.update_throttles(&config);
         }
         let names = partitions
             .iter()

@@ -225,12 +225,7 @@ impl Partition {
         self.state.lock()
     }
 
-    pub(crate) fn update_config(&self, config: LogConfig) {
-        self.update_throttles(&config);
-        self.log().update_config(config);
-    }
-
-    fn update_throttles(&self, config: &LogConfig) {
+    pub(crate) fn update_throttles(&self, config: &LogConfig) {
         for (flag, replicas) in [
             (
                 &self.is_throttled_as_leader,
