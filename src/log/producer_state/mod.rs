@@ -140,6 +140,14 @@ impl ProducerState {
         now_ms: i64,
     ) -> Result<Option<VerificationGuard>, LogError> {
         let (producer_id, producer_epoch) = (request.producer_id, request.producer_epoch);
+        self.check_not_fenced(producer_id, producer_epoch)?;
+        if self.is_in_transaction(producer_id, producer_epoch) {
+            return Ok(None);
+        }
+        Ok(Some(self.verifications.start(request, now_ms)))
+    }
+
+    fn check_not_fenced(&self, producer_id: i64, producer_epoch: i16) -> Result<(), LogError> {
         if let Some(entry) = self.entry(producer_id)
             && producer_epoch < entry.producer_epoch
         {
@@ -150,10 +158,7 @@ impl ProducerState {
                 ),
             });
         }
-        if self.is_in_transaction(producer_id, producer_epoch) {
-            return Ok(None);
-        }
-        Ok(Some(self.verifications.start(request, now_ms)))
+        Ok(())
     }
 
     /// Refuses a transactional batch that neither belongs to an open transaction nor may open one.
@@ -163,6 +168,8 @@ impl ProducerState {
         {
             return Ok(());
         }
+        // An application recovers from being fenced, but not from an invalid state.
+        self.check_not_fenced(batch.producer_id, batch.producer_epoch)?;
         Err(LogError::InvalidTxnState {
             reason: "Record was not part of an ongoing transaction".to_owned(),
         })
