@@ -265,6 +265,9 @@ impl LogManager {
             Some(current) => current.log_dir().cleaned_to(current.topic_partition()),
             None => Ok(None),
         };
+        if let Some(current) = &current {
+            future.take_verifications_of(current);
+        }
         self.set_current(topic_partition, Some(&future));
         self.take_future(topic_partition);
         // The move is done. A later failure concerns the old directory, or only makes the next start slower.

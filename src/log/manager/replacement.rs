@@ -103,6 +103,7 @@ impl LogManager {
             self.rename_to_stray(current)?;
         }
         rename(&partition.to_string())?;
+        replacement.take_verifications_of(current);
         self.set_current(partition, Some(replacement));
         self.cleaner.manager.forget(partition);
         // The swap is done, so the caller must not take an error for its failure.

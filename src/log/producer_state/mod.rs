@@ -175,6 +175,10 @@ impl ProducerState {
         })
     }
 
+    pub(crate) fn verifications_mut(&mut self) -> &mut Verifications {
+        &mut self.verifications
+    }
+
     pub fn has_ongoing_transaction(&self, producer_id: i64) -> bool {
         self.entry(producer_id)
             .is_some_and(|entry| entry.current_txn_first_offset().is_some())

@@ -202,6 +202,12 @@ impl UnifiedLog {
         writer.producer_state.start_verification(request, now_ms)
     }
 
+    /// Makes the guards of `old` valid here, when this log takes its place. Nobody may append meanwhile.
+    pub(crate) fn take_verifications_of(&self, old: &UnifiedLog) {
+        let verifications = std::mem::take(old.writer.lock().producer_state.verifications_mut());
+        *self.writer.lock().producer_state.verifications_mut() = verifications;
+    }
+
     pub(super) fn nothing_appended(&self) -> LogAppendInfo {
         LogAppendInfo {
             first_offset: -1,
