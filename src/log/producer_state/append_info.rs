@@ -56,7 +56,7 @@ pub struct ProducerAppendInfo {
     /// Set if the broker has asked the coordinator whether this producer may open a transaction here
     /// (KIP-890).
     pub(super) verification: Option<Verification>,
-    pub(super) has_transactional_batch: bool,
+    pub(super) ends_verification: bool,
 }
 
 impl ProducerAppendInfo {
@@ -71,7 +71,12 @@ impl ProducerAppendInfo {
         marker: Option<&MarkerRecord>,
         first_offset: LogOffsetMetadata,
     ) -> Result<Option<CompletedTxn>, LogError> {
-        self.has_transactional_batch |= batch.is_transactional();
+        // A marker of version 2 carries the epoch of the next transaction, whose verification may have begun.
+        let is_of_next =
+            |it: Verification| it.supports_epoch_bump && it.producer_epoch == batch.producer_epoch;
+        let spares_verification = marker.is_some_and(|marker| marker.transaction_version >= 2)
+            && self.verification.is_some_and(is_of_next);
+        self.ends_verification |= batch.is_transactional() && !spares_verification;
         if batch.is_control() {
             return match marker {
                 Some(marker) => self.append_end_txn_marker(marker, batch.producer_epoch, batch.base_offset),

@@ -226,12 +226,12 @@ impl ProducerState {
             origin,
             started: Vec::new(),
             verification: self.verifications.get(producer_id).copied(),
-            has_transactional_batch: false,
+            ends_verification: false,
         }
     }
 
     pub fn update(&mut self, info: &ProducerAppendInfo) {
-        if info.has_transactional_batch {
+        if info.ends_verification {
             // A transaction began or ended, so an earlier verification does not hold for the next one.
             self.verifications.remove(info.producer_id());
         }

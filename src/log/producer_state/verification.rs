@@ -39,7 +39,7 @@ pub(crate) struct Verification {
     guard: VerificationGuard,
     began_ms: i64,
     pub lowest_sequence: i32,
-    producer_epoch: i16,
+    pub producer_epoch: i16,
     pub supports_epoch_bump: bool,
 }
 
