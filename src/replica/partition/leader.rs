@@ -366,7 +366,8 @@ impl Partition {
         let _role = self.role.read();
         self.check_leads()?;
         let log = self.log();
-        if !log.config().is_deleting() {
+        let config = log.config();
+        if config.is_compacted() && !config.is_deleting() {
             let partition = self.topic_partition().to_string();
             return Err(ReplicaError::PolicyViolation { partition });
         }
