@@ -87,7 +87,7 @@ impl LogCleanerManager {
                 continue;
             };
             max_ratio = candidate.cleanable_ratio().max(max_ratio);
-            if needs_cleaning(&candidate) {
+            if candidate.is_wanted() {
                 dirty.push((candidate.cleanable_ratio(), Arc::downgrade(&candidate.log)));
             }
         }
@@ -115,7 +115,7 @@ impl LogCleanerManager {
                 continue;
             };
             let candidate = self.prepare_candidate(&log, now_ms);
-            let Some(target) = candidate.filter(needs_cleaning) else {
+            let Some(target) = candidate.filter(LogToClean::is_wanted) else {
                 continue;
             };
             let mut state = self.state.lock();
@@ -132,11 +132,7 @@ impl LogCleanerManager {
     /// Applies retention to a log that may be cleaned, and examines it. Returns `None` for any other log, if
     /// there are no bytes to clean, or after an error.
     fn prepare_candidate(&self, log: &Arc<UnifiedLog>, now_ms: i64) -> Option<LogToClean> {
-        let is_served = log.config().is_compacted() && log.log_dir().is_online() && !log.is_closed();
-        // A broker's default can ask to compact a tiered log, which would drop the abort markers that remote
-        // records still need. Such a log has tiering switched on, or has remote records from when it was.
-        let is_tiered = || log.tier_policy().is_some() || log.has_remote_part();
-        if !is_served || is_tiered() {
+        if !log.may_be_compacted() || !log.log_dir().is_online() || log.is_closed() {
             return None;
         }
         let mut state = self.state.lock();
@@ -224,11 +220,6 @@ impl LogCleanerManager {
     }
 }
 
-fn needs_cleaning(candidate: &LogToClean) -> bool {
-    let is_dirty = candidate.cleanable_ratio() > candidate.log.config().min_cleanable_dirty_ratio;
-    is_dirty || candidate.needs_compaction_now
-}
-
 /// Records that the log is clean up to `offset`, unless the log was deleted, or truncated since its count was
 /// `truncations`. A deletion or truncation changes the log first and the checkpoint afterwards. So the check
 /// here, which runs under the checkpoint's lock, cannot miss one that has already changed the checkpoint.
@@ -305,6 +296,7 @@ pub(crate) fn examine_for_cleaning(log: &Arc<UnifiedLog>, now_ms: i64) -> Result
         first_uncleanable_offset: segments[first_uncleanable].base_offset(),
         needs_compaction_now,
         log: Arc::clone(log),
+        config,
         segments,
         truncations,
         first_dirty_offset,

@@ -287,9 +287,10 @@ impl LogManager {
     fn clean(&self, target: &LogToClean, config: &LogCleanerConfig, throttle: &IoThrottle) -> Option<i64> {
         let clock = &self.context.clock;
         // The throttle waits in short sleeps, and the cleaning is aborted once one of them returns false.
-        // That happens when the cleaner stops, or when a move to another log directory pauses the partition.
+        // A move to another log directory pauses the partition.
         let sleep = |piece: Duration| {
-            !self.cleaner.manager.is_paused(target.log.topic_partition()) && self.cleaner.wait(piece)
+            let is_paused = self.cleaner.manager.is_paused(target.log.topic_partition());
+            !is_paused && !target.is_outdated() && self.cleaner.wait(piece)
         };
         let pace = |bytes: u64| throttle.pace(bytes, &**clock, sleep);
         let began_ms = clock.monotonic_ms();

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! It holds no lock while it reads and copies. If the log is truncated, closed or loses a segment meanwhile,
-//! the cleaning is aborted, at the latest at the swap. A full disk also aborts it, and only the new files are
-//! lost.
+//! the cleaning is aborted, at the latest at the swap. So it is if the settings no longer ask for it, or if
+//! the disk is full. Only the new files are lost then.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -27,7 +27,7 @@ use crate::segment::batch_scanner::ScanError;
 use crate::segment::transaction_index::collect_aborted;
 use crate::segment::{LogSegment, Segments, floor_segment};
 use crate::unified_log::SEGMENTS_A_STEP;
-use crate::{LogError, UnifiedLog};
+use crate::{LogConfig, LogError, UnifiedLog};
 use kavka_io::disk::is_no_space;
 use kavka_record::reader::RecordReader;
 use kavka_record::record_batch::check_crc;
@@ -42,6 +42,8 @@ const WRITE_PARTS_MAX: usize = 512;
 #[derive(Debug, Clone)]
 pub(crate) struct LogToClean {
     pub log: Arc<UnifiedLog>,
+    /// The settings by which the cleaning was decided.
+    pub config: Arc<LogConfig>,
     pub segments: Arc<Segments>,
     /// How often the log had been truncated. Another count later means that `segments` is outdated.
     pub truncations: u64,
@@ -54,8 +56,18 @@ pub(crate) struct LogToClean {
 }
 
 impl LogToClean {
-    fn is_outdated(&self) -> bool {
-        self.log.is_closed() || self.log.truncations() != self.truncations
+    pub fn is_outdated(&self) -> bool {
+        self.log.is_closed() || self.log.truncations() != self.truncations || !self.is_wanted()
+    }
+
+    /// True if the present settings ask for this cleaning, and protect nothing that it would remove.
+    pub fn is_wanted(&self) -> bool {
+        let (then, now) = (&self.config, self.log.config());
+        let is_overdue = self.needs_compaction_now && now.max_compaction_lag_ms <= then.max_compaction_lag_ms;
+        (is_overdue || self.cleanable_ratio() > now.min_cleanable_dirty_ratio)
+            && now.min_compaction_lag_ms <= then.min_compaction_lag_ms
+            && now.delete_retention_ms <= then.delete_retention_ms
+            && self.log.may_be_compacted()
     }
 
     pub fn cleanable_ratio(&self) -> f64 {
@@ -336,7 +348,7 @@ impl<'a> CleanerPass<'a> {
             None => Ok(0),
             Some(segment) => {
                 let modified_ms = segment.modified_ms().map_err(self.failed(segment))?;
-                Ok(modified_ms - target.log.config().delete_retention_ms)
+                Ok(modified_ms - target.config.delete_retention_ms)
             }
         }
     }
@@ -404,7 +416,7 @@ impl<'a> CleanerPass<'a> {
         let cleaned = LogSegment::create(target.log.files(), first.base_offset(), &config, CLEANED_SUFFIX)
             .map_err(self.failed(first))?;
         let result = self
-            .copy_group(group, &cleaned, rules, config.delete_retention_ms, transactions)
+            .copy_group(group, &cleaned, rules, transactions)
             .and_then(|()| self.seal_durably(&cleaned, last))
             .and_then(|()| self.swap_in(&cleaned, old));
         // If the directory went offline during the swap, the new files may be the only copy of the records.
@@ -420,7 +432,6 @@ impl<'a> CleanerPass<'a> {
         group: Range<usize>,
         cleaned: &LogSegment,
         rules: &RetainRules,
-        delete_retention_ms: i64,
         transactions: &mut CleanedTransactions,
     ) -> Result<(), CleanError> {
         let target = self.target;
@@ -438,7 +449,7 @@ impl<'a> CleanerPass<'a> {
             let filter = BatchFilter {
                 map: &rules.map,
                 now_ms: self.now_ms,
-                delete_retention_ms,
+                delete_retention_ms: target.config.delete_retention_ms,
                 retain_legacy_deletes: modified_ms > rules.legacy_delete_horizon_ms,
                 last_records: &rules.last_records,
                 upper_bound_offset: target.first_uncleanable_offset,
@@ -463,7 +474,7 @@ impl<'a> CleanerPass<'a> {
         match self
             .target
             .log
-            .replace_segments(cleaned, old, self.target.truncations)
+            .replace_segments(cleaned, old, || self.target.is_outdated())
         {
             Ok(true) => Ok(()),
             // The log has changed since the cleaning began, and refuses the swap.

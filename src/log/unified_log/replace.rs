@@ -18,7 +18,7 @@ use crate::cleaner::filter::LastRecord;
 use crate::dirs::partition_files::SWAP_SUFFIX;
 use crate::producer_state::ProducerStateEntry;
 use crate::segment::LogSegment;
-use crate::{LogError, UnifiedLog};
+use crate::{LogConfig, LogError, UnifiedLog};
 
 const NO_SUFFIX: &str = "";
 
@@ -63,18 +63,23 @@ impl UnifiedLog {
         producers
     }
 
-    /// Puts `cleaned`, whose files are synced, in the place of `old`. Does nothing and returns false if the
-    /// log was closed, was truncated or lost one of these segments since the cleaning began.
-    /// `truncations` is what `Self::truncations` returned when the cleaning began.
+    /// A broker's default can ask to compact a tiered log, which would drop the abort markers that remote
+    /// records still need. Such a log has tiering switched on, or has remote records from when it was.
+    pub(crate) fn may_be_compacted(&self) -> bool {
+        self.setting(LogConfig::is_compacted) && self.tier_policy().is_none() && !self.has_remote_part()
+    }
+
+    /// Puts `cleaned`, whose files are synced, in the place of `old`. Returns false instead if the log has
+    /// lost one of these segments, or if the cleaning `is_outdated`.
     pub(crate) fn replace_segments(
         &self,
         cleaned: &Arc<LogSegment>,
         old: &[Arc<LogSegment>],
-        truncations: u64,
+        is_outdated: impl Fn() -> bool,
     ) -> Result<bool, LogError> {
         let _removal = self.removal.lock();
         let is_gone = |segment: &Arc<LogSegment>| self.end_offset_of(segment).is_none();
-        if self.is_closed() || self.truncations() != truncations || old.iter().any(is_gone) {
+        if is_outdated() || old.iter().any(is_gone) {
             return Ok(false);
         }
         self.log_dir().check_online()?;
@@ -86,6 +91,10 @@ impl UnifiedLog {
             self.mark_before_swap(cleaned, end_offset)?;
         }
         files.sync_folder()?;
+        // The settings may have changed during the syncs, and there is no way back after the next step.
+        if is_outdated() {
+            return Ok(false);
+        }
         // This is step 2 of the table above.
         files.rename_segment(cleaned, SWAP_SUFFIX)?;
         {
