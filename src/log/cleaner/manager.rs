@@ -17,10 +17,15 @@ use std::sync::{Arc, Weak};
 use parking_lot::{Condvar, Mutex};
 
 use super::pass::LogToClean;
+use crate::error::unless_disk_full;
 use crate::segment::floor_segment;
 use crate::{LogError, TopicPartition, UnifiedLog};
 use kavka_collections::stable_sort::StableSort;
 use kavka_telemetry::warn;
+
+/// The cleaner rolls no younger segment, unless `max.compaction.lag.ms` is shorter. Otherwise a producer with
+/// old timestamps would have its whole log cleaned again and again.
+const ROLL_INTERVAL_MS: i64 = 60_000;
 
 /// An older queue is dropped, so that a log that fills quickly does not wait for a long round to end.
 const QUEUE_AGE_MS_MAX: u64 = 15_000;
@@ -256,11 +261,36 @@ pub(crate) fn first_dirty_offset_of(log: &UnifiedLog) -> Result<i64, LogError> {
 fn prepare(log: &Arc<UnifiedLog>, now_ms: i64) -> Result<LogToClean, LogError> {
     let checkpointed = log.log_dir().cleaned_to(log.topic_partition())?;
     log.delete_old_segments(now_ms)?;
+    roll_if_overdue(log, now_ms)?;
     let target = examine_for_cleaning(log, log.trusted_time_ms(now_ms))?;
     if checkpointed.is_some_and(|offset| offset != target.first_dirty_offset) {
         checkpoint_cleaned(log, target.first_dirty_offset, target.truncations)?;
     }
     Ok(target)
+}
+
+/// The timestamps that are older than `max.compaction.lag.ms`. The range begins at 1, because a lower value
+/// means that a batch has no timestamp.
+fn overdue_timestamps(max_lag_ms: i64, now_ms: i64) -> Range<i64> {
+    1..now_ms.saturating_sub(max_lag_ms)
+}
+
+/// Closes an active segment whose first batch is overdue, because no append may come to do that.
+fn roll_if_overdue(log: &UnifiedLog, now_ms: i64) -> Result<(), LogError> {
+    let (active, lag_ms) = (
+        log.active_segment(),
+        log.setting(|config| config.max_compaction_lag_ms),
+    );
+    let overdue = overdue_timestamps(lag_ms, log.trusted_time_ms(now_ms));
+    if overdue.is_empty() || now_ms - active.created_ms() < lag_ms.min(ROLL_INTERVAL_MS) {
+        return Ok(());
+    }
+    let first = active.first_batch_timestamp();
+    let first = first.map_err(|error| log.read_error(&active, error.into()))?;
+    if first.is_some_and(|timestamp| overdue.contains(&timestamp)) {
+        unless_disk_full(log.roll())?;
+    }
+    Ok(())
 }
 
 /// Works out which part of the log a cleaning would cover now. It changes nothing.
@@ -272,9 +302,7 @@ pub(crate) fn examine_for_cleaning(log: &Arc<UnifiedLog>, now_ms: i64) -> Result
     let first_dirty = index_of(first_dirty_offset);
     let mut first_uncleanable = index_of(log.last_stable_offset()).max(first_dirty);
     let min_lag_ms = config.min_compaction_lag_ms;
-    // The timestamps that are older than `max.compaction.lag.ms`. The range begins at 1, because a lower
-    // value means that a batch has no timestamp.
-    let overdue = 1..now_ms.saturating_sub(config.max_compaction_lag_ms.max(0));
+    let overdue = overdue_timestamps(config.max_compaction_lag_ms, now_ms);
     let mut needs_compaction_now = false;
     let without_active = &segments[..segments.len() - 1];
     for (index, segment) in without_active.iter().enumerate().skip(first_dirty) {

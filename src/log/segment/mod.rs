@@ -306,13 +306,20 @@ impl LogSegment {
                 Some(first) if first >= 0 => append.max_timestamp.saturating_sub(first),
                 _ => now_ms - self.state.lock().created_ms,
             };
-            if age_ms > config.segment_ms - self.roll_jitter_ms {
+            // The cleaner takes only closed segments.
+            let is_overdue = age_ms > config.max_compaction_lag_ms && config.is_compacted();
+            if is_overdue || age_ms > config.segment_ms - self.roll_jitter_ms {
                 return Ok(true);
             }
         }
         // This is `None` while the indexes are unusable, which is no reason to roll.
         let is_full = self.with_indexes(|| Ok(self.offset_index.is_full()? || self.time_index.is_full()?))?;
         Ok(is_full == Some(true))
+    }
+
+    /// When this process created or opened the segment.
+    pub(crate) fn created_ms(&self) -> i64 {
+        self.state.lock().created_ms
     }
 
     /// Completes the files of a segment that gets no more appends for now.
