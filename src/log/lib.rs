@@ -69,6 +69,7 @@ pub use unified_log::append::ValidatedAppend;
 pub use unified_log::copy::{SegmentCopy, SegmentIndexes};
 #[doc(hidden)]
 pub use unified_log::marked::CopyError;
+pub use unified_log::retention::Retention;
 pub use unified_log::scrub::ScrubStats;
 pub use unified_log::search::search_batch;
 pub use unified_log::tier_state::TIER_MARK;

@@ -15,6 +15,7 @@ use super::segment::epoch_at;
 use super::{RemoteSegment, SegmentState};
 use kavka_config::tiering::TierPolicy;
 use kavka_io::switches::{Rule, is_off};
+pub use kavka_log::Retention;
 use kavka_log::leader_epoch_cache::EpochEntry;
 use kavka_log::{LocalSegment, LogOutline};
 
@@ -24,13 +25,6 @@ pub struct Situation<'a> {
     pub log: &'a LogOutline,
     pub remote: &'a RemoteLog,
     pub now_ms: i64,
-}
-
-/// The limits of both tiers together. A negative one is never reached.
-#[derive(Debug, Clone, Copy)]
-pub struct Retention {
-    pub ms: i64,
-    pub bytes: i64,
 }
 
 /// The leader that deletes.

@@ -52,7 +52,7 @@ pub(super) mod marked;
 mod published;
 mod read;
 mod replace;
-mod retention;
+pub(super) mod retention;
 mod roll;
 pub(super) mod scrub;
 pub(super) mod search;

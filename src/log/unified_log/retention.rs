@@ -22,7 +22,44 @@ use crate::{LogConfig, LogError, UnifiedLog};
 use kavka_config::tiering::TierPolicy;
 use kavka_telemetry::info;
 
+/// The limits of a whole log, with any remote part. A negative one is never reached.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Retention {
+    pub ms: i64,
+    pub bytes: i64,
+}
+
+impl Retention {
+    pub const UNLIMITED: Self = Self { ms: -1, bytes: -1 };
+
+    pub(super) fn of(config: &LogConfig) -> Self {
+        match config.is_deleting() {
+            true => Self {
+                ms: config.retention_ms,
+                bytes: config.retention_bytes,
+            },
+            false => Self::UNLIMITED,
+        }
+    }
+}
+
 impl UnifiedLog {
+    /// Begins a regular check. A changed retention deletes nothing before that, so a typo can be undone.
+    pub fn confirm_retention(&self) {
+        self.settings
+            .confirmed_retention
+            .store(self.setting(Retention::of));
+    }
+
+    /// The retention by which records may be deleted now. It is unlimited from a change to the next check.
+    pub fn retention(&self) -> Retention {
+        let confirmed = self.settings.confirmed_retention.load();
+        match confirmed == self.setting(Retention::of) {
+            true => confirmed,
+            false => Retention::UNLIMITED,
+        }
+    }
+
     /// Returns true if the log start offset moved. An offset above the high watermark is out of range.
     pub fn maybe_increment_log_start_offset(&self, offset: i64) -> Result<bool, LogError> {
         self.increment_log_start_offset(&mut *self.lock_open()?, offset)
@@ -47,16 +84,16 @@ impl UnifiedLog {
         Ok(true)
     }
 
-    /// Applies retention, and returns the number of deleted segments.
+    /// The regular check of retention. Returns the number of deleted segments.
     pub fn delete_old_segments(&self, now_ms: i64) -> Result<usize, LogError> {
-        let policy = self.tier_policy();
+        self.confirm_retention();
         // Remote storage has the records below `tiered_end`, but their local segments may go only after a
         // flush. A roll asks for that flush, but a crash forgets the request, so it is made up for here.
         if self.tiered_end() > self.recovery_point() {
             self.flush_rolled_segments()?;
         }
-        let deleted = self.delete_expired(policy, now_ms)?;
-        if let Some(policy) = policy {
+        let deleted = self.delete_expired(self.retention(), now_ms)?;
+        if let Some(policy) = self.tier_policy() {
             self.roll_for_local_retention(policy, now_ms)?;
         }
         Ok(deleted)
@@ -64,14 +101,15 @@ impl UnifiedLog {
 
     /// Makes up for a missing producer snapshot, and then deletes the expired segments, a few at a time.
     ///
-    /// A `policy` means that the log is tiered. Only local segments then go, and the log start offset stays,
-    /// because the leader applies the retention of the whole log.
-    fn delete_expired(&self, policy: Option<TierPolicy>, now_ms: i64) -> Result<usize, LogError> {
+    /// Of a tiered log, only local segments go, and the log start offset stays, because the leader applies
+    /// the retention of the whole log.
+    pub fn delete_expired(&self, retention: Retention, now_ms: i64) -> Result<usize, LogError> {
+        let policy = self.tier_policy();
         let mut removal = self.removal.lock();
         self.take_missing_snapshot()?;
         let mut deleted = 0;
         loop {
-            let expired = self.take_expired(policy, now_ms)?;
+            let expired = self.take_expired(retention, policy, now_ms)?;
             if expired.is_empty() {
                 return Ok(deleted);
             }
@@ -103,12 +141,13 @@ impl UnifiedLog {
     /// log is tiered. The caller holds `removal`, and calls this again until it returns no segment.
     fn take_expired(
         &self,
+        retention: Retention,
         policy: Option<TierPolicy>,
         now_ms: i64,
     ) -> Result<Vec<Arc<LogSegment>>, LogError> {
         let count_expired = |segments: &[Arc<LogSegment>]| match policy {
             Some(policy) => self.count_locally_expired(segments, policy, now_ms),
-            None => self.count_expired(segments, now_ms),
+            None => self.count_expired(segments, retention, now_ms),
         };
         let seen = self.segments();
         let mut count = count_expired(&seen)?;
@@ -142,6 +181,9 @@ impl UnifiedLog {
         if expired.is_empty() || kept[0].base_offset() > self.high_watermark() {
             return Ok(Vec::new());
         }
+        if !self.still_asks_for(retention, policy) {
+            return Ok(Vec::new());
+        }
         if policy.is_none() {
             self.increment_log_start_offset(&mut writer, kept[0].base_offset())?;
         }
@@ -149,10 +191,19 @@ impl UnifiedLog {
         Ok(expired.to_vec())
     }
 
+    /// The settings may change while retention waits for a lock or the disk, so this is its last question.
+    fn still_asks_for(&self, retention: Retention, policy: Option<TierPolicy>) -> bool {
+        (retention == Retention::UNLIMITED || retention == self.retention()) && policy == self.tier_policy()
+    }
+
     /// Counts the leading segments, at most `SEGMENTS_A_STEP`, that lie below the log start or exceed
     /// `retention.bytes` or `retention.ms`.
-    fn count_expired(&self, segments: &[Arc<LogSegment>], now_ms: i64) -> Result<usize, LogError> {
-        let config = self.config();
+    fn count_expired(
+        &self,
+        segments: &[Arc<LogSegment>],
+        retention: Retention,
+        now_ms: i64,
+    ) -> Result<usize, LogError> {
         let mut bytes_after: i64 = segments.iter().map(|segment| segment.size() as i64).sum();
         for (index, segment) in segments.iter().enumerate().take(SEGMENTS_A_STEP) {
             let next_base = segments.get(index + 1).map(|next| next.base_offset());
@@ -169,7 +220,7 @@ impl UnifiedLog {
             bytes_after -= segment.size() as i64;
             let is_below_start = next_base.is_some_and(|next| next <= self.log_start_offset());
             let is_expired = is_below_start
-                || self.is_past_retention(&config, &segments[index..], end_offset, bytes_after, now_ms)?;
+                || self.is_past_retention(retention, &segments[index..], end_offset, bytes_after, now_ms)?;
             if !is_expired {
                 return Ok(index);
             }
@@ -180,20 +231,16 @@ impl UnifiedLog {
     /// Judges the first of `segments`, which ends at `end_offset`. The others have `bytes_after` bytes.
     fn is_past_retention(
         &self,
-        config: &LogConfig,
+        retention: Retention,
         segments: &[Arc<LogSegment>],
         end_offset: i64,
         bytes_after: i64,
         now_ms: i64,
     ) -> Result<bool, LogError> {
-        if !config.is_deleting() {
-            return Ok(false);
-        }
-        // A negative limit of size or age means none.
-        if config.retention_bytes >= 0 && bytes_after >= config.retention_bytes {
+        if retention.bytes >= 0 && bytes_after >= retention.bytes {
             return Ok(true);
         }
-        if config.retention_ms < 0 {
+        if retention.ms < 0 {
             return Ok(false);
         }
         // A follower leaves it to its leader to judge the age of records that are still in the log.
@@ -201,7 +248,7 @@ impl UnifiedLog {
             return Ok(false);
         }
         // The age comes last, because it may read the disk.
-        Ok(self.age_ms(segments, now_ms)? > config.retention_ms)
+        Ok(self.age_ms(segments, now_ms)? > retention.ms)
     }
 
     /// The age of the first of these segments. If its file is lost, it counts as old as its successor.

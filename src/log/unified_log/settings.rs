@@ -9,6 +9,8 @@ use std::sync::{Arc, Weak};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
+use super::published::Published;
+use super::retention::Retention;
 use crate::dirs::context::LogContext;
 use crate::validator::ValidatorConfig;
 use crate::{LogConfig, TopicPartition, UnifiedLog};
@@ -57,6 +59,8 @@ impl Settings {
 #[derive(Debug)]
 pub(super) struct PartitionSettings {
     pub current: ArcSwap<Settings>,
+    /// The retention at the last regular check.
+    pub confirmed_retention: Published<Retention>,
     /// See `marked`.
     pub is_marked: AtomicBool,
 }
@@ -82,6 +86,7 @@ impl PartitionSettings {
         let config = context.share_config(partition, config);
         let settings = Arc::new(Self {
             is_marked: AtomicBool::new(context.is_marked(partition, &config)),
+            confirmed_retention: Published::new(Retention::of(&config)),
             current: ArcSwap::from_pointee(Settings::new(partition, config)),
         });
         all.insert(partition.clone(), Arc::downgrade(&settings));

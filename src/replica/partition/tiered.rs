@@ -258,10 +258,15 @@ impl Partition {
         }))
     }
 
-    /// Does nothing unless this broker still leads in that epoch.
-    pub(crate) fn raise_log_start(&self, leader_epoch: i32, offset: i64) -> Result<(), LogError> {
+    /// Does nothing unless this broker still leads in that epoch, and the log's settings still ask for it.
+    pub(crate) fn raise_log_start(
+        &self,
+        leader_epoch: i32,
+        offset: i64,
+        is_wanted: impl FnOnce(&UnifiedLog) -> bool,
+    ) -> Result<(), LogError> {
         let _role = self.role.read();
-        if self.leader_state_in_epoch(Some(leader_epoch)).is_err() {
+        if self.leader_state_in_epoch(Some(leader_epoch)).is_err() || !is_wanted(&self.log()) {
             return Ok(());
         }
         let has_risen = self.log().maybe_increment_log_start_offset(offset)?;

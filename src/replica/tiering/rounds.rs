@@ -1,6 +1,7 @@
 //! Looks at each tiered partition once in an interval, and at once when its role or its policy has changed.
 //!
-//! A round never waits for the store, so retention goes on while copies hang.
+//! A round never waits for the store, so retention goes on while copies hang. A changed retention waits for
+//! the end of the interval.
 //!
 //! A `Situation` pairs the catalog with a log's outline, and decides what to copy and to delete. Work with
 //! the store runs in the background. `begin_job` returns `None` while the partition has work of that kind.
@@ -26,7 +27,7 @@ use kavka_log::{LogError, LogOutline, UnifiedLog};
 use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use kavka_remote::SegmentState;
 use kavka_remote::catalog::RemoteLog;
-use kavka_remote::planner::{Deleter, Retention, Situation};
+use kavka_remote::planner::{Deleter, Situation};
 use kavka_telemetry::warn;
 
 /// News come in bursts, and each look visits all partitions of the broker.
@@ -68,13 +69,14 @@ pub(super) async fn run(tiering: &Arc<Tiering>, manager: &Arc<ReplicaManager>, l
     loop {
         rounds.collect_ended_jobs();
         rounds.start_joins();
-        if Instant::now() >= due {
+        let is_regular = Instant::now() >= due;
+        if is_regular {
             due = Instant::now() + tiering.interval();
             rounds.seen.clear();
             rounds.protect_metadata();
         }
         tiering.update_quotas();
-        rounds.visit_partitions().await;
+        rounds.visit_partitions(is_regular).await;
         rounds.visit_deleted_topics();
         tiering.forget_past_troubles(manager);
         tokio::time::sleep_until(due.min(Instant::now() + PAUSE_MIN)).await;
@@ -140,7 +142,7 @@ impl Rounds<'_> {
     ///    this interval.
     ///
     /// Once a visit has timed out, the other visits in that directory wait for the next call.
-    async fn visit_partitions(&mut self) {
+    async fn visit_partitions(&mut self, is_regular: bool) {
         let mut partitions = self.manager.online_partitions();
         partitions.stable_sort_by_key(|partition| partition.id().key());
         let (before, mut stalled_dirs) = (std::mem::take(&mut self.seen), Vec::new());
@@ -174,6 +176,9 @@ impl Rounds<'_> {
             };
             if !has_trace_of_tiering(&log, remote.as_deref()) || stalled_dirs.contains(&log.parent_dir()) {
                 continue;
+            }
+            if is_regular {
+                log.confirm_retention();
             }
             let state = VisitedState {
                 leader_epoch: partition.leader_epoch(),
@@ -364,16 +369,8 @@ impl Rounds<'_> {
         policy: Option<TierPolicy>,
         leader_epoch: i32,
     ) -> Result<(), TierError> {
-        let (tiering, key, outline, config) =
-            (self.tiering, partition.id().key(), situation.log, log.config());
-        let retention = match config.is_deleting() {
-            true => Retention {
-                ms: config.retention_ms,
-                bytes: config.retention_bytes,
-            },
-            // -1 means no limit.
-            false => Retention { ms: -1, bytes: -1 },
-        };
+        let (tiering, key, outline) = (self.tiering, partition.id().key(), situation.log);
+        let retention = log.retention();
         // The log start follows the retention, and normally also passes the records that the store has
         // deleted. It must not pass them while another replica may have them on its disk, because that
         // replica would drop them too. That is possible if tiering was switched off, so that there is no
@@ -387,7 +384,9 @@ impl Rounds<'_> {
         if start > outline.log_start_offset {
             let leader = partition.clone();
             on_disk(self.manager, partition, move || {
-                leader.raise_log_start(leader_epoch, start)
+                leader.raise_log_start(leader_epoch, start, |log| {
+                    log.retention() == retention && log.tier_policy() == policy
+                })
             })
             .await?;
         }

@@ -143,6 +143,10 @@ impl Leader<'_> {
                 self.raise_start(lowest.min(hole_end.unwrap_or(0))).await?;
             } else {
                 self.raise_start(lowest).await?;
+                // The barrier gives up records, and the topic may be tiered again by now.
+                if !self.may_go_on() {
+                    return Ok(Vec::new());
+                }
                 self.write_barrier(lowest).await?;
                 remote = self.tiering.catalogs.log(key).unwrap_or_default();
             }
@@ -184,7 +188,7 @@ impl Leader<'_> {
     async fn raise_start(&self, offset: i64) -> Result<(), TierError> {
         let (leader, leader_epoch) = (self.partition.clone(), self.leader_epoch);
         on_disk(self.manager, self.partition, move || {
-            leader.raise_log_start(leader_epoch, offset)
+            leader.raise_log_start(leader_epoch, offset, |log| log.tier_policy().is_none())
         })
         .await
     }
