@@ -32,9 +32,13 @@ const QUEUE_AGE_MS_MAX: u64 = 15_000;
 
 #[derive(Debug, Default)]
 struct CleaningState {
-    /// The logs that needed a cleaning at `queued_ms`, the filthiest last.
+    /// The logs that needed a cleaning at `queued_ms`, the next one last.
     queue: Vec<Weak<UnifiedLog>>,
     queued_ms: i64,
+    /// When each log of the queue was first queued after its last cleaning.
+    waiting_since: HashMap<TopicPartition, i64>,
+    /// Every second queue begins with the log that has waited longest, so that busy logs starve no other.
+    begins_with_oldest: bool,
     /// The logs that are being cleaned. The value, here and in `uncleanable`, is how often the log had been
     /// truncated when it was entered, so that a later truncation shows.
     in_progress: HashMap<TopicPartition, u64>,
@@ -46,6 +50,24 @@ struct CleaningState {
 }
 
 impl CleaningState {
+    /// The most urgent of the `dirty` logs comes first.
+    fn set_queue(&mut self, dirty: &mut [LogToClean], now_ms: i64) {
+        let before = std::mem::take(&mut self.waiting_since);
+        let since = |it: &LogToClean| before.get(it.log.topic_partition()).copied().unwrap_or(now_ms);
+        self.begins_with_oldest = !self.begins_with_oldest;
+        if self.begins_with_oldest
+            && let Some(oldest) = (0..dirty.len()).min_by_key(|index| since(&dirty[*index]))
+        {
+            dirty[..=oldest].rotate_right(1);
+        }
+        self.waiting_since = dirty
+            .iter()
+            .map(|it| (it.log.topic_partition().clone(), since(it)))
+            .collect();
+        self.queue = dirty.iter().rev().map(|it| Arc::downgrade(&it.log)).collect();
+        self.queued_ms = now_ms;
+    }
+
     /// A truncation may have removed the damage that made the log's cleaning fail.
     fn forget_failure_if_truncated(&mut self, log: &UnifiedLog) {
         let partition = log.topic_partition();
@@ -70,8 +92,8 @@ pub(crate) struct LogCleanerManager {
 }
 
 impl LogCleanerManager {
-    /// Picks the log with the largest share of dirty bytes among those that exceed
-    /// `min.cleanable.dirty.ratio` or `max.compaction.lag.ms`. The caller cleans it and then calls `done`.
+    /// Picks a log that exceeds `max.compaction.lag.ms` or else `min.cleanable.dirty.ratio`, as a rule the
+    /// one with the largest share of dirty bytes. The caller cleans it and then calls `done`.
     pub fn grab_filthiest<'a>(
         &self,
         logs: impl Iterator<Item = &'a Arc<UnifiedLog>>,
@@ -93,15 +115,16 @@ impl LogCleanerManager {
             };
             max_ratio = candidate.cleanable_ratio().max(max_ratio);
             if candidate.is_wanted() {
-                dirty.push((candidate.cleanable_ratio(), Arc::downgrade(&candidate.log)));
+                dirty.push(candidate);
             }
         }
-        // The filthiest log comes first here. The queue has the reverse order, as it is popped from its end.
-        dirty.stable_sort_by(|(ratio, _), (other_ratio, _)| other_ratio.total_cmp(ratio));
+        dirty.stable_sort_by(|one, other| {
+            let by_deadline = other.needs_compaction_now.cmp(&one.needs_compaction_now);
+            by_deadline.then(other.cleanable_ratio().total_cmp(&one.cleanable_ratio()))
+        });
         let mut state = self.state.lock();
         state.max_dirty_percent = (100.0 * max_ratio) as i32;
-        state.queue = dirty.into_iter().rev().map(|(_, log)| log).collect();
-        state.queued_ms = now_ms;
+        state.set_queue(&mut dirty, now_ms);
     }
 
     /// Returns `None` if the queue is empty or too old.
@@ -128,6 +151,8 @@ impl LogCleanerManager {
             // Another thread may have taken the log meanwhile.
             if state.is_available(&target.log) {
                 let partition = target.log.topic_partition().clone();
+                target.log.set_cleaning_end(target.first_uncleanable_offset);
+                state.waiting_since.remove(&partition);
                 state.in_progress.insert(partition, target.truncations);
                 return Some(target);
             }
@@ -170,6 +195,7 @@ impl LogCleanerManager {
             Some(offset) => checkpoint_cleaned(log, offset, truncations),
             None => Ok(()),
         };
+        log.set_cleaning_end(0);
         self.state.lock().in_progress.remove(log.topic_partition());
         self.cleaning_ended.notify_all();
         result

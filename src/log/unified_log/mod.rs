@@ -129,6 +129,8 @@ pub struct UnifiedLog {
     tiers: TierState,
     recovery_point: AtomicI64,
     last_flush_ms: AtomicI64,
+    /// See `set_cleaning_end`.
+    cleaning_end: AtomicI64,
     epochs: RwLock<LeaderEpochCache>,
     /// Counts truncations, so that work that runs without a lock can tell whether its result still holds.
     truncations: Arc<AtomicU64>,
@@ -181,6 +183,7 @@ impl UnifiedLog {
             log_start_offset: AtomicI64::new(loaded.offsets.start),
             recovery_point: AtomicI64::new(loaded.recovery_point),
             last_flush_ms: AtomicI64::new(now_ms),
+            cleaning_end: AtomicI64::new(0),
             epochs: RwLock::new(loaded.epochs),
             truncations: Arc::default(),
             is_closed: AtomicBool::new(false),

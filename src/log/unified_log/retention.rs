@@ -17,7 +17,7 @@ use super::roll::RollSnapshot;
 use super::{SEGMENTS_A_STEP, WriterState};
 use crate::dirs::partition_files::FileKind;
 use crate::error::unless_disk_full;
-use crate::segment::LogSegment;
+use crate::segment::{LogSegment, floor_segment};
 use crate::{LogConfig, LogError, UnifiedLog};
 use kavka_config::tiering::TierPolicy;
 use kavka_telemetry::info;
@@ -107,6 +107,12 @@ impl UnifiedLog {
         let policy = self.tier_policy();
         let mut removal = self.removal.lock();
         self.take_missing_snapshot()?;
+        if self.is_needed_by_cleaner() {
+            self.raise_start_past_expired(retention, now_ms)?;
+            if self.is_needed_by_cleaner() {
+                return Ok(0);
+            }
+        }
         let mut deleted = 0;
         loop {
             let expired = self.take_expired(retention, policy, now_ms)?;
@@ -124,6 +130,33 @@ impl UnifiedLog {
             if self.is_closed() {
                 return Ok(deleted);
             }
+        }
+    }
+
+    /// Tells retention up to which offset a cleaning reads the segments. 0 says that it has ended.
+    pub(crate) fn set_cleaning_end(&self, offset: i64) {
+        self.cleaning_end.store(offset, Ordering::Release);
+    }
+
+    /// A cleaning that loses a segment is aborted, so a long one would never finish. Its segments therefore
+    /// stay on disk, unless all of them have expired or the disk is full.
+    fn is_needed_by_cleaner(&self) -> bool {
+        self.log_start_offset() < self.cleaning_end.load(Ordering::Acquire) && !self.log_dir().is_full()
+    }
+
+    /// Takes the expired closed segments from readers, but leaves their files. The caller holds `removal`.
+    fn raise_start_past_expired(&self, retention: Retention, now_ms: i64) -> Result<(), LogError> {
+        loop {
+            let segments = self.segments();
+            let served = &segments[floor_segment(&segments, self.log_start_offset()).unwrap_or(0)..];
+            let count = self
+                .count_expired(served, retention, now_ms)?
+                .min(served.len() - 1);
+            let mut writer = self.lock_open()?;
+            if count == 0 || !self.still_asks_for(retention, None) {
+                return Ok(());
+            }
+            self.increment_log_start_offset(&mut writer, served[count].base_offset())?;
         }
     }
 
