@@ -84,6 +84,7 @@ use super::leader_epoch_cache::LeaderEpochCache;
 use super::producer_state::{BatchStart, ProducerState, ProducerStateEntry};
 use super::segment::{LogSegment, Segments, floor_segment};
 use super::{LogConfig, LogError, LogOffsetMetadata, ProducerStateSummary, Reserve, TopicPartition};
+use kavka_telemetry::complaints::Cause;
 
 /// Retention, the cleaner and a truncation remove this many segments before they let other work in.
 pub(super) const SEGMENTS_A_STEP: usize = 64;
@@ -138,6 +139,8 @@ pub struct UnifiedLog {
     is_follower: AtomicBool,
     /// While this is false, no segment needs to be asked for damaged ranges.
     has_seen_damage: AtomicBool,
+    /// It stands while a timestamp in the future holds up retention.
+    future_timestamp: Cause,
     // The five locks of the table above.
     flushing: Mutex<()>,
     removal: Mutex<()>,
@@ -188,6 +191,7 @@ impl UnifiedLog {
             truncations: Arc::default(),
             is_closed: AtomicBool::new(false),
             is_follower: AtomicBool::new(false),
+            future_timestamp: Cause::new(),
             flushing: Mutex::new(()),
             removal: Mutex::new(()),
             reading: RwLock::new(()),

@@ -20,7 +20,10 @@ use crate::error::unless_disk_full;
 use crate::segment::{LogSegment, floor_segment};
 use crate::{LogConfig, LogError, UnifiedLog};
 use kavka_config::tiering::TierPolicy;
-use kavka_telemetry::info;
+use kavka_telemetry::{info, warn};
+
+/// A timestamp may be this far ahead without a warning, unless the retention is shorter.
+const CLOCK_SKEW_MS: i64 = 60_000;
 
 /// The limits of a whole log, with any remote part. A negative one is never reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,7 +99,33 @@ impl UnifiedLog {
         if let Some(policy) = self.tier_policy() {
             self.roll_for_local_retention(policy, now_ms)?;
         }
+        self.warn_of_future_timestamp()?;
         Ok(deleted)
+    }
+
+    /// Only the first segment is looked at, because no later one can go before it.
+    fn warn_of_future_timestamp(&self) -> Result<(), LogError> {
+        let _removal = self.removal.lock();
+        let (segments, retention_ms) = (self.segments(), self.retention().ms);
+        let goes_by_age = retention_ms >= 0 && !self.is_follower() && !self.is_closed();
+        let ahead_ms = match goes_by_age && segments[0].size() > 0 {
+            true => self.age_ms(&segments, self.files.now_ms())?.saturating_neg(),
+            false => 0,
+        };
+        if ahead_ms <= retention_ms.clamp(1_000, CLOCK_SKEW_MS) {
+            self.future_timestamp.end();
+        } else if !self.future_timestamp.stands() {
+            self.future_timestamp.log(|| {
+                warn!(
+                    "{}: the segment at offset {} contains future timestamps, up to {} s ahead. retention.ms \
+                     deletes neither it nor any later segment before then. Check the clocks of the producers",
+                    self.topic_partition,
+                    segments[0].base_offset(),
+                    ahead_ms / 1000
+                );
+            });
+        }
+        Ok(())
     }
 
     /// Makes up for a missing producer snapshot, and then deletes the expired segments, a few at a time.
