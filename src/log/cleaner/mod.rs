@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -33,6 +34,9 @@ use kavka_telemetry::{debug, info, warn};
 
 /// How long all cleaning pauses after it has met a full disk.
 const NO_SPACE_BACKOFF_MS: i64 = 60_000;
+
+/// With `log.cleaner.backoff.ms` at 0, an idle thread would spin.
+const BACKOFF_MS_MIN: u64 = 10;
 
 /// The smallest read, however small `log.cleaner.io.buffer.size` is.
 const READ_BYTES_MIN: usize = 4 * 1024;
@@ -81,7 +85,10 @@ pub(crate) struct Cleaner {
     pub manager: LogCleanerManager,
     threads: Mutex<Vec<Thread>>,
     is_stopping: Mutex<bool>,
-    stopping: Condvar,
+    /// It is notified at the stop, and when `changes` rises.
+    has_news: Condvar,
+    /// Counts the changes of `settings`. It rises under the lock of `is_stopping`.
+    changes: AtomicU64,
     no_space_until_ms: Mutex<i64>,
     last_stats: Mutex<PassStats>,
     /// This is `None` until the threads are started.
@@ -108,11 +115,32 @@ impl CleanerSettings {
 impl Cleaner {
     /// Sleeps for `duration`. Returns false as soon as the cleaner is stopped.
     pub fn wait(&self, duration: Duration) -> bool {
+        self.wait_unless(duration, || false)
+    }
+
+    /// Like `wait`, but it also returns false as soon as `is_over` holds after a change of the settings.
+    fn wait_unless(&self, duration: Duration, is_over: impl Fn() -> bool) -> bool {
         let mut is_stopping = self.is_stopping.lock();
-        if !*is_stopping && !duration.is_zero() {
-            self.stopping.wait_for(&mut is_stopping, duration);
+        let goes_on = |is_stopping: &mut bool| !*is_stopping && !is_over();
+        if !duration.is_zero() {
+            self.has_news.wait_while_for(&mut is_stopping, goes_on, duration);
         }
-        !*is_stopping
+        goes_on(&mut is_stopping)
+    }
+
+    fn announce_change(&self) {
+        let _is_stopping = self.is_stopping.lock();
+        self.changes.fetch_add(1, Ordering::AcqRel);
+        self.has_news.notify_all();
+    }
+
+    /// True if the threads or their buffers are no longer those of `config`.
+    fn is_resized(&self, config: &LogCleanerConfig) -> bool {
+        let sizes = |it: &LogCleanerConfig| (it.threads, it.io_buffer_size, it.pass_settings().keys_max);
+        self.settings
+            .lock()
+            .as_ref()
+            .is_some_and(|now| sizes(&now.config) != sizes(config))
     }
 
     /// Returns the settings for the thread with this index. If that thread has to end, this removes it from
@@ -129,40 +157,58 @@ impl Cleaner {
         None
     }
 
+    /// Starts a thread for which `stop` waits.
+    pub fn spawn(&self, name: &str, worker: impl Worker) -> io::Result<()> {
+        let thread = threads::spawn_worker(name, worker)?;
+        self.threads.lock().push(thread);
+        Ok(())
+    }
+
     /// Aborts the running cleanings and waits for the threads.
     pub fn stop(&self) {
         *self.is_stopping.lock() = true;
-        self.stopping.notify_all();
+        self.has_news.notify_all();
         for thread in std::mem::take(&mut *self.threads.lock()) {
             thread.join();
         }
     }
 }
 
-/// The body of a thread of the cleaner or the scrub. The thread alternates between `turn`, which runs one
-/// round and returns the pause after it, and `wait`, which spends that pause.
-struct Rounds<Round> {
+/// The body of a thread of the cleaner.
+struct CleanerThread {
     manager: Weak<LogManager>,
     cleaner: Arc<Cleaner>,
-    first_pause: Option<Duration>,
-    round: Round,
+    index: usize,
+    /// The cleaner's `changes` at the last turn.
+    seen_changes: u64,
+    /// The monotonic time at which the present back-off began.
+    idle_since_ms: Option<i64>,
 }
 
-impl<Round: Fn(&LogManager) -> Option<Duration> + Send + 'static> Worker for Rounds<Round> {
+impl Worker for CleanerThread {
+    /// Cleans at most one log.
     fn turn(&mut self) -> Option<Duration> {
         if *self.cleaner.is_stopping.lock() {
             return None;
         }
-        if let Some(pause) = self.first_pause.take() {
-            return Some(pause);
+        let changes = self.cleaner.changes.load(Ordering::Acquire);
+        let has_changed = std::mem::replace(&mut self.seen_changes, changes) != changes;
+        let CleanerSettings { config, throttle } = self.cleaner.settings_or_retire(self.index)?;
+        let (manager, backoff_ms) = (self.manager.upgrade()?, config.backoff_ms.max(BACKOFF_MS_MIN));
+        let clock = &manager.context.clock;
+        // A change only sets the length of the back-off anew, because that is the time to undo a typo.
+        if has_changed && let Some(since_ms) = self.idle_since_ms {
+            let left_ms = backoff_ms.saturating_sub(clock.monotonic_ms().abs_diff(since_ms));
+            return Some(Duration::from_millis(left_ms));
         }
-        let manager = self.manager.upgrade()?;
-        (self.round)(&manager)
+        let can_go_on = manager.clean_filthiest(&config, &throttle) || self.cleaner.is_resized(&config);
+        self.idle_since_ms = (!can_go_on).then(|| clock.monotonic_ms());
+        Some(Duration::from_millis(if can_go_on { 0 } else { backoff_ms }))
     }
 
-    /// Returns true if the pause was cut short, which only a stop does.
     fn wait(&mut self, timeout: Duration) -> bool {
-        !self.cleaner.wait(timeout)
+        let has_changed = || self.cleaner.changes.load(Ordering::Acquire) != self.seen_changes;
+        !self.cleaner.wait_unless(timeout, has_changed)
     }
 }
 
@@ -173,7 +219,8 @@ impl LogManager {
         self.start_cleaner_threads(0..config.threads)
     }
 
-    /// Applies new settings from the next cleaning on. It does nothing if the cleaner was never started.
+    /// Applies new settings at once. As in Kafka, a cleaning in progress begins anew if the threads or the
+    /// buffers change. This does nothing if the cleaner was never started.
     pub fn update_cleaner(self: &Arc<Self>, config: LogCleanerConfig) -> io::Result<()> {
         let old_threads = {
             let mut settings = self.cleaner.settings.lock();
@@ -188,6 +235,7 @@ impl LogManager {
                 _ => return Ok(()),
             }
         };
+        self.cleaner.announce_change();
         // Threads beyond the new number end by themselves.
         self.start_cleaner_threads(old_threads..config.threads)
     }
@@ -200,41 +248,18 @@ impl LogManager {
                 // end. That thread goes on.
                 continue;
             }
-            let name = format!("log-cleaner-{index}");
-            let started =
-                self.spawn_rounds(&name, Duration::ZERO, move |manager| manager.cleaner_round(index));
-            if let Err(error) = started {
+            let thread = CleanerThread {
+                manager: Arc::downgrade(self),
+                cleaner: Arc::clone(&self.cleaner),
+                index,
+                seen_changes: 0,
+                idle_since_ms: None,
+            };
+            if let Err(error) = self.cleaner.spawn(&format!("log-cleaner-{index}"), thread) {
                 self.cleaner.live_indexes.lock().remove(&index);
                 return Err(error);
             }
         }
-        Ok(())
-    }
-
-    /// Cleans at most one log. Returns the pause before the next round, or `None` if the thread has to end.
-    fn cleaner_round(&self, index: usize) -> Option<Duration> {
-        let CleanerSettings { config, throttle } = self.cleaner.settings_or_retire(index)?;
-        let can_go_on = self.clean_filthiest(&config, &throttle);
-        let pause_ms = if can_go_on { 0 } else { config.backoff_ms };
-        Some(Duration::from_millis(pause_ms))
-    }
-
-    /// Starts a thread that calls `round` until the cleaner stops. Each round returns the pause before the
-    /// next one, or `None` to end the thread.
-    pub(super) fn spawn_rounds(
-        self: &Arc<Self>,
-        name: &str,
-        first_pause: Duration,
-        round: impl Fn(&Self) -> Option<Duration> + Send + 'static,
-    ) -> io::Result<()> {
-        let rounds = Rounds {
-            manager: Arc::downgrade(self),
-            cleaner: Arc::clone(&self.cleaner),
-            first_pause: Some(first_pause),
-            round,
-        };
-        let thread = threads::spawn_worker(name, rounds)?;
-        self.cleaner.threads.lock().push(thread);
         Ok(())
     }
 
@@ -290,7 +315,10 @@ impl LogManager {
         // A move to another log directory pauses the partition.
         let sleep = |piece: Duration| {
             let is_paused = self.cleaner.manager.is_paused(target.log.topic_partition());
-            !is_paused && !target.is_outdated() && self.cleaner.wait(piece)
+            !is_paused
+                && !target.is_outdated()
+                && !self.cleaner.is_resized(config)
+                && self.cleaner.wait(piece)
         };
         let pace = |bytes: u64| throttle.pace(bytes, &**clock, sleep);
         let began_ms = clock.monotonic_ms();

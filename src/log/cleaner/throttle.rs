@@ -52,7 +52,8 @@ impl IoThrottle {
         let cost_ms = bytes as f64 / budget.bytes_per_second * 1000.0;
         budget.free_at_ms = budget.free_at_ms.max(now_ms as f64) + cost_ms;
         let wait_seconds = (budget.free_at_ms - now_ms as f64) / 1000.0;
-        Duration::from_secs_f64(wait_seconds.clamp(0.0, WAIT_SECONDS_MAX))
+        // Kafka accepts a rate of NaN, which limits nothing.
+        Duration::try_from_secs_f64(wait_seconds.clamp(0.0, WAIT_SECONDS_MAX)).unwrap_or_default()
     }
 
     /// Counts the bytes and waits in short sleeps, until the rate allows them or is changed. `sleep` is

@@ -5,11 +5,14 @@
 //! in `kavka.log.scrub.interval.ms`.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use crate::cleaner::Cleaner;
 use crate::cleaner::throttle::{IoThrottle, Pace};
+use crate::dirs::LogDir;
 use crate::{LogManager, ScrubStats, UnifiedLog};
+use kavka_io::threads::Worker;
 use kavka_telemetry::info;
 
 /// An idle thread looks for due segments at least this often.
@@ -25,27 +28,59 @@ pub struct LogScrubConfig {
     pub initial_delay_ms: u64,
 }
 
+struct ScrubThread {
+    manager: Weak<LogManager>,
+    cleaner: Arc<Cleaner>,
+    dir: Arc<LogDir>,
+    throttle: Arc<IoThrottle>,
+    interval_ms: i64,
+    first_pause: Option<Duration>,
+}
+
+impl Worker for ScrubThread {
+    fn turn(&mut self) -> Option<Duration> {
+        let is_stopping = !self.cleaner.wait(Duration::ZERO);
+        if is_stopping {
+            return None;
+        }
+        if let Some(pause) = self.first_pause.take() {
+            return Some(pause);
+        }
+        let manager = self.manager.upgrade()?;
+        let (cleaner, clock) = (&self.cleaner, &manager.context.clock);
+        // This sleeps as long as the throttle asks, and returns false once the cleaner is stopped.
+        let pace = |bytes| cleaner.wait(self.throttle.charge(bytes, clock.monotonic_ms()));
+        let stats = scrub_logs(manager.logs_in(&self.dir), self.interval_ms, &pace);
+        if stats.segments > 0 {
+            info!(
+                stats.segments,
+                stats.bytes, stats.damaged, "the scrub finished a round"
+            );
+        }
+        Some(Duration::from_millis(
+            self.interval_ms.unsigned_abs().clamp(1, PAUSE_MS_MAX),
+        ))
+    }
+
+    fn wait(&mut self, timeout: Duration) -> bool {
+        !self.cleaner.wait(timeout)
+    }
+}
+
 impl LogManager {
     /// Starts the threads. They stop with the cleaner's, at `shutdown`.
     pub fn start_scrub(self: &Arc<Self>, config: LogScrubConfig) -> io::Result<()> {
         let throttle = Arc::new(IoThrottle::new(config.bytes_per_second));
-        let pause = Duration::from_millis(config.interval_ms.unsigned_abs().clamp(1, PAUSE_MS_MAX));
         for dir in &self.dirs {
-            let (dir, throttle) = (Arc::clone(&dir.dir), Arc::clone(&throttle));
-            let delay = Duration::from_millis(config.initial_delay_ms);
-            self.spawn_rounds("log-scrub", delay, move |manager| {
-                let (cleaner, clock) = (&manager.cleaner, &manager.context.clock);
-                // This sleeps as long as the throttle asks, and returns false once the cleaner is stopped.
-                let pace = |bytes| cleaner.wait(throttle.charge(bytes, clock.monotonic_ms()));
-                let stats = scrub_logs(manager.logs_in(&dir), config.interval_ms, &pace);
-                if stats.segments > 0 {
-                    info!(
-                        stats.segments,
-                        stats.bytes, stats.damaged, "the scrub finished a round"
-                    );
-                }
-                Some(pause)
-            })?;
+            let thread = ScrubThread {
+                manager: Arc::downgrade(self),
+                cleaner: Arc::clone(&self.cleaner),
+                dir: Arc::clone(&dir.dir),
+                throttle: Arc::clone(&throttle),
+                interval_ms: config.interval_ms,
+                first_pause: Some(Duration::from_millis(config.initial_delay_ms)),
+            };
+            self.cleaner.spawn("log-scrub", thread)?;
         }
         Ok(())
     }
