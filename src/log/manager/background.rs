@@ -49,6 +49,9 @@ impl Default for BackgroundIntervals {
 /// Deletions are due by the wall clock, which may jump ahead during a sleep. This bounds how late they are.
 const SLEEP_MS_MAX: i64 = 60_000;
 
+/// This replaces an interval that is not positive, and for a shorter `flush.ms`, so that no thread spins.
+const SHORT_INTERVAL_MS: i64 = 100;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LogTask {
     Retention,
@@ -112,10 +115,24 @@ impl TaskSchedule {
         for scheduled in &mut self.tasks {
             if scheduled.next_ms <= now_ms {
                 due.push(scheduled.task);
-                scheduled.next_ms = now_ms.saturating_add(scheduled.interval_ms);
+                scheduled.next_ms = now_ms.saturating_add(match scheduled.interval_ms {
+                    ..=0 => SHORT_INTERVAL_MS,
+                    interval_ms => interval_ms,
+                });
             }
         }
         due
+    }
+
+    /// Brings the next check of flushes forward for this log, unless `log.flush.scheduler.interval.ms` is
+    /// set.
+    fn plan_flush_of(&mut self, log: &UnifiedLog) {
+        let is_unset = |it: &&mut ScheduledTask| it.task == LogTask::Flush && it.interval_ms == i64::MAX;
+        if let Some(flush) = self.tasks.iter_mut().find(is_unset) {
+            let clock = &log.files().context.clock;
+            let wait_ms = log.ms_until_flush_check(clock.now_ms()).max(SHORT_INTERVAL_MS);
+            flush.next_ms = flush.next_ms.min(clock.monotonic_ms().saturating_add(wait_ms));
+        }
     }
 
     fn next_ms(&self) -> i64 {
@@ -165,6 +182,7 @@ impl LogManager {
         intervals: BackgroundIntervals,
         producer_check_ms: i64,
     ) -> io::Result<()> {
+        self.logs.load().values().for_each(|log| log.announce_flush_ms());
         for dir in self.all_dirs() {
             let worker = DirWorker {
                 manager: Arc::downgrade(self),
@@ -181,7 +199,7 @@ impl LogManager {
     /// Does the queued work and the tasks that are due. Returns the wall time of the next removal of files.
     fn run_due(&self, dir: &ManagedDir, schedule: &mut TaskSchedule) -> Option<i64> {
         let now_ms = self.context.clock.now_ms();
-        maintain_logs(&dir.dir);
+        maintain_logs(&dir.dir, |log| schedule.plan_flush_of(log));
         for task in schedule.take_due(self.context.clock.monotonic_ms()) {
             match task {
                 LogTask::Retention => self
@@ -190,7 +208,10 @@ impl LogManager {
                 LogTask::ProducerExpiration => self
                     .logs_in(&dir.dir)
                     .for_each(|log| log.remove_expired_producers(now_ms)),
-                LogTask::Flush => self.logs_in(&dir.dir).for_each(|log| flush_if_due(&log, now_ms)),
+                LogTask::Flush => self.logs_in(&dir.dir).for_each(|log| {
+                    flush_if_due(&log, now_ms);
+                    schedule.plan_flush_of(&log);
+                }),
                 // An error is dropped, because the directory has already logged that it is full or offline.
                 LogTask::Checkpoint(name) => _ = self.checkpoint_dir(dir, name),
             }
@@ -221,7 +242,9 @@ impl LogManager {
 
     /// Flushes rolled segments and rebuilds unusable indexes.
     pub fn run_roll_flushes(&self) {
-        self.all_dirs().iter().for_each(|dir| maintain_logs(&dir.dir));
+        self.all_dirs()
+            .iter()
+            .for_each(|dir| maintain_logs(&dir.dir, |_| {}));
     }
 
     /// Removes `-delete` folders and `.deleted` files that are due; returns when the next is due.
@@ -252,10 +275,11 @@ fn flush_if_due(log: &UnifiedLog, now_ms: i64) {
 }
 
 /// Does the work that logs have queued in `deferred`, apart from the removal of files.
-fn maintain_logs(dir: &LogDir) {
+fn maintain_logs(dir: &LogDir, mut plan_flush: impl FnMut(&UnifiedLog)) {
     for log in dir.deferred.take_logs().iter().filter_map(Weak::upgrade) {
         warn_on_error(&log, "a flush", log.flush_rolled_segments());
         warn_on_error(&log, "an index rebuild", log.rebuild_unusable_indexes());
+        plan_flush(&log);
     }
 }
 

@@ -376,6 +376,9 @@ impl LogManager {
         log: Option<&Arc<UnifiedLog>>,
     ) -> Option<Arc<UnifiedLog>> {
         let previous = set_log(&self.logs, partition, log);
+        if let Some(log) = log {
+            log.announce_flush_ms();
+        }
         for dir in &self.dirs {
             if log.is_some_and(|log| dir.holds(log)) {
                 dir.log_count.fetch_add(1, Ordering::Relaxed);

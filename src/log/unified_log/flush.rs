@@ -38,6 +38,23 @@ impl UnifiedLog {
         now_ms.saturating_sub(self.last_flush_ms.load(Ordering::Acquire)) >= self.config().flush_ms
     }
 
+    /// The time until a flush is due. If that has passed with nothing to flush, it is all of `flush.ms`.
+    pub(crate) fn ms_until_flush_check(&self, now_ms: i64) -> i64 {
+        let flush_ms = self.setting(|config| config.flush_ms);
+        let passed_ms = now_ms.saturating_sub(self.last_flush_ms.load(Ordering::Acquire));
+        match (0..flush_ms).contains(&passed_ms) {
+            true => flush_ms - passed_ms,
+            false => flush_ms,
+        }
+    }
+
+    /// Wakes the directory's background thread if the log has a `flush.ms`, so that it plans for that.
+    pub(crate) fn announce_flush_ms(&self) {
+        if self.setting(|config| config.flush_ms < i64::MAX) {
+            self.log_dir().deferred.maintain_soon(&self.weak);
+        }
+    }
+
     /// Runs `work`, such as a rename of the folder, while no flush runs. A flush finds checkpoints and
     /// snapshots by their paths, so a rename would hide them.
     pub(crate) fn without_flushes<T>(&self, work: impl FnOnce() -> T) -> T {

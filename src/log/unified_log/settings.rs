@@ -122,5 +122,6 @@ impl UnifiedLog {
             .store(Arc::new(Settings::new(&self.topic_partition, config)));
         // This comes last, so that producers can write as soon as copies are refused.
         self.settings.is_marked.store(is_marked, Ordering::Release);
+        self.announce_flush_ms();
     }
 }
