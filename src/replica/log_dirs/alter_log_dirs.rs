@@ -482,7 +482,7 @@ impl ReplicaManager {
     }
 
     fn rate_of_moves(&self) -> Option<u64> {
-        self.context.dynamic_rate(RATE_CONFIG).filter(|rate| *rate > 0)
+        self.context.dynamic_rate(RATE_CONFIG).map(|rate| rate.max(1))
     }
 
     pub fn moving_replicas(&self) -> usize {
