@@ -25,7 +25,7 @@ use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
 
 use kavka_io::threads::{self, Worker};
-use kavka_log::{LogError, LogManager, TopicPartition, UnifiedLog};
+use kavka_log::{LogError, LogManager, Retention, TopicPartition, UnifiedLog};
 
 use crate::hosting::hosted_partitions::HostedPartition;
 use crate::{Partition, ReplicaError, ReplicaManager};
@@ -365,6 +365,8 @@ impl ReplicaManager {
         }
         let end_offset = partition.log().log_end_offset();
         let copied = partition.copy_to_future(future)?;
+        // The copy follows the log start offset, and must not fill its disk with what lies below that.
+        future.delete_expired(Retention::UNLIMITED, self.clock.now_ms())?;
         let has_caught_up = copied == 0 || future.log_end_offset() >= end_offset;
         let pause = match copied {
             0 => Duration::ZERO,
