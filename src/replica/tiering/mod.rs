@@ -12,6 +12,7 @@
 //!   switching_off  a leader takes its partition out of tiered storage
 //!   restoring      a replica gets back the records that must not stay in the store alone
 //!   leading        a leader whose log may end below the store's records begins after them
+//! slots            how many jobs of a kind work at a time
 //! reading          Fetch below the local log start, and the offsets and times of remote records
 //! damage           the store stands in for the damaged ranges of local segments
 //! joining          a follower that has to begin where remote storage ends
@@ -39,6 +40,7 @@ mod metrics;
 mod reading;
 mod restoring;
 mod rounds;
+mod slots;
 mod switching_off;
 mod topic;
 mod troubles;
@@ -48,7 +50,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use uuid::Uuid;
 
 use super::broker_producer::BrokerProducer;
@@ -134,7 +136,7 @@ pub(crate) struct Tiering {
     /// Each partition has at most one job of a kind.
     jobs: Mutex<BTreeSet<(PartitionKey, JobKind)>>,
     /// The jobs of a kind that may work at a time, in the order of `JobKind`.
-    slots: [Semaphore; 4],
+    slots: [slots::Slots; 4],
     copy_quota: Mutex<ReplicationThrottle>,
     fetch_quota: Mutex<ReplicationThrottle>,
     /// The followers whose leader has said that their next records are in remote storage.
@@ -162,7 +164,7 @@ impl Drop for Job {
 impl Job {
     /// Only a few jobs of each kind work at a time. This waits for one of their slots.
     async fn take_slot(&self) -> Option<tokio::sync::SemaphorePermit<'_>> {
-        self.tiering.slots[self.kind as usize].acquire().await.ok()
+        self.tiering.slots[self.kind as usize].take().await
     }
 }
 
@@ -211,8 +213,6 @@ impl Tiering {
     fn new(parts: TieringParts) -> Self {
         let config = parts.config.load();
         let number = |key: String| config.get::<i32>(&key).unwrap_or(1).max(1);
-        let slots =
-            |name| Semaphore::new(number(format!("remote.log.manager.{name}.thread.pool.size")) as usize);
         let quota = |name| {
             let window = |part| i64::from(number(format!("remote.log.manager.{name}.quota.window.{part}")));
             let window_ms = (window("num") * window("size.seconds")).saturating_mul(1000);
@@ -222,8 +222,7 @@ impl Tiering {
             began_ms: parts.clock.monotonic_ms(),
             catalogs: catalogs::Catalogs::default(),
             jobs: Mutex::default(),
-            // Joins and restores each get as many slots as Kafka's pool for followers has threads.
-            slots: ["copier", "expiration", "follower", "follower"].map(slots),
+            slots: Default::default(),
             copy_quota: quota("copy"),
             fetch_quota: quota("fetch"),
             behind: Mutex::default(),

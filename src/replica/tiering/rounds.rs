@@ -75,7 +75,7 @@ pub(super) async fn run(tiering: &Arc<Tiering>, manager: &Arc<ReplicaManager>, l
             rounds.seen.clear();
             rounds.protect_metadata();
         }
-        tiering.update_quotas();
+        tiering.update_limits();
         rounds.visit_partitions(is_regular).await;
         rounds.visit_deleted_topics();
         tiering.forget_past_troubles(manager);
@@ -486,7 +486,17 @@ impl Rounds<'_> {
 }
 
 impl Tiering {
-    fn update_quotas(&self) {
+    fn update_limits(&self) {
+        let config = self.parts.config.load();
+        // Joins and restores each get as many slots as Kafka's pool for followers has threads.
+        for (slots, name) in self
+            .slots
+            .iter()
+            .zip(["copier", "expiration", "follower", "follower"])
+        {
+            let size = config.get::<i32>(&format!("remote.log.manager.{name}.thread.pool.size"));
+            slots.resize(size.unwrap_or(1).max(1) as usize);
+        }
         for (name, quota) in [("copy", &self.copy_quota), ("fetch", &self.fetch_quota)] {
             let rate = self.setting(&format!("remote.log.manager.{name}.max.bytes.per.second"));
             quota
