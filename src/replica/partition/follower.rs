@@ -166,7 +166,7 @@ impl Partition {
             } => {
                 if leader_end < end_offset {
                     self.truncate(following, log, leader_end)?;
-                } else if leader_start > end_offset {
+                } else if leader_start > end_offset && !self.asks_to_skip_tiered() {
                     log.truncate_fully_and_start_at(leader_start, None)?;
                 }
             }

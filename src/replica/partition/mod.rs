@@ -49,7 +49,7 @@ mod replacement;
 mod tiered;
 mod unsynced_appends;
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
@@ -126,6 +126,8 @@ pub struct Partition {
     has_resigned: AtomicBool,
     /// This replica has been the leader at some time since it was opened.
     has_led: AtomicBool,
+    /// See `asks_to_skip_tiered`.
+    pub(crate) fruitless_joins: AtomicU32,
     /// The metadata makes this broker the leader, but the log has to be compared with remote storage first.
     awaited_leadership: Mutex<Option<Arc<PartitionRegistration>>>,
     is_listed_for_check: AtomicBool,
@@ -161,6 +163,7 @@ impl Partition {
             stopped: OnceLock::new(),
             has_resigned: AtomicBool::default(),
             has_led: AtomicBool::default(),
+            fruitless_joins: AtomicU32::default(),
             awaited_leadership: Mutex::default(),
             is_listed_for_check: AtomicBool::default(),
             is_throttled_as_leader: AtomicBool::default(),

@@ -17,6 +17,8 @@ use kavka_log::{FetchDataInfo, LocalBeginning, LogError, UnifiedLog};
 use kavka_metadata::PartitionRegistration;
 use kavka_telemetry::warn;
 
+const FRUITLESS_JOINS_MAX: u32 = 3;
+
 /// Wakes the fetches of followers when a download has ended. A `WaitList` itself wakes only consumers.
 struct FollowersWaker(Arc<WaitList>);
 
@@ -274,6 +276,21 @@ impl Partition {
             self.waiters.wake_followers();
         }
         Ok(())
+    }
+
+    /// Asks for this follower, which lies below its leader's log start, to begin behind the remote records,
+    /// if the settings say so. After a few fruitless attempts it copies the leader's whole log instead, so
+    /// that a store that is down does not keep it out of the ISR.
+    pub(super) fn asks_to_skip_tiered(&self) -> bool {
+        let (Some(tiering), log) = (self.context.tiering.get(), self.log()) else {
+            return false;
+        };
+        let may_try = self.fruitless_joins.load(Ordering::Relaxed) < FRUITLESS_JOINS_MAX;
+        let asks = may_try && log.tier_policy().is_some() && tiering.skips_tiered(&log);
+        if asks {
+            tiering.on_follower_behind(self.id.key());
+        }
+        asks
     }
 
     /// Empties a follower's log that ends below `beginning`, so that it goes on behind the remote records.

@@ -4,18 +4,31 @@
 //! `leader.end_of(e)` asks for the leader's largest epoch up to `e`, and the offset at which that ends.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::asking::OtherReplica;
 use super::metrics::TierMeter;
 use super::{Job, NO_CATALOG, TierError, Tiering, warn_of_failure};
 use crate::{ClusterLinks, Partition, ReplicaError, ReplicaManager};
 use kavka_collections::stable_sort::StableSort;
-use kavka_log::LocalBeginning;
 use kavka_log::producer_state::snapshot::encode_snapshot;
+use kavka_log::{LocalBeginning, UnifiedLog};
 use kavka_protocol::special_timestamps::{EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD};
 use kavka_remote::RemoteSegment;
 use kavka_remote::catalog::RemoteLog;
 use kavka_telemetry::warn;
+
+impl Tiering {
+    /// True if a follower with this log is to copy only what remote storage lacks.
+    pub(crate) fn skips_tiered(&self, log: &UnifiedLog) -> bool {
+        let is_enabled = self
+            .parts
+            .config
+            .load()
+            .get("follower.fetch.last.tiered.offset.enable");
+        log.size_in_bytes() == 0 && is_enabled.unwrap_or(false)
+    }
+}
 
 pub(super) async fn run(
     job: Job,
@@ -31,11 +44,7 @@ pub(super) async fn run(
         // An older catalog may not show that a segment is retired.
         tiering.read_to_end(partition.id().key()).await?;
         let _slot = job.take_slot().await;
-        let config = tiering.parts.config.load();
-        let skips_tiered = partition.log().size_in_bytes() == 0
-            && config
-                .get("follower.fetch.last.tiered.offset.enable")
-                .unwrap_or(false);
+        let skips_tiered = tiering.skips_tiered(&partition.log());
         let mut found = beginning(tiering, &partition, &mut leader, skips_tiered).await;
         // If the store has lost the segment before the first offset that is not uploaded, the follower begins
         // at the leader's local start instead.
@@ -53,7 +62,12 @@ pub(super) async fn run(
         Ok::<_, TierError>(begun.unwrap_or(Err(ReplicaError::RequestTimedOut))?)
     };
     tiering.meters.add(&name.topic, TierMeter::JoinRequests, 1);
-    match join.await {
+    let end_offset = partition.log().log_end_offset();
+    let joined = join.await;
+    if partition.log().log_end_offset() == end_offset {
+        partition.fruitless_joins.fetch_add(1, Ordering::Relaxed);
+    }
+    match joined {
         Ok(()) => manager.fetchers().restart(partition.id().key()),
         Err(error) => {
             tiering.meters.add(&name.topic, TierMeter::JoinErrors, 1);

@@ -238,7 +238,7 @@ impl Tiering {
         self.has_news.notify_one();
     }
 
-    /// The leader has answered OFFSET_MOVED_TO_TIERED_STORAGE. The fetcher asks again after a pause.
+    /// The follower has to begin at the end of a remote segment. Its fetcher asks again after a pause.
     pub(crate) fn on_follower_behind(&self, key: PartitionKey) {
         self.behind.lock().insert(key);
         self.has_news.notify_one();
