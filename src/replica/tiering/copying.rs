@@ -99,6 +99,11 @@ impl Copier {
         partition.leader_epoch() == self.leader_epoch && partition.is_leader() && !partition.is_deleted()
     }
 
+    fn is_wanted(&self) -> bool {
+        let policy = self.partition.log().tier_policy();
+        self.leads() && policy.is_some_and(|policy| !policy.is_copy_disabled)
+    }
+
     /// Announces the next segment in `__remote_log_metadata`, uploads it, and writes that it is finished.
     async fn copy_next(&mut self, job: &Job) -> Result<CopyOutcome, TierError> {
         let (tiering, slot) = (self.tiering.clone(), job.take_slot().await);
@@ -122,7 +127,7 @@ impl Copier {
         match uploaded {
             Ok(custom_metadata) => segment.custom_metadata = custom_metadata,
             Err(error) => {
-                if self.leads() {
+                if self.is_wanted() {
                     tiering.meters.add(&name.topic, TierMeter::CopyErrors, 1);
                     warn_of_failure(&format!("copy {name}"), &error.into());
                 }
@@ -257,7 +262,7 @@ impl Copier {
         };
         let (was_in_catalog, end) = (is_in_catalog(), Instant::now() + pause);
         // If `discard` has removed the copy already, nothing changes, and the pause has its full length.
-        while Instant::now() < end && self.leads() && was_in_catalog == is_in_catalog() {
+        while Instant::now() < end && self.is_wanted() && was_in_catalog == is_in_catalog() {
             tokio::time::sleep(self.tiering.interval().min(Duration::from_secs(1))).await;
         }
     }
@@ -267,15 +272,15 @@ impl SegmentSource for Copier {
     fn next_piece(&mut self) -> BoxFuture<'_, StoreResult<Option<Bytes>>> {
         Box::pin(async move {
             let (quota, clock) = (&self.tiering.copy_quota, &self.tiering.parts.clock);
-            while quota.lock().is_exceeded(clock.monotonic_ms()) && self.leads() {
+            while quota.lock().is_exceeded(clock.monotonic_ms()) && self.is_wanted() {
                 tokio::time::sleep(QUOTA_PAUSE).await;
             }
-            let leads = self.leads();
+            let is_wanted = self.is_wanted();
             let mut copy = match self.copy.take() {
-                Some(copy) if leads => copy,
+                Some(copy) if is_wanted => copy,
                 _ => {
                     return Err(StoreError::Source(
-                        "this broker no longer leads the partition".to_owned(),
+                        "this broker no longer copies the partition".to_owned(),
                     ));
                 }
             };
