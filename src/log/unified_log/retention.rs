@@ -142,7 +142,7 @@ impl UnifiedLog {
                 return Ok(0);
             }
         }
-        let mut deleted = 0;
+        let (mut deleted, end_offset) = (0, self.log_end_offset());
         loop {
             let expired = self.take_expired(retention, policy, now_ms)?;
             if expired.is_empty() {
@@ -155,8 +155,9 @@ impl UnifiedLog {
             deleted += expired.len();
             // This releases the lock for a moment, so that a waiting truncation gets its turn.
             MutexGuard::bump(&mut removal);
-            // The files of a log that was closed meanwhile may be gone.
-            if self.is_closed() {
+            // The files of a log that was closed meanwhile may be gone. And what was appended meanwhile
+            // waits for the next check, or a steady producer could keep this thread from all other logs.
+            if self.is_closed() || self.segments()[0].base_offset() >= end_offset {
                 return Ok(deleted);
             }
         }
