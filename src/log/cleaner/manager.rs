@@ -12,6 +12,7 @@
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Condvar, Mutex};
@@ -45,6 +46,8 @@ struct CleaningState {
     uncleanable: HashMap<TopicPartition, u64>,
     /// Logs that are being moved to another log directory.
     paused: HashSet<TopicPartition>,
+    /// The log directories that a cleaning has found full, each with the end of its pause.
+    paused_dirs: HashMap<Arc<Path>, i64>,
     max_dirty_percent: i32,
     last_run_ms: Option<i64>,
 }
@@ -81,7 +84,8 @@ impl CleaningState {
         let partition = log.topic_partition();
         !(self.in_progress.contains_key(partition)
             || self.uncleanable.contains_key(partition)
-            || self.paused.contains(partition))
+            || self.paused.contains(partition)
+            || self.paused_dirs.contains_key(log.parent_path()))
     }
 }
 
@@ -99,7 +103,10 @@ impl LogCleanerManager {
         logs: impl Iterator<Item = &'a Arc<UnifiedLog>>,
         now_ms: i64,
     ) -> Option<LogToClean> {
-        self.state.lock().last_run_ms = Some(now_ms);
+        let mut state = self.state.lock();
+        state.last_run_ms = Some(now_ms);
+        state.paused_dirs.retain(|_, until_ms| now_ms < *until_ms);
+        drop(state);
         if let Some(target) = self.grab_queued(now_ms) {
             return Some(target);
         }
@@ -209,6 +216,10 @@ impl LogCleanerManager {
         while state.in_progress.contains_key(topic_partition) {
             self.cleaning_ended.wait(&mut state);
         }
+    }
+
+    pub fn pause_dir_of(&self, log: &UnifiedLog, until_ms: i64) {
+        self.state.lock().paused_dirs.insert(log.parent_dir(), until_ms);
     }
 
     pub fn is_paused(&self, topic_partition: &TopicPartition) -> bool {

@@ -32,7 +32,7 @@ use super::{LogError, LogManager, ScrubStats, TopicPartition};
 use kavka_io::threads::{self, Thread, Worker};
 use kavka_telemetry::{debug, info, warn};
 
-/// How long all cleaning pauses after it has met a full disk.
+/// How long the cleaning of a log directory pauses after it has found the disk full.
 const NO_SPACE_BACKOFF_MS: i64 = 60_000;
 
 /// With `log.cleaner.backoff.ms` at 0, an idle thread would spin.
@@ -89,7 +89,6 @@ pub(crate) struct Cleaner {
     has_news: Condvar,
     /// Counts the changes of `settings`. It rises under the lock of `is_stopping`.
     changes: AtomicU64,
-    no_space_until_ms: Mutex<i64>,
     last_stats: Mutex<PassStats>,
     /// This is `None` until the threads are started.
     settings: Mutex<Option<CleanerSettings>>,
@@ -288,7 +287,7 @@ impl LogManager {
     /// now, or will be skipped as uncleanable.
     fn clean_filthiest(&self, config: &LogCleanerConfig, throttle: &IoThrottle) -> bool {
         let cleaner = &self.cleaner;
-        if *cleaner.is_stopping.lock() || self.context.clock.now_ms() < *cleaner.no_space_until_ms.lock() {
+        if *cleaner.is_stopping.lock() {
             return false;
         }
         let logs = self.logs.load_full();
@@ -338,7 +337,8 @@ impl LogManager {
             }
             Ok(Err(CleanError::NoSpace(error))) => {
                 warn!("{topic_partition}: compaction pauses for a minute: {error}");
-                *self.cleaner.no_space_until_ms.lock() = clock.now_ms().saturating_add(NO_SPACE_BACKOFF_MS);
+                let until_ms = clock.now_ms().saturating_add(NO_SPACE_BACKOFF_MS);
+                self.cleaner.manager.pause_dir_of(&target.log, until_ms);
             }
             Ok(Err(CleanError::Failed(error))) => {
                 self.cleaner
