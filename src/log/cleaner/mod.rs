@@ -70,9 +70,14 @@ impl Default for LogCleanerConfig {
 impl LogCleanerConfig {
     fn pass_settings(&self) -> PassSettings {
         let threads = self.threads.max(1);
+        // Kafka accepts any number. The map would then exceed its buffer, or take one key in each cleaning.
+        let load_factor = match self.load_factor > 0.0 && self.load_factor <= 1.0 {
+            true => self.load_factor,
+            false => Self::default().load_factor,
+        };
         PassSettings {
-            keys_max: OffsetMap::capacity_of(self.dedupe_buffer_size / threads, self.load_factor).max(1),
-            load_factor: self.load_factor,
+            keys_max: OffsetMap::capacity_of(self.dedupe_buffer_size / threads, load_factor).max(1),
+            load_factor,
             // Kafka uses the other half for writing.
             read_bytes: (self.io_buffer_size / threads / 2).max(READ_BYTES_MIN),
         }
