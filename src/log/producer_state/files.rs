@@ -7,6 +7,7 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
@@ -45,6 +46,9 @@ impl PartitionFiles {
             let path = self.path_of(offset, FileKind::ProducerSnapshot);
             let reason = match self.disk().read(&path).map(|bytes| decode_snapshot(&bytes)) {
                 Ok(Ok(entries)) => {
+                    state.set_producer_id_expiration_ms(
+                        self.context.producer_id_expiration_ms.load(Ordering::Relaxed),
+                    );
                     // If the wall clock has jumped ahead, that must not make producers expire.
                     state.load_snapshot(offset, entries, self.context.without_jump(self.now_ms()));
                     return Ok(());
