@@ -184,6 +184,9 @@ fn topic_log_config() -> TopicLogConfig {
         if let Some(value) = overrides.get("min.insync.replicas") {
             config.min_insync_replicas = value.parse().unwrap();
         }
+        if let Some(value) = overrides.get("retention.ms") {
+            config.retention_ms = value.parse().unwrap();
+        }
         if let Some(value) = overrides.get("flush.messages") {
             config.flush_messages = value.parse().unwrap();
         }

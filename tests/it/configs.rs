@@ -70,6 +70,23 @@ fn produce_bytes(client: &mut Client, topic: &str, bytes: usize) -> Result<i64, 
 const TOO_LARGE: i16 = 10;
 
 #[test]
+fn node_warns_of_a_future_timestamp_that_holds_up_retention() {
+    let node = Node::start(&[
+        ("log.initial.task.delay.ms", "0"),
+        ("log.retention.check.interval.ms", "50"),
+    ]);
+    let mut client = Client::connect(node.address());
+    topic::create(&mut client, "early", 1, &[("retention.ms", "1")]);
+    let mut records = kavka::record::BatchBuilder::new(Default::default());
+    records.append(topic::now_ms() + 1_800_000, None, Some(b"value"), &[]);
+    produce(&mut client, "early", 0, records.build().unwrap()).unwrap();
+    wait_until("the node warns", || {
+        node.output()
+            .contains("early-0: the segment at offset 0 contains future timestamps")
+    });
+}
+
+#[test]
 fn changed_topic_and_its_defaults_are_acted_on_at_once_and_after_a_restart() {
     let mut node = Node::start(&[]);
     let mut client = Client::connect(node.address());

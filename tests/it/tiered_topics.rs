@@ -1,15 +1,26 @@
 //! The store stands in for a damaged local segment, and a broker without tiered storage never holds a replica
-//! of a tiered topic.
+//! of a tiered topic. Changed settings reach the work with the store.
 
 use bytes::BytesMut;
 use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kavka::protocol::records::metadata::{ConfigRecord, MetadataRecord};
+use kavka::protocol::special_timestamps::{EARLIEST, LATEST, LATEST_TIERED};
 use kavka::record::{BatchBuilder, BatchOptions, Batches};
 
+use crate::configs::{BROKER, SET, TOPIC, alter, altered};
 use crate::support::cluster::{CONTROLLER_ID, Cluster};
 use crate::support::node::{Node, wait_until};
 use crate::support::topic;
+
+const INTERVAL: &str = "remote.log.manager.task.interval.ms";
+const COPY_DISABLE: &str = "remote.log.copy.disable";
+/// With this quota, a copy begins but does not end.
+const STUCK_COPIES: [(&str, &str); 3] = [
+    (INTERVAL, "100"),
+    ("remote.log.manager.copy.max.bytes.per.second", "1"),
+    ("remote.log.manager.copy.quota.window.num", "3600"),
+];
 
 /// Appends to the metadata log of a stopped controller what Apache Kafka would.
 fn make_tiered(controller: &Node, name: &'static str) {
@@ -70,8 +81,12 @@ fn broker_does_not_start_while_a_replica_may_need_records_from_the_store() {
 
 /// What broker 1 answers to ListOffsets for the first partition of "archive".
 fn listed_offset(cluster: &Cluster, timestamp: i64) -> i64 {
+    offset_of(cluster, "archive", timestamp)
+}
+
+fn offset_of(cluster: &Cluster, name: &str, timestamp: i64) -> i64 {
     let asked = ListOffsetsTopic::default()
-        .with_name(topic::name("archive"))
+        .with_name(topic::name(name))
         .with_partitions(vec![ListOffsetsPartition::default().with_timestamp(timestamp)]);
     let request = ListOffsetsRequest::default()
         .with_replica_id((-1).into())
@@ -81,7 +96,6 @@ fn listed_offset(cluster: &Cluster, timestamp: i64) -> i64 {
 
 #[test]
 fn damaged_segment_is_served_from_the_store_to_consumers_searches_and_followers() {
-    const LATEST_TIERED: i64 = -5;
     const SEGMENT: &str = "archive-0/00000000000000000000.log";
     let store = tempfile::tempdir().unwrap();
     let settings = [
@@ -125,4 +139,90 @@ fn damaged_segment_is_served_from_the_store_to_consumers_searches_and_followers(
     wait_until("a new replica has the whole segment", || {
         std::fs::read(&copy).is_ok_and(|bytes| bytes == whole)
     });
+}
+
+/// Brokers with a store, whose "archive" has three segments in each partition, all on broker 1.
+fn with_archive(
+    brokers: i32,
+    partitions: usize,
+    settings: &[(&str, &str)],
+    configs: &[(&str, &str)],
+) -> (tempfile::TempDir, Cluster) {
+    let store = tempfile::tempdir().unwrap();
+    let common = [
+        ("kavka.remote.storage.url", store.path().to_str().unwrap()),
+        ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
+        ("log.initial.task.delay.ms", "3600000"),
+    ];
+    let cluster = Cluster::with_own_controller(brokers, &[&common, settings].concat());
+    let tiered = [("remote.storage.enable", "true"), ("segment.bytes", "1048576")];
+    cluster.create_topic(
+        "archive",
+        &vec![&[1][..]; partitions],
+        &[&tiered, configs].concat(),
+    );
+    for index in 0..3 * partitions {
+        cluster.produce("archive", (index / 3) as i32, &"a".repeat(600_000));
+    }
+    (store, cluster)
+}
+
+fn set(cluster: &Cluster, kind: i8, name: &str, key: &str, value: &str) {
+    assert_eq!(
+        alter(&mut cluster.client(1), kind, name, &[(key, SET, value)]),
+        altered()
+    );
+}
+
+/// The number of records in `__remote_log_metadata`, of which the beginning of each copy writes one.
+fn events(cluster: &Cluster) -> i64 {
+    offset_of(cluster, "__remote_log_metadata", LATEST)
+}
+
+#[test]
+fn changed_retention_of_a_tiered_topic_waits_for_the_regular_check() {
+    let (_store, cluster) = with_archive(1, 1, &[(INTERVAL, "3600000")], &[(COPY_DISABLE, "true")]);
+    set(&cluster, TOPIC, "archive", "retention.ms", "1");
+    set(&cluster, TOPIC, "archive", COPY_DISABLE, "false");
+    wait_until("the leader has acted on the changes", || {
+        listed_offset(&cluster, LATEST_TIERED) == 1 || listed_offset(&cluster, EARLIEST) > 0
+    });
+    assert_eq!(listed_offset(&cluster, EARLIEST), 0);
+}
+
+#[test]
+fn stored_number_of_copiers_applies() {
+    let key = "remote.log.manager.copier.thread.pool.size";
+    let (_store, cluster) = with_archive(1, 2, &[&STUCK_COPIES[..], &[(key, "1")]].concat(), &[]);
+    wait_until("one copy runs", || events(&cluster) == 1);
+    set(&cluster, BROKER, "", key, "2");
+    wait_until("two copies run", || events(&cluster) == 2);
+}
+
+#[test]
+fn throttled_upload_ends_when_copying_is_switched_off() {
+    let (_store, cluster) = with_archive(1, 1, &STUCK_COPIES, &[]);
+    wait_until("the copy runs", || events(&cluster) == 1);
+    set(&cluster, TOPIC, "archive", COPY_DISABLE, "true");
+    wait_until("its deletion has begun and ended", || events(&cluster) >= 3);
+}
+
+#[test]
+fn new_replica_below_the_log_start_copies_only_what_the_store_lacks() {
+    let settings = [
+        (INTERVAL, "100"),
+        ("follower.fetch.last.tiered.offset.enable", "true"),
+    ];
+    for (is_copy_disabled, last_tiered, first_copied) in [("false", 1, 2), ("true", -1, 1)] {
+        let configs = [("retention.bytes", "1000000"), (COPY_DISABLE, is_copy_disabled)];
+        let (_store, mut cluster) = with_archive(2, 1, &settings, &configs);
+        wait_until("the first record has expired", || {
+            [EARLIEST, LATEST_TIERED].map(|which| listed_offset(&cluster, which)) == [1, last_tiered]
+        });
+        cluster.reassign("archive", 0, &[1, 2]);
+        cluster.wait_for_isr("archive", 0, &[1, 2]);
+        let folder = cluster.node(2).data().join("archive-0");
+        let first = (0..3).find(|offset| folder.join(format!("{offset:020}.log")).exists());
+        assert_eq!(first, Some(first_copied));
+    }
 }

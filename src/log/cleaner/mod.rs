@@ -394,3 +394,5 @@ fn log_result(target: &LogToClean, end_offset: i64, stats: &PassStats, took_ms: 
 mod cleaner_test;
 #[cfg(test)]
 mod model_test;
+#[cfg(test)]
+mod settings_test;

@@ -195,3 +195,16 @@ fn cleaner_goes_on_in_a_directory_while_another_ones_checkpoint_stalls() {
     dirs.disk.release();
     dirs.manager.shutdown(1).unwrap();
 }
+
+#[test]
+fn interval_that_is_not_positive_does_not_make_the_thread_spin() {
+    let intervals = BackgroundIntervals {
+        initial_delay_ms: 0,
+        recovery_point_checkpoint_ms: 0,
+        high_watermark_checkpoint_ms: -1,
+        ..BackgroundIntervals::default()
+    };
+    let mut schedule = TaskSchedule::new(&intervals, i64::MAX, 0);
+    schedule.take_due(0);
+    assert_eq!(schedule.next_ms(), 100);
+}

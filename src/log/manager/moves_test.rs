@@ -548,3 +548,56 @@ fn flush_during_the_swap_finds_the_files_by_their_new_names() {
     assert_eq!(future.recovery_point(), 14);
     assert_eq!(manager.get(&tp()).unwrap().log_end_offset(), 14);
 }
+
+#[test]
+fn changed_default_reaches_the_future_log_and_the_replacement() {
+    let (_disk, manager, current, future) = copied();
+    let replacement = manager.create_replacement(&current).unwrap();
+    manager.update_configs(
+        &|_| LogConfig {
+            retention_ms: -1,
+            ..LogConfig::default()
+        },
+        &|_| true,
+    );
+    let retentions = [current, future, replacement].map(|log| log.config().retention_ms);
+    assert_eq!(retentions, [-1; 3]);
+}
+
+#[test]
+fn batch_that_was_verified_before_a_swap_of_the_logs_opens_its_transaction() {
+    for is_move in [true, false] {
+        let (_disk, manager, current, _future) = copied();
+        let request = crate::VerificationRequest {
+            producer_id: 7,
+            producer_epoch: 0,
+            base_sequence: 0,
+            supports_epoch_bump: false,
+        };
+        let check = crate::TransactionCheck {
+            must_be_verified: true,
+            guard: current.start_verification(&request, NOW).unwrap(),
+            marker_version: 0,
+        };
+        if is_move {
+            manager.replace_current_with_future(&tp()).unwrap();
+        } else {
+            let replacement = manager.create_replacement(&current).unwrap();
+            copy(&current, &replacement);
+            manager
+                .swap_in_replacement(&current, &replacement, false)
+                .unwrap();
+        }
+        let mut builder = kavka_record::BatchBuilder::new(kavka_record::BatchOptions {
+            producer_id: 7,
+            producer_epoch: 0,
+            base_sequence: 0,
+            is_transactional: true,
+            ..Default::default()
+        });
+        builder.append(NOW, None, Some(b"value"), &[]);
+        let (log, records) = (manager.get(&tp()).unwrap(), builder.build().unwrap());
+        log.append_checked(&records, 3, AppendOrigin::Client, NOW, &check)
+            .unwrap();
+    }
+}

@@ -211,3 +211,27 @@ fn guards_expire_with_idle_producers() {
     state.remove_expired_producers(NOW + i64::from(EXPIRATION_MS));
     assert_ne!(start(&mut state, &request(0, 0, false), NOW), guard);
 }
+
+#[test]
+fn batch_whose_producer_was_fenced_after_its_verification_is_refused_for_its_epoch() {
+    let mut state = state();
+    let guard = start(&mut state, &request(0, 0, false), NOW);
+    end(&mut state, 1, 0, 0).unwrap();
+    let late = append(&mut state, &transactional(0, 0, 1), &verified(guard));
+    assert!(
+        matches!(late, Err(LogError::InvalidProducerEpoch { .. })),
+        "{late:?}"
+    );
+}
+
+#[test]
+fn marker_of_version_2_leaves_the_guard_of_the_next_transaction() {
+    for (marker_epoch, version, is_valid) in [(6, 2, true), (7, 2, false), (6, 0, false)] {
+        let mut state = state();
+        append(&mut state, &transactional(5, 0, 0), &TransactionCheck::default()).unwrap();
+        let guard = start(&mut state, &request(6, 0, true), NOW);
+        end(&mut state, marker_epoch, 1, version).unwrap();
+        let first = append(&mut state, &transactional(6, 0, 2), &verified(guard));
+        assert_eq!(first.is_ok(), is_valid, "{marker_epoch}, {version}: {first:?}");
+    }
+}

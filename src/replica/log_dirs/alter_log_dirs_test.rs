@@ -586,3 +586,44 @@ fn raised_or_lifted_rate_ends_the_pause_of_the_old_one() {
         assert_eq!(dir_of(&fixture, "t"), Path::new("/b"));
     }
 }
+
+#[test]
+fn rate_of_zero_holds_moves_back() {
+    let fixture = fixture();
+    fixture.publish(&[rate("0")]);
+    assert!(fixture.manager.charge_to_move_rate(1000) > Duration::from_secs(60));
+}
+
+#[test]
+fn copy_drops_the_segments_that_were_deleted_during_the_move() {
+    let fixture = fixture();
+    fixture.publish(&topic_in("t", id(0), directory_id(0)));
+    fixture.fill("t", b"old");
+    let partition = fixture.manager.get_partition(&topic_partition("t")).unwrap();
+    let logs = fixture.manager.log_manager();
+    let future = logs.create_future(&partition.log(), Path::new("/b")).unwrap();
+    partition.copy_to_future(&future).unwrap();
+    future.roll().unwrap();
+    fixture.fill("t", b"new");
+    partition.delete_records_on_leader(1).unwrap();
+    alter(&fixture, "t", "/b").unwrap();
+    until(|| future.segment_base_offsets() == [1]);
+}
+
+#[test]
+fn log_of_a_topic_that_is_gone_keeps_its_settings() {
+    let fixture = fixture();
+    fixture.publish(&topic_in("t", id(0), directory_id(0)));
+    fixture.publish(&[topic_config("t", "retention.ms", "-1")]);
+    let log = fixture.manager.log_manager().get(&topic_partition("t")).unwrap();
+    let removal = kavka_protocol::records::metadata::RemoveTopicRecord {
+        topic_id: id(0),
+        ..Default::default()
+    };
+    let mut records = vec![removal.into()];
+    records.extend(topic_in("t", id(1), directory_id(0)));
+    records.push(topic_config("t", "retention.ms", "1"));
+    fixture.publish(&records);
+    let new = fixture.manager.log_manager().get(&topic_partition("t")).unwrap();
+    assert_eq!([log, new].map(|log| log.config().retention_ms), [-1, 1]);
+}

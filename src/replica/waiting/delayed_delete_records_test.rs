@@ -148,3 +148,10 @@ async fn loss_of_leadership_ends_the_wait() {
     ));
     assert_eq!(result.low_watermark, -1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn records_of_a_topic_without_a_cleanup_policy_can_be_deleted() {
+    let fixture = filled(&[NODE], 1);
+    fixture.publish(&[topic_config("t", "cleanup.policy", "")]);
+    assert_eq!(deleted(&fixture, "t", 1).await.low_watermark, 1);
+}
