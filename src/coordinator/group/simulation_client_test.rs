@@ -162,7 +162,9 @@ impl Simulation {
                 | ErrorCode::FencedInstanceId,
                 _,
             ) => self.clients[index].forget(),
-            (ErrorCode::UnreleasedInstanceId, _) => {}
+            // Only an earlier incarnation may hold the instance id.
+            (ErrorCode::UnreleasedInstanceId, _)
+                if self.fixture.group().member(&text(&member_id)).is_none() => {}
             // A classic group that is not far enough to be upgraded. A client ends there; somebody starts it
             // again.
             (ErrorCode::UnknownServerError, _) if self.mix != Mix::Consumer && client.epoch == 0 => {

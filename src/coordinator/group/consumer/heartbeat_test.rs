@@ -731,3 +731,17 @@ fn migration_policy_is_read_in_any_case() {
         assert_eq!(MigrationPolicy::named(name), expected, "{name}");
     }
 }
+
+#[test]
+fn static_member_may_repeat_its_join() {
+    let mut fixture = Fixture::new();
+    fixture.topic("one", 1, 2);
+    for member in ["first", "restarted"] {
+        let join = joining(member, &["one"]).with_instance_id(Some(text("i")));
+        for _ in 0..2 {
+            assert_eq!(fixture.beats(&join), (2, Some(vec![(1, vec![0, 1])])));
+        }
+        fixture.assert_replays();
+        fixture.beat(&request(member, -2).with_instance_id(Some(text("i"))));
+    }
+}

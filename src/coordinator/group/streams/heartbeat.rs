@@ -208,6 +208,10 @@ impl StreamsOperation<'_> {
             return Ok(group.member_or_new(member_id));
         };
         if existing.member_epoch != LEAVE_GROUP_STATIC_MEMBER_EPOCH {
+            // The member itself joins again, because its last join has timed out or it was fenced.
+            if existing.member_id == *member_id {
+                return Ok((**existing).clone());
+            }
             let message = format!(
                 "Static member {member_id} with instance id {instance_id} cannot join the group because the \
                  instance id is owned by {} member.",

@@ -432,3 +432,15 @@ fn negative_topology_epochs_and_long_subtopology_ids_are_refused() {
         assert_eq!(refused.unwrap_err().code, code);
     }
 }
+
+#[test]
+fn static_member_may_repeat_its_join() {
+    let mut fixture = Fixture::for_streams(2, "0");
+    for member in ["a1", "a2"] {
+        let join = joining(member).with_instance_id(Some(text("i")));
+        for _ in 0..2 {
+            assert_eq!(fixture.step(&join), has(2, ALL));
+        }
+        fixture.step(&request(member, -2).with_instance_id(Some(text("i"))));
+    }
+}
