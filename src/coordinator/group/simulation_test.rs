@@ -21,7 +21,11 @@ use kavka_protocol::ErrorCode;
 
 const TOPICS: [&str; 3] = ["one", "two", "three"];
 /// With the topics that they match.
-const REGEXES: [(&str, &[&str]); 2] = [("t.*", &["two", "three"]), ("(one|three)", &["one", "three"])];
+const REGEXES: [(&str, &[&str]); 3] = [
+    ("none", &[]),
+    ("t.*", &["two", "three"]),
+    ("(one|three)", &["one", "three"]),
+];
 
 /// Who the clients are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

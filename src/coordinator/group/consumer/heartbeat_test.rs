@@ -745,3 +745,25 @@ fn static_member_may_repeat_its_join() {
         fixture.beat(&request(member, -2).with_instance_id(Some(text("i"))));
     }
 }
+
+#[test]
+fn partitions_move_on_when_their_member_changes_to_a_pattern_without_topics() {
+    let mut fixture = Fixture::new();
+    fixture.topic("one", 1, 2);
+    let settle = |fixture: &mut Fixture| {
+        for member in ["a", "b"].repeat(4) {
+            fixture.sleep(6000);
+            fixture.beat(&request(member, epoch_of(fixture, member)).with_topic_partitions(owning(&[])));
+        }
+        ["a", "b"].map(|member| {
+            let assigned = &fixture.group().member(&text(member)).unwrap().assigned;
+            assigned.values().flatten().count()
+        })
+    };
+    for member in ["a", "b"] {
+        fixture.beat(&joining(member, &[]).with_subscribed_topic_regex(Some(text("on.*"))));
+    }
+    assert_eq!(settle(&mut fixture), [1, 1]);
+    fixture.beat(&request("b", epoch_of(&fixture, "b")).with_subscribed_topic_regex(Some(text("none"))));
+    assert_eq!(settle(&mut fixture), [2, 0]);
+}

@@ -89,6 +89,18 @@ impl ConsumerOperation<'_> {
         }
     }
 
+    /// True if the target gives a subscriber of this pattern a topic that it does not subscribe to by name.
+    fn has_target_by_pattern(&self, regex: &StrBytes) -> bool {
+        let members = self.group.members().values();
+        members
+            .filter(|member| member.regex() == Some(regex))
+            .any(|member| {
+                let target = self.group.target(&member.member_id);
+                let mut names = target.keys().filter_map(|id| self.image.topics.name_of(*id));
+                names.any(|name| !member.subscribed_topic_names.contains(name.as_bytes()))
+            })
+    }
+
     /// A result from the future, after the clock was set back, does not count as recent.
     fn was_resolved_within(&self, span_ms: i64, result: &ResolvedRegex) -> bool {
         (result.timestamp_ms..=result.timestamp_ms.saturating_add(span_ms)).contains(&self.now_ms)
@@ -173,6 +185,8 @@ impl GroupShard {
                 }
                 subscribe_by_regex(&mut topics, &new, COUNT_IN);
             }
+            // A member's change to this pattern has not raised the epoch, and an empty result is no change.
+            has_result_changed |= new.topics.is_empty() && consumer.has_target_by_pattern(regex);
             let record = records::regular_expression(group_id, regex, &new);
             consumer.records.push(record);
         }
