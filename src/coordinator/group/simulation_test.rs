@@ -12,6 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::config::GroupConfig;
 use super::consumer_fixture_test::*;
 use super::fixture_test::*;
 use super::offsets::DeletedTopic;
@@ -56,7 +57,9 @@ pub struct Simulation {
 
 impl Simulation {
     fn new(seed: u64, mix: Mix) -> Self {
-        let mut fixture = Fixture::new();
+        let mut config = GroupConfig::default();
+        config.consumer_group_migration_policy.downgrade = !seed.is_multiple_of(5);
+        let mut fixture = Fixture::with(config);
         fixture.requires_known_member_id = seed.is_multiple_of(2);
         fixture.supports_skipping_assignment = true;
         let clients = (0..5).map(|number| {
@@ -367,8 +370,14 @@ impl Simulation {
             .clients
             .iter()
             .any(|client| client.protocol == Protocol::Consumer);
+        let may_downgrade = self
+            .fixture
+            .shard
+            .config
+            .consumer_group_migration_policy
+            .downgrade;
         match self.fixture.shard.groups.get("group".as_bytes()) {
-            Some(Group::Consumer(group)) if has_consumers => {
+            Some(Group::Consumer(group)) if has_consumers || !may_downgrade => {
                 assert_eq!(group.state(), "Stable", "seed {}: {group:?}", self.seed);
                 assert_eq!(group.len(), self.clients.len(), "seed {}", self.seed);
             }

@@ -24,8 +24,10 @@ impl GroupShard {
         group_id: &StrBytes,
         sender: MemberClaim,
     ) -> GroupOutcome<ErrorCode> {
-        if let Some(Group::Consumer(group)) = self.groups.get(group_id) {
-            return classic_heartbeat(group, sender).unwrap_or_else(|error| GroupOutcome::of(error.code));
+        if let Some(Group::Consumer(_)) = self.groups.get(group_id) {
+            let consumer = self.consumer_operation(group_id, context.now_ms);
+            let outcome = consumer.and_then(|consumer| classic_heartbeat(consumer, sender));
+            return outcome.unwrap_or_else(|error| GroupOutcome::of(error.code));
         }
         let outcome = self.with_classic(context, group_id, |classic| classic.heartbeat(sender));
         outcome.unwrap_or_else(|| GroupOutcome::of(ErrorCode::UnknownMemberId))

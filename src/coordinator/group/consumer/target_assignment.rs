@@ -55,6 +55,19 @@ impl AssignorInput for (Assignor, GroupSpec) {
 }
 
 impl ConsumerOperation<'_> {
+    /// True if a member that joined again unchanged would now cause a new target.
+    pub(in crate::group) fn needs_new_target(&mut self) -> bool {
+        let (group, mut group_epoch) = (self.group, self.group.group_epoch());
+        if group.has_metadata_expired(self.now_ms) {
+            if self.hashes.group_hash(group.subscribed_topics(), self.image) == group.metadata_hash() {
+                group.set_refreshed(self.now_ms, group_epoch);
+            } else {
+                group_epoch = group_epoch.saturating_add(1);
+            }
+        }
+        group.is_assignment_due(group_epoch, self.settings.assignment_interval_ms, self.now_ms)
+    }
+
     /// Runs the assignor as if `updated` were in the group already, and writes the targets that changed.
     /// Returns the target of `updated`.
     pub(super) fn next_target(

@@ -211,15 +211,19 @@ impl ConsumerOperation<'_> {
 }
 
 pub fn classic_heartbeat(
-    group: &ConsumerGroup,
+    mut consumer: ConsumerOperation,
     sender: MemberClaim,
 ) -> Result<GroupOutcome<ErrorCode>, ApiError> {
+    let group = consumer.group;
     let (member, classic) = classic_sender(group, sender)?;
     let timer = |deadline: MemberDeadline| deadline.of(group.group_id(), &member.member_id);
     let session = timer(MemberDeadline::Session).after(classic.session_timeout_ms);
     let has_newer_target = member.member_epoch < group.assignment_epoch();
     let must_revoke = member.state == MemberState::UnrevokedPartitions;
-    let must_rejoin = has_newer_target || must_revoke || are_awaited_partitions_free(group, member);
+    // Without members of the consumer protocol, only a JoinGroup can bring a new target.
+    let must_assign = group.all_use_classic_protocol_except(&[]) && consumer.needs_new_target();
+    let must_rejoin =
+        has_newer_target || must_assign || must_revoke || are_awaited_partitions_free(group, member);
     if !must_rejoin {
         return Ok(GroupOutcome::of(ErrorCode::None).with_effects([session]));
     }

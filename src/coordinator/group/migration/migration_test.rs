@@ -813,3 +813,32 @@ fn classic_member_is_refused_where_migration_is_disabled() {
     fixture.join(classic("", &[]));
     assert!(fixture.shard.classic_group("group").is_some());
 }
+
+#[test]
+fn classic_members_that_are_left_alone_take_over_and_get_new_partitions() {
+    let mut fixture = Fixture::with(GroupConfig {
+        consumer_group_migration_policy: MigrationPolicy::named("upgrade"),
+        ..Default::default()
+    });
+    let mut member = classic_group(&mut fixture, 2);
+    let mut partitions_after_rejoin = |fixture: &mut Fixture| {
+        fixture.sleep(2000);
+        let told = fixture.heartbeat(&member.member_id, member.generation_id);
+        assert_eq!(told, ErrorCode::RebalanceInProgress);
+        member = rejoin_with(fixture, &member.member_id, &[]);
+        let (_, assigned) = synced(fixture, &member);
+        // A new coordinator looks at the topics again, which must not disturb the member.
+        *fixture = fixture.reloaded();
+        assert_eq!(
+            fixture.heartbeat(&member.member_id, member.generation_id),
+            ErrorCode::None
+        );
+        assigned[0].1.len()
+    };
+    fixture.beat(&joining("b", &["one"]));
+    assert_eq!(partitions_after_rejoin(&mut fixture), 1);
+    fixture.beat(&request("b", -1));
+    assert_eq!(partitions_after_rejoin(&mut fixture), 2);
+    fixture.topic("one", 1, 3);
+    assert_eq!(partitions_after_rejoin(&mut fixture), 3);
+}
