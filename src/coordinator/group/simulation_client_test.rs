@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::assignor::TopicPartitions;
-use super::classic::group::ClassicGroupState;
 use super::consumer_fixture_test::*;
 use super::fixture_test::*;
 use super::migration::embedded_protocol as embedded;
@@ -293,19 +292,10 @@ impl Simulation {
             .with_member_id(client.classic.member_id.clone())
             .with_group_instance_id(client.instance.as_deref().map(text))
             .with_protocols(vec![protocol]);
-        let is_returning = request.group_instance_id.is_some() && request.member_id.is_empty();
         match self.fixture.try_join(request) {
-            Ok(token) => {
-                self.clients[index].classic.phase = Phase::Joining(token);
-                self.was_replaced_quietly |= is_returning && self.is_stable_classic_group();
-            }
+            Ok(token) => self.clients[index].classic.phase = Phase::Joining(token),
             Err(error) => self.on_error(index, error.code),
         }
-    }
-
-    fn is_stable_classic_group(&self) -> bool {
-        let group = self.fixture.shard.classic_group("group");
-        group.is_some_and(|group| group.state() == ClassicGroupState::Stable)
     }
 
     fn on_joined(&mut self, index: usize, response: &JoinGroupResponse) {

@@ -488,16 +488,20 @@ impl ClassicGroup {
         if !self.uses_consumer_group_protocol() {
             return None;
         }
-        if self.members.is_empty() {
-            return Some(HashSet::new());
-        }
-        let protocol = self.protocol_name.as_ref()?;
         let mut topics = HashSet::new();
         for member in self.members.values() {
-            let subscription = member.metadata(protocol)?;
-            topics.extend(embedded::subscribed_topics(&subscription).ok()?);
+            topics.extend(self.topics_of(member)?);
         }
         Some(topics)
+    }
+
+    /// Returns `None` if the member is no consumer, or if its subscription cannot be read.
+    pub(super) fn topics_of(&self, member: &ClassicGroupMember) -> Option<HashSet<StrBytes>> {
+        let protocol = self
+            .protocol_name()
+            .filter(|_| self.uses_consumer_group_protocol())?;
+        let topics = embedded::subscribed_topics(&member.metadata(protocol)?).ok()?;
+        Some(HashSet::from_iter(topics))
     }
 
     /// The members and their subscriptions, from which the leader computes the assignment.

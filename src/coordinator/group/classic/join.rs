@@ -230,7 +230,7 @@ impl ClassicOperation<'_> {
     }
 
     /// A static member has restarted (KIP-345). Its old id is fenced, and a stable group does not rebalance
-    /// unless its protocol would change.
+    /// unless its protocol would change, or the member wants other topics.
     fn replace_static_member(&mut self, join: ParkedJoin, old: ClassicGroupMember, new: ClassicGroupMember) {
         let (group, new_id) = (self.group.group_id(), new.member_id.clone());
         info!(%group, old = %old.member_id, new = %new_id, "a static member has a new member id");
@@ -242,9 +242,11 @@ impl ClassicOperation<'_> {
         }
         // The session starts before the update, so as in Kafka it still has the old member's timeout.
         self.renew_session(&new_id);
+        let has_same_topics = self.group.topics_of(&old) == self.group.topics_of(&new);
         self.group.update_member(new);
-        let can_keep_generation =
-            self.group.is_in(Stable) && self.group.protocol_name() == self.group.select_protocol().as_ref();
+        let can_keep_generation = has_same_topics
+            && self.group.is_in(Stable)
+            && self.group.protocol_name() == self.group.select_protocol().as_ref();
         if can_keep_generation {
             self.store_static_member(join, old, new_id);
         } else {

@@ -367,13 +367,18 @@ fn assignment(partitions: &PartitionEpochs) -> Assignment {
     Assignment::default().with_topic_partitions(topics.collect())
 }
 
-/// Fields that the request leaves out keep their values.
+/// Fields that the request leaves out keep their values, except the subscription of a joining member.
 fn updated_member(
     member: &ConsumerMember,
     client: &HeartbeatClient,
     request: &ConsumerGroupHeartbeatRequest,
 ) -> ConsumerMember {
     let mut updated = member.clone();
+    if request.member_epoch == JOIN_GROUP_MEMBER_EPOCH {
+        // A join has the whole subscription. A static member may have changed between names and a pattern.
+        updated.subscribed_topic_names = Arc::default();
+        updated.subscribed_topic_regex = Some(StrBytes::new());
+    }
     let set = |field: &mut Option<StrBytes>, value: &Option<StrBytes>| {
         if let Some(value) = value {
             *field = Some(owned(value));

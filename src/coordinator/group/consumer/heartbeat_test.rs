@@ -767,3 +767,28 @@ fn partitions_move_on_when_their_member_changes_to_a_pattern_without_topics() {
     fixture.beat(&request("b", epoch_of(&fixture, "b")).with_subscribed_topic_regex(Some(text("none"))));
     assert_eq!(settle(&mut fixture), [2, 0]);
 }
+
+#[test]
+fn static_member_does_not_inherit_the_subscription_of_its_last_run() {
+    let mut fixture = Fixture::new();
+    fixture.topic("one", 1, 1);
+    fixture.topic("two", 2, 1);
+    let by_pattern = joining("b", &[])
+        .with_subscribed_topic_names(None)
+        .with_subscribed_topic_regex(Some(text("tw.*")));
+    for (join, topic) in [
+        (joining("a", &["one"]), 1),
+        (by_pattern, 2),
+        (joining("c", &["one"]), 1),
+    ] {
+        let member = join.member_id.clone();
+        let (epoch, _) = fixture.beats(&join.with_instance_id(Some(text("i"))));
+        fixture.sleep(2000);
+        fixture.beat(&request(&member, epoch));
+        assert_eq!(
+            Vec::from_iter(fixture.group().target(&member).keys()),
+            [&topic_id(topic)]
+        );
+        fixture.beat(&request(&member, -2).with_instance_id(Some(text("i"))));
+    }
+}

@@ -842,3 +842,20 @@ fn classic_members_that_are_left_alone_take_over_and_get_new_partitions() {
     fixture.topic("one", 1, 3);
     assert_eq!(partitions_after_rejoin(&mut fixture), 3);
 }
+
+#[test]
+fn static_classic_member_causes_a_rebalance_only_if_it_restarts_with_other_topics() {
+    let mut fixture = Fixture::new();
+    let mut generation_after_start = |topics: &[&str], owned: &[(&str, &[i32])]| {
+        let protocol = protocol("range", b"").with_metadata(subscription(topics, owned));
+        let token = fixture.join(static_join("i").with_protocols(vec![protocol]));
+        fixture.sleep(3000);
+        let joined = fixture.joined(token).unwrap();
+        assert_eq!(fixture.sync_now(&joined, &[]).error_code, 0);
+        joined.generation_id
+    };
+    assert_eq!(generation_after_start(&["one"], &[]), 1);
+    assert_eq!(generation_after_start(&["one", "two"], &[("one", &[0])]), 2);
+    assert_eq!(generation_after_start(&["two", "one"], &[]), 2);
+    assert_eq!(generation_after_start(&["two"], &[]), 3);
+}
