@@ -13,9 +13,9 @@ use kavka::protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use kavka::protocol::messages::{
-    AddPartitionsToTxnRequest, AlterPartitionReassignmentsRequest, BrokerId, ElectLeadersRequest,
-    EndTxnRequest, InitProducerIdRequest, JoinGroupResponse, OffsetFetchRequest, ProduceRequest, ProducerId,
-    SyncGroupRequest, TransactionalId, TxnOffsetCommitRequest,
+    AddPartitionsToTxnRequest, AlterPartitionReassignmentsRequest, BrokerId, DeleteTopicsRequest,
+    ElectLeadersRequest, EndTxnRequest, InitProducerIdRequest, JoinGroupResponse, OffsetFetchRequest,
+    ProduceRequest, ProducerId, SyncGroupRequest, TransactionalId, TxnOffsetCommitRequest,
 };
 use kavka::record::{BatchBuilder, BatchOptions};
 
@@ -199,6 +199,39 @@ fn members_and_acknowledged_offsets_move_with_the_coordinator() {
             ErrorCode::NotCoordinator
         );
     }
+}
+
+#[test]
+fn offset_of_a_transaction_does_not_apply_to_a_topic_that_was_made_anew_without_its_coordinator() {
+    let mut cluster = Cluster::with_own_controller(2, &[]);
+    for (name, broker) in [
+        (TRANSACTION_STATE_TOPIC, 1),
+        (GROUP_METADATA_TOPIC, 2),
+        (TOPIC, 1),
+    ] {
+        cluster.create_topic(name, &[&[broker]], &[]);
+    }
+    let mut producer = TransactionalProducer::start(&cluster, "a");
+    let mut commit_and_see = |cluster: &Cluster, offset| {
+        producer.commit_offset(cluster, offset);
+        producer.end(cluster, true);
+        let mut client = cluster.client(2);
+        wait_until("the offset counts", || {
+            fetch_offset(&mut client, GROUP, false).0 == offset
+        });
+    };
+    commit_and_see(&cluster, 70);
+    cluster.node(2).terminate();
+    let deletion = DeleteTopicsRequest::default()
+        .with_topic_names(vec![topic::name(TOPIC)])
+        .with_timeout_ms(30_000);
+    assert_eq!(cluster.client(1).call(5, &deletion).responses[0].error_code, 0);
+    cluster.create_topic(TOPIC, &[&[1]], &[]);
+    cluster.node(2).start_again();
+    for require_stable in [false, true] {
+        assert_eq!(fetch_offset(&mut cluster.client(2), GROUP, require_stable).0, -1);
+    }
+    commit_and_see(&cluster, 5);
 }
 
 #[test]

@@ -330,7 +330,10 @@ impl Fixture {
         let request = OffsetFetchRequestGroup::default()
             .with_group_id(GroupId(text(group)))
             .with_topics(Some(vec![topic]));
-        let response = self.shard.fetch_offsets(&request, committed).unwrap();
+        let response = self
+            .shard
+            .fetch_offsets(&request, committed, &self.shard.image)
+            .unwrap();
         let partition = &response.topics[0].partitions[0];
         (
             partition.committed_offset,

@@ -226,17 +226,24 @@ impl GroupCoordinatorService {
         let mut latest_count = None;
         loop {
             let last_key = offsets.last().map(|(key, _)| key.clone());
+            let image = self.metadata.image();
             let wanted = OFFSETS_AT_ONCE.min(limit - offsets.len());
             let read = self.runtime.read(partition, move |shard, _| {
                 (
-                    shard.offsets.positions_after(last_key, wanted),
+                    shard.offsets.positions_after(last_key, wanted, &image),
                     shard.offsets.count(),
                 )
             });
             let Ok(Ok((slice, count))) = timeout_at(deadline, read).await else {
                 break;
             };
-            latest_count = Some(count);
+            // Once all are read, the offsets that the shard hides must not count as unread.
+            let has_read_all = slice.len() < wanted;
+            latest_count = Some(if has_read_all {
+                offsets.len() + slice.len()
+            } else {
+                count
+            });
             let is_last_slice = slice.len() < OFFSETS_AT_ONCE;
             offsets.extend(slice);
             if is_last_slice {

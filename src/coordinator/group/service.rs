@@ -239,11 +239,27 @@ impl GroupCoordinatorService {
         }
     }
 
+    /// A commit takes its topic ids from the newest metadata, which the shard follows a moment later. If that
+    /// names another coordinator, the ids may be newer than its election, and look like old ones to it.
+    fn check_not_replaced(&self, group_id: &str) -> Result<(), ErrorCode> {
+        let partition = self.partition_for(group_id);
+        match self
+            .metadata
+            .load()
+            .topics
+            .leader_of(GROUP_METADATA_TOPIC, partition)
+        {
+            Some(leader) if leader != self.node_id => Err(ErrorCode::NotCoordinator),
+            _ => Ok(()),
+        }
+    }
+
     pub async fn commit_offsets(
         &self,
         request: OffsetCommitRequest,
         knows_member_epochs: bool,
     ) -> Result<OffsetCommitResponse, ErrorCode> {
+        self.check_not_replaced(&request.group_id)?;
         // As in Kafka, offsets may be committed for the empty group id.
         let result = self.write(request.group_id.clone(), move |shard, context| {
             shard.commit_offsets(context, &request, knows_member_epochs)
@@ -257,6 +273,7 @@ impl GroupCoordinatorService {
         guard: Option<VerificationGuard>,
         knows_member_epochs: bool,
     ) -> Result<TxnOffsetCommitResponse, ErrorCode> {
+        self.check_not_replaced(&request.group_id)?;
         let result = self.write(not_empty(&request.group_id)?, move |shard, context| {
             shard.commit_transactional_offsets(context, &request, guard, knows_member_epochs)
         });
@@ -283,8 +300,9 @@ impl GroupCoordinatorService {
         if require_stable {
             return self.fetch_stable_offsets(partition, request).await;
         }
+        let metadata = self.metadata.clone();
         let result = self.runtime.read(partition, move |shard, high_watermark| {
-            shard.fetch_offsets(&request, Some(high_watermark))
+            shard.fetch_offsets(&request, Some(high_watermark), &metadata.load())
         });
         match result.await {
             Ok(Ok(response)) => Ok(response),
@@ -298,9 +316,12 @@ impl GroupCoordinatorService {
         partition: i32,
         request: OffsetFetchRequestGroup,
     ) -> Result<OffsetFetchResponseGroup, ErrorCode> {
+        let metadata = self.metadata.clone();
         // A write without records waits until the state that it has read is committed.
         let result = self.runtime.write(partition, move |shard, _| {
-            shard.fetch_offsets(&request, None).map(Outcome::of)
+            shard
+                .fetch_offsets(&request, None, &metadata.load())
+                .map(Outcome::of)
         });
         let response = result.await.map_err(|error| match error.code {
             // `coordinator_error` would turn these into COORDINATOR_NOT_AVAILABLE, which consumers before 3.9

@@ -675,7 +675,10 @@ fn commits_and_fetches_are_held_to_the_members_epoch() {
             .with_group_id(text("group").into())
             .with_member_id(member.map(text))
             .with_member_epoch(epoch);
-        let valid = fixture.shard.fetch_offsets(&request, None).map(drop);
+        let valid = fixture
+            .shard
+            .fetch_offsets(&request, None, &fixture.shard.image)
+            .map(drop);
         valid.map_err(|error| error.code)
     };
     assert_eq!(fetch(None, -1), Ok(()));

@@ -45,8 +45,8 @@ impl GroupShard {
         Ok(GroupOutcome::splittable(records).map(|()| response))
     }
 
-    /// As in Kafka, tombstones that cannot be written are not tried again. An OffsetFetch by name then
-    /// returns the old offsets for the next topic of that name.
+    /// As in Kafka, tombstones that cannot be written are not tried again. The next topic of that name then
+    /// inherits only the offsets that were stored without a topic id.
     pub fn on_topics_deleted(&self, topics: &[DeletedTopic]) -> GroupOutcome<()> {
         GroupOutcome::splittable(self.offsets.tombstones_of_topics(topics))
     }

@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::{OffsetAndMetadata, OffsetKey};
 use crate::group::shard::GroupShard;
+use kavka_metadata::MetadataImage;
 use kavka_protocol::messages::TopicName;
 use kavka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use kavka_protocol::messages::offset_fetch_response::{
@@ -15,19 +16,17 @@ use kavka_protocol::messages::offset_fetch_response::{
 };
 use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum OffsetView {
-    AtHighWatermark(i64),
-    Stable,
+#[derive(Clone, Copy)]
+struct OffsetView<'a> {
+    /// It is `None` for a fetch of stable offsets.
+    high_watermark: Option<i64>,
+    image: &'a MetadataImage,
 }
 
-impl OffsetView {
+impl OffsetView<'_> {
     /// The offset of the log at which the store is read. `i64::MAX` gives its latest state.
     fn read_at(self) -> i64 {
-        match self {
-            Self::AtHighWatermark(offset) => offset,
-            Self::Stable => i64::MAX,
-        }
+        self.high_watermark.unwrap_or(i64::MAX)
     }
 }
 
@@ -37,9 +36,13 @@ impl GroupShard {
         &self,
         request: &OffsetFetchRequestGroup,
         high_watermark: Option<i64>,
+        image: &MetadataImage,
     ) -> Result<OffsetFetchResponseGroup, ApiError> {
         let mut response = OffsetFetchResponseGroup::default().with_group_id(request.group_id.clone());
-        let view = high_watermark.map_or(OffsetView::Stable, OffsetView::AtHighWatermark);
+        let view = OffsetView {
+            high_watermark,
+            image,
+        };
         let (group_id, epoch) = (&request.group_id.0, request.member_epoch);
         // This is false for a share group, which keeps its progress elsewhere.
         let mut has_offsets = true;
@@ -84,7 +87,10 @@ impl GroupShard {
         let range = OffsetKey::range_of(group_id);
         let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
         // The keys are sorted, so the partitions of a topic follow one another.
-        for (key, _) in self.offsets.committed.range_at(range, view.read_at()) {
+        for (key, value) in self.offsets.committed.range_at(range, view.read_at()) {
+            if value.is_of_former_topic(&key.topic, view.image) {
+                continue;
+            }
             let partition = self.partition_response(key, Uuid::nil(), view);
             match topics.last_mut() {
                 Some(topic) if topic.name.0 == key.topic => topic.partitions.push(partition),
@@ -98,8 +104,8 @@ impl GroupShard {
         topics
     }
 
-    /// An offset that was committed for another topic of the same name is not returned. The topics are
-    /// told apart by their ids, so the offset is returned if `topic_id` or the id in the commit is nil.
+    /// An offset that was committed for another topic of the same name is not returned. `topic_id` is nil if
+    /// the request names the topic.
     fn partition_response(
         &self,
         key: &OffsetKey,
@@ -107,11 +113,12 @@ impl GroupShard {
         view: OffsetView,
     ) -> OffsetFetchResponsePartitions {
         let response = no_offset(key.partition);
-        if view == OffsetView::Stable && self.offsets.is_in_open_transaction(key) {
+        if view.high_watermark.is_none() && self.offsets.is_in_open_transaction(key) {
             return response.with_error_code(ErrorCode::UnstableOffsetCommit.code());
         }
-        let is_of_topic = |value: &OffsetAndMetadata| {
-            value.topic_id.is_nil() || topic_id.is_nil() || value.topic_id == topic_id
+        let is_of_topic = |value: &OffsetAndMetadata| match topic_id.is_nil() {
+            true => !value.is_of_former_topic(&key.topic, view.image),
+            false => value.topic_id.is_nil() || value.topic_id == topic_id,
         };
         match self.offsets.committed.get_at(key, view.read_at()) {
             Some(value) if is_of_topic(value) => response

@@ -19,6 +19,7 @@ pub use self::expiry::ExpiryRound;
 use super::records::GroupRecord;
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_collections::timeline::TimelineMap;
+use kavka_metadata::MetadataImage;
 use kavka_protocol::StrBytes;
 use kavka_record::NO_PRODUCER_ID;
 
@@ -85,6 +86,17 @@ pub struct OffsetAndMetadata {
     pub topic_id: Uuid,
 }
 
+impl OffsetAndMetadata {
+    /// True if the name of the topic now belongs to another one. Such an offset has missed its tombstone,
+    /// because no coordinator could write when the topic was deleted. It is hidden until a commit replaces
+    /// it or it expires, so that metadata which lags can destroy nothing.
+    ///
+    /// `image` must be the broker's newest. A commit may have taken its id from a newer one than the shard's.
+    fn is_of_former_topic(&self, topic: &str, image: &MetadataImage) -> bool {
+        !self.topic_id.is_nil() && image.topics.id_of(topic).is_some_and(|id| id != self.topic_id)
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeletedTopic {
     pub id: Uuid,
@@ -117,10 +129,17 @@ impl OffsetStore {
     }
 
     /// Copies the next committed offsets in the order of their keys.
-    pub(super) fn positions_after(&self, after: Option<OffsetKey>, limit: usize) -> Vec<(OffsetKey, i64)> {
+    pub(super) fn positions_after(
+        &self,
+        after: Option<OffsetKey>,
+        limit: usize,
+        image: &MetadataImage,
+    ) -> Vec<(OffsetKey, i64)> {
         let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let next = self.committed.range::<OffsetKey, _>(range).take(limit);
-        next.map(|(key, offset)| (key.clone(), offset.committed_offset))
+        let next = self.committed.range::<OffsetKey, _>(range);
+        next.filter(|(key, offset)| !offset.is_of_former_topic(&key.topic, image))
+            .take(limit)
+            .map(|(key, offset)| (key.clone(), offset.committed_offset))
             .collect()
     }
 

@@ -3,6 +3,7 @@
 use uuid::Uuid;
 
 use crate::group::config::GroupConfig;
+use crate::group::consumer_fixture_test::topic_id;
 use crate::group::fixture_test::*;
 use crate::group::offsets::{DeletedTopic, OffsetAndMetadata, OffsetKey, OffsetStore};
 use crate::group::records::GroupRecord;
@@ -38,7 +39,11 @@ fn topics_of(fixture: &Fixture, group: &str) -> Vec<(String, Vec<i32>)> {
         .with_group_id(GroupId(text(group)))
         .with_topics(None);
     let committed = Some(fixture.committed as i64);
-    let topics = fixture.shard.fetch_offsets(&request, committed).unwrap().topics;
+    let topics = fixture
+        .shard
+        .fetch_offsets(&request, committed, &fixture.shard.image)
+        .unwrap()
+        .topics;
     topics
         .into_iter()
         .map(|topic| {
@@ -214,6 +219,25 @@ fn all_offsets_of_a_group_are_fetched_and_no_other_groups() {
 }
 
 #[test]
+fn offsets_that_have_missed_their_tombstones_do_not_apply_to_the_next_topic_of_that_name() {
+    let mut fixture = Fixture::new();
+    for (partition, id) in (0..).zip([topic_id(1), Uuid::nil(), topic_id(2)]) {
+        let mut request = commit("simple", "topic", partition, 70);
+        request.topics[0].topic_id = id;
+        fixture.commit_offsets(&request, true).unwrap();
+    }
+    let fetched = |fixture: &Fixture| [0, 1, 2].map(|partition| fixture.fetch("simple", "topic", partition));
+    assert_eq!(fetched(&fixture), [70; 3], "an unknown topic may be a new one");
+    fixture.topic("topic", 2, 3);
+    assert_eq!(fetched(&fixture), [-1, 70, 70]);
+    assert_eq!(
+        fixture.fetch_at("simple", "topic", 0, None),
+        (-1, ErrorCode::None)
+    );
+    assert_eq!(topics_of(&fixture, "simple"), [("topic".to_owned(), vec![1, 2])]);
+}
+
+#[test]
 fn offset_of_a_topic_of_the_same_name_but_another_id_is_not_given() {
     let mut fixture = Fixture::new();
     let mut request = commit("simple", "topic", 0, 5);
@@ -227,7 +251,13 @@ fn offset_of_a_topic_of_the_same_name_but_another_id_is_not_given() {
         let request = OffsetFetchRequestGroup::default()
             .with_group_id(GroupId(text("simple")))
             .with_topics(Some(vec![topic]));
-        fixture.shard.fetch_offsets(&request, None).unwrap().topics[0].partitions[0].committed_offset
+        fixture
+            .shard
+            .fetch_offsets(&request, None, &fixture.shard.image)
+            .unwrap()
+            .topics[0]
+            .partitions[0]
+            .committed_offset
     };
     assert_eq!((committed(1), committed(2), committed(0)), (5, -1, 5));
 }
