@@ -8,7 +8,7 @@
 //! A transaction whose partition has no leader stays prepared until the partition has one or its topic is
 //! deleted. Apache Kafka can complete it without that marker, which leaves a hanging transaction.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -41,9 +41,19 @@ pub trait MarkerWriter: Send + Sync + 'static {
     ) -> BoxedFuture<'_, PartitionErrors>;
 }
 
-/// For each transactional id whose markers are being written, a channel that closes when that is done.
-/// The producer's next transaction can wait on it.
-pub(super) type EndingTransactions = Mutex<HashMap<StrBytes, watch::Receiver<()>>>;
+/// A transaction whose markers are being written.
+pub(super) struct EndingTransaction {
+    /// This closes when the transaction is complete. The producer's next transaction can wait on it.
+    pub ended: watch::Receiver<()>,
+    pub decided_ms: i64,
+    pub unmarked: Arc<UnmarkedPartitions>,
+}
+
+/// The partitions of a transaction that still lack their marker.
+type UnmarkedPartitions = Mutex<BTreeSet<TopicPartition>>;
+
+/// The key is the transactional id.
+pub(super) type EndingTransactions = Mutex<HashMap<StrBytes, EndingTransaction>>;
 
 pub(super) struct MarkerSender {
     pub writer: Arc<dyn MarkerWriter>,
@@ -67,21 +77,27 @@ impl MarkerSink for ShardMarkerSink {
         let (sender, partition, epoch) = (self.sender.clone(), self.partition, self.coordinator_epoch);
         let mut shard_alive = self.alive.subscribe();
         // The task owns `running`, so the channel closes when the task ends.
-        let (running, waiting) = watch::channel(());
+        let (running, ended) = watch::channel(());
+        let unmarked = Arc::new(Mutex::new(markers.partitions.clone()));
+        let transaction = EndingTransaction {
+            ended,
+            decided_ms: markers.decided_ms,
+            unmarked: unmarked.clone(),
+        };
         sender
             .ending
             .lock()
-            .insert(markers.transactional_id.clone(), waiting);
+            .insert(markers.transactional_id.clone(), transaction);
         self.sender.executor.spawn(async move {
             tokio::select! {
                 biased;
                 _ = shard_alive.changed() => {}
-                () = sender.finish(partition, epoch, &markers) => {}
+                () = sender.finish(partition, epoch, &markers, &unmarked) => {}
             }
             // The task removes only its own entry. The producer's next transaction may have replaced that.
             let mut ending = sender.ending.lock();
             let entry = ending.get(&markers.transactional_id);
-            if entry.is_some_and(|entry| entry.same_channel(&running.subscribe())) {
+            if entry.is_some_and(|entry| entry.ended.same_channel(&running.subscribe())) {
                 ending.remove(&markers.transactional_id);
             }
         });
@@ -89,7 +105,13 @@ impl MarkerSink for ShardMarkerSink {
 }
 
 impl MarkerSender {
-    async fn finish(&self, partition: i32, coordinator_epoch: i32, markers: &TransactionMarkers) {
+    async fn finish(
+        &self,
+        partition: i32,
+        coordinator_epoch: i32,
+        markers: &TransactionMarkers,
+        unmarked: &UnmarkedPartitions,
+    ) {
         let producer = ProducerIdAndEpoch {
             producer_id: markers.producer_id,
             producer_epoch: markers.producer_epoch,
@@ -102,7 +124,7 @@ impl MarkerSender {
         };
         let transactional_id = &markers.transactional_id;
         let partitions = markers.partitions.iter().cloned().collect();
-        if let Err(error) = self.write_markers(end, partitions).await {
+        if let Err(error) = self.write_markers(end, partitions, unmarked).await {
             info!(%transactional_id, %error, "a newer coordinator or producer has fenced a marker");
             return;
         }
@@ -129,19 +151,20 @@ impl MarkerSender {
 
     /// Retries until every partition has the marker. Fails only if the marker is fenced. Each try looks
     /// the leaders up again. The future is boxed because the function calls itself.
-    fn write_markers(
-        &self,
+    fn write_markers<'a>(
+        &'a self,
         end: TransactionEnd,
         mut remaining: Vec<TopicPartition>,
-    ) -> BoxedFuture<'_, Result<(), ErrorCode>> {
+        unmarked: &'a UnmarkedPartitions,
+    ) -> BoxedFuture<'a, Result<(), ErrorCode>> {
         Box::pin(async move {
             loop {
-                let mut by_leader = self.by_leader(remaining);
+                let mut by_leader = self.by_leader(remaining, unmarked);
                 if by_leader.len() > 1 {
                     // Each leader's partitions get a loop of their own, so that none waits for the slowest.
                     let writes = by_leader
                         .into_values()
-                        .map(|partitions| self.write_markers(end, partitions))
+                        .map(|partitions| self.write_markers(end, partitions, unmarked))
                         .collect();
                     return join_all(writes).await.into_iter().collect();
                 }
@@ -150,7 +173,7 @@ impl MarkerSender {
                 };
                 let write = async { self.writer.write(leader, end, partitions.clone()).await };
                 remaining = match without_panic(write).await {
-                    Some(results) => partitions_to_retry(results)?,
+                    Some(results) => partitions_to_retry(results, unmarked)?,
                     // The write has panicked, so all partitions are tried again.
                     None => partitions,
                 };
@@ -164,24 +187,35 @@ impl MarkerSender {
 
     /// Leaves out the partitions of deleted topics, which need no marker. Partitions without a leader are
     /// listed under `NO_LEADER`, so that they stay among those to retry.
-    fn by_leader(&self, partitions: Vec<TopicPartition>) -> BTreeMap<i32, Vec<TopicPartition>> {
+    fn by_leader(
+        &self,
+        partitions: Vec<TopicPartition>,
+        unmarked: &UnmarkedPartitions,
+    ) -> BTreeMap<i32, Vec<TopicPartition>> {
         let image = self.metadata.load();
         let mut by_leader: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for partition in partitions {
             if let Some(leader) = image.topics.leader_of(&partition.topic, partition.partition) {
                 by_leader.entry(leader).or_default().push(partition);
+            } else {
+                unmarked.lock().remove(&partition);
             }
         }
         by_leader
     }
 }
 
-fn partitions_to_retry(results: PartitionErrors) -> Result<Vec<TopicPartition>, ErrorCode> {
+fn partitions_to_retry(
+    results: PartitionErrors,
+    unmarked: &UnmarkedPartitions,
+) -> Result<Vec<TopicPartition>, ErrorCode> {
     let mut retry = Vec::new();
     for (partition, error) in results {
         match error {
             // A log in a format without transactions has no records of this one, so it needs no marker.
-            ErrorCode::None | ErrorCode::UnsupportedForMessageFormat => {}
+            ErrorCode::None | ErrorCode::UnsupportedForMessageFormat => {
+                unmarked.lock().remove(&partition);
+            }
             ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced => return Err(error),
             _ => {
                 debug!(%partition, %error, "a marker was not written and will be sent again");

@@ -295,7 +295,7 @@ impl TransactionCoordinatorService {
     /// If this id's markers are being written, returns a channel that closes when its transaction is
     /// complete.
     pub fn ended(&self, transactional_id: &StrBytes) -> Option<watch::Receiver<()>> {
-        self.ending.lock().get(transactional_id).cloned()
+        Some(self.ending.lock().get(transactional_id)?.ended.clone())
     }
 
     fn checked_partition(&self, transactional_id: &str) -> Result<i32, ErrorCode> {
@@ -305,11 +305,19 @@ impl TransactionCoordinatorService {
         }
     }
 
+    /// A decided transaction lists only the partitions that still lack their marker.
     pub async fn describe(&self, transactional_id: StrBytes) -> Result<Arc<TransactionMetadata>, ErrorCode> {
         let partition = self.checked_partition(&transactional_id)?;
-
+        let ending = self.ending.clone();
         let found = self.runtime.read(partition, move |shard, committed| {
-            shard.get_at(&transactional_id, committed).cloned()
+            let mut found = shard.get_at(&transactional_id, committed)?.clone();
+            if let Some(ending) = ending.lock().get(&transactional_id)
+                && found.state.is_prepared()
+                && found.last_update_timestamp_ms == ending.decided_ms
+            {
+                Arc::make_mut(&mut found).partitions = ending.unmarked.lock().clone();
+            }
+            Some(found)
         });
         let found = found.await.map_err(|error| coordinator_error(error.code))?;
         found.ok_or(ErrorCode::TransactionalIdNotFound)

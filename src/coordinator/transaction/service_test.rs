@@ -657,3 +657,22 @@ async fn broker_adds_no_partition_while_the_former_coordinator_may_still_answer(
         assert_eq!(fixture.add(producer(0)).await, Ok(()));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn decided_transaction_lists_only_the_partitions_that_lack_their_marker() {
+    let fixture = Fixture::new(0).await;
+    fixture.init().await.unwrap();
+    let partitions = ["t", "u", "deleted"].map(|topic| TopicPartition::new(topic, 0));
+    let added = fixture.service.add_partitions(
+        transaction(producer(0)),
+        partitions.into(),
+        TransactionVersion::V0,
+    );
+    added.await.unwrap();
+    let (_release, held) = oneshot::channel();
+    *fixture.partitions.held.lock().unwrap() = Some(held);
+    fixture.commit(producer(0)).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let described = fixture.service.describe(id()).await.unwrap();
+    assert_eq!(described.partitions, [TopicPartition::new("t", 0)].into());
+}
