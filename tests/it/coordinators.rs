@@ -446,3 +446,52 @@ fn transaction_after_a_planned_move_of_its_coordinator_waits_only_for_the_resign
         began.elapsed() < Duration::from_secs(1)
     });
 }
+
+/// Broker 3 hangs, and stays in the ISR of one partition of the coordinator and of one of the topic.
+fn others_commit_beside(get_stuck: impl FnOnce(&mut Cluster, &mut Client)) {
+    let patient = [
+        "broker.session.timeout.ms",
+        "replica.lag.time.max.ms",
+        "request.timeout.ms",
+    ];
+    let mut cluster = Cluster::with_own_controller(3, &patient.map(|key| (key, "120000")));
+    // The ids "a" and "c" belong to partition 1, and "b" to partition 0.
+    cluster.create_topic(TRANSACTION_STATE_TOPIC, &[&[1, 3], &[1, 2]], &[]);
+    cluster.create_topic(TOPIC, &[&[2, 1], &[2, 3]], &[]);
+    let mut healthy = TransactionalProducer::start(&cluster, "a");
+    let mut leader = cluster.client(2);
+    get_stuck(&mut cluster, &mut leader);
+    let began = Instant::now();
+    for _ in 0..5 {
+        assert_eq!(healthy.produce(&cluster, PRODUCE_THAT_ADDS, 0), ErrorCode::None);
+        healthy.end(&cluster, true);
+    }
+    assert!(
+        began.elapsed() < Duration::from_secs(25),
+        "the producer has waited for a timeout"
+    );
+}
+
+#[test]
+fn stuck_partition_of_the_coordinator_holds_up_no_other() {
+    others_commit_beside(|cluster, leader| {
+        let unlucky = TransactionalProducer::start(cluster, "b");
+        cluster.node(3).pause();
+        leader.send(PRODUCE_THAT_ADDS, &unlucky.request(0, 0));
+    });
+}
+
+#[test]
+fn stuck_marker_holds_up_no_other() {
+    others_commit_beside(|cluster, _| {
+        let mut unlucky = TransactionalProducer::start(cluster, "c");
+        for partition in [0, 1] {
+            assert_eq!(
+                unlucky.produce(cluster, PRODUCE_THAT_ADDS, partition),
+                ErrorCode::None
+            );
+        }
+        cluster.node(3).pause();
+        unlucky.end(cluster, true);
+    });
+}

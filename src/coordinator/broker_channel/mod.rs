@@ -1,9 +1,13 @@
 //! Sends one kind of request to other brokers, with the entries of many callers in each request.
 //!
-//! Every broker has its own queue and connection, so a slow broker delays no other. One request is in flight
-//! at a time, and the entries that arrive meanwhile form the next. Nothing is retried here, because the
-//! caller has to look up the leader again first.
+//! A response comes only when the slowest of its entries is replicated, and a connection serves one request
+//! at a time. So entries that wait for the same partitions form a *track*, and each track has requests and a
+//! connection of its own. Neither a stuck partition nor a slow broker then delays another. A track has one
+//! request in flight, and the entries that arrive meanwhile form its next.
+//!
+//! Nothing is retried here, because the caller has to look up the leader again first.
 
+mod destination;
 mod request_queue;
 
 use std::collections::HashMap;
@@ -14,7 +18,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use self::request_queue::RequestQueue;
+use self::destination::Destination;
+use crate::futures::without_panic;
 use kavka_client::{Address, ClientError, Connector, Peer};
 use kavka_config::KafkaConfig;
 use kavka_metadata::MetadataCache;
@@ -31,6 +36,8 @@ pub(crate) trait RequestEntry: Sized + Send + Sync + 'static {
     type Answer: Send + 'static;
 
     fn key(&self) -> Self::Key;
+    /// Stands for the partitions whose replication the answer waits for.
+    fn track(&self) -> impl Hash;
     /// False if one request cannot carry both entries.
     fn goes_with(&self, _other: &Self) -> bool {
         true
@@ -84,12 +91,6 @@ impl BrokerDirectory {
     }
 }
 
-struct Destination<E: RequestEntry> {
-    queue: RequestQueue<(E, oneshot::Sender<E::Answer>)>,
-    has_sending_task: bool,
-    idle_connection: Option<Peer>,
-}
-
 pub(crate) struct BrokerChannel<E: RequestEntry> {
     pub brokers: Arc<BrokerDirectory>,
     destinations: Mutex<HashMap<i32, Arc<Mutex<Destination<E>>>>>,
@@ -109,70 +110,65 @@ impl<E: RequestEntry> BrokerChannel<E> {
     }
 
     fn enqueue(&self, broker_id: i32, entry: E) -> oneshot::Receiver<E::Answer> {
-        let mut destinations = self.destinations.lock();
-        let shared = destinations.entry(broker_id).or_insert_with(|| {
-            Arc::new(Mutex::new(Destination {
-                queue: RequestQueue::new(),
-                has_sending_task: false,
-                idle_connection: None,
-            }))
-        });
+        let shared = self.destinations.lock().entry(broker_id).or_default().clone();
         let (sender, receiver) = oneshot::channel();
-        let mut destination = shared.lock();
-        // A full queue drops `sender`, which tells the caller that the request failed.
-        destination.queue.push((entry, sender));
-        if !destination.has_sending_task {
-            destination.has_sending_task = true;
-            tokio::spawn(send_until_empty(self.brokers.clone(), broker_id, shared.clone()));
+        let may_leave = shared.lock().push(entry, sender);
+        if may_leave {
+            start_requests(&self.brokers, broker_id, &shared);
         }
         receiver
     }
 }
 
-async fn send_until_empty<E: RequestEntry>(
-    brokers: Arc<BrokerDirectory>,
+/// Starts a task for each request that can leave now.
+fn start_requests<E: RequestEntry>(
+    brokers: &Arc<BrokerDirectory>,
     broker_id: i32,
-    destination: Arc<Mutex<Destination<E>>>,
+    shared: &Arc<Mutex<Destination<E>>>,
 ) {
-    loop {
-        let (batch, connection) = {
-            let mut destination = destination.lock();
-            let batch = destination.queue.take_batch(
-                // An entry whose caller no longer waits gets no key, and so is discarded.
-                |(entry, caller)| (!caller.is_closed()).then(|| entry.key()),
-                |(entry, _), (other, _)| entry.goes_with(other),
-            );
-            if batch.is_empty() {
-                destination.has_sending_task = false;
-                return;
-            }
-            (batch, destination.idle_connection.take())
-        };
-        // Dropping `callers` tells them that the request failed.
-        let (entries, callers): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
-        let Some(address) = brokers.address_of(broker_id) else {
-            continue;
-        };
-        let mut peer = match connection {
-            Some(peer) if *peer.address() == address => peer,
-            _ => brokers.connector.to_broker(broker_id).peer(address.clone()),
-        };
-        let response = tokio::select! {
-            response = E::send(&mut peer, brokers.request_timeout, &entries) => response,
-            // A broker that hangs is fenced, and its partitions get other leaders, long before the request
-            // times out. The request is then given up, so that the callers can turn to the new leaders.
-            () = brokers.until_gone(broker_id, &address) => continue,
-        };
-        destination.lock().idle_connection = Some(peer);
-        match response {
-            Ok(mut results) => {
-                for (entry, caller) in entries.iter().zip(callers) {
-                    if let Some(answer) = results.remove(&entry.key()) {
-                        let _ = caller.send(answer);
-                    }
+    let mut destination = shared.lock();
+    while let Some((entries, callers)) = destination.begin_request() {
+        let (brokers, shared, idle) = (
+            brokers.clone(),
+            shared.clone(),
+            destination.idle_connections.pop(),
+        );
+        tokio::spawn(async move {
+            let response = without_panic(exchange(&brokers, broker_id, idle, &entries)).await;
+            let (connection, answers) = response.flatten().unzip();
+            shared.lock().end_request(&entries, connection);
+            let mut answers = answers.unwrap_or_default();
+            // Dropping a caller tells it that the request failed.
+            for (entry, caller) in entries.iter().zip(callers) {
+                if let Some(answer) = answers.remove(&entry.key()) {
+                    let _ = caller.send(answer);
                 }
             }
-            Err(error) => debug!(broker_id, %error, "a request to another broker failed"),
-        }
+            start_requests(&brokers, broker_id, &shared);
+        });
     }
+}
+
+/// Returns `None` if the broker is gone. A request that fails has no answers.
+async fn exchange<E: RequestEntry>(
+    brokers: &BrokerDirectory,
+    broker_id: i32,
+    idle: Option<Peer>,
+    entries: &[E],
+) -> Option<(Peer, HashMap<E::Key, E::Answer>)> {
+    let address = brokers.address_of(broker_id)?;
+    let mut peer = match idle {
+        Some(peer) if *peer.address() == address => peer,
+        _ => brokers.connector.to_broker(broker_id).peer(address.clone()),
+    };
+    let response = tokio::select! {
+        response = E::send(&mut peer, brokers.request_timeout, entries) => response,
+        // A broker that hangs is fenced, and its partitions get other leaders, long before the request
+        // times out. The request is then given up, so that the callers can turn to the new leaders.
+        () = brokers.until_gone(broker_id, &address) => return None,
+    };
+    if let Err(error) = &response {
+        debug!(broker_id, %error, "a request to another broker failed");
+    }
+    Some((peer, response.unwrap_or_default()))
 }

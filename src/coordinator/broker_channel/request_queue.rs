@@ -25,10 +25,11 @@ impl<T> RequestQueue<T> {
     }
 
     /// Takes the oldest entries with distinct keys. `key_of` returns `None` to discard an entry. An entry
-    /// waits unless it `goes_with` the oldest one.
+    /// waits unless it `is_ready` and `goes_with` the oldest one that is.
     pub fn take_batch<K: Hash + Eq>(
         &mut self,
         key_of: impl Fn(&T) -> Option<K>,
+        is_ready: impl Fn(&T, &K) -> bool,
         goes_with: impl Fn(&T, &T) -> bool,
     ) -> Vec<T> {
         let (mut batch, mut postponed) = (Vec::new(), Vec::new());
@@ -40,7 +41,7 @@ impl<T> RequestQueue<T> {
             let Some(key) = key_of(&entry) else {
                 continue;
             };
-            if fits && !keys.contains(&key) {
+            if fits && is_ready(&entry, &key) && !keys.contains(&key) {
                 keys.insert(key);
                 batch.push(entry);
             } else {

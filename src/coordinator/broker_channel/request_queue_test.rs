@@ -8,7 +8,7 @@ fn entries_of_one_key_leave_in_order_and_in_separate_requests() {
     }
     let batches = [(); 4].map(|()| {
         queue
-            .take_batch(|entry| entry.chars().next(), |_, _| true)
+            .take_batch(|entry| entry.chars().next(), |_, _| true, |_, _| true)
             .join(" ")
     });
     assert_eq!(batches, ["a1 b1", "a2", "a3", ""]);
@@ -18,7 +18,13 @@ fn entries_of_one_key_leave_in_order_and_in_separate_requests() {
 fn entries_that_do_not_go_with_the_oldest_keep_their_place() {
     let mut queue = RequestQueue::new();
     [1, 2, 3, 4, 5].into_iter().for_each(|entry| queue.push(entry));
-    let batches = [(); 2].map(|()| queue.take_batch(|entry| Some(*entry), |one, other| one % 2 == other % 2));
+    let batches = [(); 2].map(|()| {
+        queue.take_batch(
+            |entry| Some(*entry),
+            |_, _| true,
+            |one, other| one % 2 == other % 2,
+        )
+    });
     assert_eq!(batches, [vec![1, 3, 5], vec![2, 4]]);
 }
 
@@ -27,7 +33,7 @@ fn queue_and_batches_are_bounded() {
     let mut queue = RequestQueue::new();
     (0..2 * QUEUED_MAX).for_each(|entry| queue.push(entry));
     assert_eq!(
-        queue.take_batch(|entry| Some(*entry), |_, _| true),
+        queue.take_batch(|entry| Some(*entry), |_, _| true, |_, _| true),
         Vec::from_iter(0..BATCH_MAX)
     );
     assert_eq!(queue.0.len(), QUEUED_MAX - BATCH_MAX);

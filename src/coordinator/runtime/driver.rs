@@ -121,6 +121,8 @@ pub struct ShardDriver<S: CoordinatorShard> {
     written: i64,
     /// The offset of the next record. The shard has applied all records below it.
     next: i64,
+    /// The offset for which the last write that timed out was waiting.
+    timed_out: i64,
     out_of_sync: bool,
     /// Only the first of a series of failed appends is logged, because clients retry many times a second.
     is_failing: bool,
@@ -152,6 +154,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
             committed: written,
             written,
             next: written,
+            timed_out: written,
             out_of_sync: false,
             is_failing: false,
         }
@@ -213,6 +216,9 @@ impl<S: CoordinatorShard> ShardDriver<S> {
             self.apply_without_caller(outcome);
         }
         let late = self.deferred.partition_point(|entry| entry.deadline_ms <= now_ms);
+        if let Some(last) = self.deferred.range(..late).next_back() {
+            self.timed_out = last.offset;
+        }
         self.complete_deferred(late, Err(ErrorCode::RequestTimedOut));
     }
 
@@ -380,7 +386,10 @@ impl<S: CoordinatorShard> ShardDriver<S> {
             self.forget_parked(waiter.parked);
             return;
         }
-        if let Some(batch) = &mut self.batch {
+        // Pending work always waits, because the shard may ask for the same wait again as soon as it fails.
+        if S::FAILS_FAST_WHILE_STALLED && self.committed < self.timed_out && waiter.pending.is_none() {
+            self.finished.push_back((waiter, Err(ErrorCode::RequestTimedOut)));
+        } else if let Some(batch) = &mut self.batch {
             batch.waiting.push(waiter);
         } else if self.committed < self.written {
             self.defer(vec![waiter]);

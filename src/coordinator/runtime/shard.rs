@@ -185,6 +185,10 @@ pub trait CoordinatorShard: Send + Sized + 'static {
     /// The work that an operation postpones until its records are committed.
     type Pending: Send;
 
+    /// If true, an operation without records fails at once while a record that has timed out is uncommitted.
+    /// This is for operations that brokers send in batches, where one that waits holds up all the others.
+    const FAILS_FAST_WHILE_STALLED: bool = false;
+
     /// Returns the key and the value.
     fn encode(record: &Self::Record) -> Result<(Bytes, Option<Bytes>), WireError>;
     /// Returns `None` for a record of an unknown type, which is skipped.

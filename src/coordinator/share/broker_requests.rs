@@ -1,6 +1,7 @@
 //! The operations on share state as requests to another broker, and the reading of their responses.
 
 use std::collections::{BTreeMap, HashMap, btree_map};
+use std::hash::Hash;
 use std::time::Duration;
 
 use uuid::Uuid;
@@ -20,6 +21,8 @@ use kavka_protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
 /// One share partition's part of a request. The channel to a broker batches entries that `goes_with` allows.
 pub(super) struct StateEntry {
     pub key: SharePartitionKey,
+    /// The partition of `__share_group_state` that has the key.
+    pub state_partition: i32,
     pub operation: StateOperation,
 }
 
@@ -33,12 +36,17 @@ impl RequestEntry for StateEntry {
         self.key.clone()
     }
 
+    /// A request names one group, so groups that shared a track would have to take turns.
+    fn track(&self) -> impl Hash {
+        (self.state_partition, &self.key.group_id)
+    }
+
     fn goes_with(&self, other: &Self) -> bool {
         self.key.group_id == other.key.group_id && self.operation.api_key() == other.operation.api_key()
     }
 
     async fn send(peer: &mut Peer, timeout: Duration, entries: &[Self]) -> Result<Answers, ClientError> {
-        let Some(StateEntry { key, operation }) = entries.first() else {
+        let Some(StateEntry { key, operation, .. }) = entries.first() else {
             return Ok(Answers::new());
         };
         // All entries have the group and the kind of operation of the first one.
@@ -109,7 +117,7 @@ impl GroupRequest<'_> {
         to_wire: impl Fn(i32, &StateOperation) -> Option<P>,
     ) -> btree_map::IntoIter<Uuid, Vec<P>> {
         let mut topics: BTreeMap<Uuid, Vec<P>> = BTreeMap::new();
-        for StateEntry { key, operation } in self.entries {
+        for StateEntry { key, operation, .. } in self.entries {
             let partitions = topics.entry(key.topic_id).or_default();
             if let Some(partition) = to_wire(key.partition, operation) {
                 partitions.push(partition);

@@ -1,6 +1,7 @@
 //! Asks the leaders of partitions for their high watermarks, from which the lag of a share group is counted.
 
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,6 +60,9 @@ struct LatestOffsetEntry(TopicPartition);
 impl RequestEntry for LatestOffsetEntry {
     type Key = TopicPartition;
     type Answer = Result<i64, ErrorCode>;
+
+    /// The answer waits for no replication, so all entries share one track.
+    fn track(&self) -> impl Hash {}
 
     fn key(&self) -> TopicPartition {
         self.0.clone()

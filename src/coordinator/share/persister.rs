@@ -13,7 +13,6 @@ use super::{
     ShareCoordinatorService, SharePartitionKey, StateAnswer, StateOperation, StateUpdate, StoredState,
 };
 use crate::broker_channel::{BrokerChannel, BrokerDirectory};
-use crate::partition_for::partition_for;
 use kavka_client::Backoff;
 use kavka_metadata::NO_LEADER;
 use kavka_protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
@@ -26,9 +25,6 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 /// A caller may give several operations the same deadline. One that begins late still gets this much time.
 const ATTEMPT_TIME_MIN: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF: Backoff = Backoff::new(5, 200);
-/// A request names one group, and a connection serves one request at a time. So the groups are spread over
-/// this many connections to each broker, which are opened when they are needed.
-const CONNECTIONS: i32 = 16;
 
 #[derive(Clone)]
 pub struct SharePersister(Arc<PersisterRoutes>);
@@ -36,7 +32,7 @@ pub struct SharePersister(Arc<PersisterRoutes>);
 struct PersisterRoutes {
     local: Arc<ShareCoordinatorService>,
     brokers: BrokerDirectory,
-    remote: Vec<BrokerChannel<StateEntry>>,
+    remote: BrokerChannel<StateEntry>,
     create_topic: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
@@ -44,9 +40,7 @@ impl SharePersister {
     pub fn new(local: Arc<ShareCoordinatorService>, brokers: BrokerDirectory) -> Self {
         Self(Arc::new(PersisterRoutes {
             local,
-            remote: (0..CONNECTIONS)
-                .map(|_| BrokerChannel::new(brokers.clone()))
-                .collect(),
+            remote: BrokerChannel::new(brokers.clone()),
             brokers,
             create_topic: OnceLock::new(),
         }))
@@ -138,9 +132,12 @@ impl SharePersister {
         if leader == routes.brokers.node_id {
             return routes.local.execute_in(partition, key, operation).await;
         }
-        // The hash that maps a key to its partition also serves to pick the group's connection.
-        let channel = &routes.remote[partition_for(&key.group_id, CONNECTIONS) as usize];
-        let answer = channel.send(leader, StateEntry { key, operation }).await;
+        let entry = StateEntry {
+            key,
+            state_partition: partition,
+            operation,
+        };
+        let answer = routes.remote.send(leader, entry).await;
         answer.ok_or(ErrorCode::CoordinatorNotAvailable)?
     }
 

@@ -1,6 +1,7 @@
 //! The two requests that brokers send each other about transactions, and the reading of their responses.
 
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::time::Duration;
 
 use super::{PartitionErrors, Transaction, by_topic, same_error};
@@ -80,6 +81,10 @@ impl RequestEntry for MarkerEntry {
     type Key = i64;
     type Answer = PartitionErrors;
 
+    fn track(&self) -> impl Hash {
+        &self.partitions
+    }
+
     fn key(&self) -> i64 {
         self.end.producer.producer_id
     }
@@ -116,6 +121,8 @@ impl RequestEntry for MarkerEntry {
 /// An entry of AddPartitionsToTxn, which the leader of `partitions` sends to the transaction's coordinator.
 pub(super) struct VerificationEntry {
     pub transaction: Transaction,
+    /// The partition of `__transaction_state` that has the transaction.
+    pub state_partition: i32,
     pub verify_only: bool,
     pub partitions: Vec<TopicPartition>,
 }
@@ -145,6 +152,10 @@ impl PartitionsEntry for VerificationEntry {
 impl RequestEntry for VerificationEntry {
     type Key = StrBytes;
     type Answer = PartitionErrors;
+
+    fn track(&self) -> impl Hash {
+        self.state_partition
+    }
 
     fn key(&self) -> StrBytes {
         self.transaction.transactional_id.clone()

@@ -224,6 +224,7 @@ impl TransactionCoordinatorService {
         };
         let question = VerificationEntry {
             transaction: transaction.clone(),
+            state_partition: partition,
             verify_only: true,
             partitions: partitions.iter().cloned().collect(),
         };

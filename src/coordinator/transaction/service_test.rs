@@ -676,3 +676,29 @@ async fn decided_transaction_lists_only_the_partitions_that_lack_their_marker() 
     let described = fixture.service.describe(id()).await.unwrap();
     assert_eq!(described.partitions, [TopicPartition::new("t", 0)].into());
 }
+
+#[tokio::test(start_paused = true)]
+async fn retry_does_not_wait_again_for_a_record_that_has_timed_out() {
+    let (log, name) = (
+        MemoryLog::new(false),
+        TopicPartition::new(TRANSACTION_STATE_TOPIC, 0),
+    );
+    let fixture = Fixture::on(log.clone(), 2, 1);
+    fixture.until_loaded().await;
+    let (second, unavailable) = (Duration::from_secs(1), Err(ErrorCode::CoordinatorNotAvailable));
+    assert!(tokio::time::timeout(second, fixture.init()).await.is_err());
+    log.commit(&name);
+    assert!(
+        tokio::time::timeout(second, fixture.add(producer(0)))
+            .await
+            .is_err()
+    );
+    fixture.clock.0.store(30_000, Ordering::SeqCst);
+    tokio::time::sleep(30 * second).await;
+    assert_eq!(
+        tokio::time::timeout(second, fixture.add(producer(0))).await,
+        Ok(unavailable)
+    );
+    log.commit(&name);
+    assert_eq!(fixture.add(producer(0)).await, Ok(()));
+}

@@ -372,6 +372,8 @@ impl CoordinatorShard for TransactionShard {
     type Reply = ();
     type Pending = MarkersDue;
 
+    const FAILS_FAST_WHILE_STALLED: bool = true;
+
     fn encode(record: &TransactionRecord) -> Result<(Bytes, Option<Bytes>), WireError> {
         record.encode()
     }

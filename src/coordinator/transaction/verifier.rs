@@ -202,6 +202,7 @@ impl TransactionVerifier {
         if leader != brokers.node_id {
             let entry = VerificationEntry {
                 transaction,
+                state_partition,
                 verify_only,
                 partitions,
             };
