@@ -4,10 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::task::JoinHandle;
 
 use super::driver::{AppendConfig, Completion, ShardEvent};
 use super::log::{PartitionLog, coordinator_error};
@@ -133,6 +135,29 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
     /// The partitions that this node coordinates, including those that are still loading.
     pub fn partition_ids(&self) -> Vec<i32> {
         self.partitions.lock().keys().copied().collect()
+    }
+
+    /// Starts a job for each partition at every interval, until `job` returns `None` or the runtime is
+    /// dropped. A partition whose last job still runs is skipped, so one that hangs delays no other.
+    pub(crate) fn repeat_in_each_partition<F: Future<Output = ()> + Send + 'static>(
+        self: &Arc<Self>,
+        interval: Duration,
+        job: impl Fn(i32) -> Option<F> + Send + 'static,
+    ) {
+        let weak = Arc::downgrade(self);
+        self.executor.spawn(async move {
+            let mut started: BTreeMap<i32, JoinHandle<()>> = BTreeMap::new();
+            loop {
+                tokio::time::sleep(interval).await;
+                let Some(runtime) = weak.upgrade() else { return };
+                for partition in runtime.partition_ids() {
+                    if started.get(&partition).is_none_or(JoinHandle::is_finished) {
+                        let Some(work) = job(partition) else { return };
+                        started.insert(partition, tokio::spawn(work));
+                    }
+                }
+            }
+        });
     }
 
     /// The partitions that have loaded, and serve requests.

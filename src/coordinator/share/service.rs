@@ -12,7 +12,6 @@ use uuid::Uuid;
 use super::metrics::ShareCoordinatorMetrics;
 use super::shard::ShareShard;
 use super::{ShareCoordinatorConfig, SharePartitionKey, StateAnswer, StateOperation};
-use crate::futures::join_all;
 use crate::runtime::driver::AppendConfig;
 use crate::runtime::{
     CoordinatorRuntime, Outcome, PartitionLog, RuntimeConfig, TopicChanges, coordinator_error,
@@ -89,13 +88,9 @@ impl ShareCoordinatorService {
     /// The task ends when the service is dropped.
     fn start_pruning(self: &Arc<Self>, interval: Duration) {
         let weak = Arc::downgrade(self);
-        self.executor.spawn(async move {
-            loop {
-                tokio::time::sleep(interval).await;
-                let Some(service) = weak.upgrade() else { return };
-                let partitions = service.runtime.partition_ids().into_iter();
-                join_all(partitions.map(|partition| service.prune(partition)).collect()).await;
-            }
+        self.runtime.repeat_in_each_partition(interval, move |partition| {
+            let service = weak.upgrade()?;
+            Some(async move { service.prune(partition).await })
         });
     }
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use super::broker_requests::{PartitionsEntry, VerificationEntry};
 use super::marker_sender::{EndingTransactions, MarkerSender, MarkerWriter, ShardMarkerSink};
@@ -26,7 +25,7 @@ use kavka_metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublis
 use kavka_protocol::{ApiError, ErrorCode, StrBytes};
 use kavka_record::{Compression, NO_SEQUENCE};
 use kavka_replica::ProducerIdManager;
-use kavka_telemetry::{info, warn};
+use kavka_telemetry::info;
 
 /// Kafka's default. It is used only until the topic exists, when no broker coordinates anything.
 const DEFAULT_PARTITIONS: i32 = 50;
@@ -104,20 +103,17 @@ impl TransactionCoordinatorService {
             succession: Mutex::default(),
             predecessors: OnceLock::new(),
         });
-        service.start_timeout_checks(&parts.executor);
+        service.start_timeout_checks();
         service
     }
 
     /// The task ends when the service is dropped.
-    fn start_timeout_checks(self: &Arc<Self>, executor: &Handle) {
+    fn start_timeout_checks(self: &Arc<Self>) {
         let interval = Duration::from_millis(self.config.abort_timed_out_interval_ms);
         let weak = Arc::downgrade(self);
-        executor.spawn(async move {
-            loop {
-                tokio::time::sleep(interval).await;
-                let Some(service) = weak.upgrade() else { return };
-                service.abort_timed_out().await;
-            }
+        self.runtime.repeat_in_each_partition(interval, move |partition| {
+            let service = weak.upgrade()?;
+            Some(async move { service.abort_timed_out_in(partition).await })
         });
     }
 
@@ -335,25 +331,6 @@ impl TransactionCoordinatorService {
 
     pub fn active_partitions(&self) -> Vec<i32> {
         self.runtime.active_partition_ids()
-    }
-
-    /// Checks all partitions concurrently and with a timeout, so that a stalled one holds up no other.
-    async fn abort_timed_out(self: &Arc<Self>) {
-        let timeout = Duration::from_millis(u64::try_from(self.config.write_timeout_ms).unwrap_or(0));
-        let mut rounds = JoinSet::new();
-        for partition in self.runtime.partition_ids() {
-            let service = self.clone();
-            rounds.spawn(async move {
-                let round = service.abort_timed_out_in(partition);
-                if tokio::time::timeout(timeout, round).await.is_err() {
-                    warn!(
-                        partition,
-                        "timed-out transactions could not be aborted in time; they are tried again"
-                    );
-                }
-            });
-        }
-        while rounds.join_next().await.is_some() {}
     }
 
     async fn abort_timed_out_in(&self, partition: i32) {

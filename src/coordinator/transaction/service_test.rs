@@ -488,10 +488,10 @@ async fn late_transaction_is_aborted_and_its_producer_fenced() {
         let fixture = Fixture::new(version).await;
         fixture.init().await.unwrap();
         fixture.add(producer(0)).await.unwrap();
-        fixture.service.abort_timed_out().await;
+        fixture.service.abort_timed_out_in(0).await;
         assert!(fixture.markers().is_empty());
         fixture.clock.0.store(60_001, Ordering::SeqCst);
-        fixture.service.abort_timed_out().await;
+        fixture.service.abort_timed_out_in(0).await;
         fixture.until(TransactionState::CompleteAbort).await;
         assert_eq!(fixture.markers(), [(1, EPOCH, false)]);
         assert_eq!(fixture.add(producer(0)).await, Err(ErrorCode::ProducerFenced));
@@ -526,13 +526,10 @@ async fn late_transaction_is_aborted_while_another_partition_hangs() {
         let added = service.add_partitions(transaction, partitions, TransactionVersion::V0);
         added.await.unwrap();
     }
-    fixture.clock.0.store(60_001, Ordering::SeqCst);
     let _shut = log.shut().await;
-    let round = tokio::time::timeout(Duration::from_secs(60), service.abort_timed_out());
-    assert!(
-        round.await.is_ok(),
-        "the round waits for the partition that hangs"
-    );
+    // The first check, after ten seconds, hangs in one partition. The next must still come in time.
+    tokio::time::sleep(Duration::from_secs(15)).await;
+    fixture.clock.0.store(60_001, Ordering::SeqCst);
     let ended = async {
         while service.describe(ids[1].clone()).await.unwrap().state != TransactionState::CompleteAbort {
             tokio::time::sleep(Duration::from_millis(1)).await;
