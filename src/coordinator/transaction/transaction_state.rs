@@ -31,6 +31,8 @@ use kavka_protocol::{ErrorCode, StrBytes};
 pub const NO_PRODUCER_ID: i64 = -1;
 pub const NO_PRODUCER_EPOCH: i16 = -1;
 const NO_TIMESTAMP: i64 = -1;
+/// Kafka stores this timeout for a two-phase commit (KIP-939), which only its producer may end.
+const NO_TIMEOUT: i32 = i32::MAX;
 
 /// Levels of the feature `transaction.version`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -211,7 +213,9 @@ impl TransactionMetadata {
     }
 
     pub fn is_timed_out(&self, now_ms: i64) -> bool {
-        self.state == Ongoing && self.start_timestamp_ms.saturating_add(i64::from(self.timeout_ms)) < now_ms
+        self.state == Ongoing
+            && self.timeout_ms != NO_TIMEOUT
+            && self.start_timestamp_ms.saturating_add(i64::from(self.timeout_ms)) < now_ms
     }
 
     /// Accepts the current producer id, and the exhausted previous one, whose owner may have missed the

@@ -347,6 +347,9 @@ fn only_an_open_transaction_times_out() {
     assert_eq!(late, [false, true, false, false, false, false]);
     assert!(!metadata(Ongoing, V0).is_timed_out(60_010));
     assert!(metadata(Ongoing, V0).is_timed_out(60_011));
+    let mut two_phase = metadata(Ongoing, V0);
+    two_phase.timeout_ms = i32::MAX;
+    assert!(!two_phase.is_timed_out(i64::MAX));
 }
 
 #[test]
