@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use super::broker_requests::{PartitionsEntry, VerificationEntry};
 use super::marker_sender::{EndingTransactions, MarkerSender, MarkerWriter, ShardMarkerSink};
 use super::shard::{Attempt, TransactionOutcome, TransactionShard, TransactionShardConfig};
-use super::succession::Succession;
+use super::succession::{QUESTION_TIMEOUT, Succession, may_still_coordinate};
 use super::transaction_state::{ProducerIdAndEpoch, TransactionMetadata, TransactionVersion};
 use super::{TRANSACTION_STATE_TOPIC, TransactionConfig};
 use crate::broker_channel::{BrokerChannel, BrokerDirectory};
@@ -47,7 +47,7 @@ pub struct TransactionCoordinatorService {
     /// The transactions whose markers are being written.
     ending: Arc<EndingTransactions>,
     /// For each partition that this node has just taken over, its predecessor: the former coordinator,
-    /// which may not know yet that it was replaced. It has resigned once it knows, or after a time limit.
+    /// which may not know yet that it was replaced.
     succession: Mutex<Succession>,
     /// The channel on which predecessors are asked. Without it, only the time limit applies.
     predecessors: OnceLock<BrokerChannel<VerificationEntry>>,
@@ -184,8 +184,8 @@ impl TransactionCoordinatorService {
     ) -> Result<(), ErrorCode> {
         let partition = self.checked_partition(&transaction.transactional_id)?;
         if client_version == TransactionVersion::V2
-            && !self
-                .ask_if_predecessor_resigned(partition, &transaction, &partitions)
+            && self
+                .must_wait_for_predecessor(partition, &transaction, &partitions)
                 .await
         {
             return Err(ErrorCode::CoordinatorLoadInProgress);
@@ -205,7 +205,7 @@ impl TransactionCoordinatorService {
     ///
     /// This function sends the predecessor an AddPartitionsToTxn that only verifies, and so changes nothing.
     /// The predecessor has resigned if it answers NOT_COORDINATOR.
-    async fn ask_if_predecessor_resigned(
+    async fn must_wait_for_predecessor(
         &self,
         partition: i32,
         transaction: &Transaction,
@@ -213,10 +213,10 @@ impl TransactionCoordinatorService {
     ) -> bool {
         let now_ms = self.clock.monotonic_ms();
         let Some(predecessor) = self.succession.lock().pending(partition, now_ms) else {
-            return true;
+            return false;
         };
         let Some(channel) = self.predecessors.get() else {
-            return false;
+            return true;
         };
         let question = VerificationEntry {
             transaction: transaction.clone(),
@@ -224,18 +224,15 @@ impl TransactionCoordinatorService {
             verify_only: true,
             partitions: partitions.iter().cloned().collect(),
         };
-        let time_left = Duration::from_millis(predecessor.wait_until_ms.abs_diff(now_ms));
         let asked = question.send_to(channel, predecessor.broker_id);
-        let answers = tokio::time::timeout(time_left, asked).await;
-        let has_resigned = answers.is_ok_and(|answers| {
-            answers
-                .iter()
-                .any(|(_, error)| *error == ErrorCode::NotCoordinator)
-        });
-        if has_resigned {
-            self.succession.lock().on_resigned(partition, predecessor);
+        let answers = tokio::time::timeout(QUESTION_TIMEOUT, asked)
+            .await
+            .unwrap_or_default();
+        let must_wait = answers.iter().any(|(_, answer)| may_still_coordinate(*answer));
+        if !must_wait {
+            self.succession.lock().stop_asking(partition, predecessor);
         }
-        has_resigned
+        must_wait
     }
 
     /// A refusal writes nothing, so a coordinator that has been replaced could give it from outdated state.

@@ -650,7 +650,9 @@ async fn broker_adds_no_partition_while_the_former_coordinator_may_still_answer(
             succession.on_elected(&elected, delta.previous(), &image, 0);
         }
         assert_eq!(fixture.add(producer(0)).await, expected);
-        fixture.clock.0.store(1000, Ordering::SeqCst);
+        fixture.clock.0.store(2000, Ordering::SeqCst);
+        assert_eq!(fixture.add(producer(0)).await, expected, "it has not been asked");
+        fixture.clock.0.store(10_000, Ordering::SeqCst);
         assert_eq!(fixture.add(producer(0)).await, Ok(()));
     }
 }

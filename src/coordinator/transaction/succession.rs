@@ -10,13 +10,27 @@
 //! remembers whom to ask, and until when; `service.rs` does the asking.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use super::TRANSACTION_STATE_TOPIC;
 use kavka_metadata::{MetadataImage, PartitionInfo};
+use kavka_protocol::ErrorCode;
 
-/// The longest wait for a former coordinator that does not answer, or that never hears of its successor.
-/// Apache Kafka takes tens of milliseconds to resign from a hundred partitions.
-const RESIGNATION_MS: i64 = 1000;
+/// How long after the election the former coordinator is asked. One whose metadata has stalled never hears of
+/// its successor, and must not stop all transactions for that.
+const RESIGNATION_MS: i64 = 10_000;
+/// A former coordinator that does not answer in this time is not asked again. That is no proof that it has
+/// resigned, but Apache Kafka does not wait for it at all.
+pub(super) const QUESTION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// True if this answer shows that the former coordinator runs, and not that it has resigned.
+pub(super) fn may_still_coordinate(answer: ErrorCode) -> bool {
+    // INVALID_TXN_STATE stands for a question that this broker was not authorized to ask.
+    !matches!(
+        answer,
+        ErrorCode::NotCoordinator | ErrorCode::NetworkException | ErrorCode::InvalidTxnState
+    )
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Predecessor {
@@ -63,7 +77,7 @@ impl Succession {
     }
 
     /// Does nothing if there has been another election since the predecessor was asked.
-    pub(super) fn on_resigned(&mut self, partition: i32, predecessor: Predecessor) {
+    pub(super) fn stop_asking(&mut self, partition: i32, predecessor: Predecessor) {
         if self.predecessors.get(&partition) == Some(&predecessor) {
             self.predecessors.remove(&partition);
         }
