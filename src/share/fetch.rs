@@ -51,7 +51,7 @@ enum Verdict {
 struct ShareFetch<'a> {
     service: &'a Arc<SharePartitionService>,
     session: &'a Arc<Session>,
-    settings: &'a GroupSettings,
+    settings: &'a mut GroupSettings,
     limits: FetchLimits,
     /// The partitions in the order in which they are served, each with its place in `results`.
     sources: Vec<(usize, Arc<SharePartition>)>,
@@ -61,11 +61,11 @@ struct ShareFetch<'a> {
 }
 
 impl SharePartitionService {
-    /// The results have the order of `partitions`.
+    /// The results have the order of `partitions`. A fetch that waits keeps `settings` up to date.
     pub async fn fetch(
         self: &Arc<Self>,
         session: &Arc<Session>,
-        settings: &GroupSettings,
+        settings: &mut GroupSettings,
         partitions: &[TopicIdPartition],
         limits: FetchLimits,
     ) -> Vec<PartitionResult> {
@@ -126,6 +126,7 @@ impl ShareFetch<'_> {
                 // The first pass that would wait only joins the wait lists. The loop then looks once more.
                 self.join_wait_lists();
             }
+            *self.settings = self.service.settings_of(&self.session.group_id);
         }
     }
 

@@ -29,7 +29,7 @@ use kavka_client::ControllerChannel;
 use kavka_config::CurrentConfig;
 use kavka_coordinator::share::{SharePartitionKey, SharePersister, serves_share_groups};
 use kavka_io::clock::Clock;
-use kavka_metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
+use kavka_metadata::{ConfigResourceType, MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
 use kavka_protocol::{ErrorCode, StrBytes};
 use kavka_replica::broker_producer::BrokerProducer;
 use kavka_replica::{PartitionKey, ReplicaError, ReplicaManager, TopicIdPartition};
@@ -271,6 +271,14 @@ impl MetadataPublisher for SharePartitionService {
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
         if delta.features_changed() && !serves_share_groups(image) {
             self.close_all();
+        }
+        // More record locks or another isolation level can make records available to the fetches that wait.
+        let changed = delta.changed_configs().iter();
+        for group in changed.filter(|resource| resource.resource_type == ConfigResourceType::Group) {
+            let group_id = StrBytes::from_string(group.name.to_string());
+            for partition in self.table.lock().partitions_of(&group_id) {
+                partition.state.lock().wake_longest_waiter();
+            }
         }
     }
 }

@@ -308,6 +308,23 @@ fn waiting_fetches_get_new_and_released_records_at_once() {
 }
 
 #[test]
+fn changed_group_configs_reach_a_fetch_that_waits() {
+    let mut queue = Queue::start(&[], &[("share.partition.max.record.locks", "100")]);
+    let (mut a, mut b) = (queue.member("a"), queue.member("b"));
+    queue.produce(100);
+    assert_eq!(a.fetch(), [(0, 99, 1)]);
+    b.send_fetch(FOR_EVER_MS);
+    queue.produce(1);
+    queue.configure_group(&[
+        ("share.partition.max.record.locks", "200"),
+        ("share.record.lock.duration.ms", "50000"),
+    ]);
+    let response = b.receive();
+    assert_eq!(acquired(&response.responses[0].partitions[0]), [(100, 100, 1)]);
+    assert_eq!(response.acquisition_lock_timeout_ms, 50_000);
+}
+
+#[test]
 fn fetches_of_closed_connections_use_up_no_delivery() {
     let mut queue = Queue::start(&[], &[]);
     let (mut survivor, mut busy) = (queue.member("survivor"), queue.member("busy"));

@@ -56,7 +56,7 @@ pub(crate) async fn handle(
     let session = open_or_resume_session(context, &mut request, &member, has_acknowledgements).await?;
     let service = &context.broker.share_partitions;
     let (group_id, _) = &member;
-    let settings = service.settings_of(group_id);
+    let mut settings = service.settings_of(group_id);
     let partitions = update_partitions(context, &request, &session, requested.keys().copied());
     let pending = match has_acknowledgements {
         true => PendingAcknowledgements::apply(context, &session, &settings, requested, request.is_renew_ack),
@@ -66,7 +66,7 @@ pub(crate) async fn handle(
     if request.share_session_epoch == FINAL_EPOCH {
         service.close_session(&session);
     } else if !request.is_renew_ack {
-        answers = fetch(context, &request, &session, &settings, partitions).await?;
+        answers = fetch(context, &request, &session, &mut settings, partitions).await?;
     }
     let outcomes = await_acknowledgements(context, &settings, pending, &mut answers).await;
     // This charges the client's fetch quota. The closure encodes the response only to measure its size.
@@ -223,7 +223,7 @@ async fn fetch(
     context: &RequestContext,
     request: &ShareFetchRequest,
     session: &Arc<Session>,
-    settings: &GroupSettings,
+    settings: &mut GroupSettings,
     partitions: Vec<PartitionKey>,
 ) -> Result<Answers, ErrorCode> {
     let (mut answers, mut known) = (Answers::new(), Vec::with_capacity(partitions.len()));
