@@ -126,10 +126,8 @@ impl GroupSettings {
         }
     }
 
+    /// Letters that are due go there even after a downgrade of `share.version`, when no new ones arise.
     pub(super) fn dead_letter_topic(&self) -> Option<&str> {
-        if !self.rules.has_dead_letters {
-            return None;
-        }
         self.configs.dead_letter_topic()
     }
 

@@ -49,7 +49,7 @@ impl TopicLosses {
 
 impl SharePartitionService {
     fn has_dead_letters(&self, group_id: &str) -> bool {
-        self.settings_of(group_id).dead_letter_topic().is_some()
+        self.settings_of(group_id).rules.has_dead_letters
     }
 
     /// Counts `records` if they are a loss.
@@ -156,6 +156,7 @@ impl SharePartitionService {
         let resources = image.configs.iter().map(|(resource, _)| resource);
         for group in resources.filter(|resource| resource.resource_type == ConfigResourceType::Group) {
             if let Some(topic) = self.settings_of(&group.name).dead_letter_topic()
+                && self.has_dead_letters(&group.name)
                 && let Err(failure) = check_topic(&config, &image, topic)
             {
                 let (group, topic, obstacle) = (group.name.to_string(), topic.to_owned(), failure.obstacle);

@@ -141,6 +141,15 @@ impl Queue {
         });
     }
 
+    fn set_level(&mut self, level: i16, upgrade_type: i8) {
+        let update = update_features_request::FeatureUpdateKey::default()
+            .with_feature(text("share.version"))
+            .with_max_version_level(level)
+            .with_upgrade_type(upgrade_type);
+        let request = UpdateFeaturesRequest::default().with_feature_updates(vec![update]);
+        assert_eq!(self.admin.call(2, &request).error_code, 0);
+    }
+
     fn metric(&self, name: &str) -> Option<f64> {
         value(&page(self.metrics.number()), name)
     }
@@ -796,6 +805,23 @@ fn dead_letters_wait_for_their_topic_and_survive_a_crash() {
 }
 
 #[test]
+fn dead_letters_that_are_due_are_written_after_a_downgrade() {
+    let mut queue = Queue::start(&[], &[("errors.deadletterqueue.topic.name", "dlq.jobs")]);
+    let mut a = queue.member("a");
+    queue.produce(1);
+    assert_eq!(a.fetch(), [(0, 0, 1)]);
+    a.acknowledge(&[(0, 0, &[REJECT])]);
+    queue.set_level(1, 2);
+    topic::create(
+        &mut queue.admin,
+        "dlq.jobs",
+        1,
+        &[("errors.deadletterqueue.group.enable", "true")],
+    );
+    assert_eq!(letters(&mut queue, 1).len(), 1);
+}
+
+#[test]
 fn dead_letters_create_their_topic_and_carry_the_records_that_fit() {
     let settings = [
         ("errors.deadletterqueue.auto.create.topics.enable", "true"),
@@ -851,16 +877,8 @@ fn throttled_fetch_leaves_no_record_locked() {
 fn downgrade_ends_the_sessions() {
     let mut queue = Queue::start(&[], &[]);
     let mut a = queue.member("a");
-    let mut set_level = |level, upgrade_type| {
-        let update = update_features_request::FeatureUpdateKey::default()
-            .with_feature(text("share.version"))
-            .with_max_version_level(level)
-            .with_upgrade_type(upgrade_type);
-        let request = UpdateFeaturesRequest::default().with_feature_updates(vec![update]);
-        assert_eq!(queue.admin.call(2, &request).error_code, 0);
-    };
     for (level, upgrade_type, code) in [(0, 2, 35), (2, 1, 122)] {
-        set_level(level, upgrade_type);
+        queue.set_level(level, upgrade_type);
         wait_until("the broker knows the level", || {
             a.send_fetch(0);
             a.receive().error_code == code
