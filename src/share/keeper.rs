@@ -127,10 +127,23 @@ impl Keeper {
                     state.wake_all();
                     return Ok(());
                 }
-                Err(error) if is_transient(&error) => sleep(RETRY_BACKOFF).await,
+                Err(error) if is_transient(&error) => self.pause_after(&error).await,
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// The persister has already tried for longer than a fail-over takes. Members see only empty fetches, so
+    /// the log must name the cause.
+    async fn pause_after(&self, error: &ApiError) {
+        if error.code == ErrorCode::CoordinatorNotAvailable && REFUSALS.admits_now() {
+            let (group, partition) = (
+                &*self.shared.key.group_id,
+                self.shared.partition.topic_partition(),
+            );
+            warn!(group, %partition, "a share group waits, because __share_group_state is not available");
+        }
+        sleep(RETRY_BACKOFF).await;
     }
 
     async fn read_window(&mut self, latest: Option<i64>) -> Result<Window, ApiError> {
@@ -232,12 +245,12 @@ impl Keeper {
                         return outcome;
                     }
                     match outcome {
-                        Err(error) if is_transient(&error) => sleep(RETRY_BACKOFF).await,
+                        Err(error) if is_transient(&error) => self.pause_after(&error).await,
                         outcome => outcome?,
                     }
                 }
                 Step::Verify => match self.verify().await {
-                    Err(error) if is_transient(&error) => sleep(RETRY_BACKOFF).await,
+                    Err(error) if is_transient(&error) => self.pause_after(&error).await,
                     outcome => outcome?,
                 },
                 Step::Sleep(duration) => {

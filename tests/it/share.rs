@@ -993,3 +993,15 @@ fn reset_tells_which_partitions_it_has_moved_if_a_member_joins_before_its_second
         [(0, ErrorCode::FencedStateEpoch.code()), (1, 0)]
     );
 }
+
+#[test]
+fn share_partition_without_a_coordinator_is_named_in_the_log() {
+    let node = Node::start(&[("share.coordinator.state.topic.replication.factor", "3")]);
+    let mut admin = Client::connect(node.address());
+    topic::create(&mut admin, TOPIC, 1, &[]);
+    let mut member = Member::new(node.address(), topic::id_of(&mut admin, TOPIC), "a");
+    member.open();
+    wait_until("the cause is logged", || {
+        node.output().contains("a share group waits")
+    });
+}
