@@ -9,7 +9,7 @@ use super::RequestEntry;
 use super::request_queue::RequestQueue;
 use kavka_client::Peer;
 
-/// Each request in flight has a connection. The last one carries the entries of all tracks that wait, so that
+/// Each request in flight has a connection. The last one carries all convoys that wait, so that
 /// this number does not limit the throughput.
 const REQUESTS_MAX: usize = 32;
 
@@ -17,15 +17,15 @@ type Caller<E> = oneshot::Sender<<E as RequestEntry>::Answer>;
 
 struct QueuedEntry<E: RequestEntry> {
     entry: E,
-    track: u64,
+    convoy: u64,
     caller: Caller<E>,
 }
 
 pub(super) struct Destination<E: RequestEntry> {
     queue: RequestQueue<QueuedEntry<E>>,
     requests_in_flight: usize,
-    tracks_in_flight: HashSet<u64>,
-    /// An entry must not overtake one with its key, even in another track. A producer's marker that arrived
+    convoys_in_flight: HashSet<u64>,
+    /// An entry must not overtake one with its key, even in another convoy. A producer's marker that arrived
     /// late could end its next transaction.
     keys_in_flight: HashSet<E::Key>,
     /// The next request takes the last one.
@@ -37,46 +37,50 @@ impl<E: RequestEntry> Default for Destination<E> {
         Self {
             queue: RequestQueue::new(),
             requests_in_flight: 0,
-            tracks_in_flight: HashSet::new(),
+            convoys_in_flight: HashSet::new(),
             keys_in_flight: HashSet::new(),
             idle_connections: Vec::new(),
         }
     }
 }
 
-fn track_of(entry: &impl RequestEntry) -> u64 {
+fn convoy_of(entry: &impl RequestEntry) -> u64 {
     let mut hasher = DefaultHasher::new();
-    entry.track().hash(&mut hasher);
+    entry.convoy().hash(&mut hasher);
     hasher.finish()
 }
 
 impl<E: RequestEntry> Destination<E> {
-    /// Returns false if the entry has to wait for a request of its track.
+    /// Returns false if the entry has to wait for a request of its convoy.
     pub fn push(&mut self, entry: E, caller: Caller<E>) -> bool {
-        let track = track_of(&entry);
-        self.queue.push(QueuedEntry { entry, track, caller });
-        !self.tracks_in_flight.contains(&track)
+        let convoy = convoy_of(&entry);
+        self.queue.push(QueuedEntry {
+            entry,
+            convoy,
+            caller,
+        });
+        !self.convoys_in_flight.contains(&convoy)
     }
 
     pub fn begin_request(&mut self) -> Option<(Vec<E>, Vec<Caller<E>>)> {
         if self.requests_in_flight == REQUESTS_MAX {
             return None;
         }
-        let mixes_tracks = self.requests_in_flight + 1 == REQUESTS_MAX;
+        let mixes_convoys = self.requests_in_flight + 1 == REQUESTS_MAX;
         let batch = self.queue.take_batch(
             // An entry whose caller no longer waits gets no key, and so is discarded.
             |queued| (!queued.caller.is_closed()).then(|| queued.entry.key()),
             |queued, key| {
-                !self.tracks_in_flight.contains(&queued.track) && !self.keys_in_flight.contains(key)
+                !self.convoys_in_flight.contains(&queued.convoy) && !self.keys_in_flight.contains(key)
             },
-            |one, other| (mixes_tracks || one.track == other.track) && one.entry.goes_with(&other.entry),
+            |one, other| (mixes_convoys || one.convoy == other.convoy) && one.entry.goes_with(&other.entry),
         );
         if batch.is_empty() {
             return None;
         }
         self.requests_in_flight += 1;
         for queued in &batch {
-            self.tracks_in_flight.insert(queued.track);
+            self.convoys_in_flight.insert(queued.convoy);
             self.keys_in_flight.insert(queued.entry.key());
         }
         Some(
@@ -90,7 +94,7 @@ impl<E: RequestEntry> Destination<E> {
     pub fn end_request(&mut self, entries: &[E], connection: Option<Peer>) {
         self.requests_in_flight -= 1;
         for entry in entries {
-            self.tracks_in_flight.remove(&track_of(entry));
+            self.convoys_in_flight.remove(&convoy_of(entry));
             self.keys_in_flight.remove(&entry.key());
         }
         // After a failure the idle connections may be dead too, and each would cost a request its timeout.
@@ -112,7 +116,7 @@ mod destination_test {
     use super::*;
     use kavka_client::ClientError;
 
-    /// A key and a track.
+    /// A key and a convoy.
     type Entry = (usize, usize);
 
     impl RequestEntry for Entry {
@@ -123,7 +127,7 @@ mod destination_test {
             self.0
         }
 
-        fn track(&self) -> impl Hash {
+        fn convoy(&self) -> impl Hash {
             self.1
         }
 
@@ -150,7 +154,7 @@ mod destination_test {
     }
 
     #[test]
-    fn entry_waits_only_for_its_own_track_and_key() {
+    fn entry_waits_only_for_its_own_convoy_and_key() {
         let mut fixture = Fixture::default();
         let first = fixture.requests_after([(1, 0), (2, 1), (3, 0)]);
         assert_eq!(first, [vec![(1, 0), (3, 0)], vec![(2, 1)]]);
@@ -160,7 +164,7 @@ mod destination_test {
     }
 
     #[test]
-    fn last_connection_carries_all_tracks_that_wait() {
+    fn last_connection_carries_all_convoys_that_wait() {
         let mut fixture = Fixture::default();
         let requests = fixture.requests_after((0..100).map(|number| (number, number)));
         assert_eq!((requests.len(), requests.concat().len()), (REQUESTS_MAX, 100));

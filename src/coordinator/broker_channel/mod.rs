@@ -1,8 +1,8 @@
 //! Sends one kind of request to other brokers, with the entries of many callers in each request.
 //!
 //! A response comes only when the slowest of its entries is replicated, and a connection serves one request
-//! at a time. So entries that wait for the same partitions form a *track*, and each track has requests and a
-//! connection of its own. Neither a stuck partition nor a slow broker then delays another. A track has one
+//! at a time. So entries that wait for the same partitions form a *convoy*, which has requests and a
+//! connection of its own. Neither a stuck partition nor a slow broker then delays another. A convoy has one
 //! request in flight, and the entries that arrive meanwhile form its next.
 //!
 //! Nothing is retried here, because the caller has to look up the leader again first.
@@ -37,7 +37,7 @@ pub(crate) trait RequestEntry: Sized + Send + Sync + 'static {
 
     fn key(&self) -> Self::Key;
     /// Stands for the partitions whose replication the answer waits for.
-    fn track(&self) -> impl Hash;
+    fn convoy(&self) -> impl Hash;
     /// False if one request cannot carry both entries.
     fn goes_with(&self, _other: &Self) -> bool {
         true

@@ -36,8 +36,8 @@ impl RequestEntry for StateEntry {
         self.key.clone()
     }
 
-    /// A request names one group, so groups that shared a track would have to take turns.
-    fn track(&self) -> impl Hash {
+    /// A request names one group, so groups that shared a convoy would have to take turns.
+    fn convoy(&self) -> impl Hash {
         (self.state_partition, &self.key.group_id)
     }
 

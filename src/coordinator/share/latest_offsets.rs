@@ -61,8 +61,8 @@ impl RequestEntry for LatestOffsetEntry {
     type Key = TopicPartition;
     type Answer = Result<i64, ErrorCode>;
 
-    /// The answer waits for no replication, so all entries share one track.
-    fn track(&self) -> impl Hash {}
+    /// The answer waits for no replication, so all entries share one convoy.
+    fn convoy(&self) -> impl Hash {}
 
     fn key(&self) -> TopicPartition {
         self.0.clone()

@@ -81,7 +81,7 @@ impl RequestEntry for MarkerEntry {
     type Key = i64;
     type Answer = PartitionErrors;
 
-    fn track(&self) -> impl Hash {
+    fn convoy(&self) -> impl Hash {
         &self.partitions
     }
 
@@ -153,7 +153,7 @@ impl RequestEntry for VerificationEntry {
     type Key = StrBytes;
     type Answer = PartitionErrors;
 
-    fn track(&self) -> impl Hash {
+    fn convoy(&self) -> impl Hash {
         self.state_partition
     }
 
