@@ -297,6 +297,7 @@ pub(crate) fn first_dirty_offset_of(log: &UnifiedLog) -> Result<i64, LogError> {
 /// bytes.
 fn prepare(log: &Arc<UnifiedLog>, now_ms: i64) -> Result<LogToClean, LogError> {
     let checkpointed = log.log_dir().cleaned_to(log.topic_partition())?;
+    log.confirm_retention();
     log.delete_expired(log.retention(), now_ms)?;
     roll_if_overdue(log, now_ms)?;
     let target = examine_for_cleaning(log, log.trusted_time_ms(now_ms))?;

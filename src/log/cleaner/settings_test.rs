@@ -129,22 +129,6 @@ fn retention_that_is_undone_while_the_check_reads_the_disk_keeps_all_records() {
 }
 
 #[test]
-fn cleaner_leaves_a_changed_retention_to_the_regular_check() {
-    let fixture = fixture_at(NOW + 60_000, &[]);
-    fill(&fixture.log, 1);
-    fixture
-        .log
-        .update_config(compacted(&[BOTH, ("retention.ms", "1")]));
-    fixture.clean();
-    assert_eq!(fixture.log.log_start_offset(), 0);
-    fixture.manager.run_retention(NOW + 60_000);
-    assert_eq!(fixture.log.log_start_offset(), 1);
-    fill(&fixture.log, 1);
-    fixture.clean();
-    assert_eq!(fixture.log.log_start_offset(), 2);
-}
-
-#[test]
 fn retention_and_a_cleaning_of_one_log_both_get_done() {
     let fixture = fixture_at(NOW, &[BOTH, ("retention.ms", "500")]);
     fill(&fixture.log, 100);
