@@ -124,7 +124,7 @@ async fn fetch_group(
         .await;
     match fetched {
         // A broker that is cut off from the cluster may have stale offsets.
-        Ok(_) if cut_off::may_have_lost_group(context, &asked.group_id) => {
+        Ok(_) if cut_off::may_have_lost_group(context, &asked.group_id).await => {
             group_error(context.api_version, &asked, ErrorCode::CoordinatorNotAvailable)
         }
         Ok(mut response) => {

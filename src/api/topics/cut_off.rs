@@ -20,9 +20,9 @@ use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 ///
 /// A quorum that is merely down elects nobody. Then the other replicas go on fetching from this broker, and
 /// it goes on serving offsets, as in Kafka.
-pub(crate) fn may_have_lost_group(context: &RequestContext, group_id: &str) -> bool {
+pub(crate) async fn may_have_lost_group(context: &RequestContext, group_id: &str) -> bool {
     let broker = &context.broker;
-    let session_ms = i64::from(broker.config.broker_session_timeout_ms);
+    let session_ms = session_ms(context);
     if broker.controller_channel.silence() <= Duration::from_millis(session_ms.unsigned_abs()) / 2 {
         return false;
     }
@@ -31,8 +31,17 @@ pub(crate) fn may_have_lost_group(context: &RequestContext, group_id: &str) -> b
         broker.group_coordinator.partition_for(group_id),
     );
     let since_ms = broker.clock.monotonic_ms() - session_ms / 4;
-    let partition = broker.replica_manager.get_partition(&name);
-    partition.is_ok_and(|partition| partition.state().has_silent_successor(since_ms))
+    let Ok(partition) = broker.replica_manager.get_partition(&name) else {
+        return false;
+    };
+    partition.has_lost_touch_since(since_ms).await
+}
+
+/// Only the controllers' files need a session timeout that suits this broker's heartbeats. So the one in its
+/// own file may be shorter than the ordinary silence between two of them.
+fn session_ms(context: &RequestContext) -> i64 {
+    let config = &context.broker.config;
+    i64::from(config.broker_session_timeout_ms).max(3 * i64::from(config.broker_heartbeat_interval_ms))
 }
 
 /// Returns the error that the producer gets in place of its coordinator's `error`. If no controller has
@@ -40,7 +49,7 @@ pub(crate) fn may_have_lost_group(context: &RequestContext, group_id: &str) -> b
 /// for its coordinator.
 pub(crate) fn redirect(context: &RequestContext, error: ErrorCode) -> ErrorCode {
     let broker = &context.broker;
-    let session = Duration::from_millis(broker.config.broker_session_timeout_ms.unsigned_abs().into());
+    let session = Duration::from_millis(session_ms(context).unsigned_abs());
     after_silence(error, broker.controller_channel.silence(), session)
 }
 

@@ -13,6 +13,8 @@ use crate::ReplicaError;
 
 /// A client that waits in vain should soon look for another leader.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
+/// A follower whose fetch was answered gets this long to send the next one.
+const NEXT_FETCH_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Partition {
     /// Succeeds if no other leader can have committed a record before this call.
@@ -35,6 +37,32 @@ impl Partition {
         };
         let confirmed = tokio::time::timeout(CONFIRMATION_TIMEOUT, confirmed).await;
         confirmed.unwrap_or(Err(ReplicaError::RequestTimedOut))
+    }
+
+    /// True if a follower that could be elected has not fetched since `since_ms`, and does not do so now. Its
+    /// fetch may just be waiting here, for as long as its own `replica.fetch.wait.max.ms` says. So a round of
+    /// confirmation ends that wait first.
+    #[doc(hidden)]
+    pub async fn has_lost_touch_since(&self, since_ms: i64) -> bool {
+        match self.leader_state() {
+            Ok(mut state) if state.has_silent_successor(since_ms) => state.begin_confirmation(),
+            _ => return false,
+        };
+        self.waiters.wake_followers();
+        self.list_for_check();
+        let all_have_fetched = async {
+            loop {
+                let changed = self.confirmation_changed.notified();
+                if !self.state().has_silent_successor(since_ms) {
+                    return;
+                }
+                changed.await;
+            }
+        };
+        tokio::time::timeout(NEXT_FETCH_TIMEOUT, all_have_fetched)
+            .await
+            .is_err()
+            || !self.is_leader()
     }
 
     /// True once the followers that have not confirmed `round` cannot have committed under another leader:
