@@ -12,6 +12,7 @@ use crate::fetcher::{FetcherConfig, FetcherPool};
 use crate::isr::alter_partition::AlterPartitionQueue;
 use crate::isr::check_list::CheckList;
 use crate::isr::replica_state::IsrProposal;
+use crate::isr::successors::Successors;
 use crate::metrics::ReplicaCounters;
 use crate::throttle::ReplicationThrottle;
 use crate::tiering::Tiering;
@@ -82,10 +83,9 @@ pub(crate) struct ReplicationContext {
     pub metadata: MetadataCache,
     pub logs: Arc<LogManager>,
     pub clock: Arc<dyn Clock>,
-    /// `broker.session.timeout.ms`
+    /// `broker.session.timeout.ms` of this node. The controller may have another.
     pub session_timeout_ms: AtomicI64,
-    /// When this broker last had no active controller or a new one. `i64::MIN` means never.
-    pub controller_lost_ms: AtomicI64,
+    pub successors: Successors,
     pub fetchers: FetcherPool,
     /// The changes of ISRs that wait to be sent to the controller.
     pub proposals: Mutex<AlterPartitionQueue>,
@@ -125,7 +125,7 @@ impl ReplicationContext {
             logs,
             clock,
             session_timeout_ms: AtomicI64::new(DEFAULT_SESSION_TIMEOUT_MS),
-            controller_lost_ms: AtomicI64::new(i64::MIN),
+            successors: Successors::default(),
             fetchers: FetcherPool::new(
                 config.node_id,
                 replication.fetcher,

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -15,6 +14,7 @@ use crate::fetcher::FetcherPool;
 use crate::fetcher::task::run_fetchers;
 use crate::isr::alter_partition;
 use crate::isr::handover::{HandoverAction, SilentFollowers};
+use crate::isr::successors::Answers;
 use crate::{Partition, ReplicaManager};
 use kavka_client::{Connector, ControllerChannel, warn_if_denied};
 use kavka_log::TopicPartition;
@@ -52,11 +52,8 @@ impl ReplicaManager {
         let links = Arc::new(links);
         self.reconcile_queues.use_threads();
         let mut checks = JoinSet::new();
-        let (manager, shared) = (self.clone(), links.clone());
-        checks.spawn_on(
-            async move { manager.check_periodically(&shared.controller).await },
-            &checker,
-        );
+        checks.spawn_on(self.clone().check_periodically(), &checker);
+        checks.spawn_on(self.clone().inquire_after_successors(links.clone()), &checker);
         tokio::select! {
             () = self.shutdown_requested.notified() => {}
             () = run_fetchers(&self, &links) => {}
@@ -129,8 +126,7 @@ impl ReplicaManager {
         changed
     }
 
-    async fn check_periodically(&self, controller: &ControllerChannel) {
-        let mut active = controller.active_controller();
+    async fn check_periodically(self: Arc<Self>) {
         let half_lag_time = Duration::from_millis(self.config.replica_lag_time_max_ms.unsigned_abs() / 2);
         let interval = half_lag_time.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX);
         loop {
@@ -144,25 +140,11 @@ impl ReplicaManager {
             // After a pause of this process every follower seems to lag, so their fetches get a turn first.
             if began.elapsed() > 2 * interval {
                 tokio::time::sleep(interval).await;
-            }
-            let has_changed = active.has_changed().unwrap_or(true);
-            let session = Duration::from_millis(self.context.session_timeout_ms().unsigned_abs());
-            // If a follower does not fetch for a whole session and is still unfenced, the leader concludes
-            // that it is alive, and blames itself. That holds only while a controller is there to fence the
-            // dead. So if the controller is missing, new or silent, that time is counted anew from now.
-            let is_missing = active.borrow_and_update().is_none();
-            if is_missing || has_changed || controller.silence() > session {
-                self.note_lost_controller();
+                // What was learned of successors before the pause is too old.
+                self.context.successors.take_answers();
             }
             self.check_partitions();
         }
-    }
-
-    fn note_lost_controller(&self) {
-        let context = &self.context;
-        context
-            .controller_lost_ms
-            .store(context.now_ms(), Ordering::Relaxed);
     }
 
     /// Looks for lagging followers, and for replicas that should withdraw or return. It touches no file.
@@ -187,27 +169,41 @@ impl ReplicaManager {
             others.retain(|partition| names.binary_search(partition.topic_partition()).is_err());
             partitions.append(&mut others);
         }
-        let can_withdraw = self.can_withdraw();
+        let (can_withdraw, answers) = (self.can_withdraw(), self.context.successors.take_answers());
         for partition in &partitions {
             if !partition.is_only_replica() && !partition.is_deleted() {
                 let is_stalled = stalled_dirs.contains(&partition.log().parent_dir());
-                self.check_partition(partition, is_stalled, can_withdraw);
+                self.check_partition(partition, is_stalled, can_withdraw, &answers);
             }
             partition.list_unless_at_rest();
         }
         partitions.len()
     }
 
-    fn check_partition(&self, partition: &Partition, is_stalled: bool, can_withdraw: bool) {
-        let followers = partition.silent_followers();
+    fn check_partition(
+        &self,
+        partition: &Partition,
+        is_stalled: bool,
+        can_withdraw: bool,
+        answers: &Answers,
+    ) {
+        let successor = partition.state().successor();
+        let has_shown_life = successor.and_then(|id| answers.get(&id).copied());
+        let followers = match partition.silent_followers() {
+            SilentFollowers::MustShowLife if has_shown_life == Some(false) => SilentFollowers::AreToBlame,
+            followers => followers,
+        };
         // If silent followers may be alive, the fault may be this leader's. Then they stay in the ISR, so
         // that one of them can take over. A leader that cannot withdraw has no way to hand over, so it
         // shrinks the ISR whoever is to blame.
         if !can_withdraw || followers == SilentFollowers::AreToBlame {
             partition.shrink_isr_if_followers_lag();
         }
-        let is_unreachable = followers == SilentFollowers::AreAlive;
-        if can_withdraw && let Some(action) = partition.check_handover(is_stalled, is_unreachable) {
+        let is_unreachable = followers == SilentFollowers::MustShowLife;
+        if can_withdraw
+            && let Some(action) =
+                partition.check_handover(is_stalled, is_unreachable, has_shown_life == Some(true))
+        {
             self.hand_over(partition, action);
         }
     }
@@ -241,6 +237,12 @@ impl ReplicaManager {
     fn hand_over(&self, partition: &Partition, action: HandoverAction) {
         let name = partition.topic_partition();
         match action {
+            HandoverAction::AskSuccessor => {
+                if let Some(id) = partition.state().successor() {
+                    self.context.successors.ask(id);
+                }
+                return;
+            }
             HandoverAction::Withdraw { reason } => {
                 error!(partition = %name, "this replica gives up leadership and leaves the ISR because {reason}");
                 self.directories

@@ -33,8 +33,8 @@ fn leader_that_no_follower_reaches_hands_over_instead_of_shrinking_below_the_min
 }
 
 #[test]
-fn leader_does_not_take_silent_followers_for_alive_without_a_controller_or_if_they_are_apache_kafka() {
-    for has_lost_controller in [true, false] {
+fn leader_blames_silent_followers_if_its_successor_shows_no_life_or_they_are_apache_kafka() {
+    for are_apache_kafka in [true, false] {
         let brokers = Brokers::that_can_withdraw(ALL, "2");
         brokers.node(1).fill("t", b"unreplicated");
         brokers.clock.advance(31_000);
@@ -44,11 +44,10 @@ fn leader_does_not_take_silent_followers_for_alive_without_a_controller_or_if_th
             fenced: false,
             ..Default::default()
         };
-        match has_lost_controller {
-            true => brokers.node(1).manager.note_lost_controller(),
-            false => brokers.publish(&[2, 3].map(|id| apache_kafka(id).into())),
+        if are_apache_kafka {
+            brokers.publish(&[2, 3].map(|id| apache_kafka(id).into()));
         }
-        assert!(!brokers.wants_to_withdraw(1) && has_proposal(&brokers));
+        assert!(!brokers.wants_to_withdraw_if(1, |id| are_apache_kafka || id == 3) && has_proposal(&brokers));
     }
 }
 

@@ -88,10 +88,22 @@ impl Brokers {
         self.publish(&[change.into()]);
     }
 
-    /// Runs a broker's periodic check. Returns true if its latest request is to withdraw.
+    /// Runs a broker's periodic check, in which a successor shows life if it is asked. Returns true if the
+    /// broker's latest request is to withdraw.
     pub fn wants_to_withdraw(&self, broker_id: i32) -> bool {
+        self.wants_to_withdraw_if(broker_id, |_| true)
+    }
+
+    pub fn wants_to_withdraw_if(&self, broker_id: i32, shows_life: impl Fn(i32) -> bool) -> bool {
         let manager = &self.node(broker_id).manager;
         manager.check_partitions();
+        for successor in manager.context.successors.take_questions() {
+            manager
+                .context
+                .successors
+                .answer(successor, shows_life(successor));
+            manager.check_partitions();
+        }
         manager.directories.pending_directory(id(0), 0) == Some(LOST)
     }
 

@@ -13,9 +13,11 @@
 //! | it is damaged, and the ISR can spare it | Leaving, Repairing | its log has been fetched anew |
 //!
 //! A replica never withdraws as the last member of the ISR, and it returns if the partition loses its leader.
-//! A repair runs only outside the ISR and the eligible leader replicas.
+//! A leader withdraws only when its successor has just shown life. A repair runs only outside the ISR and the
+//! eligible leader replicas.
 //!
-//! "A session" is a length of time here: `broker.session.timeout.ms`.
+//! "A session" is a length of time here: this node's `broker.session.timeout.ms`. It says how long a trouble
+//! is borne, and nothing about when the controller fences a broker.
 
 /// A replica with a full disk does not fetch for this long. While it still has all records, an Apache Kafka
 /// leader would take it back into the ISR and then wait for it.
@@ -31,8 +33,8 @@ const FIRST_REPAIR_PAUSE_MS: i64 = 10_000;
 const FIRST_HANDOVER_PAUSE_MS: i64 = 10_000;
 /// However short the session is, a write that ends within this time was only slow.
 pub(crate) const STALL_MS_MIN: i64 = 5_000;
-/// A broker whose session has ended shows as fenced within this time.
-const FENCING_DELAY_MS: i64 = 2_000;
+/// A leader waits this much longer than a session, so that a follower whose disk hangs can withdraw first.
+const WITHDRAWAL_DELAY_MS: i64 = 2_000;
 /// A leader keeps silent followers in the ISR for at most this long beyond `replica.lag.time.max.ms`.
 const SHRINK_DELAY_MS_MAX: i64 = 10_000;
 
@@ -50,8 +52,10 @@ pub struct ReplicaHealth {
     pub min_isr: usize,
     pub is_disk_full: bool,
     pub is_stalled: bool,
-    /// It leads, and its followers run but do not reach it.
+    /// It leads, and the followers that it needs have long been silent.
     pub is_unreachable: bool,
+    /// It leads, and its successor has shown life since the last check.
+    pub has_live_successor: bool,
     /// A part of its log is unreadable, or it lacks tiered records that only another replica still has.
     pub is_damaged: bool,
 }
@@ -61,20 +65,19 @@ pub struct ReplicaHealth {
 pub enum SilentFollowers {
     /// Those that lag leave the ISR, as in Kafka.
     AreToBlame,
-    /// They stay in the ISR until it is known whether the controller still hears from them.
-    MayBeAlive,
-    /// They have outlived a session, so they run and cannot reach the leader.
-    AreAlive,
+    /// They stay in the ISR for now, so that one of them could still take over.
+    AreAwaited,
+    /// The leader is to blame if its successor shows life, and otherwise they are.
+    MustShowLife,
 }
 
 impl SilentFollowers {
     /// `silence_ms` is how long none of them has fetched. With a session of 9 s and a lag time of 10 s, they
-    /// are to blame for up to 5 s, may be alive until 11 s, and are alive from then on.
+    /// are to blame for up to 5 s, are awaited until 11 s, and must then show life.
     pub fn after(silence_ms: Option<i64>, lag_time_max_ms: i64, session_timeout_ms: i64) -> Self {
-        // A follower that is not fenced after this much silence has proven to be alive.
-        let proof_ms = session_timeout_ms + FENCING_DELAY_MS;
+        let patience_ms = session_timeout_ms + WITHDRAWAL_DELAY_MS;
         // The ISR must not stay as it is for much longer than `replica.lag.time.max.ms` allows.
-        let can_wait = proof_ms <= lag_time_max_ms.saturating_add(SHRINK_DELAY_MS_MAX);
+        let can_wait = patience_ms <= lag_time_max_ms.saturating_add(SHRINK_DELAY_MS_MAX);
         if !can_wait {
             return Self::AreToBlame;
         }
@@ -82,14 +85,16 @@ impl SilentFollowers {
             None => Self::AreToBlame,
             // A follower that has fetched lately reaches the leader, and is only slow.
             Some(silence_ms) if silence_ms <= lag_time_max_ms / 2 => Self::AreToBlame,
-            Some(silence_ms) if silence_ms < proof_ms => Self::MayBeAlive,
-            Some(_) => Self::AreAlive,
+            Some(silence_ms) if silence_ms < patience_ms => Self::AreAwaited,
+            Some(_) => Self::MustShowLife,
         }
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HandoverAction {
+    /// The leader would withdraw if it knew that its successor lives.
+    AskSuccessor,
     Withdraw {
         reason: &'static str,
     },
@@ -192,8 +197,15 @@ impl Handover {
         let withdraw = |reason| Some(HandoverAction::Withdraw { reason });
         let leave_for_repair = (Leaving { deadline_ms }, withdraw("its log is damaged"));
         let come_back = (Returning, Some(HandoverAction::Return));
+        let shuns_damage = may_act_on_damage && now_ms >= self.handover_pause.until_ms;
+        let has_trouble =
+            blocks_appends || health.is_stalled || health.is_unreachable || wants_repair || shuns_damage;
 
         let (phase, action) = match self.phase {
+            Serving if has_trouble && can_hand_over && !health.has_live_successor => {
+                self.has_refused_append = blocks_appends;
+                (Serving, Some(HandoverAction::AskSuccessor))
+            }
             Serving | DiskFull { .. } if blocks_appends && can_leave => {
                 (DiskFull { since_ms: now_ms }, withdraw("its disk is full"))
             }
@@ -209,7 +221,7 @@ impl Handover {
                 withdraw("its followers run but do not reach it"),
             ),
             Serving if wants_repair => leave_for_repair,
-            Serving if may_act_on_damage && can_hand_over && now_ms >= self.handover_pause.until_ms => {
+            Serving if shuns_damage && can_hand_over => {
                 self.handover_pause.begin(now_ms, FIRST_HANDOVER_PAUSE_MS);
                 (HandingOver { deadline_ms }, withdraw("its log is damaged"))
             }
@@ -245,6 +257,11 @@ impl Handover {
     /// True if nothing is under way that a later check has to go on with.
     pub fn is_at_rest(&self) -> bool {
         self.phase == HandoverPhase::Serving && !self.has_refused_append && self.write.is_none()
+    }
+
+    #[cfg(any(test, feature = "testing"))]
+    pub fn wants_to_be_withdrawn(&self) -> bool {
+        !matches!(self.phase, HandoverPhase::Serving | HandoverPhase::Returning)
     }
 
     pub fn may_fetch(&self, now_ms: i64) -> bool {

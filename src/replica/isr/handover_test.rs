@@ -13,6 +13,7 @@ const HEALTHY: ReplicaHealth = ReplicaHealth {
     is_disk_full: false,
     is_stalled: false,
     is_unreachable: false,
+    has_live_successor: true,
     is_damaged: false,
 };
 const FULL: ReplicaHealth = ReplicaHealth {
@@ -66,6 +67,45 @@ fn replica_that_the_partition_needs_stays() {
         let mut handover = Handover::default();
         handover.on_append_without_space();
         assert_eq!(handover.check(0, &health), None, "{health:?}");
+    }
+}
+
+#[test]
+fn leader_bears_any_trouble_until_its_successor_shows_life() {
+    for trouble in [
+        FULL,
+        DAMAGED,
+        ReplicaHealth {
+            other_isr_members: 1,
+            ..DAMAGED
+        },
+        ReplicaHealth {
+            is_stalled: true,
+            ..HEALTHY
+        },
+        ReplicaHealth {
+            is_unreachable: true,
+            ..HEALTHY
+        },
+    ] {
+        let leader = |has_live_successor| ReplicaHealth {
+            is_leader: true,
+            has_live_successor,
+            ..trouble
+        };
+        let mut handover = Handover::default();
+        handover.on_append_without_space();
+        for now_ms in [0, REPAIR_BACKOFF_MS] {
+            assert_eq!(
+                handover.check(now_ms, &leader(false)),
+                Some(HandoverAction::AskSuccessor)
+            );
+        }
+        let action = handover.check(REPAIR_BACKOFF_MS, &leader(true));
+        assert!(
+            matches!(action, Some(HandoverAction::Withdraw { .. })),
+            "{trouble:?}"
+        );
     }
 }
 
@@ -197,12 +237,12 @@ fn damaged_leader_that_is_elected_again_hands_over_ever_more_rarely() {
 }
 
 #[test]
-fn silent_followers_count_as_alive_only_after_a_session() {
-    use SilentFollowers::{AreAlive, AreToBlame, MayBeAlive};
+fn silent_followers_must_show_life_after_a_session() {
+    use SilentFollowers::{AreAwaited, AreToBlame, MustShowLife};
     for (silence_ms, session_ms, expected) in [
         (1_000, 9_000, AreToBlame),
-        (6_000, 9_000, MayBeAlive),
-        (11_000, 9_000, AreAlive),
+        (6_000, 9_000, AreAwaited),
+        (11_000, 9_000, MustShowLife),
         (6_000, 600_000, AreToBlame),
     ] {
         assert_eq!(

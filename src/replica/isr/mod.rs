@@ -4,6 +4,7 @@
 //! replica_state     the rules of one partition
 //! alter_partition   sends the leaders' proposals to the controller
 //! handover          when a replica that cannot work withdraws, and when it returns
+//! successors        whether the *successor*, which the controller would elect in a leader's place, lives
 //! check_list        which partitions are checked each second
 //! ```
 
@@ -11,3 +12,4 @@ pub(super) mod alter_partition;
 pub(super) mod check_list;
 pub(super) mod handover;
 pub mod replica_state;
+pub(super) mod successors;

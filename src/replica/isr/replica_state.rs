@@ -321,6 +321,12 @@ impl PartitionState {
         (has_witness && needs_followers).then_some(now_ms - last_heard_ms?)
     }
 
+    /// The follower that the controller would elect if this leader withdrew.
+    pub(crate) fn successor(&self) -> Option<i32> {
+        let mut replicas = self.registration.replicas.iter().copied();
+        replicas.find(|id| self.follower(*id).is_some() && self.isr.contains(id) && !self.is_withdrawn(*id))
+    }
+
     pub fn is_withdrawn(&self, replica_id: i32) -> bool {
         self.registration.directory_of(replica_id) == Some(directory_id::LOST)
     }

@@ -45,6 +45,11 @@ impl Partition {
         }
     }
 
+    #[cfg(any(test, feature = "testing"))]
+    pub fn wants_to_be_withdrawn(&self) -> bool {
+        self.handover.lock().wants_to_be_withdrawn()
+    }
+
     /// Notes the write in progress, and returns true if earlier calls have seen that same one for too long.
     pub(crate) fn has_stalled_write(&self) -> bool {
         let (context, write) = (&self.context, self.log.load().write_in_progress());
@@ -62,17 +67,17 @@ impl Partition {
             &context.metadata.load().cluster,
             context.now_ms(),
         );
-        // A follower that stays silent and unfenced for a whole session is taken to be alive. But without a
-        // quorum nobody is fenced, and a new controller gives the dead a new session. So the silence counts
-        // only since this broker last had no controller or a new one.
-        let lost_ms = context.controller_lost_ms.load(Ordering::Relaxed);
-        let silence_ms = silence_ms.map(|ms| ms.min(context.now_ms().saturating_sub(lost_ms)));
         SilentFollowers::after(silence_ms, context.lag_time_max_ms, context.session_timeout_ms())
     }
 
     /// `is_stalled` means that a write hangs in the log's directory, and `is_unreachable` that the followers
-    /// are alive but cannot fetch from this leader.
-    pub(crate) fn check_handover(&self, is_stalled: bool, is_unreachable: bool) -> Option<HandoverAction> {
+    /// of this leader have long been silent.
+    pub(crate) fn check_handover(
+        &self,
+        is_stalled: bool,
+        is_unreachable: bool,
+        has_live_successor: bool,
+    ) -> Option<HandoverAction> {
         let (log, node_id) = (self.log.load(), self.context.node_id);
         let is_damaged = is_damaged(&log);
         let state = self.state();
@@ -91,6 +96,7 @@ impl Partition {
             is_disk_full: log.is_directory_full(),
             is_stalled,
             is_unreachable,
+            has_live_successor,
             is_damaged,
         };
         drop(state);
