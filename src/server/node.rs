@@ -38,6 +38,7 @@ use kavka_telemetry::{info, warn};
 
 /// At shutdown, connections get this long to finish their current request.
 const CONNECTIONS_GRACE: Duration = Duration::from_secs(5);
+const HEARTBEAT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const NO_BROKER_EPOCH: i64 = -1;
 
 pub(super) struct Node {
@@ -335,7 +336,9 @@ impl Node {
         );
         let channel = Arc::new(HeartbeatChannel {
             channel: self.plane.channel.with_own_connection(),
-            request_timeout: millis(node.config.broker_session_timeout_ms) / 2,
+            // Only the interval has to suit the controller's session timeout, which this node does not know.
+            request_timeout: (2 * millis(node.config.broker_heartbeat_interval_ms))
+                .max(HEARTBEAT_TIMEOUT_MIN),
         });
         let published = self.plane.loader.published_offset();
         BrokerLifecycleManager::start(settings, channel, published, node.clock.clone(), &node.control)

@@ -99,7 +99,9 @@ pub(super) fn of_broker(
             .collect(),
         previous_broker_epoch,
         heartbeat_interval_ms: config.broker_heartbeat_interval_ms.into(),
-        session_timeout_ms: config.broker_session_timeout_ms.into(),
+        // The controller's session timeout, unlike the one in this file, has room for two heartbeats.
+        session_timeout_ms: i64::from(config.broker_session_timeout_ms)
+            .max(2 * i64::from(config.broker_heartbeat_interval_ms)),
         initial_registration_timeout_ms: config.initial_broker_registration_timeout_ms.into(),
     }
 }

@@ -9,6 +9,9 @@ use kavka_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
 
+/// A registration has to be committed, and may first wait for the fencing of the previous process.
+const REGISTRATION_TIMEOUT_MIN: Duration = Duration::from_millis(4500);
+
 pub struct HeartbeatChannel {
     /// It must have a connection of its own: the controller watches it to notice the death of this broker.
     pub channel: ControllerChannel,
@@ -27,7 +30,8 @@ impl LifecycleChannel for HeartbeatChannel {
                 .retain(|feature| version >= 4 || feature.min_supported_version > 0);
             request
         };
-        Box::pin(async move { Ok(self.channel.send(self.request_timeout, build).await?) })
+        let timeout = self.request_timeout.max(REGISTRATION_TIMEOUT_MIN);
+        Box::pin(async move { Ok(self.channel.send(timeout, build).await?) })
     }
 
     fn heartbeat(
