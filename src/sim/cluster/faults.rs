@@ -41,6 +41,8 @@ enum Fault {
     PowerLoss,
     PowerLossOfAll,
     PowerLossAfterRoll,
+    /// The machines of a partition's followers fall silent for seconds, and keep their data.
+    VanishedFollowers,
     NewDisk,
     RemovedFolder,
     FlippedBit,
@@ -67,7 +69,7 @@ enum Fault {
 }
 
 /// Each fault with its weight.
-const FAULTS: [(Fault, usize); 19] = [
+const FAULTS: [(Fault, usize); 20] = [
     (Fault::Kill, 6),
     (Fault::KillAll, 1),
     (Fault::Stop, 3),
@@ -75,6 +77,7 @@ const FAULTS: [(Fault, usize); 19] = [
     (Fault::PowerLoss, 6),
     (Fault::PowerLossOfAll, 1),
     (Fault::PowerLossAfterRoll, 3),
+    (Fault::VanishedFollowers, 1),
     (Fault::NewDisk, 2),
     (Fault::RemovedFolder, 2),
     (Fault::FlippedBit, 2),
@@ -224,6 +227,7 @@ impl Injector<'_> {
             Fault::PowerLoss => self.cut_power(id),
             Fault::PowerLossOfAll => nodes.into_iter().for_each(|id| self.cut_power(id)),
             Fault::PowerLossAfterRoll => self.cut_power_after_roll(),
+            Fault::VanishedFollowers => self.silence_followers(&partition),
             Fault::NewDisk if !self.may_destroy(id) => self.kill(id),
             Fault::NewDisk => {
                 self.world.replace_disk(id);
@@ -337,6 +341,24 @@ impl Injector<'_> {
         self.world.restart_after(id, duration_ms);
         self.sequels
             .after(fastrand::i64(0..=duration_ms), Sequel::PowerOn(id));
+    }
+
+    /// No other fault begins meanwhile, so that the leader has the time to draw its conclusions.
+    fn silence_followers(&mut self, name: &TopicPartition) {
+        let (image, duration_ms) = (self.world.metadata(), fastrand::i64(1000..6000));
+        let partition = registration(&image, name).unwrap();
+        if !partition.has_leader() || partition.isr.len() == 1 {
+            return;
+        }
+        note(format_args!(
+            "the followers of {name} vanish for {duration_ms} ms"
+        ));
+        for id in partition.isr.iter().filter(|id| **id != partition.leader) {
+            self.world.network.power_off(*id);
+            self.world.kill(*id);
+            self.world.restart_after(*id, duration_ms);
+        }
+        self.run_for(duration_ms - 1000);
     }
 
     /// Aims at a hole in a log: a rolled segment loses its end, while the next one survives. Such a segment
@@ -505,7 +527,6 @@ impl Injector<'_> {
             self.sequels.after(fastrand::i64(0..pick(&[40, 40, 600])), sequel);
         }
         let dir = pick(self.world.setup.log_dirs());
-        note(format_args!("node {id} is told to move {partition} to {dir}"));
         self.world.spawn(async move |mut admin| {
             admin
                 .move_to_dir(id, &partition.topic, vec![partition.partition], dir)

@@ -28,6 +28,8 @@ pub struct Machine {
     pub node: Option<RunningNode>,
     /// If no node runs, one is started at this time.
     pub starts_at_ms: i64,
+    /// When its last node ended.
+    pub ended_ms: i64,
     /// True if the node has a reason to end with an error, such as a full disk.
     pub may_fail: bool,
     /// The log directories that fail, each with true if it can still be read. They fail only while the node
@@ -76,6 +78,7 @@ impl Machine {
             wall_offset_ms: Arc::default(),
             node: None,
             starts_at_ms: 0,
+            ended_ms: 0,
             may_fail: false,
             broken_dirs: BTreeMap::new(),
         }
@@ -131,6 +134,7 @@ impl Machine {
     /// They are dropped with it, while the disk refuses all changes.
     pub fn end_process<T>(&mut self, remains: T) {
         if let Some(RunningNode { process, link, .. }) = self.node.take() {
+            self.ended_ms = now_ms();
             // The destructors of a killed process must not get anything onto the disk.
             for operation in [SimOperation::AnyChange, SimOperation::Open] {
                 self.disk.fail_from(operation, 0, std::io::ErrorKind::Other);

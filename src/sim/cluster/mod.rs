@@ -1,7 +1,7 @@
 //! A whole cluster of real nodes from one seed, on simulated disks, clocks and network.
 //!
 //! ```text
-//! world        the machines and the passing of time; `setup` shapes the cluster
+//! world        the machines and the passing of time; `setup` and `timings` shape the cluster
 //!   machine    a disk, a clock, and `server::Node` in a `process`
 //!   bucket     the store of tiered storage
 //! faults       strikes at random; `scenarios_test` strikes by plan
@@ -34,6 +34,7 @@ mod rolls_test;
 mod scenarios_test;
 mod setup;
 mod tiering_test;
+mod timings;
 mod workloads;
 mod world;
 
@@ -65,6 +66,14 @@ fn simulate_fetch_sessions(_seed: u64) {
     run(setup, workloads::choose_fetch_sessions);
 }
 
+fn simulate_with_administrator(_seed: u64) {
+    let setup = Setup {
+        log_dir_count: pick(&[1, 2, 2, 3]),
+        ..Setup::random()
+    };
+    run(setup, workloads::choose_with_administrator);
+}
+
 /// Of four seeds in a row, two have a hazard.
 fn simulate_with_operator(seed: u64) {
     let setup = match seed % 4 {
@@ -76,7 +85,8 @@ fn simulate_with_operator(seed: u64) {
     run(setup, workloads::choose_with_operator);
 }
 
-fn run(setup: Setup, choose: fn(&Setup) -> Vec<Box<dyn Workload>>) {
+fn run(mut setup: Setup, choose: fn(&Setup) -> Vec<Box<dyn Workload>>) {
+    setup.timings = timings::draw(&setup);
     let mut world = World::start(setup);
     let has_tiers = world.setup.tiers.is_some();
     let (workloads, mut activities) = (choose(&world.setup), Activities::default());
@@ -101,6 +111,9 @@ fn run(setup: Setup, choose: fn(&Setup) -> Vec<Box<dyn Workload>>) {
         tiers::await_tidy_bucket(&mut world);
     }
     progress::await_equal_replicas(&mut world);
+    workloads
+        .iter()
+        .for_each(|workload| workload.conclude(&mut world));
     let step_ms = 100;
     world.run_until_none(
         "no node reports a past trouble",
@@ -139,7 +152,13 @@ fn delete_topics_and_their_objects(world: &mut World, mut topics: Vec<Topic>) {
 #[test]
 fn cluster_keeps_its_invariants_and_recovers() {
     let simulation = Isolated::new(simulate);
-    run_seeds(25, |seed| simulation.expect_success(seed));
+    run_seeds(18, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn administered_cluster_follows_its_settings() {
+    let simulation = Isolated::new(simulate_with_administrator);
+    run_seeds(6, |seed| simulation.expect_success(seed));
 }
 
 #[test]

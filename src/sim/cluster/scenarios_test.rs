@@ -4,6 +4,7 @@
 //! 1, and the controller has a machine of its own. Each runs with and without ELR and fast fail-over.
 
 use std::path::Path;
+use std::sync::atomic::Ordering;
 
 use bytes::{BufMut, Bytes};
 
@@ -12,7 +13,10 @@ use super::invariants::{progress, registration};
 use super::log_files;
 use super::machine::Machine;
 use super::setup::{DATA_DIR, METADATA_DIR, Setup};
+use super::timings::{SESSION, Timings};
 use super::workloads::admin::Topic;
+use super::workloads::client::text;
+use super::workloads::offsets::{GROUP, OFFSETS};
 use super::workloads::producers::Sequence;
 use super::world::World;
 use crate::isolation::Isolated;
@@ -23,7 +27,7 @@ use kavka_io::switches::{Rule, switch_off};
 use kavka_log::TopicPartition;
 use kavka_log::checkpoint::CLEAN_SHUTDOWN;
 use kavka_metadata::{NO_LEADER, PartitionRegistration};
-use kavka_protocol::messages::{AlterPartitionRequest, ResponseHeader};
+use kavka_protocol::messages::{AlterPartitionRequest, GroupId, OffsetFetchRequest, ResponseHeader};
 use kavka_protocol::{ApiKey, Encodable, ErrorCode};
 
 pub(super) const A: i32 = 1;
@@ -66,6 +70,7 @@ impl Scene {
             has_unclean_elections: false,
             session_ms: SESSION_MS,
             replica_lag_ms: 30_000,
+            timings: Timings::new(),
             segment_bytes: 100_000,
             syncs_appends: false,
             log_dir_count: 1,
@@ -136,6 +141,13 @@ impl Scene {
         });
     }
 
+    /// Leaves no space, and lets an append find that out.
+    fn fill_disk(&mut self, id: i32) {
+        let disk = &self.world.machine(id).disk;
+        disk.set_capacity(Some(disk.used()));
+        assert!(self.produce(id, self.producer, 1).is_err());
+    }
+
     fn expect_no_leader(&mut self) {
         self.world.run_for(2 * SESSION_MS);
         assert_eq!(self.partition().leader, NO_LEADER);
@@ -171,7 +183,7 @@ impl Scene {
     }
 }
 
-pub(super) fn passes(scenario: fn(u64)) {
+pub(super) fn passes(scenario: impl FnOnce(u64) + Send + 'static) {
     let simulation = Isolated::new(scenario);
     (0..VARIANTS).for_each(|variant| simulation.expect_success(variant));
 }
@@ -195,6 +207,121 @@ fn killed_leader_returns_without_its_powerless_follower() {
         scene.await_leader(A);
         assert_eq!(scene.produce(A, scene.producer, 1), Ok(1));
         assert_eq!(scene.recover(), 2);
+    });
+}
+
+/// A needs a follower to commit, and only the controller's file has a long session.
+fn with_long_session(variant: u64) -> Scene {
+    Scene::with(variant, &[A, B, C], |setup| {
+        (setup.min_isr, setup.replica_lag_ms) = (2, 800);
+        setup.timings = [(CONTROLLER, [(SESSION, 5 * SESSION_MS)].into())].into();
+    })
+}
+
+fn leader_stays_after(accident: fn(&mut World, i32)) {
+    passes(move |variant| {
+        let mut scene = with_long_session(variant);
+        for id in [B, C] {
+            accident(&mut scene.world, id);
+        }
+        assert!(scene.produce(A, scene.producer, 1).is_err());
+        scene.await_partition("the ISR shrinks", |partition| partition.isr.len() == 1);
+        assert_eq!(scene.partition().isr, [A]);
+    });
+}
+
+#[test]
+fn leader_does_not_hand_over_to_followers_without_power() {
+    leader_stays_after(World::cut_power);
+}
+
+#[test]
+fn leader_does_not_hand_over_to_followers_that_are_frozen() {
+    leader_stays_after(|world, id| world.pause(id, 10 * SESSION_MS));
+}
+
+#[test]
+fn leader_does_not_hand_over_to_followers_whose_next_process_waits_for_its_id() {
+    leader_stays_after(|world, id| {
+        world.cut_power(id);
+        world.restart_after(id, 1000);
+    });
+}
+
+#[test]
+fn leader_with_a_full_disk_does_not_hand_over_to_followers_without_power() {
+    passes(|variant| {
+        let mut scene = with_long_session(variant);
+        scene.world.cut_power(B);
+        scene.world.cut_power(C);
+        scene.world.run_for(1000);
+        scene.fill_disk(A);
+        scene.world.run_for(SESSION_MS);
+        assert_eq!(scene.partition().leader, A);
+    });
+}
+
+#[test]
+fn leader_that_is_cut_off_from_its_live_followers_hands_over() {
+    passes(|variant| {
+        let mut scene = with_long_session(variant);
+        scene.world.network.cut(&[(A, B), (B, A), (A, C), (C, A)]);
+        assert!(scene.produce(A, scene.producer, 1).is_err());
+        scene.await_leader(B);
+        assert_eq!(scene.produce(B, scene.producer, 1), Ok(1));
+    });
+}
+
+#[test]
+fn leader_asks_its_successor_itself_if_the_controller_has_set_its_clock_back() {
+    passes(|variant| {
+        let mut scene = with_long_session(variant);
+        scene
+            .world
+            .machine(CONTROLLER)
+            .wall_offset_ms
+            .store(-3_600_000, Ordering::Relaxed);
+        scene.fill_disk(A);
+        scene.await_leader(B);
+        assert!(scene.world.metadata().cluster.is_active(A));
+    });
+}
+
+#[test]
+fn coordinator_without_a_controller_does_not_take_a_long_fetch_for_silence() {
+    passes(|variant| {
+        let Scene { mut world, .. } = Scene::with(variant, &[A, B], |setup| {
+            let slow = [
+                ("replica.fetch.wait.max.ms", 5000),
+                ("replica.socket.timeout.ms", 9000),
+            ];
+            setup.timings = [(B, slow.into())].into();
+        });
+        world.complete("an offset is committed", async |mut client| {
+            client.create_topic(OFFSETS, || vec![A, B]).await;
+            while client.commit_offset(&TOPIC.partition(0), 1).await.is_err() {}
+        });
+        world.kill(CONTROLLER);
+        for expected in [ErrorCode::None, ErrorCode::CoordinatorNotAvailable] {
+            world.run_for(SESSION_MS);
+            let response = world.complete("the offsets are fetched", async |mut client| {
+                let request = OffsetFetchRequest::default().with_group_id(GroupId(text(GROUP)));
+                client.send_to(A, 7, request).await
+            });
+            assert_eq!(ErrorCode::from_code(response.unwrap().error_code), expected);
+            world.network.cut(&[(B, A)]);
+        }
+    });
+}
+
+#[test]
+fn broker_registers_and_hands_over_whatever_session_its_own_file_has() {
+    passes(|variant| {
+        let mut scene = Scene::with(variant, &[A, B], |setup| {
+            setup.timings = [(A, [(SESSION, 1)].into())].into();
+        });
+        scene.stop_until_ended(A);
+        assert_eq!(scene.partition().leader, B);
     });
 }
 

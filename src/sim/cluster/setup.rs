@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+use super::timings::Timings;
 use kavka_config::KafkaConfig;
 use kavka_controller::test_support::feature_level;
 use kavka_io::disk::Disk;
@@ -82,7 +83,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("log.flush.offset.checkpoint.interval.ms", "2500"),
     ("log.flush.start.offset.checkpoint.interval.ms", "2500"),
     ("log.cleaner.backoff.ms", "700"),
-    ("log.cleaner.dedupe.buffer.size", "2097152"),
+    ("log.cleaner.dedupe.buffer.size", "4194304"),
     ("log.cleaner.min.cleanable.ratio", "0.1"),
     ("kavka.log.scrub.interval.ms", "3000"),
     // This rate is never reached, because a throttled scrub would wait in real time.
@@ -130,6 +131,7 @@ pub struct Setup {
     pub has_unclean_elections: bool,
     pub session_ms: i64,
     pub replica_lag_ms: i64,
+    pub timings: Timings,
     pub segment_bytes: i32,
     /// A leader then syncs while its followers copy.
     pub syncs_appends: bool,
@@ -167,6 +169,7 @@ impl Setup {
             has_unclean_elections: fastrand::u8(..10) == 0,
             session_ms: pick(&[1500, 1500, 3000]),
             replica_lag_ms: pick(&[800, 800, 3000]),
+            timings: Timings::new(),
             segment_bytes: pick(&[1000, 2500, 100_000]),
             syncs_appends: fastrand::u8(..6) == 0,
             log_dir_count: pick(&[1, 1, 1, 1, 2, 3]),
@@ -300,6 +303,9 @@ impl Setup {
         }
         for (key, value) in own {
             set(key, &value);
+        }
+        for (key, value) in self.timings.get(&id).into_iter().flatten() {
+            set(key, &value.to_string());
         }
         if self.syncs_appends {
             set("log.flush.interval.messages", "1");

@@ -8,6 +8,7 @@ pub mod configs;
 pub mod directories;
 mod eligible_replicas;
 mod exactly_once;
+mod handovers;
 mod holders;
 mod latest_offset;
 mod log_matching;
@@ -17,13 +18,16 @@ pub mod tiers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use uuid::Uuid;
 
 use super::bucket::SimBucket;
 use super::log_files::{self, SegmentFile, StoredBatch};
 use super::machine::Machine;
+use super::process::WALL_CLOCK_START_MS;
 use super::setup::Setup;
+use super::workloads::changing_topic::CHANGING;
 use super::workloads::recreated_topic;
 use crate::isolation::{note, now_ms};
 use kavka_api::Broker;
@@ -33,6 +37,7 @@ use kavka_metadata::{MetadataImage, PartitionRegistration};
 use kavka_replica::Partition;
 
 use committed_records::CommittedRecords;
+use configs::Turn;
 
 /// A replica is checked whenever its `LogState` has changed, and otherwise this often.
 const CHECK_INTERVAL_MS: i64 = 100;
@@ -83,6 +88,10 @@ pub struct PartitionInvariants {
     pub deleted_below: i64,
     /// The brokers in whose log a bit was flipped.
     pub damaged: BTreeSet<i32>,
+    /// The brokers whose replica was last seen to withdraw.
+    withdrawing: BTreeSet<i32>,
+    /// The size that the log of each broker was last seen to have.
+    sizes: BTreeMap<i32, u64>,
     bucket: SimBucket,
     /// The offsets that each broker was last seen to have on its disk.
     disks: tiers::Disks,
@@ -124,12 +133,24 @@ impl Invariants {
         partitions.any(|partition| *partition.name.topic == *topic && partition.committed.has_lost)
     }
 
+    /// The offset up to which this broker has acted on the metadata, or 0 if it does not run.
+    pub fn metadata_offset_of(&self, id: i32) -> i64 {
+        self.processes
+            .get(&id)
+            .map_or(0, |seen| seen.broker_metadata_offset)
+    }
+
     /// This is called before anything that the node has just sent arrives.
     pub fn observe(&mut self, id: i32, machines: &BTreeMap<i32, Machine>) {
         let Some(node) = &machines[&id].node else { return };
         let Some(services) = node.services() else { return };
         let mut seen = self.processes.remove(&id).unwrap_or_default();
-        let metadata_offset_before = seen.broker_metadata_offset;
+        let ahead_ms = machines[&id].wall_offset_ms.load(Ordering::Relaxed).max(0);
+        let turn = Turn {
+            id,
+            known_offset: seen.broker_metadata_offset,
+            wall_ms: WALL_CLOCK_START_MS + now_ms() + 1 + ahead_ms,
+        };
         let image = services.metadata.image();
         if image.offset() > seen.broker_metadata_offset {
             seen.broker_metadata_offset = image.offset();
@@ -146,7 +167,7 @@ impl Invariants {
         // code sees the node's clock.
         node.process.inspect(|| {
             self.observe_lost_replicas(&machines[&id].disk, services, &seen);
-            self.observe_logs(id, services, &mut seen, metadata_offset_before);
+            self.observe_logs(turn, services, &mut seen, machines);
         });
         self.processes.insert(id, seen);
     }
@@ -171,15 +192,15 @@ impl Invariants {
         }
     }
 
-    /// Checks the node's logs that have changed, or all of them after `CHECK_INTERVAL_MS`. In its turn, the
-    /// broker may have acted on any configs since `metadata_offset_before`, so all their retentions count.
+    /// Checks the node's logs that have changed, or all of them after `CHECK_INTERVAL_MS`.
     fn observe_logs(
         &mut self,
-        id: i32,
+        turn: Turn,
         services: &Broker,
         seen: &mut SeenProcess,
-        metadata_offset_before: i64,
+        machines: &BTreeMap<i32, Machine>,
     ) {
+        let id = turn.id;
         let is_due = now_ms() >= seen.checked_ms + CHECK_INTERVAL_MS;
         if is_due {
             seen.checked_ms = now_ms();
@@ -199,8 +220,12 @@ impl Invariants {
             let last_seen = before.iter().find(|(seen_log, _)| Arc::ptr_eq(seen_log, &log));
             if is_due || last_seen.is_none_or(|(_, seen_state)| *seen_state != state) {
                 partition.holders.observe_recovery(id, &log);
-                partition.observe_retention(id, &log, metadata_offset_before);
+                partition.observe_retention(turn, &log);
                 partition.observe_if_online(id, services, &log, &self.metadata);
+                partition.observe_handover(id, machines);
+            }
+            if *partition.name.topic == *CHANGING.name {
+                partition.observe_changing_log(turn, services, &log, is_due);
             }
             seen.logs.push((log, state));
         }
@@ -324,6 +349,8 @@ impl PartitionInvariants {
             leader_epoch: -1,
             deleted_below: 0,
             damaged: BTreeSet::new(),
+            withdrawing: BTreeSet::new(),
+            sizes: BTreeMap::new(),
             disks: Default::default(),
             bucket,
         }
@@ -367,6 +394,25 @@ impl PartitionInvariants {
             }
             self.observe_replica(id, replica);
             eligible_replicas::check(self, metadata);
+        }
+    }
+
+    /// The checks that only a log with changing settings needs. Its records are read when it has shrunk.
+    fn observe_changing_log(&mut self, turn: Turn, services: &Broker, log: &UnifiedLog, is_due: bool) {
+        self.allow_compaction(turn);
+        let (manager, size) = (&services.replica_manager, log.size_in_bytes());
+        let has_shrunk = self
+            .sizes
+            .insert(turn.id, size)
+            .is_some_and(|before| size < before);
+        if (is_due || has_shrunk)
+            && manager.get_partition(&self.name).is_ok()
+            && manager.log_manager().is_log_dir_online(&log.parent_dir())
+        {
+            self.check_settings(turn, log);
+            if has_shrunk {
+                self.check_compaction(turn.id, log);
+            }
         }
     }
 

@@ -1,4 +1,4 @@
-//! The administrator, who creates topics, changes configs, moves replicas and deletes old records.
+//! The administrator, who creates and grows topics, changes configs, moves replicas and deletes old records.
 //!
 //! The number that `send_to` and `send` get before a request is the highest version to send.
 //! `invariants.metadata` is the committed metadata, which the simulation knows without asking.
@@ -12,14 +12,20 @@ use kavka_log::TopicPartition;
 use kavka_metadata::ConfigResource;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+use kavka_protocol::messages::create_partitions_request::{
+    CreatePartitionsAssignment, CreatePartitionsTopic,
+};
 use kavka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use kavka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kavka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kavka_protocol::messages::{
-    AlterReplicaLogDirsRequest, DeleteRecordsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest,
-    TopicName,
+    AlterReplicaLogDirsRequest, CreatePartitionsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
+    IncrementalAlterConfigsRequest, TopicName,
 };
 
+/// As the value of a config, this removes it.
+pub const UNSET: &str = "(unset)";
+const DELETE_OPERATION: i8 = 1;
 const NO_ERROR: i16 = 0;
 const COMPACTED_SEGMENT_BYTES: i32 = 1000;
 
@@ -73,6 +79,9 @@ impl Topic {
                 ("local.retention.bytes", tiers.local_retention_bytes.to_string()),
                 ("retention.bytes", retention.to_string()),
             ]);
+        } else if !self.is_compacted {
+            // The cluster's defaults may get a retention.
+            configs.extend(["retention.ms", "retention.bytes"].map(|key| (key, "-1".to_owned())));
         }
         // With explicit assignments, the number of partitions and the replication factor must be -1.
         let topic = topic(self.name, -1, -1).with_assignments((0..self.partitions).map(assignment).collect());
@@ -106,6 +115,33 @@ impl Client {
         }
     }
 
+    pub fn partition_count(&self, topic: Topic) -> i32 {
+        let invariants = self.invariants.borrow();
+        invariants
+            .metadata
+            .topics
+            .by_name(topic.name)
+            .unwrap()
+            .partitions
+            .len() as i32
+    }
+
+    /// Makes one attempt.
+    pub async fn add_partition(&mut self, topic: Topic) {
+        let (brokers, index) = (shuffled(&self.setup.brokers), self.partition_count(topic));
+        note(format_args!("{} is added", topic.partition(index)));
+        let replicas = CreatePartitionsAssignment::default()
+            .with_broker_ids(broker_ids(&brokers[..self.setup.replicas]));
+        let grown = CreatePartitionsTopic::default()
+            .with_name(TopicName(text(topic.name)))
+            .with_count(index + 1)
+            .with_assignments(Some(vec![replicas]));
+        let request = CreatePartitionsRequest::default().with_topics(vec![grown]);
+        let _ = self
+            .send_to(pick(&brokers), 3, request.with_timeout_ms(500))
+            .await;
+    }
+
     pub async fn delete_topics(&mut self, topics: Vec<Topic>) {
         for topic in topics {
             while self.topic_exists(topic) {
@@ -123,37 +159,55 @@ impl Client {
     pub async fn alter_configs(
         &mut self,
         resource: &ConfigResource,
-        configs: &[(&str, &str)],
+        configs: &[(impl AsRef<str>, &str)],
     ) -> Result<(), ErrorCode> {
+        let configs = Vec::from_iter(configs.iter().map(|(key, value)| (key.as_ref(), *value)));
         note(format_args!("the configs of {:?} get {configs:?}", resource.name));
         let config = |(key, value): &(&str, &str)| {
-            AlterableConfig::default()
-                .with_name(text(key))
-                .with_value(Some(text(value)))
+            let config = AlterableConfig::default().with_name(text(key));
+            match *value {
+                UNSET => config.with_config_operation(DELETE_OPERATION).with_value(None),
+                value => config.with_value(Some(text(value))),
+            }
         };
+        // A broker checks its own configs before it forwards them.
+        let broker = resource
+            .name
+            .parse()
+            .unwrap_or_else(|_| pick(&self.setup.brokers));
         let resource = AlterConfigsResource::default()
             .with_resource_type(resource.resource_type.id())
             .with_resource_name(text(&resource.name))
             .with_configs(configs.iter().map(config).collect());
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-        let response = self.send_to(pick(&self.setup.brokers), 1, request).await?;
+        let response = self.send_to(broker, 1, request).await?;
         match ErrorCode::from_code(response.responses[0].error_code) {
             ErrorCode::None => Ok(()),
-            error => Err(error),
+            error => {
+                note(format_args!(
+                    "the configs are refused: {:?}",
+                    response.responses[0].error_message
+                ));
+                Err(error)
+            }
         }
     }
 
     /// Retries until the committed metadata has these configs.
-    pub async fn alter_configs_until_set(&mut self, resource: &ConfigResource, configs: &[(&str, &str)]) {
+    pub async fn alter_configs_until_set(
+        &mut self,
+        resource: &ConfigResource,
+        configs: &[(impl AsRef<str>, &str)],
+    ) {
         let are_set = |client: &Self| {
             let found = client.invariants.borrow().metadata.configs.get(resource).cloned();
             let found = found.unwrap_or_default();
             let mut configs = configs.iter();
-            configs.all(|(key, value)| found.get(*key).is_some_and(|found| found == value))
+            configs.all(|(key, value)| found.get(key.as_ref()).map_or(UNSET, String::as_str) == *value)
         };
         while !are_set(self) {
             let result = self.alter_configs(resource, configs).await;
-            assert_ne!(result, Err(ErrorCode::InvalidConfig), "{configs:?}");
+            assert_ne!(result, Err(ErrorCode::InvalidConfig));
             pause(20..100).await;
         }
     }
@@ -170,6 +224,9 @@ impl Client {
 
     /// Makes one attempt. A broker that has no such replicas yet will create them in that directory.
     pub async fn move_to_dir(&mut self, id: i32, topic: &str, partitions: Vec<i32>, dir: &str) {
+        note(format_args!(
+            "node {id} is told to move {partitions:?} of {topic} to {dir}"
+        ));
         let topic = AlterReplicaLogDirTopic::default()
             .with_name(TopicName(text(topic)))
             .with_partitions(partitions);

@@ -74,10 +74,8 @@ impl Client {
             .leaders
             .remove(partition)
             .unwrap_or_else(|| self.guess_leader(partition));
-        let leader = registration(&self.invariants.borrow().metadata, partition)
-            .unwrap()
-            .leader;
-        self.has_asked_wrong_broker = id != leader;
+        let leader = registration(&self.invariants.borrow().metadata, partition).map(|it| it.leader);
+        self.has_asked_wrong_broker = Some(id) != leader;
         let response = self.send_to(id, version, request).await;
         let error = response
             .as_ref()
@@ -109,7 +107,9 @@ impl Client {
     /// The leader in the newest metadata or, one time in four, any replica.
     pub fn guess_leader(&self, partition: &TopicPartition) -> i32 {
         let invariants = self.invariants.borrow();
-        let registration = registration(&invariants.metadata, partition).unwrap();
+        let Some(registration) = registration(&invariants.metadata, partition) else {
+            return pick(&self.setup.brokers);
+        };
         match registration.has_leader() && fastrand::u8(..4) > 0 {
             true => registration.leader,
             false => pick(&registration.replicas),

@@ -4,7 +4,7 @@
 
 pub mod admin;
 pub mod changing_tiers;
-mod changing_topic;
+pub mod changing_topic;
 pub mod client;
 mod cold_reads;
 mod fetch_sessions;
@@ -40,6 +40,8 @@ pub trait Workload {
     fn start(&self, world: &World, activities: &mut Activities);
     /// Judges what the clients saw, after they have ended and the cluster has recovered.
     fn judge(&self, _world: &mut World) {}
+    /// Runs after the replicas have been compared, so it may make records go.
+    fn conclude(&self, _world: &mut World) {}
 }
 
 /// Each run has only some of the workloads, which keeps it cheap. A run with tiered storage
@@ -50,6 +52,14 @@ pub fn choose(setup: &Setup) -> Vec<Box<dyn Workload>> {
         chosen.push(Box::new(recreated_topic::RecreatedTopic));
     }
     chosen
+}
+
+/// Each run with this choice has changing settings, and a topic that is deleted while it is in use.
+pub fn choose_with_administrator(_: &Setup) -> Vec<Box<dyn Workload>> {
+    vec![
+        Box::new(changing_topic::ChangingTopic),
+        Box::new(recreated_topic::RecreatedTopic),
+    ]
 }
 
 /// Each run with this choice has consumers with fetch sessions.

@@ -12,6 +12,7 @@ use super::super::setup::pick;
 use super::super::world::World;
 use super::admin::Topic;
 use super::client::{Client, OpenConnection, pause, text, topic_of};
+use super::recreated_topic::RECREATED;
 use super::{Activities, Activity, Workload};
 use crate::isolation::{note, now_ms};
 use kavka_log::TopicPartition;
@@ -137,7 +138,8 @@ impl Client {
         // A coordinator that has lost records may hand out a producer epoch again. The leader then takes new
         // batches for retries and answers with the offsets of older ones, so the check would fail.
         let may_reuse_epoch = transactional_id.is_some() && invariants.has_lost(TRANSACTION_STATE_TOPIC);
-        if !may_reuse_epoch {
+        // The invariants know only the newest topic of a name, and the broker may still have a former one.
+        if !may_reuse_epoch && *partition.topic != *RECREATED.name {
             let (_, first_value) = records[0];
             let committed = &invariants.partition(partition).committed;
             committed.check_acknowledgement(offset, bytes_of(first_value).as_deref());

@@ -1,20 +1,25 @@
 //! A topic that is deleted and made anew under the same name, again and again, while clients use it.
 //!
-//! The clients name the topic by its id, and each value begins with that id. So a record of a former topic is
-//! recognised wherever it turns up. `pause` sleeps for a random number of milliseconds in its range.
+//! Its producer and its consumer name the topic by its id, and each value begins with that id. So a record of
+//! a former topic is recognised wherever it turns up. A further client knows only the name. It commits
+//! offsets, which must not outlive their topic, and writes in transactions, which must all end.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use uuid::Uuid;
 
+use super::super::invariants::Invariants;
 use super::super::log_files::StoredBatch;
 use super::super::process::WALL_CLOCK_START_MS;
 use super::super::setup::{pick, shuffled};
 use super::super::world::World;
 use super::admin::Topic;
 use super::client::{Client, pause};
-use super::producers::new_value;
+use super::offsets::{GROUP, OFFSETS};
+use super::producers::{keyed_record, new_value};
+use super::transactions::{Instance, STATE};
 use super::{Activities, Activity, Workload};
 use crate::isolation::{note, now_ms};
 use kavka_log::TopicPartition;
@@ -25,11 +30,12 @@ use kavka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kavka_protocol::messages::{DeleteTopicsRequest, FetchRequest, ProduceRequest};
 use kavka_record::{BatchBuilder, BatchOptions, records_of};
 
-const RECREATED: Topic = Topic {
+pub const RECREATED: Topic = Topic {
     name: "recreated",
     partitions: 1,
     is_compacted: false,
 };
+const TRANSACTIONAL_ID: &str = "of-recreated";
 
 /// The id that the clients use. It can be that of a topic which is gone.
 type KnownId = Rc<Cell<Uuid>>;
@@ -38,7 +44,7 @@ pub struct RecreatedTopic;
 
 impl Workload for RecreatedTopic {
     fn topics(&self) -> Vec<Topic> {
-        vec![RECREATED]
+        vec![RECREATED, OFFSETS, STATE]
     }
 
     fn start(&self, world: &World, activities: &mut Activities) {
@@ -61,12 +67,95 @@ impl Workload for RecreatedTopic {
         activities.spawn(world, "a recreator of a topic", async |client, activity| {
             keep_recreating(client, activity, known).await;
         });
+        activities.spawn(world, "a committer of a recreated topic", keep_committing);
     }
+
+    fn judge(&self, world: &mut World) {
+        if has_lost(&world.invariants.borrow()) {
+            return;
+        }
+        world.complete("the last transaction is aborted", async |mut client| {
+            while Instance::start(&mut client, TRANSACTIONAL_ID).await.is_err() {}
+        });
+        world.run_until("no transaction hangs in the recreated topic", |world| {
+            let partition = &world.invariants.borrow().partitions[&RECREATED.partition(0)];
+            let mut logs = world.setup.brokers.iter().filter_map(|id| partition.log(*id));
+            logs.all(|log| log.last_stable_offset() == log.log_end_offset())
+        });
+    }
+}
+
+/// A lost marker or state breaks the promises of transactions, in Apache Kafka too.
+fn has_lost(invariants: &Invariants) -> bool {
+    [RECREATED, OFFSETS, STATE]
+        .iter()
+        .any(|topic| invariants.has_lost(topic.name))
+}
+
+/// Like a consumer, it asks for the group's offset before it commits the next one.
+async fn keep_committing(mut client: Client, activity: &Activity) {
+    let (name, invariants) = (RECREATED.partition(0), client.invariants.clone());
+    // Each acknowledged offset has the id that the topic had by then. It was committed for that topic or an
+    // earlier one.
+    let mut acknowledged = BTreeMap::new();
+    // Each topic id has an offset of the metadata at which the topic existed.
+    let mut existed_at = BTreeMap::new();
+    let mut may_be_open = false;
+    for offset in (0..).take_while(|_| activity.goes_on()) {
+        pause(50..500).await;
+        if has_lost(&invariants.borrow()) {
+            activity.count_success();
+        }
+        // An open transaction would keep the offset from being stable.
+        may_be_open = may_be_open && Instance::start(&mut client, TRANSACTIONAL_ID).await.is_err();
+        let image = invariants.borrow().metadata.clone();
+        let Some(topic_id) = image.topics.id_of(RECREATED.name) else {
+            continue;
+        };
+        let coordinator = client.guess_leader(&OFFSETS.partition(0));
+        let knows_topic = invariants.borrow().metadata_offset_of(coordinator)
+            >= *existed_at.entry(topic_id).or_insert(image.offset());
+        client.take_for_leader(&OFFSETS.partition(0), coordinator);
+        let Ok(found) = client.fetch_stable_offset(GROUP, &name).await else {
+            continue;
+        };
+        let present_id = || invariants.borrow().metadata.topics.id_of(RECREATED.name);
+        if knows_topic && present_id() == Some(topic_id) {
+            assert!(
+                acknowledged.get(&found).is_none_or(|id| *id == Some(topic_id)),
+                "the committed offset {found} has outlived its topic on broker {coordinator}"
+            );
+        }
+        let is_transactional = fastrand::bool();
+        let result = match is_transactional {
+            true => transact(&mut client, offset).await,
+            false => client.commit_offset(&name, offset).await,
+        };
+        note(format_args!(
+            "offset {offset} of {name}, transactional: {is_transactional}, gets {result:?}"
+        ));
+        may_be_open |= is_transactional && result.is_err();
+        if result.is_ok() {
+            acknowledged.insert(offset, present_id());
+            if is_transactional {
+                activity.count_success();
+            }
+        }
+    }
+}
+
+async fn transact(client: &mut Client, offset: i64) -> Result<(), ErrorCode> {
+    let mut producer = Instance::start(client, TRANSACTIONAL_ID).await?;
+    producer.produce(&RECREATED.partition(0), keyed_record()).await?;
+    producer.commit_offset_of(GROUP, RECREATED, offset).await?;
+    // This gives the topic time to go while the transaction is open.
+    pause(0..400).await;
+    producer.end(true).await
 }
 
 /// Asserts that `batch`, which was found in the topic with this id, was produced for that topic.
 pub fn check_origin(name: &TopicPartition, topic_id: Uuid, batch: &StoredBatch) {
-    if *name.topic == *RECREATED.name && batch.header.records_count > 0 {
+    if *name.topic == *RECREATED.name && batch.header.records_count > 0 && !batch.header.is_transactional() {
         let value = records_of(&batch.bytes).unwrap().next().unwrap().unwrap().value;
         assert!(
             value.unwrap().starts_with(topic_id.as_bytes()),
@@ -146,7 +235,7 @@ async fn keep_producing(mut client: Client, activity: &Activity, known: KnownId)
             }
             Ok((error, _)) | Err(error) => {
                 assert_ne!(error, ErrorCode::UnknownServerError, "broker {broker}");
-                broker = client.guess_leader_of(topic_id);
+                broker = client.guess_leader(&RECREATED.partition(0));
             }
         }
         pause(10..150).await;
@@ -172,10 +261,7 @@ async fn keep_fetching(mut client: Client, activity: &Activity, known: KnownId) 
             .with_partitions(vec![wanted]);
         let request = FetchRequest::default().with_topics(vec![topic]);
         // Fetch names topics by id from version 13 on, too.
-        let Ok(response) = client
-            .send_to(client.guess_leader_of(topic_id), 13, request)
-            .await
-        else {
+        let Ok(response) = client.send_to(client.guess_leader(&name), 13, request).await else {
             continue;
         };
         let partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
@@ -201,14 +287,6 @@ impl Client {
             if !response.is_ok_and(|response| response.responses[0].error_code == 0) {
                 pause(20..100).await;
             }
-        }
-    }
-
-    fn guess_leader_of(&self, topic_id: Uuid) -> i32 {
-        let exists = self.invariants.borrow().metadata.topics.by_id(topic_id).is_some();
-        match exists {
-            true => self.guess_leader(&RECREATED.partition(0)),
-            false => pick(&self.setup.brokers),
         }
     }
 }

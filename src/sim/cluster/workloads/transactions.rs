@@ -446,7 +446,17 @@ impl<'a> Instance<'a> {
     }
 
     pub async fn commit_offset(&mut self, offset: i64) -> Result<(), ErrorCode> {
-        let (transactional_id, group) = (TransactionalId(text(self.id)), GroupId(text(PROCESSOR)));
+        self.commit_offset_of(PROCESSOR, INPUT, offset).await
+    }
+
+    /// The offset is that of the topic's first partition.
+    pub async fn commit_offset_of(
+        &mut self,
+        group: &str,
+        topic: Topic,
+        offset: i64,
+    ) -> Result<(), ErrorCode> {
+        let (transactional_id, group) = (TransactionalId(text(self.id)), GroupId(text(group)));
         let is_v2 = self.client.setup.has_transactions_v2;
         if !is_v2 {
             let request = AddOffsetsToTxnRequest::default()
@@ -464,7 +474,7 @@ impl<'a> Instance<'a> {
         }
         let committed = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
         let topic = TxnOffsetCommitRequestTopic::default()
-            .with_name(topic_of(&INPUT.partition(0)))
+            .with_name(topic_of(&topic.partition(0)))
             .with_partitions(vec![committed]);
         let request = TxnOffsetCommitRequest::default()
             .with_transactional_id(transactional_id)
