@@ -48,14 +48,18 @@ impl AssignorInput for ShareGroupSpec {
             // `spread` prefers the first members for the partitions that are left over. Those should be the
             // members that have few from other pools.
             subscribers.stable_sort_by_key(|index| loads[*index]);
-            let previous = subscribers
-                .iter()
-                .map(|index| positions_in(&pool, &members[*index].assignment));
+            let (order, ranks) = mixed_order(&pool);
+            let previous = subscribers.iter().map(|index| {
+                let positions = positions_in(&pool, &members[*index].assignment);
+                let mut own_ranks = Vec::from_iter(positions.into_iter().map(|position| ranks[position]));
+                own_ranks.sort_unstable();
+                own_ranks
+            });
             let assigned = spread(pool.len(), previous.collect());
-            for (index, positions) in subscribers.into_iter().zip(assigned) {
-                loads[index] += positions.len();
-                for position in positions {
-                    let (topic_id, partition) = pool[position];
+            for (index, own_ranks) in subscribers.into_iter().zip(assigned) {
+                loads[index] += own_ranks.len();
+                for rank in own_ranks {
+                    let (topic_id, partition) = pool[order[rank]];
                     targets[index].entry(topic_id).or_default().insert(partition);
                 }
             }
@@ -85,6 +89,24 @@ impl ShareGroupSpec {
         }
         pools
     }
+}
+
+/// Returns the positions of a pool in an order in which any run has its share of each topic, and the rank of
+/// each position in that order. `spread` hands out runs, and a busy topic must not go to a few members only.
+fn mixed_order(pool: &[(Uuid, i32)]) -> (Vec<usize>, Vec<usize>) {
+    // How far into its topic each partition lies, scaled up so that whole numbers keep the fraction.
+    let mut fractions = Vec::with_capacity(pool.len());
+    for topic in pool.chunk_by(|one, other| one.0 == other.0) {
+        let count = topic.len() as u64;
+        fractions.extend((0..count).map(|index| (index << 32) / count));
+    }
+    let mut order = Vec::from_iter(0..pool.len());
+    order.stable_sort_by_key(|position| fractions[*position]);
+    let mut ranks = vec![0; pool.len()];
+    for (rank, position) in order.iter().enumerate() {
+        ranks[*position] = rank;
+    }
+    (order, ranks)
 }
 
 /// Returns the positions in a pool, which is sorted, of the partitions that a target has.

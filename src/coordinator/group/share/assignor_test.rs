@@ -99,3 +99,17 @@ fn each_topic_goes_whole_to_its_own_subscribers() {
         expected
     );
 }
+
+#[test]
+fn each_topic_is_spread_over_the_members() {
+    let members = Vec::from_iter((0..4).map(|number| (number, vec![0, 1])));
+    for counts in [[8, 8], [4, 40]] {
+        let alone = assign(&counts, &members[..1], &GroupAssignment::new());
+        for previous in [GroupAssignment::new(), alone] {
+            for target in assign(&counts, &members, &previous).values() {
+                let sizes = Vec::from_iter(target.values().map(|partitions| partitions.len() as i32));
+                assert_eq!(sizes, counts.map(|count| count / 4));
+            }
+        }
+    }
+}
