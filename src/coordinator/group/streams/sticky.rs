@@ -5,7 +5,8 @@
 //!
 //! 1. the member at which it is active now;
 //! 2. a member with its standby, or with its state on disk, the most advanced first;
-//! 3. another member in the process of one of those, because a process shares its state;
+//! 3. another member in the process of one of those, because a process shares its state, but only up to that
+//!    process's share of the tasks;
 //! 4. the least loaded member of the least loaded process.
 //!
 //! A stateful task also gets standbys, each in another process, with the same preferences. The results need
@@ -203,11 +204,16 @@ impl Loads {
             .filter_map(|(_, process)| self.least_loaded_in(*process))
     }
 
-    /// The least loaded member in the process of each candidate.
-    fn neighbours(&self, candidates: &[usize]) -> impl Iterator<Item = usize> {
-        candidates
-            .iter()
-            .filter_map(|member| self.least_loaded_in(self.process_of[*member]))
+    /// The least loaded member in the process of each candidate, unless that has its share of `total` tasks.
+    fn neighbours(&self, candidates: &[usize], total: usize) -> impl Iterator<Item = usize> {
+        let has_room = move |process: &usize| {
+            let ProcessLoad { tasks, members } = &self.processes[*process];
+            tasks * self.of_member.len() < total * members.len()
+        };
+        let processes = candidates.iter().map(|member| self.process_of[*member]);
+        processes
+            .filter(has_room)
+            .filter_map(|process| self.least_loaded_in(process))
     }
 
     fn give(&mut self, task: &mut TaskPlacement, member: usize) {
@@ -234,12 +240,19 @@ enum Preference {
 }
 
 impl Preference {
-    /// Returns the first member that this preference proposes and that `accepts` allows.
-    fn choose(self, task: &TaskPlacement, loads: &Loads, accepts: impl Fn(&usize) -> bool) -> Option<usize> {
+    /// Returns the first member that this preference proposes and that `accepts` allows. `total` is the
+    /// number of tasks that the members will have together.
+    fn choose(
+        self,
+        task: &TaskPlacement,
+        loads: &Loads,
+        total: usize,
+        accepts: impl Fn(&usize) -> bool,
+    ) -> Option<usize> {
         match self {
             Self::Owner => task.owner.filter(accepts),
             Self::Candidate => task.candidates.iter().copied().find(accepts),
-            Self::Neighbour => loads.neighbours(&task.candidates).find(accepts),
+            Self::Neighbour => loads.neighbours(&task.candidates, total).find(accepts),
             Self::LeastLoaded => loads.least_loaded().find(accepts),
         }
     }
@@ -247,6 +260,7 @@ impl Preference {
 
 fn assign_active(tasks: &mut [TaskPlacement], loads: &mut Loads) {
     // Each member gets `share` tasks, and `larger_shares` of the members get one more.
+    let task_count = tasks.len();
     let share = tasks.len() / loads.of_member.len();
     let mut larger_shares = tasks.len() % loads.of_member.len();
     for preference in [
@@ -261,7 +275,8 @@ fn assign_active(tasks: &mut [TaskPlacement], loads: &mut Loads) {
         }
         for task in tasks.iter_mut().filter(|task| task.members.is_empty()) {
             let limit = if larger_shares > 0 { share + 1 } else { share };
-            if let Some(member) = preference.choose(task, loads, |member| loads.of_member[*member] < limit) {
+            let accepts = |member: &usize| loads.of_member[*member] < limit;
+            if let Some(member) = preference.choose(task, loads, task_count, accepts) {
                 // A member that has its share already now uses up one of the larger shares.
                 if loads.of_member[member] == share {
                     larger_shares -= 1;
@@ -277,24 +292,33 @@ fn assign_standbys(tasks: &mut [TaskPlacement], loads: &mut Loads, wanted: usize
     let standbys = wanted.min(loads.processes.len() - 1);
     let stateful = tasks.iter().filter(|task| task.is_stateful).count();
     // This share counts a member's active tasks and its standbys together.
-    let share = (tasks.len() + stateful * standbys).div_ceil(loads.of_member.len());
-    // The last preference has no limit, because the processes that may take a standby can all be full.
-    let limits = [
-        (Preference::Candidate, share),
-        (Preference::Neighbour, share),
-        (Preference::LeastLoaded, usize::MAX),
-    ];
-    for (preference, limit) in limits {
+    let total = tasks.len() + stateful * standbys;
+    let share = total / loads.of_member.len();
+    let above_share = loads.of_member.iter().filter(|load| **load > share).count();
+    let mut larger_shares = (total % loads.of_member.len()).saturating_sub(above_share);
+    for preference in [
+        Preference::Candidate,
+        Preference::Neighbour,
+        Preference::LeastLoaded,
+    ] {
         for task in tasks.iter_mut().filter(|task| task.is_stateful) {
             // The 1 is the member with the active task.
             while task.members.len() < 1 + standbys {
+                let limit = match preference {
+                    // The processes that may take a standby can all be full.
+                    Preference::LeastLoaded => usize::MAX,
+                    _ => share + usize::from(larger_shares > 0),
+                };
                 let accepts = |member: &usize| {
                     let is_apart = |holder: &usize| loads.process_of[*holder] != loads.process_of[*member];
                     loads.of_member[*member] < limit && task.members.iter().all(is_apart)
                 };
-                let Some(member) = preference.choose(task, loads, accepts) else {
+                let Some(member) = preference.choose(task, loads, total, accepts) else {
                     break;
                 };
+                if loads.of_member[member] == share {
+                    larger_shares = larger_shares.saturating_sub(1);
+                }
                 loads.give(task, member);
             }
         }

@@ -170,3 +170,21 @@ fn few_tasks_are_spread_over_processes_and_many_take_little_time() {
     let processes: Vec<usize> = (0..2000).map(|member| member / 4).collect();
     assign_and_check(&mut stateful(10_000, &processes, 2));
 }
+
+#[test]
+fn threads_beside_the_first_member_leave_tasks_for_other_processes() {
+    let mut spec = stateful(4, &[0], 0);
+    assign_and_check(&mut spec);
+    spec.members.extend([0, 0, 0, 1, 1, 1, 1].map(member));
+    assert_eq!(assign_and_check(&mut spec)[4..].iter().flatten().count(), 2);
+}
+
+#[test]
+fn standbys_move_to_new_instances_that_have_no_active_task() {
+    let mut spec = stateful(10, &Vec::from_iter(0..10), 1);
+    assign_and_check(&mut spec);
+    spec.members.extend((10..19).map(member));
+    let targets = assign_and_check(&mut spec);
+    assert!(targets.iter().all(|target| !target.is_empty()));
+    assert_eq!(assign_and_check(&mut spec), targets);
+}
