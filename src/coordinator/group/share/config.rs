@@ -39,6 +39,7 @@ impl ShareGroupConfig {
             state_timeout: Duration::from_millis(
                 config
                     .group_share_initialize_retry_interval_ms
+                    .max(config.offsets_commit_timeout_ms)
                     .unsigned_abs()
                     .into(),
             ),
@@ -54,5 +55,19 @@ impl ShareGroupConfig {
             heartbeat_interval_ms: get(self.heartbeat_interval, "share.heartbeat.interval.ms"),
             assignment_interval_ms: get(self.assignment_interval.now(), "share.assignment.interval.ms"),
         }
+    }
+}
+
+#[cfg(test)]
+mod config_test {
+    use super::*;
+
+    #[test]
+    fn short_retry_interval_leaves_a_change_the_time_of_a_commit() {
+        let config = KafkaConfig::development_with(&[("group.share.initialize.retry.interval.ms", "1")]);
+        assert_eq!(
+            ShareGroupConfig::new(&config.unwrap()).state_timeout,
+            Duration::from_secs(5)
+        );
     }
 }
