@@ -15,7 +15,8 @@ use super::listener_changes::{LISTENERS, PROTOCOL_MAP};
 use super::listeners::LISTENER_LIMITS;
 use super::value::{self, ConfigValue};
 use super::{
-    ConfigError, KafkaConfig, ListenerSettings, listener_changes, providers, support, tiering_checks,
+    ConfigError, KafkaConfig, ListenerSettings, group_config, listener_changes, providers, support,
+    tiering_checks,
 };
 
 /// The values of `for_one_broker`.
@@ -138,6 +139,7 @@ pub fn validate_change(
         false => current.with_dynamic_unchecked(proposed, current.dynamic_broker()),
     };
     let changed = combined.map_err(listener_changes::as_answer)?;
+    group_config::check_changed_defaults(&changed, proposed)?;
     check_reconfiguration(current, &changed)?;
     Ok(changed)
 }
@@ -360,9 +362,18 @@ pub fn effective(
     own: &BTreeMap<String, String>,
 ) -> Effective {
     let mut left_out = Vec::new();
-    let default = filter_usable(cluster_default, FOR_CLUSTER, &mut left_out);
+    let mut default = filter_usable(cluster_default, FOR_CLUSTER, &mut left_out);
     let mut own = filter_usable(own, FOR_ONE_BROKER, &mut left_out);
     drop_stale_cordons(file, &mut own, &mut left_out);
+    for (for_one_broker, level) in [(FOR_CLUSTER, &mut default), (FOR_ONE_BROKER, &mut own)] {
+        for (name, text) in level {
+            if let Some(bound) = group_config::capped_default(file, name, text) {
+                *text = bound.to_string();
+                let reason = format!("this node's bound of {bound} applies in its place");
+                left_out.push(LeftOut::new(name, for_one_broker, reason));
+            }
+        }
+    }
     let config = match file.with_dynamic(&default, &own) {
         Ok(config) => config,
         Err(_) => key_by_key(file, default, own, &mut left_out),

@@ -82,6 +82,29 @@ pub(super) fn check_node_keys(config: &KafkaConfig) -> Result<(), ConfigError> {
     Ok(())
 }
 
+/// Checks the defaults that a request sets. A file's intervals for share and streams groups are not checked,
+/// because nodes have always started with any.
+pub(super) fn check_changed_defaults(
+    changed: &KafkaConfig,
+    proposed: &BTreeMap<String, String>,
+) -> Result<(), ConfigError> {
+    let mut names = proposed.keys().filter_map(|key| bounded_name(key));
+    names.try_for_each(|name| check_default_in_bounds(changed, name))
+}
+
+/// If a stored default lies beyond this node's bounds, returns the nearest bound, which applies in its place.
+pub(super) fn capped_default(file: &KafkaConfig, key: &str, text: &str) -> Option<i32> {
+    let [min, max] = bound_keys(bounded_name(key)?).map(|bound| file.get::<i32>(&bound).ok());
+    let value: i32 = text.trim().parse().ok()?;
+    Some(value.min(max?).max(min?)).filter(|capped| *capped != value)
+}
+
+/// The bounded group key whose default this key of a node is.
+fn bounded_name(key: &str) -> Option<&str> {
+    key.strip_prefix("group.")
+        .filter(|name| BOUNDED_KEYS.contains(name))
+}
+
 fn check_default_in_bounds(config: &KafkaConfig, name: &str) -> Result<(), ConfigError> {
     let key = format!("group.{name}");
     let [min_key, max_key] = bound_keys(name);

@@ -157,3 +157,18 @@ fn session_has_to_outlast_a_heartbeat() {
         Err("consumer.session.timeout.ms must be greater than consumer.heartbeat.interval.ms".to_owned())
     );
 }
+
+#[test]
+fn assignment_interval_beyond_its_bounds_is_refused_when_new_and_capped_when_stored() {
+    let file = KafkaConfig::development_defaults().unwrap();
+    for kind in ["consumer", "share", "streams"] {
+        let key = format!("group.{kind}.assignment.interval.ms");
+        let stored = BTreeMap::from([(key.clone(), "3600000".to_owned())]);
+        let refusal = crate::dynamic_config::validate_change(&file, &stored, false).err();
+        let expected = format!("{key} must be less than or equal to group.{kind}.max.assignment.interval.ms");
+        assert_eq!(refusal.map(|error| error.to_string()), Some(expected));
+        let effective = crate::dynamic_config::effective(&file, &stored, &BTreeMap::new());
+        assert_eq!(effective.config.get::<i32>(&key).unwrap(), 15_000);
+        assert_eq!(effective.left_out.len(), 1);
+    }
+}
