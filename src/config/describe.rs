@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::definition::{self, ConfigKey, UpdateMode};
+use super::group_config::STREAMS_ASSIGNOR;
 use super::value::{self, ConfigValue};
 use super::{ConfigDefinition, ConfigError, ConfigType, KafkaConfig, support, topic_config};
 
@@ -161,20 +162,31 @@ fn describe_topic_key(
 
 /// Describes a group's configs. A key that the group does not set falls back to the node's `group.*` key.
 pub fn group_configs(config: &KafkaConfig, overrides: &BTreeMap<String, String>) -> Vec<DescribedConfig> {
+    let is_set =
+        |name: &str| overrides.contains_key(name) || config.original(&format!("group.{name}")).is_some();
     let shown = ConfigDefinition::group()
         .keys()
         .iter()
-        .filter(|key| !key.is_internal || overrides.contains_key(key.name));
+        .filter(|key| !key.is_internal || is_set(key.name));
     let described = shown.map(|key| {
+        let parsed =
+            |text: &String| value::parse(key, text).map_or(Some(text.clone()), |value| to_text(&value));
         let mut synonyms = group_synonyms(config, key);
-        if let Some(value) = overrides.get(key.name) {
-            let own = ConfigSynonym::new(key.name, Some(value.clone()), ConfigSource::GroupConfig);
-            synonyms.insert(0, own);
-        }
+        let value = if let Some(text) = overrides.get(key.name) {
+            synonyms.insert(
+                0,
+                ConfigSynonym::new(key.name, parsed(text), ConfigSource::GroupConfig),
+            );
+            parsed(text)
+        } else if key.name == "streams.assignor.name" {
+            Some(STREAMS_ASSIGNOR.to_owned())
+        } else {
+            synonyms.first().and_then(|first| parsed(first.value.as_ref()?))
+        };
         let first = synonyms.first();
         DescribedConfig {
             name: key.name.to_owned(),
-            value: first.and_then(|first| first.value.clone()),
+            value,
             read_only: false,
             source: first.map_or(ConfigSource::DefaultConfig, |first| first.source),
             is_sensitive: false,

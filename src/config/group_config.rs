@@ -39,11 +39,14 @@ const BOUNDED_DEFAULTS: &[&str] = &[
     "streams.num.standby.replicas",
 ];
 
+/// The only one that runs, whatever `group.streams.assignors` lists.
+pub(super) const STREAMS_ASSIGNOR: &str = "sticky";
+
 /// The built-in assignors. A name with a dot is a Java class. kavka cannot load one, but does not refuse it.
 const ASSIGNORS: &[(&str, &[&str])] = &[
     ("group.consumer.assignors", &["range", "uniform"]),
     ("group.share.assignors", &["simple"]),
-    ("group.streams.assignors", &["sticky"]),
+    ("group.streams.assignors", &[STREAMS_ASSIGNOR]),
 ];
 
 /// The node's keys for the minimum and the maximum of a group key. `share.x` has `group.share.min.x` and
@@ -145,7 +148,7 @@ pub fn validate_group_config(
             check_bounds(config, name, *value)?;
         }
     }
-    check_assignor(config, &parsed)?;
+    check_assignor(&parsed)?;
     for kind in ["consumer", "share", "streams"] {
         check_session_exceeds_heartbeat(config, &parsed, kind)?;
     }
@@ -186,18 +189,13 @@ fn check_bounds(config: &KafkaConfig, name: &str, value: i32) -> Result<(), Conf
     Err(ConfigError::rule(format!("{name} must be {expected}")))
 }
 
-fn check_assignor(config: &KafkaConfig, parsed: &BTreeMap<&str, ConfigValue>) -> Result<(), ConfigError> {
-    let Some(ConfigValue::String(name)) = parsed.get("streams.assignor.name") else {
-        return Ok(());
-    };
-    let registered = config.original("group.streams.assignors").unwrap_or("sticky");
-    let registered = value::split_list(registered);
-    match registered.contains(name) {
-        true => Ok(()),
-        false => Err(ConfigError::rule(format!(
-            "streams.assignor.name '{name}' is not a registered task assignor. Registered assignors are: [{}].",
-            registered.join(", ")
+fn check_assignor(parsed: &BTreeMap<&str, ConfigValue>) -> Result<(), ConfigError> {
+    match parsed.get("streams.assignor.name") {
+        Some(ConfigValue::String(name)) if name != STREAMS_ASSIGNOR => Err(ConfigError::rule(format!(
+            "streams.assignor.name '{name}' is not a registered task assignor. Registered assignors are: \
+             [{STREAMS_ASSIGNOR}]."
         ))),
+        _ => Ok(()),
     }
 }
 

@@ -172,3 +172,32 @@ fn assignment_interval_beyond_its_bounds_is_refused_when_new_and_capped_when_sto
         assert_eq!(effective.left_out.len(), 1);
     }
 }
+
+const STICKY_CLASS: (&str, &str) = (
+    "group.streams.assignors",
+    "org.apache.kafka.coordinator.group.streams.assignor.StickyTaskAssignor",
+);
+
+#[test]
+fn group_chooses_an_assignor_by_its_name_even_if_the_node_names_its_class() {
+    let config = KafkaConfig::development_with(&[STICKY_CLASS]).unwrap();
+    for (name, is_valid) in [("sticky", true), (STICKY_CLASS.1, false)] {
+        let own = BTreeMap::from([("streams.assignor.name".to_owned(), name.to_owned())]);
+        assert_eq!(validate_group_config(&config, &own).is_ok(), is_valid);
+    }
+}
+
+#[test]
+fn group_is_described_with_parsed_values_and_the_internal_keys_that_the_node_sets() {
+    let config =
+        KafkaConfig::development_with(&[STICKY_CLASS, ("group.streams.acceptable.recovery.lag", "07")]);
+    let own = BTreeMap::from([("share.renew.acknowledge.enable".to_owned(), "TRUE".to_owned())]);
+    let described = crate::describe::group_configs(&config.unwrap(), &own);
+    let keys = [
+        "share.renew.acknowledge.enable",
+        "streams.assignor.name",
+        "streams.acceptable.recovery.lag",
+    ];
+    let values = keys.map(|key| described.iter().find(|it| it.name == key)?.value.as_deref());
+    assert_eq!(values, ["true", "sticky", "7"].map(Some));
+}
