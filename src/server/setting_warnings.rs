@@ -11,6 +11,7 @@ use super::sasl;
 use kavka_api::Broker;
 use kavka_client::{ClientError, ControllerChannel};
 use kavka_config::describe::ConfigSource;
+use kavka_config::group_config::validate_group_config;
 use kavka_config::warnings::{roles, stored};
 use kavka_config::{CurrentConfig, KafkaConfig};
 use kavka_metadata::{ConfigResourceType, MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
@@ -83,6 +84,7 @@ async fn run(
         warnings.extend(sasl::warnings_of_stored_settings(current.file(), &config));
         if config.is_broker() {
             warnings.extend(of_topics_and_groups(&metadata.image()));
+            warnings.extend(of_unfit_groups(&config, &metadata.image()));
         }
         warnings.extend(stored::of_node(current.file(), &config));
         warnings.truncate(WARNINGS_MAX);
@@ -126,6 +128,24 @@ async fn compare_with_controller(
         .filter(|it| it.config_source != ConfigSource::DefaultConfig as i8)
         .filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())));
     Ok(roles::compared(config, &set.collect()))
+}
+
+/// The controller that has accepted a group's configs may have had wider bounds than this broker.
+fn of_unfit_groups(config: &KafkaConfig, image: &MetadataImage) -> Vec<String> {
+    let (mut warnings, mut named) = (Vec::new(), BTreeSet::new());
+    for (resource, configs) in image.configs.iter() {
+        if resource.resource_type == ConfigResourceType::Group
+            && let Err(error) = validate_group_config(config, configs)
+            && named.insert(error.to_string())
+        {
+            warnings.push(format!(
+                "A config of groups such as {:?} does not fit this broker, which caps values at its own \
+                 bounds: {error}",
+                resource.name
+            ));
+        }
+    }
+    warnings
 }
 
 /// There is one warning for each key, however many topics or groups set it.

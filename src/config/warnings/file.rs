@@ -171,6 +171,12 @@ fn warnings_of_values(config: &KafkaConfig) -> Vec<String> {
             ));
         }
     }
+    if !(0..=4).contains(&config.share_coordinator_state_topic_compression_codec) {
+        let key = "share.coordinator.state.topic.compression.codec";
+        warnings.push(format!(
+            "{key} is none of the codecs 0 to 4, so nothing is compressed."
+        ));
+    }
     let selector = config.replica_selector_class.as_deref().unwrap_or_default();
     if !["", "org.apache.kafka.common.replica.RackAwareReplicaSelector"].contains(&selector) {
         warnings.push(format!(

@@ -102,3 +102,17 @@ fn key_in_the_file_of_the_wrong_role_is_named_until_the_deciding_node_agrees() {
     cluster.node(2).start_again();
     operator.sees_it_go("setting");
 }
+
+#[test]
+fn capped_config_of_a_group_and_unknown_codec_are_named() {
+    let mut node = Node::start(&[("share.coordinator.state.topic.compression.codec", "9")]);
+    Operator::at(&node).run(
+        "configs",
+        "--alter --group workers --add-config share.delivery.count.limit=10",
+    );
+    node.terminate();
+    node.configure(&[("group.share.max.delivery.count.limit", "6")]);
+    node.start_again();
+    assert_named(&node, "share.delivery.count.limit must be in the range 2 to 6");
+    assert_named(&node, "none of the codecs");
+}
