@@ -8,16 +8,17 @@
 //! the old directory again. A move that fails is retried, and after a restart it continues from its `-future`
 //! folder.
 //!
-//! Up to `num.replica.alter.log.dirs.threads` threads exist while there are moves. They copy one chunk of
-//! each move in turn, and together they stay below `replica.alter.log.dirs.io.max.bytes.per.second`. A new
-//! rate ends the pauses of the old one. An offline directory is noticed only after a pause.
+//! Up to `num.replica.alter.log.dirs.threads` threads exist while there are moves. Each stays with one move
+//! while that gains on its log, because moves that share the rate may never catch up, and free no space.
+//! Together they stay below `replica.alter.log.dirs.io.max.bytes.per.second`. A new rate ends the pauses of
+//! the old one. An offline directory is noticed only after a pause.
 //!
 //! An assignment tells the controller a replica's directory. Once a log is mirrored, its appends write to the
 //! future log too.
 
 use std::collections::{HashMap, VecDeque};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -33,10 +34,15 @@ use kavka_telemetry::{error, info, warn};
 
 /// The default of `replica.fetch.backoff.ms`.
 const RETRY: Duration = Duration::from_secs(1);
-/// How often a move checks whether it can swap.
+/// How often a move checks whether it can swap, or try again.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A pause is cut into pieces of this length, so that a shutdown, a cancellation or a new rate ends it.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// The end of a move copies at most this many chunks regardless of the rate.
+const LAST_CHUNKS_MAX: u32 = 4;
+/// After this many steps that have not brought a move closer to its end, the others have their turn.
+const STEPS_WITHOUT_GAIN_MAX: u32 = 16;
 
 /// How long a shutdown waits for the steps in progress.
 const STOP_MAX: Duration = Duration::from_secs(30);
@@ -79,6 +85,30 @@ struct Move {
     has_caught_up: AtomicBool,
     is_cancelled: AtomicBool,
     has_failed: AtomicBool,
+    /// The monotonic time before which a move that has failed is not tried again.
+    retry_ms: AtomicI64,
+    progress: Mutex<Progress>,
+}
+
+/// What a move has achieved in its present turn.
+#[derive(Default)]
+struct Progress {
+    least_lag: Option<i64>,
+    steps_without_gain: u32,
+}
+
+impl Progress {
+    /// Notes a step after which the copy is `lag` offsets behind.
+    fn keeps_turn(&mut self, lag: i64) -> bool {
+        self.steps_without_gain += 1;
+        if self.least_lag.is_none_or(|least| lag < least) {
+            (self.least_lag, self.steps_without_gain) = (Some(lag), 0);
+        } else if self.steps_without_gain == STEPS_WITHOUT_GAIN_MAX {
+            self.least_lag = None;
+            return false;
+        }
+        true
+    }
 }
 
 /// Lives as long as the move's assignment waits for the controller. If it is dropped without `accept`, the
@@ -136,8 +166,8 @@ impl Moves {
 enum MoveStep {
     /// After this pause the other moves have their turn.
     Again(Duration),
-    /// After this pause the same move goes on, so that appends depend on two disks only briefly.
-    Finishing(Duration),
+    /// After this pause the same move goes on.
+    Continue(Duration),
     Done,
 }
 
@@ -251,6 +281,8 @@ impl ReplicaManager {
             has_caught_up: AtomicBool::new(false),
             is_cancelled: AtomicBool::new(false),
             has_failed: AtomicBool::new(false),
+            retry_ms: AtomicI64::new(i64::MIN),
+            progress: Mutex::default(),
         });
         state.moves.insert(topic_partition, Arc::clone(&started));
         state.queue.push_back(started);
@@ -333,25 +365,39 @@ impl ReplicaManager {
             let _ = logs.delete_future(topic_partition);
             return MoveStep::Done;
         }
-        let outcome = match partition.is_mirrored_to(&future) {
+        if self.clock.monotonic_ms() < moving.retry_ms.load(Ordering::Relaxed) {
+            return MoveStep::Again(POLL_INTERVAL);
+        }
+        let is_mirrored = partition.is_mirrored_to(&future);
+        let outcome = match is_mirrored {
             true => self.swap_when_assigned(moving, &partition, &future),
             false => self.catch_up(moving, &partition, &future),
         };
         match outcome {
             Ok(step) => step,
+            Err(_) if moving.is_cancelled.load(Ordering::Acquire) => MoveStep::Done,
+            // The copy would keep its disk full. In a swap, the full disk may be the one that the move frees.
+            Err(error) if error.is_no_space() && !is_mirrored => {
+                warn!(partition = %topic_partition, "the move is cancelled because its target directory is full");
+                self.cancel_move(topic_partition, Some(&partition));
+                self.delete_copy(topic_partition);
+                MoveStep::Done
+            }
             Err(error) => {
                 let had_failed = moving.has_failed.swap(true, Ordering::AcqRel);
                 if !had_failed {
                     error!(partition = %topic_partition, %error, "could not be moved to another log directory; it is tried again");
                 }
-                MoveStep::Again(RETRY)
+                let retry_ms = self.clock.monotonic_ms() + RETRY.as_millis() as i64;
+                moving.retry_ms.store(retry_ms, Ordering::Relaxed);
+                MoveStep::Again(Duration::ZERO)
             }
         }
     }
 
     /// Copies one chunk. Under load the copy is never complete, so it has caught up once it reaches the end
     /// that the log had when this step began. The next step then copies the rest and lets appends write to
-    /// both logs.
+    /// both logs, unless too much was written during the pause.
     fn catch_up(
         &self,
         moving: &Move,
@@ -359,24 +405,36 @@ impl ReplicaManager {
         future: &Arc<UnifiedLog>,
     ) -> Result<MoveStep, LogError> {
         let had_caught_up = moving.has_caught_up.swap(false, Ordering::AcqRel);
-        if had_caught_up {
-            partition.start_mirror(self.log_manager(), future)?;
-            return Ok(MoveStep::Finishing(Duration::ZERO));
-        }
         let end_offset = partition.log().log_end_offset();
-        let copied = partition.copy_to_future(future)?;
-        // The copy follows the log start offset, and must not fill its disk with what lies below that.
-        future.delete_expired(Retention::UNLIMITED, self.clock.now_ms())?;
-        let has_caught_up = copied == 0 || future.log_end_offset() >= end_offset;
+        let (mut copied, mut has_caught_up) = (0, false);
+        for _ in 0..if had_caught_up { LAST_CHUNKS_MAX } else { 1 } {
+            let bytes = partition.copy_to_future(future)?;
+            copied += bytes;
+            has_caught_up = bytes == 0 || future.log_end_offset() >= end_offset;
+            if has_caught_up {
+                break;
+            }
+        }
+        self.trim_copy(future)?;
+        if had_caught_up && has_caught_up {
+            partition.start_mirror(self.log_manager(), future)?;
+            return Ok(MoveStep::Continue(Duration::ZERO));
+        }
         let pause = match copied {
             0 => Duration::ZERO,
             _ => self.charge_to_move_rate(copied),
         };
-        if !has_caught_up {
-            return Ok(MoveStep::Again(pause));
+        let lag = end_offset - future.log_end_offset();
+        moving.has_caught_up.store(has_caught_up, Ordering::Release);
+        match has_caught_up || moving.progress.lock().keeps_turn(lag) {
+            true => Ok(MoveStep::Continue(pause)),
+            false => Ok(MoveStep::Again(pause)),
         }
-        moving.has_caught_up.store(true, Ordering::Release);
-        Ok(MoveStep::Finishing(pause))
+    }
+
+    /// The copy follows the log start offset, and must not fill its disk with what lies below that.
+    fn trim_copy(&self, future: &UnifiedLog) -> Result<usize, LogError> {
+        future.delete_expired(Retention::UNLIMITED, self.clock.now_ms())
     }
 
     /// Say that a replica moves from A to B. The controller has been told B, and then A fails before the
@@ -426,9 +484,12 @@ impl ReplicaManager {
                 }
                 // The controller cannot be told, so there is nothing to wait for.
                 moving.assignment.store(ASSIGNED, Ordering::Release);
-                Ok(MoveStep::Finishing(Duration::ZERO))
+                Ok(MoveStep::Continue(Duration::ZERO))
             }
-            ASSIGNING => Ok(MoveStep::Finishing(POLL_INTERVAL)),
+            ASSIGNING => {
+                self.trim_copy(future)?;
+                Ok(MoveStep::Continue(POLL_INTERVAL))
+            }
             _ => {
                 // The state is `ASSIGNED`.
                 let is_swapped = partition.replace_with_future(self.log_manager(), || {
@@ -462,7 +523,7 @@ impl ReplicaManager {
         let on_accepted = move || pending.accept();
         self.directories
             .assign(topic_id, index, directory, Some(Box::new(on_accepted)));
-        MoveStep::Finishing(Duration::ZERO)
+        MoveStep::Continue(Duration::ZERO)
     }
 
     /// Counts copied bytes, and returns the pause that keeps the moves below their rate, an hour at most.
@@ -492,7 +553,7 @@ impl ReplicaManager {
     }
 }
 
-/// A thread that takes one step of each move in turn, until no move is left.
+/// A thread that works on the moves until none is left.
 struct Mover {
     manager: Weak<ReplicaManager>,
     pause: Option<Pause>,
@@ -504,7 +565,7 @@ struct Pause {
     left: Duration,
     /// The rate that was in force before the step.
     rate: Option<u64>,
-    is_finishing: bool,
+    keeps_turn: bool,
 }
 
 impl Pause {
@@ -521,7 +582,7 @@ impl Moves {
     fn begin_step(&self, ended: Option<Pause>) -> Option<Arc<Move>> {
         let mut state = self.state.lock();
         match ended {
-            Some(pause) if pause.is_finishing => state.queue.push_front(pause.moving),
+            Some(pause) if pause.keeps_turn => state.queue.push_front(pause.moving),
             Some(pause) => state.queue.push_back(pause.moving),
             None => {}
         }
@@ -556,12 +617,12 @@ impl Worker for Mover {
         let step = manager.step(&moving);
         match step {
             MoveStep::Done => manager.finish_move(&moving),
-            MoveStep::Again(left) | MoveStep::Finishing(left) => {
+            MoveStep::Again(left) | MoveStep::Continue(left) => {
                 self.pause = Some(Pause {
                     moving,
                     left,
                     rate,
-                    is_finishing: matches!(step, MoveStep::Finishing(_)),
+                    keeps_turn: matches!(step, MoveStep::Continue(_)),
                 });
             }
         }

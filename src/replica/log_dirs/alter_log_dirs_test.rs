@@ -627,3 +627,87 @@ fn log_of_a_topic_that_is_gone_keeps_its_settings() {
     let new = fixture.manager.log_manager().get(&topic_partition("t")).unwrap();
     assert_eq!([log, new].map(|log| log.config().retention_ms), [-1, 1]);
 }
+
+/// Moves of "t" and then "u", each of this many chunks. The test takes the turns of their only thread.
+fn two_moves(chunks: usize) -> (Fixture, Mover) {
+    let fixture = fixture();
+    fixture.manager.moves.state.lock().threads = 1;
+    for (number, topic) in [(0, "t"), (1, "u")] {
+        fixture.publish(&topic_in(topic, id(number), directory_id(0)));
+        add_chunks(&fixture, topic, chunks);
+        alter(&fixture, topic, "/b").unwrap();
+    }
+    let manager = Arc::downgrade(&fixture.manager);
+    (fixture, Mover { manager, pause: None })
+}
+
+fn add_chunks(fixture: &Fixture, topic: &str, chunks: usize) {
+    for _ in 0..chunks {
+        fixture.fill(topic, &[b'v'; 600_000]);
+    }
+}
+
+#[test]
+fn thread_stays_with_one_move() {
+    let (fixture, mut mover) = two_moves(3);
+    for end_offset in 1..=3 {
+        mover.turn();
+        assert_eq!(end_of_copy(&fixture), Some(end_offset));
+    }
+}
+
+#[test]
+fn move_that_never_catches_up_starves_no_other() {
+    let (fixture, mut mover) = two_moves(2);
+    for _ in 0..25 {
+        add_chunks(&fixture, "t", 1);
+        mover.turn();
+    }
+    assert_eq!(dir_of(&fixture, "u"), Path::new("/b"));
+}
+
+#[test]
+fn failing_move_delays_no_other() {
+    let (fixture, mut mover) = two_moves(2);
+    let logs = fixture.manager.log_manager();
+    logs.future(&topic_partition("t")).unwrap().mark_closed();
+    let slept: Duration = (0..10).filter_map(|_| mover.turn()).sum();
+    assert_eq!(dir_of(&fixture, "u"), Path::new("/b"));
+    assert!(!slept.is_zero() && slept < RETRY);
+}
+
+#[test]
+fn move_that_fills_its_target_is_cancelled() {
+    let (fixture, mut mover) = two_moves(2);
+    fixture.disk.set_capacity(Some(fixture.disk.used() + 100_000));
+    mover.turn();
+    assert_eq!(
+        (end_of_copy(&fixture), fixture.manager.moving_replicas()),
+        (None, 1)
+    );
+    assert!(!fixture.manager.log_manager().has_offline_log_dirs());
+}
+
+#[test]
+fn backlog_of_a_long_pause_is_not_copied_at_once() {
+    let (fixture, mut mover) = two_moves(1);
+    mover.turn();
+    add_chunks(&fixture, "t", 8);
+    mover.turn();
+    assert!(end_of_copy(&fixture).unwrap() < 9);
+}
+
+#[test]
+fn copy_drops_deleted_segments_while_it_waits_for_the_controller() {
+    let fixture = waiting_move();
+    let future = fixture
+        .manager
+        .log_manager()
+        .future(&topic_partition("t"))
+        .unwrap();
+    fixture.fill("t", b"old");
+    future.roll().unwrap();
+    future.update_high_watermark(1);
+    future.maybe_increment_log_start_offset(1).unwrap();
+    until(|| future.segment_base_offsets() == [1]);
+}
