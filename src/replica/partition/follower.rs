@@ -168,6 +168,7 @@ impl Partition {
                     self.truncate(following, log, leader_end)?;
                 } else if leader_start > end_offset && !self.asks_to_skip_tiered() {
                     log.truncate_fully_and_start_at(leader_start, None)?;
+                    self.fruitless_joins.store(0, Ordering::Relaxed);
                 }
             }
         }

@@ -486,3 +486,18 @@ fn crash_while_a_log_is_fetched_anew_leaves_the_old_one_or_the_new_one() {
         }
     }
 }
+
+#[test]
+fn new_start_of_the_log_forgets_the_fruitless_joins() {
+    let brokers = Brokers::with_isr(&[1, 2, 3]);
+    let partition = brokers.partition(2);
+    partition.fruitless_joins.store(3, Ordering::Relaxed);
+    let mut update = append(&brokers, 0, 0, Bytes::new());
+    update.change = LogChange::OutOfRange {
+        leader_start: 5,
+        leader_end: 9,
+    };
+    partition.apply_update(&update).unwrap();
+    assert_eq!(brokers.log(2).log_end_offset(), 5);
+    assert_eq!(partition.fruitless_joins.load(Ordering::Relaxed), 0);
+}

@@ -66,6 +66,8 @@ pub(super) async fn run(
     let joined = join.await;
     if partition.log().log_end_offset() == end_offset {
         partition.fruitless_joins.fetch_add(1, Ordering::Relaxed);
+    } else {
+        partition.fruitless_joins.store(0, Ordering::Relaxed);
     }
     match joined {
         Ok(()) => manager.fetchers().restart(partition.id().key()),
