@@ -167,7 +167,7 @@ impl LogCleanerManager {
     }
 
     /// Applies retention to a log that may be cleaned, and examines it. Returns `None` for any other log, if
-    /// there are no bytes to clean, or after an error.
+    /// there are no bytes to clean, if a change waits for the regular check, or after an error.
     fn prepare_candidate(&self, log: &Arc<UnifiedLog>, now_ms: i64) -> Option<LogToClean> {
         if !log.may_be_compacted() || !log.log_dir().is_online() || log.is_closed() {
             return None;
@@ -179,7 +179,9 @@ impl LogCleanerManager {
         }
         drop(state);
         match prepare(log, now_ms) {
-            Ok(candidate) if candidate.cleanable_bytes > 0 => Some(candidate),
+            Ok(candidate) if candidate.cleanable_bytes > 0 && log.is_compaction_confirmed() => {
+                Some(candidate)
+            }
             Ok(_) => None,
             Err(error) => {
                 self.on_failure(log, &error);
@@ -297,7 +299,6 @@ pub(crate) fn first_dirty_offset_of(log: &UnifiedLog) -> Result<i64, LogError> {
 /// bytes.
 fn prepare(log: &Arc<UnifiedLog>, now_ms: i64) -> Result<LogToClean, LogError> {
     let checkpointed = log.log_dir().cleaned_to(log.topic_partition())?;
-    log.confirm_retention();
     log.delete_expired(log.retention(), now_ms)?;
     roll_if_overdue(log, now_ms)?;
     let target = examine_for_cleaning(log, log.trusted_time_ms(now_ms))?;

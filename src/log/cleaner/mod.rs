@@ -97,6 +97,10 @@ pub(crate) struct Cleaner {
     last_stats: Mutex<PassStats>,
     /// This is `None` until the threads are started.
     settings: Mutex<Option<CleanerSettings>>,
+    /// A change that has come before the threads were started. This is locked after `settings`.
+    early_change: Mutex<Option<LogCleanerConfig>>,
+    /// The monotonic time of the last regular check.
+    checked_ms: Mutex<Option<i64>>,
     /// The indexes of the cleaning threads that have not ended. This is locked after `settings`.
     live_indexes: Mutex<BTreeSet<usize>>,
 }
@@ -205,7 +209,9 @@ impl Worker for CleanerThread {
             let left_ms = backoff_ms.saturating_sub(clock.monotonic_ms().abs_diff(since_ms));
             return Some(Duration::from_millis(left_ms));
         }
-        let can_go_on = manager.clean_filthiest(&config, &throttle) || self.cleaner.is_resized(&config);
+        manager.confirm_compaction_if_due(backoff_ms);
+        let is_resized = || self.cleaner.is_resized(&config);
+        let can_go_on = manager.clean_filthiest(&config, &throttle, &is_resized) || is_resized();
         self.idle_since_ms = (!can_go_on).then(|| clock.monotonic_ms());
         Some(Duration::from_millis(if can_go_on { 0 } else { backoff_ms }))
     }
@@ -219,12 +225,15 @@ impl Worker for CleanerThread {
 impl LogManager {
     /// Starts `log.cleaner.threads` threads; `shutdown` ends them.
     pub fn start_cleaner(self: &Arc<Self>, config: LogCleanerConfig) -> io::Result<()> {
-        *self.cleaner.settings.lock() = Some(CleanerSettings::new(config));
+        let mut settings = self.cleaner.settings.lock();
+        let config = self.cleaner.early_change.lock().take().unwrap_or(config);
+        *settings = Some(CleanerSettings::new(config));
+        drop(settings);
         self.start_cleaner_threads(0..config.threads)
     }
 
     /// Applies new settings at once. As in Kafka, a cleaning in progress begins anew if the threads or the
-    /// buffers change. This does nothing if the cleaner was never started.
+    /// buffers change. If the cleaner is not started yet, it will start with these settings.
     pub fn update_cleaner(self: &Arc<Self>, config: LogCleanerConfig) -> io::Result<()> {
         let old_threads = {
             let mut settings = self.cleaner.settings.lock();
@@ -236,7 +245,11 @@ impl LogManager {
                     settings.config = config;
                     old_threads
                 }
-                _ => return Ok(()),
+                Some(_) => return Ok(()),
+                None => {
+                    *self.cleaner.early_change.lock() = Some(config);
+                    return Ok(());
+                }
             }
         };
         self.cleaner.announce_change();
@@ -267,11 +280,27 @@ impl LogManager {
         Ok(())
     }
 
-    /// Cleans all dirty logs on the calling thread, and returns the number of cleanings.
+    /// The cleaner's regular check. It comes at most once in a back-off, however often the threads look at
+    /// the logs, because until then a mistyped policy can be undone.
+    fn confirm_compaction_if_due(&self, backoff_ms: u64) {
+        let mut checked_ms = self.cleaner.checked_ms.lock();
+        let now_ms = self.context.clock.monotonic_ms();
+        if checked_ms.is_none_or(|checked_ms| now_ms.abs_diff(checked_ms) >= backoff_ms) {
+            *checked_ms = Some(now_ms);
+            self.logs.load().values().for_each(|log| log.confirm_compaction());
+        }
+    }
+
+    /// Cleans all dirty logs on the calling thread, and returns the number of cleanings. Changed settings
+    /// apply at once.
     pub fn clean_all(&self, config: &LogCleanerConfig) -> usize {
+        for log in self.logs.load().values().filter(|log| log.may_be_compacted()) {
+            log.confirm_retention();
+            log.confirm_compaction();
+        }
         let throttle = IoThrottle::new(config.io_max_bytes_per_second);
         let mut count = 0;
-        while self.clean_filthiest(config, &throttle) {
+        while self.clean_filthiest(config, &throttle, &|| false) {
             count += 1;
         }
         count
@@ -290,7 +319,12 @@ impl LogManager {
 
     /// Cleans the log that needs it most. Returns true if the next one can follow at once: this one is clean
     /// now, or will be skipped as uncleanable.
-    fn clean_filthiest(&self, config: &LogCleanerConfig, throttle: &IoThrottle) -> bool {
+    fn clean_filthiest(
+        &self,
+        config: &LogCleanerConfig,
+        throttle: &IoThrottle,
+        must_end: &dyn Fn() -> bool,
+    ) -> bool {
         let cleaner = &self.cleaner;
         if *cleaner.is_stopping.lock() {
             return false;
@@ -305,7 +339,7 @@ impl LogManager {
             }
             return false;
         };
-        let cleaned_to = self.clean(&target, config, throttle);
+        let cleaned_to = self.clean(&target, config, throttle, must_end);
         if let Err(error) = cleaner.manager.done(&target.log, cleaned_to) {
             warn!("{}: {error}", target.log.topic_partition());
         }
@@ -313,16 +347,19 @@ impl LogManager {
     }
 
     /// Returns the offset up to which the log is now clean, or `None` if the cleaning did not finish.
-    fn clean(&self, target: &LogToClean, config: &LogCleanerConfig, throttle: &IoThrottle) -> Option<i64> {
+    fn clean(
+        &self,
+        target: &LogToClean,
+        config: &LogCleanerConfig,
+        throttle: &IoThrottle,
+        must_end: &dyn Fn() -> bool,
+    ) -> Option<i64> {
         let clock = &self.context.clock;
         // The throttle waits in short sleeps, and the cleaning is aborted once one of them returns false.
         // A move to another log directory pauses the partition.
         let sleep = |piece: Duration| {
             let is_paused = self.cleaner.manager.is_paused(target.log.topic_partition());
-            !is_paused
-                && !target.is_outdated()
-                && !self.cleaner.is_resized(config)
-                && self.cleaner.wait(piece)
+            !is_paused && !target.is_outdated() && !must_end() && self.cleaner.wait(piece)
         };
         let pace = |bytes: u64| throttle.pace(bytes, &**clock, sleep);
         let began_ms = clock.monotonic_ms();

@@ -157,7 +157,11 @@ impl<'a> CleanerPass<'a> {
             .segments
             .partition_point(|segment| segment.base_offset() < end_offset);
         for group in self.group_segments(count)? {
-            self.clean_group(group, &rules, &mut transactions)?;
+            // Segments that have expired meanwhile are not merged with others, which would keep them on disk.
+            let first_served = floor_segment(&target.segments, target.log.log_start_offset()).unwrap_or(0);
+            let split = first_served.clamp(group.start, group.end);
+            self.clean_group(group.start..split, &rules, &mut transactions)?;
+            self.clean_group(split..group.end, &rules, &mut transactions)?;
         }
         Ok(end_offset)
     }

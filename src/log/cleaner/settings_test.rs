@@ -138,7 +138,7 @@ fn retention_and_a_cleaning_of_one_log_both_get_done() {
     }));
     assert_eq!(offsets(&fixture.log), [99]);
     fixture.manager.run_retention(NOW + 70_000);
-    assert_eq!(fixture.log.segment_base_offsets(), [64, 100]);
+    assert_eq!(fixture.log.segment_base_offsets(), [70, 100]);
 }
 
 #[test]
@@ -341,4 +341,129 @@ fn truncation_goes_by_the_present_expiration_of_producers() {
     fixture.manager.set_producer_id_expiration_ms(i32::MAX);
     fixture.log.truncate_to(2).unwrap();
     assert!(fixture.log.knows_producer(7));
+}
+
+/// Takes the first turn of a new thread, which looks at the logs at once, as a busy one does.
+fn take_turn(manager: &Arc<LogManager>) {
+    *manager.cleaner.settings.lock() = Some(CleanerSettings::new(LogCleanerConfig::default()));
+    let mut thread = CleanerThread {
+        manager: Arc::downgrade(manager),
+        cleaner: Arc::clone(&manager.cleaner),
+        index: 0,
+        seen_changes: 0,
+        idle_since_ms: None,
+    };
+    thread.turn().unwrap();
+}
+
+#[test]
+fn busy_cleaner_leaves_a_changed_policy_to_its_regular_check() {
+    for before in [
+        ("cleanup.policy", "delete"),
+        ("min.compaction.lag.ms", "600000"),
+        ("delete.retention.ms", "604800000"),
+    ] {
+        let Fixture {
+            manager, log, clock, ..
+        } = fixture_at(NOW, &[before]);
+        let manager = Arc::new(manager);
+        take_turn(&manager);
+        fill(&log, 3);
+        manager.update_topic_config("t", compacted(&[]));
+        for (wait_ms, left) in [(14_999, 3), (1, 1)] {
+            clock.advance(wait_ms);
+            take_turn(&manager);
+            assert_eq!(offsets(&log).len(), left, "{before:?}");
+        }
+    }
+}
+
+#[test]
+fn cleaner_leaves_a_changed_retention_to_the_regular_check() {
+    let Fixture { manager, log, .. } = fixture_at(NOW + 60_000, &[]);
+    let manager = Arc::new(manager);
+    fill(&log, 1);
+    log.update_config(compacted(&[BOTH, ("retention.ms", "1")]));
+    take_turn(&manager);
+    assert_eq!(log.log_start_offset(), 0);
+    manager.run_retention(NOW + 60_000);
+    assert_eq!(log.log_start_offset(), 1);
+    fill(&log, 1);
+    take_turn(&manager);
+    assert_eq!(log.log_start_offset(), 2);
+}
+
+#[test]
+fn cleaner_applies_no_retention_between_a_start_and_the_first_check() {
+    let (_disk, manager, log) = on_stalling_disk(&compacted(&[BOTH, ("retention.bytes", "0")]));
+    take_turn(&Arc::new(manager));
+    assert_eq!(log.log_start_offset(), 0);
+}
+
+#[test]
+fn log_start_that_rises_during_a_cleaning_is_checkpointed_at_once() {
+    let fixture = fixture_at(NOW, &[BOTH, ("retention.ms", "500")]);
+    fill(&fixture.log, 3);
+    assert!(clean_amid(&fixture, || fixture.manager.run_retention(NOW + 1000)));
+    let starts = fixture
+        .log
+        .log_dir()
+        .read_checkpoint(crate::checkpoint::LOG_START_OFFSET_CHECKPOINT);
+    assert_eq!(starts.unwrap().get(fixture.log.topic_partition()), Some(&1));
+}
+
+#[test]
+fn lowered_retention_frees_the_disk_during_a_cleaning() {
+    let fixture = fixture_at(NOW, &[BOTH]);
+    fill(&fixture.log, 3);
+    clean_amid(&fixture, || {
+        fixture
+            .log
+            .update_config(compacted(&[BOTH, ("retention.bytes", "1")]));
+        fixture.manager.run_retention(NOW);
+        assert_eq!(fixture.log.segment_base_offsets(), [2, 3]);
+    });
+}
+
+fn without_threads() -> LogCleanerConfig {
+    LogCleanerConfig {
+        threads: 0,
+        ..LogCleanerConfig::default()
+    }
+}
+
+#[test]
+fn change_just_before_the_start_of_the_cleaner_holds() {
+    let manager = Arc::new(fixture_at(NOW, &[]).manager);
+    manager.update_cleaner(without_threads()).unwrap();
+    manager.start_cleaner(LogCleanerConfig::default()).unwrap();
+    assert!(manager.cleaner.threads.lock().is_empty());
+}
+
+#[test]
+fn cleaning_on_the_calling_thread_may_have_buffers_of_its_own() {
+    let Fixture { manager, log, .. } = fixture_at(NOW, &[]);
+    let manager = Arc::new(manager);
+    manager.start_cleaner(without_threads()).unwrap();
+    fill(&log, 100);
+    manager.clean_all(&LogCleanerConfig {
+        io_buffer_size: 0,
+        ..LogCleanerConfig::default()
+    });
+    assert_eq!(offsets(&log), [99]);
+}
+
+#[test]
+fn changed_number_of_recovery_threads_closes_the_logs() {
+    let (disk, manager, _log) = on_stalling_disk(&LogConfig::default());
+    for index in 0..3 {
+        let log = manager.get_or_create(&TopicPartition::new("t", index), None, LogConfig::default());
+        write(&log.unwrap(), NOW);
+    }
+    manager.set_recovery_threads(3);
+    disk.stall(Path::new("/d"), StallingCall::Sync);
+    let shutdown = std::thread::spawn(move || manager.shutdown(1).unwrap());
+    wait_until("three threads sync", || disk.hanging() == 3);
+    disk.release();
+    shutdown.join().unwrap();
 }

@@ -204,7 +204,7 @@ impl LogManager {
             match task {
                 LogTask::Retention => self
                     .logs_in(&dir.dir)
-                    .for_each(|log| apply_retention(&log, now_ms)),
+                    .for_each(|log| self.apply_retention(&log, now_ms)),
                 LogTask::ProducerExpiration => self
                     .logs_in(&dir.dir)
                     .for_each(|log| log.remove_expired_producers(now_ms)),
@@ -230,7 +230,7 @@ impl LogManager {
     /// Applies retention and expires producers.
     pub fn run_retention(&self, now_ms: i64) {
         for log in self.all_logs() {
-            apply_retention(&log, now_ms);
+            self.apply_retention(&log, now_ms);
             log.remove_expired_producers(now_ms);
         }
     }
@@ -257,14 +257,21 @@ impl LogManager {
         }
         next_due.into_iter().min()
     }
-}
 
-fn apply_retention(log: &UnifiedLog, now_ms: i64) {
-    warn_on_error(log, "retention", log.delete_old_segments(now_ms).map(drop));
-    // A segment is idle if nothing was appended to it since the previous retention check.
-    let is_idle = log.active_segment().check_idle();
-    if is_idle {
-        log.release_preallocated_space();
+    fn apply_retention(&self, log: &UnifiedLog, now_ms: i64) {
+        let start_before = log.log_start_offset();
+        warn_on_error(log, "retention", log.delete_old_segments(now_ms).map(drop));
+        // During a cleaning the expired files stay, so only the checkpoint keeps a crash from serving them.
+        if log.log_start_offset() > start_before.max(log.segments()[0].base_offset())
+            && let Some(dir) = self.dirs.iter().find(|dir| dir.holds(log))
+        {
+            _ = self.checkpoint_dir(dir, LOG_START_OFFSET_CHECKPOINT);
+        }
+        // A segment is idle if nothing was appended to it since the previous retention check.
+        let is_idle = log.active_segment().check_idle();
+        if is_idle {
+            log.release_preallocated_space();
+        }
     }
 }
 

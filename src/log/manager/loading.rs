@@ -217,17 +217,21 @@ impl LogManager {
             unless_disk_full(written)?;
         }
         let remaining = self.context.recovery.logs.add(folders.len());
-        in_parallel(&folders, self.config.recovery_threads_per_data_dir, |folder| {
-            dir.dir.check_online()?;
-            if self.is_stopping.load(Ordering::Acquire) {
-                return Err(LogError::ShuttingDown);
-            }
-            let offsets = checkpoints.offsets_of(folder, dir, is_checkpoint_lost);
-            let config = config_of(&folder.topic_partition.topic);
-            self.load_folder(dir, folder, offsets, config, standing_of, loaded)?;
-            remaining.finish_one();
-            Ok(())
-        })?;
+        in_parallel(
+            &folders,
+            self.recovery_threads.load(Ordering::Relaxed),
+            |folder| {
+                dir.dir.check_online()?;
+                if self.is_stopping.load(Ordering::Acquire) {
+                    return Err(LogError::ShuttingDown);
+                }
+                let offsets = checkpoints.offsets_of(folder, dir, is_checkpoint_lost);
+                let config = config_of(&folder.topic_partition.topic);
+                self.load_folder(dir, folder, offsets, config, standing_of, loaded)?;
+                remaining.finish_one();
+                Ok(())
+            },
+        )?;
         // The new names of deleted logs must be durable before a checkpoint leaves those logs out.
         dir.dir.sync_deletions()?;
         let mut checkpointed: Vec<_> = dir.dir.read_checkpoint(CLEANER_CHECKPOINT)?.into_keys().collect();

@@ -129,6 +129,7 @@ pub(super) type Logs = SharedMap<TopicPartition, Arc<UnifiedLog>>;
 #[derive(Debug)]
 pub struct LogManager {
     config: LogManagerConfig,
+    recovery_threads: AtomicUsize,
     pub(super) context: Arc<LogContext>,
     pub(super) dirs: Vec<Arc<ManagedDir>>,
     /// The metadata log's directory, if it is not in `log.dirs`.
@@ -261,6 +262,7 @@ impl LogManager {
         let logs = Arc::new(ArcSwap::<Logs>::default());
         let context = LogContext::new(disk, clock, &config, new_checkpointer(&logs, &dirs));
         Ok(Self {
+            recovery_threads: AtomicUsize::new(config.recovery_threads_per_data_dir),
             config,
             context,
             dirs,
@@ -349,6 +351,7 @@ impl LogManager {
         let log = created?;
         // The log may share the settings of a leftover of an earlier topic that is still open.
         log.update_config(config);
+        log.confirm_retention();
         self.set_current(topic_partition, Some(&log));
         Ok(log)
     }
@@ -498,7 +501,12 @@ impl LogManager {
     }
 
     /// Gives the logs their topics' configurations again, after the node's defaults have changed.
-    pub fn update_configs(
+    pub fn update_configs(&self, config_of: &dyn Fn(&str) -> LogConfig) {
+        self.update_configs_where(config_of, &|_| true);
+    }
+
+    #[doc(hidden)]
+    pub fn update_configs_where(
         &self,
         config_of: &dyn Fn(&str) -> LogConfig,
         is_affected: &dyn Fn(&UnifiedLog) -> bool,
@@ -517,6 +525,19 @@ impl LogManager {
         self.context
             .producer_id_expiration_ms
             .store(producer_id_expiration_ms, Ordering::Relaxed);
+    }
+
+    pub fn update_topic_config(&self, topic: &str, config: LogConfig) {
+        for log in self.logs_of(topic) {
+            log.update_config(config.clone());
+        }
+    }
+
+    /// Sets `num.recovery.threads.per.data.dir` for the loading of the logs and for the shutdown.
+    #[doc(hidden)]
+    pub fn set_recovery_threads(&self, threads: i32) {
+        self.recovery_threads
+            .store(usize::try_from(threads).unwrap_or(1), Ordering::Relaxed);
     }
 
     /// The current and the future logs of one topic.

@@ -553,13 +553,10 @@ fn flush_during_the_swap_finds_the_files_by_their_new_names() {
 fn changed_default_reaches_the_future_log_and_the_replacement() {
     let (_disk, manager, current, future) = copied();
     let replacement = manager.create_replacement(&current).unwrap();
-    manager.update_configs(
-        &|_| LogConfig {
-            retention_ms: -1,
-            ..LogConfig::default()
-        },
-        &|_| true,
-    );
+    manager.update_configs(&|_| LogConfig {
+        retention_ms: -1,
+        ..LogConfig::default()
+    });
     let retentions = [current, future, replacement].map(|log| log.config().retention_ms);
     assert_eq!(retentions, [-1; 3]);
 }

@@ -64,7 +64,7 @@ impl LogManager {
     /// durable before they replace old ones, and after the second, so that the renames are durable.
     fn close_logs(&self, dir: &ManagedDir) -> Result<(), LogError> {
         let logs = self.current_and_future_logs_in(dir);
-        let threads = self.config.recovery_threads_per_data_dir;
+        let threads = self.recovery_threads.load(Ordering::Relaxed);
         let unsynced = AtomicUsize::new(0);
         in_parallel(&logs, threads, |log| {
             if log.is_closed() {

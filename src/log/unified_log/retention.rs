@@ -35,7 +35,7 @@ pub struct Retention {
 impl Retention {
     pub const UNLIMITED: Self = Self { ms: -1, bytes: -1 };
 
-    pub(super) fn of(config: &LogConfig) -> Self {
+    fn of(config: &LogConfig) -> Self {
         match config.is_deleting() {
             true => Self {
                 ms: config.retention_ms,
@@ -49,9 +49,12 @@ impl Retention {
 impl UnifiedLog {
     /// Begins a regular check. A changed retention deletes nothing before that, so a typo can be undone.
     pub fn confirm_retention(&self) {
-        self.settings
-            .confirmed_retention
-            .store(self.setting(Retention::of));
+        let (confirmed, retention) = (&self.settings.confirmed_retention, self.setting(Retention::of));
+        if confirmed.load() != retention {
+            confirmed.store(retention);
+            // The change may be meant to free the disk, which must not wait for a slow cleaning.
+            self.set_cleaning_end(0);
+        }
     }
 
     /// The retention by which records may be deleted now. It is unlimited from a change to the next check.
@@ -169,7 +172,7 @@ impl UnifiedLog {
     }
 
     /// A cleaning that loses a segment is aborted, so a long one would never finish. Its segments therefore
-    /// stay on disk, unless all of them have expired or the disk is full.
+    /// stay on disk, unless all of them have expired, the retention has changed or the disk is full.
     fn is_needed_by_cleaner(&self) -> bool {
         self.log_start_offset() < self.cleaning_end.load(Ordering::Acquire) && !self.log_dir().is_full()
     }

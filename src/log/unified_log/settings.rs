@@ -59,8 +59,10 @@ impl Settings {
 #[derive(Debug)]
 pub(super) struct PartitionSettings {
     pub current: ArcSwap<Settings>,
-    /// The retention at the last regular check.
+    /// The retention at the last regular check. A start may bring a typo too, so it is unlimited at first.
     pub confirmed_retention: Published<Retention>,
+    /// False from a change that lets compaction remove more, until the cleaner's next regular check.
+    is_compaction_confirmed: AtomicBool,
     /// See `marked`.
     pub is_marked: AtomicBool,
 }
@@ -86,7 +88,8 @@ impl PartitionSettings {
         let config = context.share_config(partition, config);
         let settings = Arc::new(Self {
             is_marked: AtomicBool::new(context.is_marked(partition, &config)),
-            confirmed_retention: Published::new(Retention::of(&config)),
+            confirmed_retention: Published::new(Retention::UNLIMITED),
+            is_compaction_confirmed: AtomicBool::new(true),
             current: ArcSwap::from_pointee(Settings::new(partition, config)),
         });
         all.insert(partition.clone(), Arc::downgrade(&settings));
@@ -113,8 +116,28 @@ impl UnifiedLog {
         self.setting(|config| config.flush_messages < i64::MAX)
     }
 
+    pub(crate) fn confirm_compaction(&self) {
+        self.settings
+            .is_compaction_confirmed
+            .store(true, Ordering::Release);
+    }
+
+    /// Ask this after reading the settings, because it turns false before they change.
+    pub(crate) fn is_compaction_confirmed(&self) -> bool {
+        self.settings.is_compaction_confirmed.load(Ordering::Acquire)
+    }
+
     /// Changes the settings of all logs of the partition.
     pub fn update_config(&self, config: LogConfig) {
+        let old = self.config();
+        if (config.is_compacted() && !old.is_compacted())
+            || config.min_compaction_lag_ms < old.min_compaction_lag_ms
+            || config.delete_retention_ms < old.delete_retention_ms
+        {
+            self.settings
+                .is_compaction_confirmed
+                .store(false, Ordering::Release);
+        }
         let config = self.files.context.share_config(&self.topic_partition, config);
         let is_marked = self.files.context.is_marked(&self.topic_partition, &config);
         self.settings

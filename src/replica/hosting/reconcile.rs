@@ -304,7 +304,7 @@ impl ReplicaManager {
     pub fn update_log_configs(&self, image: &MetadataImage) {
         let mut config_changes = self.config_changes.lock();
         *config_changes += 1;
-        self.log_manager().update_configs(
+        self.log_manager().update_configs_where(
             &|topic| (self.topic_log_config)(&image.configs.topic_overrides(topic)),
             &|log| has_topic_of(image, log),
         );
