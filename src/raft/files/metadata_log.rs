@@ -74,8 +74,10 @@ impl MetadataLog {
         log.assign_topic_id(CLUSTER_METADATA_TOPIC_ID)
             .map_err(log_error)?;
         let dir = log.dir();
-        // A killed process may have renamed `quorum-state` or a snapshot without syncing the name.
+        // A killed process may have renamed `quorum-state` or a snapshot without syncing the name. And if
+        // the folder itself is new, a power loss could take it away together with a vote.
         disk.sync_dir(&dir)
+            .and_then(|()| disk.sync_dir(&log.parent_dir()))
             .map_err(|error| RaftError::io("syncing", &dir, error))?;
         let metadata_log = Self {
             log,
