@@ -2,8 +2,9 @@
 //!
 //! A response comes only when the slowest of its entries is replicated, and a connection serves one request
 //! at a time. So entries that wait for the same partitions form a *convoy*, which has requests and a
-//! connection of its own. Neither a stuck partition nor a slow broker then delays another. A convoy has one
-//! request in flight, and the entries that arrive meanwhile form its next.
+//! connection of its own. Neither a stuck partition nor a slow broker then delays another, unless the stuck
+//! convoys take all connections to a broker. A convoy has one request in flight, and the entries that arrive
+//! meanwhile form its next.
 //!
 //! Nothing is retried here, because the caller has to look up the leader again first.
 

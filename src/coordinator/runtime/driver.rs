@@ -387,7 +387,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
             return;
         }
         // Pending work always waits, because the shard may ask for the same wait again as soon as it fails.
-        if S::FAILS_FAST_WHILE_STALLED && self.committed < self.timed_out && waiter.pending.is_none() {
+        if S::fails_fast_while_stalled() && self.committed < self.timed_out && waiter.pending.is_none() {
             self.finished.push_back((waiter, Err(ErrorCode::RequestTimedOut)));
         } else if let Some(batch) = &mut self.batch {
             batch.waiting.push(waiter);

@@ -187,7 +187,10 @@ pub trait CoordinatorShard: Send + Sized + 'static {
 
     /// If true, an operation without records fails at once while a record that has timed out is uncommitted.
     /// This is for operations that brokers send in batches, where one that waits holds up all the others.
-    const FAILS_FAST_WHILE_STALLED: bool = false;
+    #[doc(hidden)]
+    fn fails_fast_while_stalled() -> bool {
+        false
+    }
 
     /// Returns the key and the value.
     fn encode(record: &Self::Record) -> Result<(Bytes, Option<Bytes>), WireError>;

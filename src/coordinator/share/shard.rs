@@ -362,7 +362,9 @@ impl CoordinatorShard for ShareShard {
     type Reply = Infallible;
     type Pending = Infallible;
 
-    const FAILS_FAST_WHILE_STALLED: bool = true;
+    fn fails_fast_while_stalled() -> bool {
+        true
+    }
 
     fn encode(record: &ShareRecord) -> Result<(Bytes, Option<Bytes>), WireError> {
         record.encode()

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use super::broker_requests::{PartitionsEntry, VerificationEntry};
 use super::marker_sender::{EndingTransactions, MarkerSender, MarkerWriter, ShardMarkerSink};
 use super::shard::{Attempt, TransactionOutcome, TransactionShard, TransactionShardConfig};
-use super::succession::{QUESTION_TIMEOUT, Succession, may_still_coordinate};
+use super::succession::{QUESTION_TIMEOUT, Succession};
 use super::transaction_state::{ProducerIdAndEpoch, TransactionMetadata, TransactionVersion};
 use super::{TRANSACTION_STATE_TOPIC, TransactionConfig};
 use crate::broker_channel::{BrokerChannel, BrokerDirectory};
@@ -228,7 +228,9 @@ impl TransactionCoordinatorService {
         let answers = tokio::time::timeout(QUESTION_TIMEOUT, asked)
             .await
             .unwrap_or_default();
-        let must_wait = answers.iter().any(|(_, answer)| may_still_coordinate(*answer));
+        let must_wait = answers
+            .iter()
+            .any(|(_, answer)| predecessor.may_still_coordinate(*answer, now_ms));
         if !must_wait {
             self.succession.lock().stop_asking(partition, predecessor);
         }

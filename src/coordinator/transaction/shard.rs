@@ -372,7 +372,9 @@ impl CoordinatorShard for TransactionShard {
     type Reply = ();
     type Pending = MarkersDue;
 
-    const FAILS_FAST_WHILE_STALLED: bool = true;
+    fn fails_fast_while_stalled() -> bool {
+        true
+    }
 
     fn encode(record: &TransactionRecord) -> Result<(Bytes, Option<Bytes>), WireError> {
         record.encode()

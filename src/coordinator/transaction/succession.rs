@@ -23,19 +23,25 @@ const RESIGNATION_MS: i64 = 10_000;
 /// resigned, but Apache Kafka does not wait for it at all.
 pub(super) const QUESTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// True if this answer shows that the former coordinator runs, and not that it has resigned.
-pub(super) fn may_still_coordinate(answer: ErrorCode) -> bool {
-    // INVALID_TXN_STATE stands for a question that this broker was not authorized to ask.
-    !matches!(
-        answer,
-        ErrorCode::NotCoordinator | ErrorCode::NetworkException | ErrorCode::InvalidTxnState
-    )
-}
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Predecessor {
     pub broker_id: i32,
     pub wait_until_ms: i64,
+}
+
+impl Predecessor {
+    /// A question that fails says nothing, so it is repeated for as long as an answer would be waited for.
+    pub(super) fn may_still_coordinate(&self, answer: ErrorCode, now_ms: i64) -> bool {
+        let since_election_ms = now_ms - (self.wait_until_ms - RESIGNATION_MS);
+        match answer {
+            ErrorCode::NotCoordinator => false,
+            // INVALID_TXN_STATE stands for a question that this broker was not authorized to ask.
+            ErrorCode::NetworkException | ErrorCode::InvalidTxnState => {
+                since_election_ms < QUESTION_TIMEOUT.as_millis() as i64
+            }
+            _ => true,
+        }
+    }
 }
 
 #[derive(Default)]
@@ -81,5 +87,22 @@ impl Succession {
         if self.predecessors.get(&partition) == Some(&predecessor) {
             self.predecessors.remove(&partition);
         }
+    }
+}
+
+#[cfg(test)]
+mod succession_test {
+    use super::*;
+
+    #[test]
+    fn failed_question_ends_the_wait_only_after_a_second() {
+        let predecessor = Predecessor {
+            broker_id: 2,
+            wait_until_ms: RESIGNATION_MS,
+        };
+        let waits = |answer| [10, 2_000].map(|now_ms| predecessor.may_still_coordinate(answer, now_ms));
+        assert_eq!(waits(ErrorCode::NetworkException), [true, false]);
+        assert_eq!(waits(ErrorCode::None), [true, true]);
+        assert_eq!(waits(ErrorCode::NotCoordinator), [false, false]);
     }
 }
