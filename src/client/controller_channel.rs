@@ -166,6 +166,12 @@ impl ControllerChannel {
         Ok(response)
     }
 
+    /// False if the next request has to connect first.
+    #[doc(hidden)]
+    pub fn has_idle_connection(&self) -> bool {
+        !self.connections.idle.lock().is_empty()
+    }
+
     /// Waits until the controller closes an idle connection. A broker waits for this between heartbeats, so
     /// that it notices early when the controller is gone. Without a connection it waits for ever.
     pub async fn closed(&self) {

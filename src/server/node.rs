@@ -39,6 +39,8 @@ use kavka_telemetry::{info, warn};
 /// At shutdown, connections get this long to finish their current request.
 const CONNECTIONS_GRACE: Duration = Duration::from_secs(5);
 const HEARTBEAT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// With a long interval, the retry of a lost heartbeat must still arrive within the session.
+const HEARTBEAT_TIMEOUT_MAX: Duration = Duration::from_millis(4500);
 const NO_BROKER_EPOCH: i64 = -1;
 
 pub(super) struct Node {
@@ -338,7 +340,7 @@ impl Node {
             channel: self.plane.channel.with_own_connection(),
             // Only the interval has to suit the controller's session timeout, which this node does not know.
             request_timeout: (2 * millis(node.config.broker_heartbeat_interval_ms))
-                .max(HEARTBEAT_TIMEOUT_MIN),
+                .clamp(HEARTBEAT_TIMEOUT_MIN, HEARTBEAT_TIMEOUT_MAX),
         });
         let published = self.plane.loader.published_offset();
         BrokerLifecycleManager::start(settings, channel, published, node.clock.clone(), &node.control)

@@ -9,8 +9,9 @@ use kavka_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
 
-/// A registration has to be committed, and may first wait for the fencing of the previous process.
-const REGISTRATION_TIMEOUT_MIN: Duration = Duration::from_millis(4500);
+/// A registration has to be committed, and may first wait for the fencing of the previous process. A new
+/// connection may need a look-up, TLS and a login. Neither gets faster with a short heartbeat interval.
+const SLOW_REQUEST_TIMEOUT_MIN: Duration = Duration::from_millis(4500);
 
 pub struct HeartbeatChannel {
     /// It must have a connection of its own: the controller watches it to notice the death of this broker.
@@ -30,7 +31,7 @@ impl LifecycleChannel for HeartbeatChannel {
                 .retain(|feature| version >= 4 || feature.min_supported_version > 0);
             request
         };
-        let timeout = self.request_timeout.max(REGISTRATION_TIMEOUT_MIN);
+        let timeout = self.request_timeout.max(SLOW_REQUEST_TIMEOUT_MIN);
         Box::pin(async move { Ok(self.channel.send(timeout, build).await?) })
     }
 
@@ -45,7 +46,11 @@ impl LifecycleChannel for HeartbeatChannel {
             }
             request
         };
-        Box::pin(async move { Ok(self.channel.send(self.request_timeout, build).await?) })
+        let timeout = match self.channel.has_idle_connection() {
+            true => self.request_timeout,
+            false => self.request_timeout.max(SLOW_REQUEST_TIMEOUT_MIN),
+        };
+        Box::pin(async move { Ok(self.channel.send(timeout, build).await?) })
     }
 
     /// Completes when another controller becomes active or the connection closes.

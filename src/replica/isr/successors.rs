@@ -118,9 +118,15 @@ async fn await_life(links: &ClusterLinks, broker_id: i32, address: Option<Addres
             }
             Some(LastFetch::Untold) => {
                 let mut peer = links.connector.peer(address.clone());
-                peer.send_up_to(0, INQUIRY_TIMEOUT, |_| ApiVersionsRequest::default())
+                // The controller is not asked again, because it would log each denial.
+                while peer
+                    .send_up_to(0, INQUIRY_TIMEOUT, |_| ApiVersionsRequest::default())
                     .await
-                    .is_ok()
+                    .is_err()
+                {
+                    sleep(POLL_INTERVAL).await;
+                }
+                true
             }
             None => false,
         };
