@@ -270,10 +270,11 @@ pub fn overdue_records(world: &World, topic: &str, before_ms: i64) -> Option<Str
             old.retain(|batch| batch.is_intact() && batch.header.max_timestamp < before_ms);
             let (mut old, mut keys) = (old.iter().flat_map(records_in), BTreeSet::new());
             let has_deadline = cleanup.compaction_lags_ms.is_some_and(|(_, max)| max < i64::MAX);
-            let what = if cleanup
+            // Producers go on, so new records exceed the limit again between two checks of retention.
+            let is_too_large = cleanup
                 .retention_bytes
-                .is_some_and(|bytes| bytes_after_first >= bytes)
-            {
+                .is_some_and(|bytes| bytes_after_first >= bytes);
+            let what = if is_too_large && old.next().is_some() {
                 "too many bytes"
             } else if expires && old.next().is_some() {
                 "an expired record"
