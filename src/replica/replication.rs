@@ -35,7 +35,7 @@ pub struct ClusterLinks {
     pub controller: ControllerChannel,
     /// `inter.broker.listener.name`
     pub listener_name: String,
-    /// `replica.socket.timeout.ms`
+    /// How long a follower waits for a response of its leader.
     pub socket_timeout: Duration,
     /// This process's broker epoch. The one in the metadata may belong to a newer process with the same id.
     pub broker_epoch: Box<dyn Fn() -> i64 + Send + Sync>,
