@@ -81,6 +81,16 @@ fn keys_without_effect_warned_of_once_and_unknown_keys_by_name() {
     assert!(KafkaConfig::development_defaults().unwrap().warnings().is_empty());
 }
 
+#[test]
+fn chosen_retention_that_a_finer_unit_overrules_is_named() {
+    let stock = ("log.retention.hours", "168");
+    let config = load(&[stock, ("log.retention.minutes", "600"), ("log.retention.ms", "5")]).unwrap();
+    assert_eq!(
+        config.warnings(),
+        ["Configuration log.retention.minutes is ignored: log.retention.ms overrules it."]
+    );
+}
+
 /// The code of kavka but this module and the tests.
 fn other_code() -> String {
     fn read(dir: &std::path::Path, text: &mut String) {

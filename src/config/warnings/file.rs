@@ -6,7 +6,7 @@ use crate::support::{
     ACTED_ON, LISTENER_PREFIX, REFUSED, REPORTERS_ALLOWED, base_key, is_password, is_sasl_key, refusal_of,
 };
 use crate::tiering_checks::{self, ManagerKey};
-use crate::{KafkaConfig, authorizer_config, group_config, properties, providers};
+use crate::{KafkaConfig, authorizer_config, describe, group_config, properties, providers};
 
 const MECHANISMS: [&str; 5] = ["gssapi", "oauthbearer", "plain", "scram-sha-256", "scram-sha-512"];
 
@@ -58,6 +58,15 @@ pub(super) fn remark_on_defined_key(
 ) -> KeyRemark {
     if let Some(fault) = fault_of_prefix(config, key, name) {
         return KeyRemark::Warning(format!("Configuration {name} is ignored: {fault}."));
+    }
+    if name.ends_with(".hours") || name.ends_with(".minutes") {
+        let is_set = |synonym: &&str| config.file_properties().contains_key(*synonym);
+        if let Some(finest) = describe::broker_synonyms(name).into_iter().find(is_set)
+            && finest != name
+            && key.default != Some(text.trim())
+        {
+            return KeyRemark::Warning(format!("Configuration {name} is ignored: {finest} overrules it."));
+        }
     }
     // Behind a listener's prefix, kavka acts only on the keys of SASL and TLS, and on limits of connections.
     let has_no_prefix = key.name == name;

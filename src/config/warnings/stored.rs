@@ -75,7 +75,7 @@ fn remark_on_unknown_key(name: &str) -> Option<String> {
     }
     Some(match topic_synonym(name) {
         Some(synonym) => format!("It is ignored: it is a topic's key, and the node's is {synonym}."),
-        None => "It is ignored: no such key can be changed while a node runs.".to_owned(),
+        None => "It is ignored: the key is misspelled, or counts only in the file.".to_owned(),
     })
 }
 
@@ -104,7 +104,7 @@ fn overruled_in_file(file: &KafkaConfig, now: &KafkaConfig, name: &str, text: &s
     {
         return Some(format!(
             "{warning} A new cluster stores the value of its first controller. If you want the file's value, \
-             run `kavka configs --alter --broker-defaults --add-config {name}={text}`."
+             store it with the flags `--alter --broker-defaults` of `kavka configs`."
         ));
     }
     // Kafka's stock files spell out many defaults, which nobody has chosen.
