@@ -17,6 +17,7 @@ pub mod progress;
 pub mod tiers;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -102,6 +103,9 @@ pub struct SeenReplica {
     /// Its high watermark at the last check. The batches below it are not read again.
     checked_below: i64,
     local_start: i64,
+    /// The batches of its closed segments that were not committed yet. A broker can commit and compact them
+    /// within one turn, as when it is elected right after its start.
+    uncommitted: Vec<StoredBatch>,
 }
 
 impl Invariants {
@@ -431,7 +435,20 @@ impl PartitionInvariants {
         let is_newest_leader = is_leader && epoch == self.leader_epoch;
         let may_commit = !self.committed.has_lost || is_newest_leader;
         if may_commit && high_watermark > self.committed.end_offset {
-            let batches = self.read_both_tiers(&log, self.committed.end_offset);
+            let offsets = self.committed.end_offset..high_watermark;
+            let mut batches = self.read_both_tiers(&log, offsets.start);
+            let seen = self
+                .replicas
+                .get(&id)
+                .into_iter()
+                .flat_map(|seen| &seen.uncommitted);
+            batches.extend(
+                seen.filter(|batch| {
+                    let (offset, written_in) = batch.id();
+                    offsets.contains(&offset) && log.epoch_for_offset(offset) == Some(written_in)
+                })
+                .cloned(),
+            );
             self.committed.extend(batches, high_watermark, epoch);
         }
         self.observe_log_start(id, &log);
@@ -447,8 +464,20 @@ impl PartitionInvariants {
             partition,
             checked_below: high_watermark,
             local_start,
+            uncommitted: self.read_closed_but_uncommitted(id, &log),
         };
         self.replicas.insert(id, seen);
+    }
+
+    fn read_closed_but_uncommitted(&self, id: i32, log: &UnifiedLog) -> Vec<StoredBatch> {
+        if !self.configs.was_compacted || self.damaged.contains(&id) {
+            return Vec::new();
+        }
+        let (offsets, may_have_gaps) = (
+            self.committed.end_offset..log.active_segment().base_offset(),
+            true,
+        );
+        read_local(log, offsets, may_have_gaps)
     }
 
     /// Checks the batches that have left the replica's disk, or that its high watermark has passed, since the
@@ -472,7 +501,11 @@ impl PartitionInvariants {
     }
 
     fn read_committed(&self, log: &UnifiedLog, from: i64) -> Vec<StoredBatch> {
-        read_committed(log, from, self.configs.was_compacted || self.configs.was_marked)
+        read_local(
+            log,
+            from..log.high_watermark(),
+            self.configs.was_compacted || self.configs.was_marked,
+        )
     }
 
     /// Counts as committed what the high watermark of a replica passed just before the node lost that
@@ -536,11 +569,11 @@ pub fn registration<'a>(
     )
 }
 
-/// The local batches between `from` and the high watermark. Only compaction or a mirror may leave a gap.
-fn read_committed(log: &UnifiedLog, from: i64, may_have_gaps: bool) -> Vec<StoredBatch> {
-    let (name, high_watermark) = (log.topic_partition(), log.high_watermark());
-    let (mut offset, mut batches) = (from.max(log.local_log_start_offset()), Vec::new());
-    while offset < high_watermark {
+/// The local batches at these offsets. Only compaction or a mirror may leave a gap.
+fn read_local(log: &UnifiedLog, offsets: Range<i64>, may_have_gaps: bool) -> Vec<StoredBatch> {
+    let name = log.topic_partition();
+    let (mut offset, mut batches) = (offsets.start.max(log.local_log_start_offset()), Vec::new());
+    while offset < offsets.end {
         let (max_bytes, min_one_batch) = (8192, true);
         let bytes = log
             .read_bytes(offset, max_bytes, FetchIsolation::LogEnd, min_one_batch)
@@ -556,7 +589,7 @@ fn read_committed(log: &UnifiedLog, from: i64, may_have_gaps: bool) -> Vec<Store
                 "{name} has a gap at {offset}"
             );
             offset = batch.header.next_offset();
-            if base_offset >= high_watermark {
+            if base_offset >= offsets.end {
                 break;
             }
             assert!(batch.is_intact(), "{name} is damaged at {base_offset}");
