@@ -9,7 +9,7 @@ from typing import Any
 import asking
 import twin_records
 import twin_steps as steps
-from cluster import BROKER, TEST_PROPERTIES, Cluster, Kind, Node, Struct, wait_for
+from cluster import BROKER, METADATA_TOPIC, TEST_PROPERTIES, Cluster, Kind, Node, Struct, wait_for
 from twin_rules import View
 
 TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
@@ -24,6 +24,7 @@ PROPERTIES = {
     "log.cleaner.min.cleanable.ratio": 0,
     "log.initial.task.delay.ms": 0,
     "log.retention.check.interval.ms": 50,
+    "metadata.log.max.snapshot.interval.ms": 1000,
     "metadata.max.idle.interval.ms": 0,
     "replica.fetch.backoff.ms": 50,
     "replica.fetch.wait.max.ms": 200,
@@ -74,6 +75,7 @@ class Twin(Cluster):
             case steps.MoveToOtherDisk():
                 answer = self._move(step)
             case steps.Restart(broker, meanwhile):
+                self._await_snapshot(self[broker])
                 self.stop(broker)
                 if meanwhile:
                     self._await_metadata()
@@ -136,6 +138,17 @@ class Twin(Cluster):
         entry = {"entity": [{"entityType": "client-id", "entityName": "unused"}], "ops": [quota]}
         asking.ask_any([self[1]], "AlterClientQuotas", 1, entries=[entry])
         self.wait_for_metadata()
+
+    def _await_snapshot(self, node: Node) -> None:
+        """Apache Kafka starts its retention and its cleaner with the defaults of its last snapshot."""
+        committed = self.quorum()["highWatermark"]
+
+        def has_snapshot() -> bool:
+            self._await_metadata()
+            snapshots = node.data.glob(f"{METADATA_TOPIC}-0/*.checkpoint")
+            return any(int(file.name.split("-")[0]) >= committed for file in snapshots)
+
+        wait_for(f"a snapshot on {self.kind}", has_snapshot)
 
     def _write(self, step: steps.Write) -> Struct:
         topic, index = step.partition

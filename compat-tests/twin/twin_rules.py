@@ -94,7 +94,9 @@ class History:
 
     def harm(self, view: View) -> str | None:
         """What is wrong, and cannot pass with time."""
-        if max(view.segments) in self._rolled_past:
+        # The active segment of a copy may have lost its first batch to compaction.
+        active = range(max(view.segments), view.end)
+        if active.start in self._rolled_past and all(offset in view.records for offset in active):
             return "has not rolled after segment.ms or max.compaction.lag.ms"
         for offset, record in enumerate(self.written[: view.end]):
             if offset not in view.records and offset not in self._allowed_to_go:
