@@ -27,6 +27,8 @@ PROPERTIES = {
     "metadata.log.max.snapshot.interval.ms": 1000,
     "metadata.max.idle.interval.ms": 0,
     "replica.fetch.backoff.ms": 50,
+    # A follower of Apache Kafka stops for good at a fetch that is larger than its segments.
+    "replica.fetch.max.bytes": 1500,
     "replica.fetch.wait.max.ms": 200,
 }
 

@@ -21,7 +21,7 @@ SETTINGS: dict[str, tuple[str | None, list[object]]] = {
     "retention.ms": ("log.retention.ms", [-1, HOUR_MS, DAY_MS, 7 * DAY_MS, FOREVER]),
     "retention.bytes": ("log.retention.bytes", [-1, -1, -5, 0, 1500, 5000]),
     "segment.ms": ("log.roll.ms", [HOUR_MS, DAY_MS, FOREVER]),
-    "internal.segment.bytes": (None, [1000, 3000]),
+    "internal.segment.bytes": (None, [1500, 3000]),
     "min.compaction.lag.ms": ("log.cleaner.min.compaction.lag.ms", [0, HOUR_MS, DAY_MS, -1]),
     "max.compaction.lag.ms": ("log.cleaner.max.compaction.lag.ms", [HOUR_MS, DAY_MS, FOREVER, 0]),
     "min.cleanable.dirty.ratio": ("log.cleaner.min.cleanable.ratio", [0, 0, 1]),
@@ -168,7 +168,7 @@ class Script:
 
     def _create_topic(self, topic: str) -> CreateTopic:
         self._replicas.pop((topic, 1), None)
-        configs = self._some({"cleanup.policy": ["compact"], "internal.segment.bytes": [1000, 3000]})
+        configs = self._some({"cleanup.policy": ["compact"], "internal.segment.bytes": [1500, 3000]})
         if self._chance(0.3):
             configs["max.compaction.lag.ms"] = DAY_MS
         return CreateTopic(topic, self._place((topic, 0), self._random.choice(ASSIGNMENTS)), configs)
