@@ -179,10 +179,7 @@ impl LogCleanerManager {
         }
         drop(state);
         match prepare(log, now_ms) {
-            Ok(candidate) if candidate.cleanable_bytes > 0 && log.is_compaction_confirmed() => {
-                Some(candidate)
-            }
-            Ok(_) => None,
+            Ok(candidate) => candidate.filter(|it| it.cleanable_bytes > 0 && log.is_compaction_confirmed()),
             Err(error) => {
                 self.on_failure(log, &error);
                 None
@@ -297,7 +294,9 @@ pub(crate) fn first_dirty_offset_of(log: &UnifiedLog) -> Result<i64, LogError> {
 /// Applies retention to a log, examines it, and corrects a checkpoint that lies outside of it. Kafka's
 /// cleaner also applies retention in each round: segments below the log start would otherwise count as clean
 /// bytes.
-fn prepare(log: &Arc<UnifiedLog>, now_ms: i64) -> Result<LogToClean, LogError> {
+fn prepare(log: &Arc<UnifiedLog>, now_ms: i64) -> Result<Option<LogToClean>, LogError> {
+    // Expired segments that are merged with younger ones would stay readable for as long as those.
+    let must_wait = log.awaits_retention(now_ms)?;
     let checkpointed = log.log_dir().cleaned_to(log.topic_partition())?;
     log.delete_expired(log.retention(), now_ms)?;
     roll_if_overdue(log, now_ms)?;
@@ -305,7 +304,7 @@ fn prepare(log: &Arc<UnifiedLog>, now_ms: i64) -> Result<LogToClean, LogError> {
     if checkpointed.is_some_and(|offset| offset != target.first_dirty_offset) {
         checkpoint_cleaned(log, target.first_dirty_offset, target.truncations)?;
     }
-    Ok(target)
+    Ok((!must_wait).then_some(target))
 }
 
 /// The timestamps that are older than `max.compaction.lag.ms`. The range begins at 1, because a lower value

@@ -142,6 +142,25 @@ fn retention_and_a_cleaning_of_one_log_both_get_done() {
 }
 
 #[test]
+fn segments_that_the_next_check_deletes_are_not_merged_with_younger_ones() {
+    let fixture = fixture_at(NOW, &[]);
+    fill(&fixture.log, 3);
+    fixture
+        .log
+        .update_config(compacted(&[BOTH, ("retention.ms", "1500")]));
+    let manager = &fixture.manager.cleaner.manager;
+    let is_picked = || {
+        manager
+            .grab_filthiest([&fixture.log].into_iter(), NOW + 2000)
+            .is_some()
+    };
+    assert!(!is_picked());
+    fixture.manager.run_retention(NOW + 2000);
+    assert!(is_picked());
+    assert_eq!(offsets(&fixture.log), [1, 2]);
+}
+
+#[test]
 fn cleaning_whose_records_have_all_expired_keeps_no_files() {
     let fixture = fixture_at(NOW, &[BOTH, ("retention.ms", "500")]);
     fill(&fixture.log, 3);

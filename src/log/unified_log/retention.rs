@@ -66,6 +66,16 @@ impl UnifiedLog {
         }
     }
 
+    /// True if a segment has expired by a retention that still waits for the regular check.
+    pub(crate) fn awaits_retention(&self, now_ms: i64) -> Result<bool, LogError> {
+        let retention = self.setting(Retention::of);
+        if retention == self.retention() {
+            return Ok(false);
+        }
+        let _removal = self.removal.lock();
+        Ok(!self.is_closed() && self.count_expired(&self.segments(), retention, now_ms)? > 0)
+    }
+
     /// Returns true if the log start offset moved. An offset above the high watermark is out of range.
     pub fn maybe_increment_log_start_offset(&self, offset: i64) -> Result<bool, LogError> {
         self.increment_log_start_offset(&mut *self.lock_open()?, offset)
