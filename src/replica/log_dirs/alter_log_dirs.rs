@@ -82,6 +82,8 @@ struct Move {
     assignment: AtomicU8,
     /// The target directory, from the moment at which the controller may know of it.
     announced_target: OnceLock<Uuid>,
+    /// True from the end of the wait for the controller until the next step.
+    is_urgent: AtomicBool,
     has_caught_up: AtomicBool,
     is_cancelled: AtomicBool,
     has_failed: AtomicBool,
@@ -125,6 +127,7 @@ impl Drop for PendingAssignment {
     fn drop(&mut self) {
         let assignment = &self.0.assignment;
         let _ = assignment.compare_exchange(ASSIGNING, REPLACED, Ordering::AcqRel, Ordering::Acquire);
+        self.0.is_urgent.store(true, Ordering::Release);
     }
 }
 
@@ -278,6 +281,7 @@ impl ReplicaManager {
             from: partition.log().parent_dir().to_path_buf(),
             assignment: AtomicU8::new(NOT_ASSIGNED),
             announced_target: OnceLock::new(),
+            is_urgent: AtomicBool::new(false),
             has_caught_up: AtomicBool::new(false),
             is_cancelled: AtomicBool::new(false),
             has_failed: AtomicBool::new(false),
@@ -488,7 +492,7 @@ impl ReplicaManager {
             }
             ASSIGNING => {
                 self.trim_copy(future)?;
-                Ok(MoveStep::Continue(POLL_INTERVAL))
+                Ok(MoveStep::Again(POLL_INTERVAL))
             }
             _ => {
                 // The state is `ASSIGNED`.
@@ -586,9 +590,11 @@ impl Moves {
             Some(pause) => state.queue.push_back(pause.moving),
             None => {}
         }
+        // A swap frees the old disk and ends the double writes, so it does not wait for another move's copy.
+        let urgent = (state.queue.iter()).position(|moving| moving.is_urgent.swap(false, Ordering::AcqRel));
         let next = match state.is_stopping {
             true => None,
-            false => state.queue.pop_front(),
+            false => state.queue.remove(urgent.unwrap_or(0)),
         };
         match next {
             Some(_) => state.steps += 1,

@@ -711,3 +711,17 @@ fn copy_drops_deleted_segments_while_it_waits_for_the_controller() {
     future.maybe_increment_log_start_offset(1).unwrap();
     until(|| future.segment_base_offsets() == [1]);
 }
+
+#[test]
+fn move_that_waits_for_the_controller_holds_up_no_other() {
+    let fixture = waiting_move();
+    fixture.publish(&topic_in("u", id(1), directory_id(0)));
+    fixture.fill("u", b"record");
+    alter(&fixture, "u", "/b").unwrap();
+    let copy = fixture
+        .manager
+        .log_manager()
+        .future(&topic_partition("u"))
+        .unwrap();
+    until(|| copy.log_end_offset() == 1);
+}
