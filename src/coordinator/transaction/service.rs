@@ -228,13 +228,11 @@ impl TransactionCoordinatorService {
         let answers = tokio::time::timeout(QUESTION_TIMEOUT, asked)
             .await
             .unwrap_or_default();
-        let must_wait = answers
-            .iter()
-            .any(|(_, answer)| predecessor.may_still_coordinate(*answer, now_ms));
-        if !must_wait {
-            self.succession.lock().stop_asking(partition, predecessor);
-        }
-        must_wait
+        // The errors that matter here concern the whole question, so all partitions have the same.
+        let answer = answers.first().map(|(_, answer)| *answer);
+        self.succession
+            .lock()
+            .on_answer(partition, predecessor, answer, now_ms)
     }
 
     /// A refusal writes nothing, so a coordinator that has been replaced could give it from outdated state.

@@ -26,22 +26,9 @@ pub(super) const QUESTION_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Predecessor {
     pub broker_id: i32,
-    pub wait_until_ms: i64,
-}
-
-impl Predecessor {
-    /// A question that fails says nothing, so it is repeated for as long as an answer would be waited for.
-    pub(super) fn may_still_coordinate(&self, answer: ErrorCode, now_ms: i64) -> bool {
-        let since_election_ms = now_ms - (self.wait_until_ms - RESIGNATION_MS);
-        match answer {
-            ErrorCode::NotCoordinator => false,
-            // INVALID_TXN_STATE stands for a question that this broker was not authorized to ask.
-            ErrorCode::NetworkException | ErrorCode::InvalidTxnState => {
-                since_election_ms < QUESTION_TIMEOUT.as_millis() as i64
-            }
-            _ => true,
-        }
-    }
+    wait_until_ms: i64,
+    /// All questions since this time have failed.
+    failing_since_ms: Option<i64>,
 }
 
 #[derive(Default)]
@@ -70,6 +57,7 @@ impl Succession {
                 let predecessor = Predecessor {
                     broker_id: before.leader,
                     wait_until_ms: now_ms + RESIGNATION_MS,
+                    failing_since_ms: None,
                 };
                 self.predecessors.insert(elected.partition, predecessor);
             }
@@ -82,11 +70,39 @@ impl Succession {
         predecessor.filter(|predecessor| now_ms < predecessor.wait_until_ms)
     }
 
-    /// Does nothing if there has been another election since the predecessor was asked.
-    pub(super) fn stop_asking(&mut self, partition: i32, predecessor: Predecessor) {
-        if self.predecessors.get(&partition) == Some(&predecessor) {
+    /// Takes in what the `asked` predecessor has answered, which is `None` after a timeout. Returns true if a
+    /// former coordinator must be asked again.
+    pub(super) fn on_answer(
+        &mut self,
+        partition: i32,
+        asked: Predecessor,
+        answer: Option<ErrorCode>,
+        now_ms: i64,
+    ) -> bool {
+        let Some(predecessor) = self.predecessors.get_mut(&partition) else {
+            return false;
+        };
+        // There has been another election since the question.
+        if predecessor.wait_until_ms != asked.wait_until_ms {
+            return true;
+        }
+        let must_wait = match answer {
+            None | Some(ErrorCode::NotCoordinator) => false,
+            // A question that fails says nothing, so it is repeated for as long as an answer would be waited
+            // for. INVALID_TXN_STATE stands for a question that this broker was not authorized to ask.
+            Some(ErrorCode::NetworkException | ErrorCode::InvalidTxnState) => {
+                let since_ms = *predecessor.failing_since_ms.get_or_insert(now_ms);
+                now_ms - since_ms < QUESTION_TIMEOUT.as_millis() as i64
+            }
+            Some(_) => {
+                predecessor.failing_since_ms = None;
+                true
+            }
+        };
+        if !must_wait {
             self.predecessors.remove(&partition);
         }
+        must_wait
     }
 }
 
@@ -96,13 +112,24 @@ mod succession_test {
 
     #[test]
     fn failed_question_ends_the_wait_only_after_a_second() {
-        let predecessor = Predecessor {
+        let asked = Predecessor {
             broker_id: 2,
             wait_until_ms: RESIGNATION_MS,
+            failing_since_ms: None,
         };
-        let waits = |answer| [10, 2_000].map(|now_ms| predecessor.may_still_coordinate(answer, now_ms));
-        assert_eq!(waits(ErrorCode::NetworkException), [true, false]);
-        assert_eq!(waits(ErrorCode::None), [true, true]);
-        assert_eq!(waits(ErrorCode::NotCoordinator), [false, false]);
+        let waits_after = |answers: &[(ErrorCode, i64)]| {
+            let mut succession = Succession::default();
+            succession.predecessors.insert(0, asked);
+            (answers.iter()).all(|&(answer, now_ms)| succession.on_answer(0, asked, Some(answer), now_ms))
+        };
+        let failed = ErrorCode::NetworkException;
+        assert!(waits_after(&[(failed, 2_000), (failed, 2_900)]));
+        assert!(!waits_after(&[(failed, 2_000), (failed, 3_000)]));
+        assert!(waits_after(&[
+            (failed, 0),
+            (ErrorCode::None, 500),
+            (failed, 2_000)
+        ]));
+        assert!(!waits_after(&[(ErrorCode::NotCoordinator, 10)]));
     }
 }
