@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use super::definition::{ConfigDefinition, ConfigKey, ConfigType};
 use super::{ConfigError, KafkaConfig, authorizer_config, tiering_checks, value};
 
+pub const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+
 /// Keys whose values change what kavka does.
 pub const ACTED_ON: &[&str] = &[
     // The node, its listeners and its quorum

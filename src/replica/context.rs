@@ -19,12 +19,11 @@ use crate::tiering::Tiering;
 use crate::{PartitionKey, ReplicaError, ReplicaManagerConfig};
 use kavka_concepts::copy_append::MARK_KEY;
 use kavka_config::KafkaConfig;
+pub use kavka_config::support::RACK_AWARE_SELECTOR;
 use kavka_io::clock::Clock;
 use kavka_log::{LogManager, TopicPartition};
 use kavka_metadata::lifecycle::log_report_board::LogReportBoard;
 use kavka_metadata::{ConfigResource, MetadataCache};
-
-pub const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 const DEFAULT_SESSION_TIMEOUT_MS: i64 = 9_000;
 

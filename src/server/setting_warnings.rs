@@ -70,24 +70,31 @@ async fn run(
 ) {
     let mut standing = BTreeMap::<String, Cause>::new();
     let (mut of_roles, mut compared_at) = (Vec::new(), None);
-    while changes.changed().await.is_ok() {
-        let (count, config) = (*changes.borrow(), current.load());
-        if compared_at != Some(count) {
-            match compare_with_controller(&config, &channel).await {
-                Ok(warnings) => (of_roles, compared_at) = (warnings, Some(count)),
-                // The next round asks again, unless the node has stopped.
-                Err(_) if changes.has_changed().is_ok() => changes.mark_changed(),
-                Err(_) => return,
-            }
+    let (mut of_resources, mut must_ask_again) = (Vec::new(), false);
+    while must_ask_again || changes.changed().await.is_ok() {
+        let Ok(has_changed_meanwhile) = changes.has_changed() else {
+            return;
+        };
+        let (count, config) = (*changes.borrow_and_update(), current.load());
+        if config.is_broker() && (has_changed_meanwhile || !must_ask_again) {
+            of_resources = of_topics_and_groups(&config, &metadata.image());
         }
+        if compared_at != Some(count)
+            && let Ok(warnings) = compare_with_controller(&config, &channel).await
+        {
+            (of_roles, compared_at) = (warnings, Some(count));
+        }
+        must_ask_again = compared_at != Some(count);
         let mut warnings = of_roles.clone();
         warnings.extend(sasl::warnings_of_stored_settings(current.file(), &config));
-        if config.is_broker() {
-            warnings.extend(of_topics_and_groups(&metadata.image()));
-            warnings.extend(of_unfit_groups(&config, &metadata.image()));
-        }
+        warnings.extend_from_slice(&of_resources);
         warnings.extend(stored::of_node(current.file(), &config));
-        warnings.truncate(WARNINGS_MAX);
+        if warnings.len() > WARNINGS_MAX {
+            warnings.truncate(WARNINGS_MAX);
+            warnings.push(format!(
+                "Only the first {WARNINGS_MAX} warnings about settings are shown."
+            ));
+        }
         standing.retain(|warning, _| warnings.contains(warning));
         for warning in warnings {
             let entry = standing.entry(warning);
@@ -130,10 +137,11 @@ async fn compare_with_controller(
     Ok(roles::compared(config, &set.collect()))
 }
 
-/// The controller that has accepted a group's configs may have had wider bounds than this broker.
-fn of_unfit_groups(config: &KafkaConfig, image: &MetadataImage) -> Vec<String> {
+/// There is one warning for each key, however many topics or groups set it.
+fn of_topics_and_groups(config: &KafkaConfig, image: &MetadataImage) -> Vec<String> {
     let (mut warnings, mut named) = (Vec::new(), BTreeSet::new());
     for (resource, configs) in image.configs.iter() {
+        // The controller that has accepted a group's configs may have had wider bounds than this broker.
         if resource.resource_type == ConfigResourceType::Group
             && let Err(error) = validate_group_config(config, configs)
             && named.insert(error.to_string())
@@ -144,21 +152,13 @@ fn of_unfit_groups(config: &KafkaConfig, image: &MetadataImage) -> Vec<String> {
                 resource.name
             ));
         }
-    }
-    warnings
-}
-
-/// There is one warning for each key, however many topics or groups set it.
-fn of_topics_and_groups(image: &MetadataImage) -> Vec<String> {
-    let (mut warnings, mut named) = (Vec::new(), BTreeSet::new());
-    for (resource, configs) in image.configs.iter() {
         for key in configs.keys() {
             let (kind, reason) = match resource.resource_type {
                 ConfigResourceType::Topic => ("topic", stored::why_topic_ignores(key, configs)),
                 ConfigResourceType::Group => ("group", stored::why_group_ignores(key)),
                 _ => continue,
             };
-            if let Some(reason) = reason.filter(|_| named.insert(key)) {
+            if let Some(reason) = reason.filter(|_| named.insert(key.clone())) {
                 let name = &resource.name;
                 warnings.push(format!(
                     "{key} has no effect on {kind}s such as {name:?}, because {reason}."

@@ -3,7 +3,8 @@
 use crate::definition::{ConfigKey, topic_synonym};
 use crate::listeners::LISTENER_LIMITS;
 use crate::support::{
-    ACTED_ON, LISTENER_PREFIX, REFUSED, REPORTERS_ALLOWED, base_key, is_password, is_sasl_key, refusal_of,
+    ACTED_ON, LISTENER_PREFIX, RACK_AWARE_SELECTOR, REFUSED, REPORTERS_ALLOWED, base_key, is_password,
+    is_sasl_key, refusal_of,
 };
 use crate::tiering_checks::{self, ManagerKey};
 use crate::{KafkaConfig, authorizer_config, describe, group_config, properties, providers};
@@ -89,8 +90,8 @@ pub(super) fn remark_on_defined_key(
     KeyRemark::Neglected
 }
 
-/// Says why no listener reads `name`. A listener that only other nodes have is no fault, because nodes often
-/// share their files.
+/// Says why no listener reads `name`. A listener that only other nodes have is no fault if the protocol
+/// map names it, because nodes often share their files.
 fn fault_of_prefix(config: &KafkaConfig, key: &ConfigKey, name: &str) -> Option<String> {
     let prefix = name.strip_suffix(key.name)?;
     let mut parts = prefix.trim_start_matches(LISTENER_PREFIX).split_terminator('.');
@@ -187,7 +188,7 @@ fn warnings_of_values(config: &KafkaConfig) -> Vec<String> {
         ));
     }
     let selector = config.replica_selector_class.as_deref().unwrap_or_default();
-    if !["", "org.apache.kafka.common.replica.RackAwareReplicaSelector"].contains(&selector) {
+    if !["", RACK_AWARE_SELECTOR].contains(&selector) {
         warnings.push(format!(
             "kavka cannot load replica.selector.class {selector}, so consumers read from leaders."
         ));

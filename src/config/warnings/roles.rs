@@ -28,25 +28,41 @@ const CONTROLLER_KEYS: [&str; 13] = [
     "unclean.leader.election.interval.ms",
 ];
 /// Each broker decides by its own values of the keys that begin like this.
-const BROKER_KEY_STARTS: [&str; 19] = [
+const BROKER_KEY_STARTS: &[&str] = &[
+    "add.partitions.to.txn.",
     "auto.create.topics.",
+    "broker.heartbeat.",
     "compression.",
+    "controlled.shutdown.",
+    "errors.deadletterqueue.",
     "fetch.",
+    "follower.",
     "group.",
+    "kavka.log.scrub.",
+    "kavka.remote.cache.",
     "log.clean",
     "log.flush.",
+    "log.index.",
+    "log.initial.",
     "log.local.",
     "log.message.",
+    "log.remote.",
     "log.retention.",
     "log.roll.",
     "log.segment.",
+    "max.decompressed.",
+    "max.incremental.",
+    "max.request.partition.",
     "message.",
     "min.insync.",
+    "num.recovery.",
     "num.replica.",
     "offset",
     "producer.id.",
+    "remote.",
     "replica",
     "share.",
+    "telemetry.",
     "transaction",
 ];
 
@@ -63,10 +79,19 @@ fn controller_keys_in(config: &KafkaConfig) -> impl Iterator<Item = (&'static Co
         })
 }
 
+/// Returns the controller's session timeout, or its default, if this broker's heartbeats are too rare for it.
+fn too_short_session_ms(config: &KafkaConfig, of_controller: Option<&String>) -> Option<i32> {
+    let default = ConfigDefinition::broker().get(SESSION_TIMEOUT)?.default;
+    let session_ms: i32 = of_controller.map(String::as_str).or(default)?.parse().ok()?;
+    (config.is_broker() && config.broker_heartbeat_interval_ms > session_ms / 2).then_some(session_ms)
+}
+
 /// With ACLs, the controller may deny the question and log that. So a node then asks only if it has set one
-/// of the controller's keys to another value than its default.
+/// of the controller's keys to another value than its default, or if the default session timeout would be
+/// too short for it.
 pub fn is_worth_comparing(config: &KafkaConfig) -> bool {
     !authorizer_config::is_enabled(config)
+        || too_short_session_ms(config, None).is_some()
         || controller_keys_in(config).any(|(key, text)| !is_same(key, text, key.default))
 }
 
@@ -92,17 +117,7 @@ pub fn compared(config: &KafkaConfig, of_controller: &BTreeMap<String, String>) 
             ));
         }
     }
-    let default_session = ConfigDefinition::broker()
-        .get(SESSION_TIMEOUT)
-        .and_then(|key| key.default);
-    let session = of_controller
-        .get(SESSION_TIMEOUT)
-        .map(String::as_str)
-        .or(default_session);
-    if let Some(Ok(session_ms)) = session.map(str::parse::<i32>)
-        && config.is_broker()
-        && config.broker_heartbeat_interval_ms > session_ms / 2
-    {
+    if let Some(session_ms) = too_short_session_ms(config, of_controller.get(SESSION_TIMEOUT)) {
         warnings.push(format!(
             "broker.heartbeat.interval.ms is more than half of the active controller's \
              {SESSION_TIMEOUT}={session_ms}, so this broker may be fenced while it runs."
@@ -136,5 +151,61 @@ pub fn not_compared(config: &KafkaConfig) -> Vec<String> {
             key.name
         )
     });
-    warnings.collect()
+    let of_heartbeat = too_short_session_ms(config, None)
+        .filter(|_| !config.is_controller() && config.original(SESSION_TIMEOUT).is_none())
+        .map(|session_ms| {
+            format!(
+                "broker.heartbeat.interval.ms is more than half of the default {SESSION_TIMEOUT}={session_ms}. \
+                 Unless the controllers have a longer one, this broker may be fenced while it runs."
+            )
+        });
+    warnings.chain(of_heartbeat).collect()
+}
+
+#[cfg(test)]
+mod roles_test {
+    use super::*;
+
+    fn properties(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+        pairs
+            .iter()
+            .map(|&(key, text)| (key.into(), text.into()))
+            .collect()
+    }
+
+    fn broker_with_acls(heartbeat_ms: &str) -> KafkaConfig {
+        KafkaConfig::from_properties(properties(&[
+            ("node.id", "1"),
+            ("process.roles", "broker"),
+            ("controller.listener.names", "CONTROLLER"),
+            ("controller.quorum.voters", "2@localhost:9093"),
+            ("authorizer.class.name", authorizer_config::STANDARD_AUTHORIZER),
+            ("broker.heartbeat.interval.ms", heartbeat_ms),
+        ]))
+        .unwrap()
+    }
+
+    #[test]
+    fn slow_heartbeat_is_named_whether_or_not_the_controller_shows_its_session_timeout() {
+        assert!(!is_worth_comparing(&broker_with_acls("4500")));
+        let config = broker_with_acls("8000");
+        assert!(is_worth_comparing(&config));
+        assert_eq!(not_compared(&config).len(), 1);
+        assert_eq!(compared(&config, &properties(&[])).len(), 1);
+        assert!(compared(&config, &properties(&[(SESSION_TIMEOUT, "18000")])).is_empty());
+    }
+
+    #[test]
+    fn key_of_brokers_is_named_if_only_the_controller_has_it() {
+        for (key, is_named) in [
+            ("log.index.interval.bytes", true),
+            ("remote.fetch.max.wait.ms", true),
+            ("max.decompressed.message.bytes", true),
+            ("log.dirs", false),
+        ] {
+            let of_controller = properties(&[("process.roles", "controller"), (key, "77")]);
+            let warnings = compared(&broker_with_acls("2000"), &of_controller);
+            assert_eq!(warnings.len(), usize::from(is_named), "{key}");
+        }
+    }
 }
