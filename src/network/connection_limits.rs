@@ -3,12 +3,16 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::NetworkError;
 use super::accept_limits::AcceptLimits;
 use super::connection_quota::ConnectionQuota;
+use super::host_overrides::ask_system;
 use kavka_config::KafkaConfig;
 use kavka_metrics::Page;
+
+const LOOK_UP_PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone)]
 pub struct ConnectionLimits {
@@ -27,6 +31,16 @@ impl ConnectionLimits {
             config.max_connections_per_ip,
             &config.max_connections_per_ip_overrides,
         )
+    }
+
+    /// Returns once each host of `max.connections.per.ip.overrides` has an address.
+    #[doc(hidden)]
+    pub async fn look_up_hosts_until_found(self) {
+        while self.broker_quota.has_unresolved_name() {
+            tokio::time::sleep(LOOK_UP_PAUSE).await;
+            let quota = self.broker_quota.clone();
+            let _ = kavka_io::threads::spawn_blocking(move || quota.look_up_again(ask_system)).await;
+        }
     }
 
     /// True if the broker takes no connection at all from `address`. With `None`, true if there is any such

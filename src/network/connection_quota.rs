@@ -13,7 +13,7 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -24,6 +24,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::NetworkError;
+use super::host_overrides::{HostOverrides, LookUp, ask_system};
 
 /// Unfinished logins may keep an eighth of the descriptors, so that on a full node they can still finish.
 const LOGINS_SHARE: usize = 8;
@@ -42,57 +43,24 @@ pub struct ConnectionQuota {
 #[derive(Debug, Default)]
 struct QuotaLimits {
     per_ip_max: usize,
-    per_ip_overrides: HashMap<IpAddr, usize>,
+    overrides: HostOverrides,
     total_max: Option<usize>,
 }
 
 impl QuotaLimits {
-    /// `overrides` has the form `host:count,...`. An entry that cannot be used is left out, and the second
-    /// result names it.
-    fn new(max_connections: i32, per_ip_max: i32, overrides: &str) -> (Self, Result<(), NetworkError>) {
+    fn new(max_connections: i32, per_ip_max: i32, overrides: HostOverrides) -> Self {
         let max_connections = usize::try_from(max_connections).unwrap_or(0);
-        let mut limits = Self {
+        Self {
             per_ip_max: usize::try_from(per_ip_max).unwrap_or(0),
-            per_ip_overrides: HashMap::new(),
+            overrides,
             // Kafka's default of `i32::MAX` means no limit.
             total_max: (max_connections < i32::MAX as usize).then_some(max_connections),
-        };
-        let mut outcome = Ok(());
-        for entry in overrides
-            .split(',')
-            .map(str::trim)
-            .filter(|entry| !entry.is_empty())
-        {
-            outcome = outcome.and(limits.add_override(entry));
         }
-        (limits, outcome)
-    }
-
-    /// A host name stands for all its addresses. As in Kafka, a negative count shuts the host out.
-    fn add_override(&mut self, entry: &str) -> Result<(), NetworkError> {
-        let failed = |reason: &str| NetworkError::PerIpOverride {
-            entry: entry.to_owned(),
-            reason: reason.to_owned(),
-        };
-        let (host, count) = entry
-            .rsplit_once(':')
-            .ok_or_else(|| failed("expected host:count"))?;
-        let count: i64 = count
-            .trim()
-            .parse()
-            .map_err(|_| failed("the count is not a number"))?;
-        let count = usize::try_from(count).unwrap_or(0);
-        let host = host.trim().trim_start_matches('[').trim_end_matches(']');
-        let addresses = (host, 0u16)
-            .to_socket_addrs()
-            .map_err(|error| failed(&error.to_string()))?;
-        self.per_ip_overrides
-            .extend(addresses.map(|address| (address.ip().to_canonical(), count)));
-        Ok(())
     }
 
     fn of(&self, address: IpAddr) -> usize {
-        self.per_ip_overrides
+        self.overrides
+            .limits
             .get(&address)
             .copied()
             .unwrap_or(self.per_ip_max)
@@ -298,10 +266,10 @@ impl ConnectionQuota {
         open_max: usize,
         request_bytes_max: usize,
     ) -> Result<Arc<Self>, NetworkError> {
-        let (limits, outcome) = QuotaLimits::new(max_connections, per_ip_max, overrides);
+        let (overrides, outcome) = HostOverrides::default().replaced_by(overrides, ask_system);
         outcome?;
         let state = OpenConnections {
-            limits,
+            limits: QuotaLimits::new(max_connections, per_ip_max, overrides),
             ..OpenConnections::default()
         };
         Ok(Arc::new(Self {
@@ -330,18 +298,25 @@ impl ConnectionQuota {
     /// Changes the limits. Connections above them stay open until another needs their place. An error names
     /// an override that is left out, and all else applies even then.
     pub fn update(&self, max_connections: i32, per_ip_max: i32, overrides: &str) -> Result<(), NetworkError> {
-        let (mut limits, outcome) = QuotaLimits::new(max_connections, per_ip_max, overrides);
-        let mut state = self.state.lock();
-        if outcome.is_err() {
-            // A name may have no address only for a moment, and its host must not lose its limit by that.
-            for (address, count) in &state.limits.per_ip_overrides {
-                limits.per_ip_overrides.entry(*address).or_insert(*count);
-            }
-        }
-        state.limits = limits;
-        drop(state);
+        let former = self.state.lock().limits.overrides.clone();
+        let (overrides, outcome) = former.replaced_by(overrides, ask_system);
+        self.state.lock().limits = QuotaLimits::new(max_connections, per_ip_max, overrides);
         self.slot_freed.notify_waiters();
         outcome
+    }
+
+    pub(super) fn has_unresolved_name(&self) -> bool {
+        self.state.lock().limits.overrides.has_unresolved_name
+    }
+
+    /// The look-ups run without the lock, so their result is dropped if the overrides have changed meanwhile.
+    pub(super) fn look_up_again(&self, look_up: LookUp) {
+        let former = self.state.lock().limits.overrides.clone();
+        let (renewed, _) = former.replaced_by(&former.text, look_up);
+        let mut state = self.state.lock();
+        if state.limits.overrides.text == renewed.text {
+            state.limits.overrides = renewed;
+        }
     }
 
     /// True if the limit of `address` is 0. For an unknown address (`None`), true if any limit is.
@@ -349,7 +324,7 @@ impl ConnectionQuota {
         let limits = &self.state.lock().limits;
         match address {
             Some(address) => limits.of(address) == 0,
-            None => limits.per_ip_max == 0 || limits.per_ip_overrides.values().any(|max| *max == 0),
+            None => limits.per_ip_max == 0 || limits.overrides.limits.values().any(|max| *max == 0),
         }
     }
 

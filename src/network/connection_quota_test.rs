@@ -41,9 +41,15 @@ async fn total_reached_waits_but_not_on_the_protected_listener() {
 
 #[test]
 fn failed_look_up_lifts_no_limit_of_a_host() {
-    let quota = quota_of(9, 9, "127.0.0.2:0").unwrap();
+    let quota = quota_of(9, 0, "127.0.0.4:5").unwrap();
+    let admitted = || ["127.0.0.2", "127.0.0.3", "127.0.0.4"].map(|host| !quota.may_shut_out(Some(ip(host))));
+    assert!(quota.update(9, 0, "no\0name:5").is_err() && quota.has_unresolved_name());
+    assert_eq!(admitted(), [false; 3], "the host that was removed is shut out");
+    quota.look_up_again(|_| Ok(vec![ip("127.0.0.2")]));
+    assert!(!quota.has_unresolved_name());
+    assert_eq!(admitted(), [true, false, false]);
     assert!(quota.update(9, 9, "no\0name:0,127.0.0.3:0").is_err());
-    assert!(quota.may_shut_out(Some(ip("127.0.0.2"))) && quota.may_shut_out(Some(ip("127.0.0.3"))));
+    assert_eq!(admitted(), [false, false, true]);
 }
 
 #[test]

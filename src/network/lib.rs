@@ -3,7 +3,7 @@
 //! ```text
 //! socket_server       binds listeners and runs an accept loop for each
 //!   accept_limits     limits new connections, and those of one listener (changed by `connection_limits`)
-//!   connection_quota  limits connections and request memory (with `descriptors` and `memory`)
+//!   connection_quota  limits connections and request memory (with `descriptors`, `memory`, `host_overrides`)
 //!   connection        one task for each connection: frame -> handler -> answer
 //!     tls_handshake   comes first on a listener with TLS
 //!     login           authenticates the client by SASL
@@ -27,6 +27,7 @@ pub mod connection_quota;
 pub mod descriptors;
 pub mod frame;
 pub mod host_name;
+mod host_overrides;
 pub mod login;
 pub mod memory;
 mod peer_watch;

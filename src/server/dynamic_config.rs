@@ -5,6 +5,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+
 use super::broker_listeners::BrokerListeners;
 use super::log_tasks::log_cleaner_config;
 use kavka_config::{CurrentConfig, KafkaConfig};
@@ -21,6 +25,9 @@ pub(super) struct DynamicConfigPublisher {
     pub replica_manager: Arc<ReplicaManager>,
     pub log_manager: Arc<LogManager>,
     pub connection_limits: ConnectionLimits,
+    pub runtime: Handle,
+    /// The task that repeats the failed look-ups of the present limits.
+    pub look_ups: Mutex<JoinSet<()>>,
     pub group_coordinator: Arc<GroupCoordinatorService>,
     /// It is `None` on a node without the broker role.
     pub listeners: Option<Arc<BrokerListeners>>,
@@ -34,17 +41,25 @@ pub(super) fn stored_configs(image: &MetadataImage, node_id: i32) -> [&BTreeMap<
 }
 
 impl DynamicConfigPublisher {
+    fn update_connection_limits(&self, now: &KafkaConfig) {
+        let mut look_ups = JoinSet::new();
+        if let Err(error) = self.connection_limits.update(now) {
+            let (limits, cause) = (self.connection_limits.clone(), Cause::new());
+            cause.log(|| error!(%error, "one host's limit of connections is not in force"));
+            let until_found = async move {
+                limits.look_up_hosts_until_found().await;
+                cause.end();
+            };
+            look_ups.spawn_on(until_found, &self.runtime);
+        }
+        *self.look_ups.lock() = look_ups;
+    }
+
     fn apply(&self, before: &KafkaConfig, now: &KafkaConfig, image: &MetadataImage) {
         if before.log_config != now.log_config {
             self.replica_manager.update_log_configs(image);
         }
-        static BAD_OVERRIDE: Cause = Cause::new();
-        match self.connection_limits.update(now) {
-            Ok(()) => BAD_OVERRIDE.end(),
-            Err(error) => {
-                BAD_OVERRIDE.log(|| error!(%error, "one host's limit of connections is not in force"))
-            }
-        }
+        self.update_connection_limits(now);
         if let Err(error) = self.log_manager.update_cleaner(log_cleaner_config(now)) {
             error!(%error, "more threads of the log cleaner could not be started");
         }

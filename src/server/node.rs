@@ -389,6 +389,8 @@ impl Node {
             replica_manager: self.broker.replica_manager.clone(),
             log_manager: self.storage.logs.clone(),
             connection_limits: self.sockets.connection_limits(),
+            runtime: self.environment.control.clone(),
+            look_ups: Default::default(),
             group_coordinator: self.broker.group_coordinator.clone(),
             listeners: self
                 .broker

@@ -69,6 +69,18 @@ fn unusable_override_for_one_host_leaves_the_limits_of_the_others_in_force() {
 }
 
 #[test]
+fn unusable_override_keeps_no_removed_host_admitted() {
+    let overrides = "max.connections.per.ip.overrides";
+    let node = Node::start(&[("max.connections.per.ip", "0"), (overrides, "127.0.0.1:100")]);
+    let mut client = Client::connect(node.controller_address());
+    assert_eq!(
+        alter(&mut client, BROKER, "1", &[(overrides, SET, "\0x\0y:5")]),
+        altered()
+    );
+    wait_until("this host is shut out", || !is_served(&node));
+}
+
+#[test]
 fn stored_key_with_which_apache_kafka_admits_other_clients_is_an_obstacle() {
     let node = Node::start(&[]);
     let mut client = Client::connect(node.address());
