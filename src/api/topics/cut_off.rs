@@ -39,9 +39,11 @@ pub(crate) async fn may_have_lost_group(context: &RequestContext, group_id: &str
 
 /// Only the controllers' files need a session timeout that suits this broker's heartbeats. So the one in its
 /// own file may be shorter than the ordinary silence between two of them.
+/// Half of the result is therefore at least a little more than that silence.
 fn session_ms(context: &RequestContext) -> i64 {
     let config = &context.broker.config;
-    i64::from(config.broker_session_timeout_ms).max(3 * i64::from(config.broker_heartbeat_interval_ms))
+    let heartbeat_ms = i64::from(config.broker_heartbeat_interval_ms);
+    i64::from(config.broker_session_timeout_ms).max(2 * heartbeat_ms + heartbeat_ms.min(1000))
 }
 
 /// Returns the error that the producer gets in place of its coordinator's `error`. If no controller has
