@@ -2,8 +2,8 @@
 //!
 //! It proves nothing that a broker is still unfenced, because only the controller knows its session timeout.
 //! But each broker fetches the metadata log, and any KRaft controller tells when it last did so
-//! (DescribeQuorum). So a broker lives if that time advances while the leader watches. This works even if the
-//! two brokers cannot reach each other.
+//! (DescribeQuorum). So a broker lives if that time advances while the leader watches. This works even if all
+//! packets between the two brokers are lost.
 //!
 //! The periodic check asks, and the next check after the inquiry uses up the answer.
 
@@ -27,6 +27,8 @@ use kavka_protocol::{ErrorCode, StrBytes};
 
 /// A fetch of the metadata log waits for at most 500 ms, whatever the settings are.
 const INQUIRY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The fault that cuts a leader off may also silence its name server.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// For each broker whose inquiry has ended, whether it has shown life.
@@ -114,7 +116,8 @@ async fn await_life(links: &ClusterLinks, broker_id: i32, address: Option<Addres
                 let has_fetched =
                     before.is_some_and(|(its_epoch, its_ms)| its_epoch == epoch && its_ms < time_ms);
                 // The next process of a dead broker fetches too, but listens only once it is registered.
-                has_fetched && links.connector.probe(&address).await != Probe::Refused
+                has_fetched
+                    && timeout(PROBE_TIMEOUT, links.connector.probe(&address)).await != Ok(Probe::Refused)
             }
             Some(LastFetch::Untold) => {
                 let mut peer = links.connector.peer(address.clone());

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::asking::OtherReplica;
 use super::metrics::TierMeter;
@@ -17,6 +18,10 @@ use kavka_protocol::special_timestamps::{EARLIEST, EARLIEST_LOCAL, EARLIEST_PEND
 use kavka_remote::RemoteSegment;
 use kavka_remote::catalog::RemoteLog;
 use kavka_telemetry::warn;
+
+/// A follower that may do without the store counts such a wait as an attempt. Otherwise a store that hangs
+/// would keep it out of the ISR until all other partitions have had their attempts.
+const SLOT_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Tiering {
     /// True if a follower with this log is to copy only what remote storage lacks.
@@ -43,7 +48,11 @@ pub(super) async fn run(
     let join = async {
         // An older catalog may not show that a segment is retired.
         tiering.read_to_end(partition.id().key()).await?;
-        let _slot = job.take_slot().await;
+        let _slot = match tiering.skips_tiered(&partition.log()) {
+            true => (tokio::time::timeout(SLOT_TIMEOUT, job.take_slot()).await)
+                .map_err(|_| TierError::NotYet("other followers still wait for the store"))?,
+            false => job.take_slot().await,
+        };
         let skips_tiered = tiering.skips_tiered(&partition.log());
         let mut found = beginning(tiering, &partition, &mut leader, skips_tiered).await;
         // If the store has lost the segment before the first offset that is not uploaded, the follower begins
