@@ -10,8 +10,13 @@ concurrency:
   cancel-in-progress: true
 jobs:
   test:
+    strategy:
+      fail-fast: false
+      matrix:
+        # Together these are all parts of scripts/test. Those of one job share a build.
+        parts: ["lints,scripts", "rust,histories", containers, clients]
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
         with:
@@ -23,4 +28,4 @@ jobs:
           cache: false
       - uses: mamba-org/setup-micromamba@v2
       - run: .github/prepare-runner
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run --only ${{ matrix.parts }}

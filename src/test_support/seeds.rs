@@ -1,8 +1,8 @@
 //! Runs a seeded test for many seeds, and says how to replay the seed that fails.
 //!
-//! `KAVKA_SEEDS` chooses the seeds of every such test: a count (`1000`) or a range (`17..18`). If it is set,
-//! all processors are used. With `KAVKA_KEEP_GOING=1` a failure does not end the test, which then lists all
-//! seeds that have failed.
+//! `KAVKA_SEEDS` chooses the seeds of every such test: a count (`1000`) or a range (`17..18`), for which all
+//! processors are used, or `few` for a tenth of the usual ones, but at least two. With `KAVKA_KEEP_GOING=1` a
+//! failure does not end the test, which then lists all seeds that have failed.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -16,8 +16,13 @@ const VARIABLE: &str = "KAVKA_SEEDS";
 const KEEP_GOING_VARIABLE: &str = "KAVKA_KEEP_GOING";
 const HEADLINE_CHARS_MAX: usize = 240;
 
+pub fn are_few() -> bool {
+    std::env::var(VARIABLE).is_ok_and(|text| text == "few")
+}
+
 pub fn run_seeds(default_count: u64, run: impl Fn(u64) + Sync) {
     let (seeds, threads) = match std::env::var(VARIABLE) {
+        Ok(_) if are_few() => (0..(default_count / 10).max(2), 1),
         Ok(text) => (
             parse(&text),
             std::thread::available_parallelism().map_or(1, usize::from),
