@@ -21,6 +21,8 @@ CACHE = pathlib.Path(os.environ.get("KAVKA_COMPAT_CACHE", ROOT / "compat-tests" 
 QUICK_START = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xlog:disable")
 QUICK_JAVAC = ("javac", *(f"-J{flag}" for flag in QUICK_START), "-proc:none")
 QUICK_MAVEN = {"MAVEN_OPTS": " ".join([*QUICK_START, os.environ.get("MAVEN_OPTS", "")])}
+# Root needs no user namespace, and within one it could not enter the folders of other users.
+UNSHARE = ("unshare",) if os.geteuid() == 0 else ("unshare", "--map-root-user")
 APACHE_VERSION = "4.4.0"
 CLUSTER_ID = "a2F2a2EtY29tcGF0LXRlc"
 

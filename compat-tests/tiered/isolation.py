@@ -10,7 +10,7 @@ from pathlib import Path
 
 import servers
 
-UNSHARE = ["unshare", "--map-root-user", "--net", "--mount"]
+UNSHARE = [*servers.UNSHARE, "--net", "--mount"]
 INSIDE = "TIERED_IS_ISOLATED"
 # The clouds' well-known addresses. Within the namespace they are given to loopback, where mocks serve them.
 INSTANCE_ADDRESS, CONTAINER_ADDRESS = "169.254.169.254", "169.254.170.2"

@@ -98,10 +98,17 @@ async fn mock(
     );
     let mut settings = StoreSettings::of(&kavka_config::KafkaConfig::from_properties(file).unwrap()).unwrap();
     settings.part_bytes = 1000;
+    // A client with a proxy of its own ignores the machine's `HTTP_PROXY`, and this one exempts the mock.
+    let variables = ["AWS", "AZURE", "GOOGLE"].map(|prefix| {
+        [
+            (format!("{prefix}_PROXY_URL"), endpoint.clone()),
+            (format!("{prefix}_PROXY_EXCLUDES"), "127.0.0.1".to_owned()),
+        ]
+    });
     let recipe = Recipe {
         bucket: "b".to_owned(),
         settings,
-        environment: Default::default(),
+        environment: variables.into_iter().flatten().collect(),
         properties: |_| None,
         build,
     };

@@ -285,8 +285,10 @@ fn format_prints_and_writes_what_kafka_does_for_each_role_and_quorum() {
         let text = |key: &str| case[key].as_str().map(|text| text.replace("DIR", dir));
         let (config, flags) = (text("config").unwrap(), text("flags").unwrap());
         std::fs::write(format!("{dir}/config"), &config).unwrap();
-        let command = format!("-t 4L6g3nShT-eMCtK--X86sw -c {dir}/config {flags}");
-        let printed = lines("format", &command.split_whitespace().collect::<Vec<_>>());
+        let file = format!("{dir}/config");
+        let mut arguments = vec!["-t", "4L6g3nShT-eMCtK--X86sw", "-c", file.as_str()];
+        arguments.extend(flags.split_whitespace());
+        let printed = lines("format", &arguments);
         // Kafka counts an unstable level among the valid ones.
         let expected = text("output").ok_or_else(|| text("error").unwrap().replace("7 to 34", "7 to 33"));
         assert_eq!(printed, expected, "{config}{flags}");

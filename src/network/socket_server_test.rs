@@ -685,7 +685,9 @@ fn port_in_use_is_named_in_one_line() {
 
 #[test]
 fn every_spelling_of_the_wildcard_serves_both_address_families() {
-    let ipv6 = TcpListener::bind("[::1]:0").expect("this test needs IPv6");
+    let Ok(ipv6) = TcpListener::bind("[::1]:0") else {
+        return kavka_test_support::skip("IPv6 on the loopback interface");
+    };
     for host in ["0.0.0.0", "", "::"] {
         let bound = BoundListener::bind(&endpoint(host, 0), ListenerScope::Broker, &config()).unwrap();
         for address in ["127.0.0.1", "::1"] {

@@ -136,7 +136,7 @@ fn unfinished_restore_owns_its_mark_and_goes_on_with_the_advice() {
     operator.run("backup run", "--to ~/a --once");
     // An object that is damaged, but has its size, is found only after the topic was created.
     let (code, _, stderr) = operator.shell(&format!(
-        "cp -r ~/a ~/whole; printf damaged 1<> $(find ~/a -name '*.records'); \
+        "cp -r ~/a ~/whole; shopt -s globstar; printf damaged 1<> ~/a/**/*.records; \
          kavka restore --bootstrap-server {} --from ~/a --rename eu.orders=old",
         node.address()
     ));

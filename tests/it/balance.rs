@@ -19,7 +19,7 @@ fn three_dirs(directory: &tempfile::TempDir) -> [String; 3] {
 /// Runs a tool, whose words are parted by blanks, and returns its stdout.
 fn tool(node: &Node, words: &str) -> String {
     let output = kavka_command(&[])
-        .args(words.split(' '))
+        .args(crate::support::tool::words(words))
         .arg(format!("--bootstrap-server={}", node.address()))
         .env("XDG_STATE_HOME", node.data())
         .output()

@@ -10,12 +10,13 @@ use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, kavka_command, wait_until};
 use crate::support::ports::Port;
-use crate::support::topic;
+use crate::support::{tool, topic};
 
 #[track_caller]
 pub fn assert_check(node: &Node, flags: &str, exit_code: i32, expected: &[&str]) {
     let mut command = kavka_command(&[Path::new("check"), &node.properties_path()]);
-    let output = command.args(flags.split_whitespace()).output().unwrap();
+    let flags = tool::words(flags).into_iter().filter(|word| !word.is_empty());
+    let output = command.args(flags).output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_eq!(output.status.code(), Some(exit_code), "{text}");
     for part in expected {
@@ -170,7 +171,14 @@ fn owner_of_the_files_passes_although_snapshots_are_read_only() {
                 .success()
         );
         command = Command::new(binary);
-        command.uid(65534);
+        command.env_clear().uid(65534);
+        let probe = Command::new(command.get_program())
+            .arg("--version")
+            .uid(65534)
+            .output();
+        if probe.is_err() {
+            return kavka_test_support::skip("a temporary folder in which other users can run a program");
+        }
     }
     let output = command.arg("check").arg(node.properties_path()).output().unwrap();
     assert!(output.status.success(), "{output:?}");

@@ -1,7 +1,6 @@
 //! A node on a file system that is really full: a small tmpfs in mount and user namespaces of its own.
 //!
-//! It needs no privileges where the kernel lets users make namespaces. Where it does not, these tests fail:
-//! set KAVKA_SKIP_FULL_DISK=1 to say that this machine cannot run them.
+//! It needs no privileges where the kernel lets users make namespaces. Elsewhere only root runs these tests.
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
@@ -12,54 +11,58 @@ use kavka::protocol::messages::{
 };
 
 use crate::support::client::Client;
-use crate::support::node::{Node, wait_until};
+use crate::support::node::{Node, can_launch, wait_until};
 use crate::support::topic::{self, batch, fetch_request, produce, read_all, value_of};
 
 const KAFKA_STORAGE_ERROR: i16 = 56;
-const MOUNT: &str = "/mnt";
 
-/// A process that holds a mount namespace with a tmpfs at /mnt.
+/// A process that holds a mount namespace with a tmpfs.
 pub struct SmallDisk {
     holder: Child,
     has_user_namespace: bool,
-}
-
-/// Fails the test, unless the user has said that this machine cannot run it.
-pub fn skip_without_namespaces() {
-    assert!(
-        std::env::var("KAVKA_SKIP_FULL_DISK").is_ok(),
-        "no user and mount namespaces here; KAVKA_SKIP_FULL_DISK=1 skips the tests that need them"
-    );
-    eprintln!("SKIPPED: no user and mount namespaces here");
+    /// A fixed place such as /mnt could hide the checkout.
+    mount_point: tempfile::TempDir,
 }
 
 impl SmallDisk {
     /// `None`: this machine cannot, and says so.
     pub fn of_mebibytes(size: u32) -> Option<SmallDisk> {
-        let script =
-            format!("mount -t tmpfs -o size={size}m,mode=0777 tmpfs {MOUNT} && echo ready && exec cat");
-        // Without user namespaces it needs root, who needs none.
-        for has_user_namespace in [true, false] {
-            let namespaces = if has_user_namespace { "-rm" } else { "-m" };
-            let mut holder = Command::new("unshare")
-                .args([namespaces, "sh", "-c", &script])
-                .stdin(Stdio::piped())
-                .stdout(Stdio::piped())
-                .spawn()
-                .expect("unshare (util-linux)");
-            let mut line = String::new();
-            let pipe = holder.stdout.take().unwrap();
-            BufReader::new(pipe).read_line(&mut line).unwrap();
-            let disk = SmallDisk {
-                holder,
-                has_user_namespace,
-            };
-            if line.trim() == "ready" {
-                return Some(disk);
-            }
+        // Root needs no user namespace, and within one it could not enter the folders of other users.
+        let disk = Self::mount(size, false).or_else(|| Self::mount(size, true));
+        if disk.is_none() {
+            kavka_test_support::skip("unshare, nsenter and mount, and root or user namespaces");
         }
-        skip_without_namespaces();
-        None
+        disk
+    }
+
+    fn mount(size: u32, has_user_namespace: bool) -> Option<SmallDisk> {
+        let script =
+            format!("mount -t tmpfs -o size={size}m,mode=0777 tmpfs \"$0\" && echo ready && exec cat");
+        let namespaces = if has_user_namespace { "-rm" } else { "-m" };
+        let mount_point = tempfile::tempdir().unwrap();
+        let holder = Command::new("unshare")
+            .args([namespaces, "sh", "-c", &script])
+            .arg(mount_point.path())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .ok()?;
+        let mut disk = SmallDisk {
+            holder,
+            has_user_namespace,
+            mount_point,
+        };
+        let mut line = String::new();
+        let pipe = disk.holder.stdout.take().unwrap();
+        BufReader::new(pipe).read_line(&mut line).unwrap();
+        (line.trim() == "ready" && can_launch(&disk.launcher())).then_some(disk)
+    }
+
+    /// The path of a file on it, for a node that the launcher has started.
+    pub fn inner_path(&self, name: &str) -> String {
+        let folder = self.mount_point.path().canonicalize().unwrap();
+        folder.join(name).display().to_string()
     }
 
     pub fn launcher(&self) -> Vec<String> {
@@ -74,7 +77,11 @@ impl SmallDisk {
 
     /// The path of a file on it, from outside.
     pub fn path(&self, name: &str) -> PathBuf {
-        PathBuf::from(format!("/proc/{}/root{MOUNT}/{name}", self.holder.id()))
+        PathBuf::from(format!(
+            "/proc/{}/root{}",
+            self.holder.id(),
+            self.inner_path(name)
+        ))
     }
 
     /// Takes what room is left.
@@ -108,14 +115,20 @@ pub fn delete_records(client: &mut Client, name: &str, offset: i64) -> i16 {
     client.call(2, &request).topics[0].partitions[0].error_code
 }
 
-const SETTINGS: [(&str, &str); 6] = [
-    ("log.dirs", "/mnt/data"),
+const SETTINGS: [(&str, &str); 5] = [
     ("log.segment.bytes", "1048576"),
     ("log.segment.delete.delay.ms", "0"),
     ("log.initial.task.delay.ms", "100"),
     ("log.retention.check.interval.ms", "300"),
     ("kavka.metadata.log.reserve.bytes", "524288"),
 ];
+
+fn node_on(disk: &SmallDisk) -> Node {
+    let mut node = Node::new(disk.launcher(), &SETTINGS);
+    node.configure(&[("log.dirs", &disk.inner_path("data"))]);
+    node.start_again();
+    node
+}
 
 /// Values of 50 KiB that tell their number.
 fn value(number: usize) -> String {
@@ -153,7 +166,7 @@ fn full_disk_refuses_producers_only_and_needs_no_restart() {
     let Some(disk) = SmallDisk::of_mebibytes(12) else {
         return;
     };
-    let node = Node::start_through(disk.launcher(), &SETTINGS);
+    let node = node_on(&disk);
     let mut client = Client::connect(node.address());
     topic::create(&mut client, "t", 1, &[]);
     topic::create(&mut client, "doomed", 1, &[]);
@@ -200,7 +213,7 @@ fn node_starts_on_a_full_disk_and_serves_reads_and_deletes() {
     let Some(disk) = SmallDisk::of_mebibytes(12) else {
         return;
     };
-    let mut node = Node::start_through(disk.launcher(), &SETTINGS);
+    let mut node = node_on(&disk);
     let mut client = Client::connect(node.address());
     topic::create(&mut client, "t", 1, &[]);
     wait_until("the reserve is made", || {

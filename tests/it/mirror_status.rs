@@ -74,7 +74,7 @@ fn running_mirror_shows_with_what_holds_it_up() {
          metrics.listener=127.0.0.1:{port}"
     );
     std::fs::write(&file, settings).unwrap();
-    let (operator, run) = (Operator::at(&node), format!("exec kavka mirror run {file}"));
+    let (operator, run) = (Operator::at(&node), format!("exec kavka mirror run '{file}'"));
     assert!(!operator.status("").1.contains("Mirrors"));
     let _copier = Running(operator.command(&run).spawn().unwrap());
 
@@ -110,7 +110,12 @@ fn running_mirror_shows_with_what_holds_it_up() {
     Operator::at(&source).run("topics", "--delete --topic eu.orders");
     let mut stopped = operator.sees("mirror_topic_stopped", "deleted at the source");
     wait_until("the page shows it", || metric("topics_stopped") == 1.0);
-    stopped.json = stopped.json.to_string().replace("FILE", &file).parse().unwrap();
+    stopped.json = stopped
+        .json
+        .to_string()
+        .replace("FILE", &format!("'{file}'"))
+        .parse()
+        .unwrap();
     operator.follows(&stopped, "as an ordinary topic");
     operator.sees_it_go("mirror_topic_stopped");
     assert!(!is_read_only());

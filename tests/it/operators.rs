@@ -3,7 +3,6 @@
 
 use std::io::Write;
 use std::path::Path;
-use std::process::Command;
 
 use kavka::protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kavka::protocol::messages::{
@@ -13,7 +12,7 @@ use rustix::fs::{CWD, FileType, Mode, OFlags};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::client::Client;
-use crate::support::node::{Node, kavka_command, wait_until};
+use crate::support::node::{Node, can_launch, kavka_command, wait_until};
 use crate::support::topic;
 
 /// Runs a command; the error is what it printed to stderr.
@@ -146,17 +145,10 @@ fn listener_without_a_host_advertises_the_full_host_name() {
     let hosts = tempfile::NamedTempFile::new().unwrap();
     let script = "mount --bind \"$0\" /etc/hosts && hostname short && exec \"$@\"";
     let hosts_path = hosts.path().to_str().unwrap();
-    // Without user namespaces it needs root, who needs none.
-    let launchers = ["-rum", "-um"].map(|namespaces| ["unshare", namespaces, "sh", "-c", script, hosts_path]);
-    let works = |launcher: &[&str; 6]| {
-        let probe = Command::new(launcher[0])
-            .args(&launcher[1..])
-            .arg("true")
-            .output();
-        probe.is_ok_and(|output| output.status.success())
-    };
-    let Some(launcher) = launchers.into_iter().find(works) else {
-        return crate::full_disk::skip_without_namespaces();
+    // Root needs no user namespace, and within one it could not enter the folders of other users.
+    let launchers = ["-um", "-rum"].map(|namespaces| ["unshare", namespaces, "sh", "-c", script, hosts_path]);
+    let Some(launcher) = launchers.into_iter().find(|it| can_launch(it.as_slice())) else {
+        return kavka_test_support::skip("unshare, mount and hostname, and root or user namespaces");
     };
     for (names, expected) in [
         ("short.example.test short", "short.example.test"),

@@ -1,6 +1,7 @@
 //! What other systems rely on. `scripts/test-platforms` runs all integration tests for them.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
@@ -77,9 +78,12 @@ fn node_with_the_portable_calls_serves_records_and_is_found_by_server_stop() {
     let read = topic::read_all(node.address(), "orders", 0);
     assert!(read.iter().map(topic::value_of).eq(values));
 
-    // This `ps` hides the nodes of other tests.
-    let (folder, pid) = (tempfile::tempdir().unwrap(), node.process_id());
-    let listed = format!("{pid} {THIS_BUILD} {}", node.properties_path().display());
+    // This `ps` hides the nodes of other tests. Like the real one, it cannot quote a path.
+    let folder = tempfile::tempdir_in(kavka_test_support::temp_dir_without_blanks()).unwrap();
+    let [program, file] = ["kavka", "server.properties"].map(|name| folder.path().join(name));
+    symlink(THIS_BUILD, &program).unwrap();
+    symlink(node.properties_path(), &file).unwrap();
+    let listed = format!("{} {} {}", node.process_id(), program.display(), file.display());
     let script = format!("printf '#!/bin/sh\\necho {listed}' >ps && chmod +x ps");
     assert!(
         Command::new("sh")

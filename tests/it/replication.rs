@@ -364,7 +364,7 @@ fn leader_with_a_full_disk_hands_over_and_returns_when_it_has_space() {
     .unwrap();
     cluster.node(1).launcher = disk.launcher();
     cluster.node(1).configure(&[
-        ("log.dirs", "/mnt/logs"),
+        ("log.dirs", &disk.inner_path("logs")),
         ("metadata.log.dir", data.to_str().unwrap()),
     ]);
     let cluster = cluster.started();

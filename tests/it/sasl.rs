@@ -378,7 +378,7 @@ fn expired_tokens_are_swept_and_others_survive_a_restart() {
 
 #[test]
 fn listeners_entry_wins_over_kafka_server_and_over_a_stored_line_unless_the_file_asks_for_that() {
-    let file = tempfile::NamedTempFile::new().unwrap();
+    let file = tempfile::NamedTempFile::new_in(kavka_test_support::temp_dir_without_blanks()).unwrap();
     let entries = format!(
         "KafkaServer {{ {} }};\nplaintext.KafkaServer {{ {} }};",
         users_line("general"),
@@ -514,7 +514,7 @@ fn settings_that_cannot_work_stop_the_start_and_show_no_password() {
 
 #[test]
 fn jaas_file_is_found_through_any_of_the_jvms_variables_and_may_use_javas_properties() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir_in(kavka_test_support::temp_dir_without_blanks()).unwrap();
     let [jaas, arguments] = ["the users", "arguments"].map(|name| directory.path().join(name));
     let line = users_line("\"${word}-${os.name}\" home=\"${user.home}\"");
     std::fs::write(&jaas, format!("KafkaServer {{ {line} }};")).unwrap();

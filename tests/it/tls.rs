@@ -244,7 +244,8 @@ fn forbidden_algorithm_that_leaves_no_connection_between_brokers_stops_the_start
         ),
         ("jdk.tls.disabledAlgorithms", "TLS_*"),
     ] {
-        let path = authority.new_path();
+        let folder = tempfile::tempdir_in(kavka_test_support::temp_dir_without_blanks()).unwrap();
+        let path = folder.path().join("java.security");
         fs::write(&path, format!("{property}=MD5, {entry}\n")).unwrap();
         let mut command = kavka_command(&[&node.properties_path()]);
         command.env(

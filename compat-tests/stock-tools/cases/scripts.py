@@ -153,7 +153,7 @@ def links(it: Comparison) -> None:
 
 def start_and_stop(it: Comparison) -> None:
     """server-stop stops all nodes that it sees, so it gets processes of its own."""
-    namespace = ["unshare", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc"]
+    namespace = [*servers.UNSHARE, "--pid", "--fork", "--kill-child", "--mount-proc"]
     script = Path(__file__).parents[1] / "start_and_stop.py"
     binary = Path(servers.kavka_binary()).resolve()
     done = programs_of_tools.run([*namespace, sys.executable, script, binary, it.directory / "kafka"], b"")

@@ -43,7 +43,7 @@ fn each_variable_wins_over_those_that_java_reads_before_it() {
 
 #[test]
 fn files_count_where_they_are_named() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir_in(kavka_test_support::temp_dir_without_blanks()).unwrap();
     let [arguments, flags] = ["arguments", "flags"].map(|name| directory.path().join(name));
     std::fs::write(&flags, "-Db='of flags' -Dc=flags").unwrap();
     let text = format!("-Da=file -Db=file\n{OPTIONS_FILE}{}\n# -Da=no", flags.display());
@@ -58,7 +58,7 @@ fn files_count_where_they_are_named() {
 
 #[test]
 fn options_that_cannot_be_read_are_refused_by_name_and_without_values() {
-    let nested = tempfile::NamedTempFile::new().unwrap();
+    let nested = tempfile::NamedTempFile::new_in(kavka_test_support::temp_dir_without_blanks()).unwrap();
     std::fs::write(&nested, "@another").unwrap();
     for (variable, text, cause) in [
         (

@@ -19,8 +19,9 @@ const FIRST_SEGMENT: &str = "orders-0/00000000000000000000.log";
 
 /// The node's retention and deletions do not take their usual minutes.
 fn node_on(disk: &SmallDisk) -> (Node, Gauges) {
+    let data = disk.inner_path("data");
     let settings = [
-        ("log.dirs", "/mnt/data"),
+        ("log.dirs", data.as_str()),
         ("log.segment.delete.delay.ms", "0"),
         ("log.initial.task.delay.ms", "0"),
         ("log.retention.check.interval.ms", "200"),
@@ -156,7 +157,7 @@ fn failed_disk_is_mended_or_drained() {
         .find_map(|line| line.strip_prefix("cluster.id="))
         .unwrap();
     let format = format!(
-        "kavka format -t {cluster_id} -c {} --ignore-formatted",
+        "kavka format -t {cluster_id} -c '{}' --ignore-formatted",
         properties.display()
     );
     operator.must(&format);

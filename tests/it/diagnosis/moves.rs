@@ -75,7 +75,7 @@ fn node_with_two_disks() -> (Node, [String; 2]) {
 fn forgotten_cordon_is_named_also_after_its_disk_has_gone() {
     let (mut node, [first, second]) = node_with_two_disks();
     let operator = Operator::at(&node);
-    let cordon = format!("--alter --broker 1 --add-config cordoned.log.dirs={second}");
+    let cordon = format!("--alter --broker 1 --add-config 'cordoned.log.dirs={second}'");
     operator.run("configs", &cordon);
     follows_advice(&operator, "cordon", "lift the cordon");
 
@@ -107,7 +107,7 @@ fn lopsided_disks_are_balanced() {
     let (mut client, operator) = (Client::connect(node.address()), Operator::at(&node));
     operator.run(
         "configs",
-        &format!("--alter --broker 1 --add-config cordoned.log.dirs={second}"),
+        &format!("--alter --broker 1 --add-config 'cordoned.log.dirs={second}'"),
     );
     operator.sees("cordon", "");
     topic::create(&mut client, "large", 4, &[]);

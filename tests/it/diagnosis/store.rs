@@ -73,7 +73,10 @@ impl Archive {
 
     /// Moves the object with the records of a segment out of the store. Returns its old and its new place.
     fn take_object(&self, offset: i64) -> (PathBuf, PathBuf) {
-        let find = format!("find {} -name '{offset:020}-*.log'", self.store.display());
+        let find = format!(
+            "shopt -s globstar; ls '{}'/**/{offset:020}-*.log",
+            self.store.display()
+        );
         let object = PathBuf::from(self.operator.must(&find).trim());
         let backup = self.store.with_file_name(format!("backup-{offset}"));
         fs::rename(&object, &backup).unwrap();

@@ -1,5 +1,6 @@
 //! A kavka process with its own directory and ports; killed when dropped.
 
+use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Read};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -339,6 +340,15 @@ impl Drop for Node {
     }
 }
 
+/// Whether this machine can start a program through the launcher.
+pub fn can_launch(launcher: &[impl AsRef<OsStr>]) -> bool {
+    let probe = Command::new(&launcher[0])
+        .args(&launcher[1..])
+        .arg("true")
+        .output();
+    probe.is_ok_and(|output| output.status.success())
+}
+
 pub fn copy_dir(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
@@ -365,7 +375,23 @@ pub fn kavka_command(arguments: &[&Path]) -> Command {
     captured(command)
 }
 
+/// The program gets only these variables, because many others are settings to it.
+const INHERITED: [&str; 8] = [
+    "HOME",
+    "KAVKA_TEST_PORTABLE",
+    "LD_LIBRARY_PATH",
+    "LLVM_PROFILE_FILE",
+    "PATH",
+    "QEMU_LD_PREFIX",
+    "RUST_BACKTRACE",
+    "TMPDIR",
+];
+
 fn captured(mut command: Command) -> Command {
+    let inherited = std::env::vars_os().filter(|(name, _)| INHERITED.iter().any(|it| name == it));
+    command.env_clear().envs(inherited);
+    // The tools must not find the user's profiles.
+    command.env("XDG_CONFIG_HOME", "/dev/null");
     command
         .stdin(Stdio::null())
         .stdout(Stdio::piped())

@@ -20,16 +20,19 @@ pub struct RunningTool {
     stderr: Arc<Mutex<String>>,
 }
 
+/// Splits a line at its blanks, except those in the path of the temporary folder.
+pub fn words(line: &str) -> Vec<String> {
+    let folder = std::env::temp_dir().display().to_string();
+    let masked = line.replace(&folder, &folder.replace(' ', "\0"));
+    masked.split(' ').map(|word| word.replace('\0', " ")).collect()
+}
+
 /// `line` is split at its blanks, and its first word names the tool.
 fn spawn(address: SocketAddr, line: &str, stdin: &[u8]) -> Child {
     let (name, flags) = line.split_once(' ').unwrap();
     let mut command = kavka_command(&[]);
     command.args([name, "--bootstrap-server", &address.to_string()]);
-    let mut child = command
-        .args(flags.split(' '))
-        .stdin(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut child = command.args(words(flags)).stdin(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(stdin).unwrap();
     child
 }
