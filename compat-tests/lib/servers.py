@@ -55,15 +55,13 @@ _port_locks = []
 def free_ports(count):
     """Ports that no other test gets (tests/it/support/ports.rs), and that the system gives to no client: a connection that is
     tried until a server listens may else connect to itself."""
-    folder = pathlib.Path(tempfile.gettempdir()) / "kavka-test-ports"
-    folder.mkdir(exist_ok=True)
     ports = []
     for port in random.sample(range(10_000, 32_768), 32_768 - 10_000):
         if len(ports) == count:
             break
-        lock = open(folder / str(port), "a")
+        lock = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock.bind(f"\0kavka-test-port-{port}")
             with socket.socket() as s:
                 s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 s.bind(("127.0.0.1", port))

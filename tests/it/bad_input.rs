@@ -14,6 +14,7 @@ use kavka::protocol::messages::{
 
 use super::support::client::{Client, encode_request};
 use super::support::node::{Node, PATIENCE, wait_until};
+use super::support::process::is_alone_with_files;
 
 /// A request's bytes without a size: header version 1 with a null client id, then `rest`.
 fn request(key: i16, version: i16, rest: &[u8]) -> Vec<u8> {
@@ -206,6 +207,9 @@ fn api_versions_with_a_bad_software_name_or_meant_for_another_node_is_refused() 
 
 #[test]
 fn half_open_and_slow_connections_are_closed_when_idle_and_do_not_hold_others_up() {
+    if !is_alone_with_files(1024) {
+        return;
+    }
     let node = Node::start(&[("connections.max.idle.ms", "1000")]);
     let mut waiting: Vec<TcpStream> = Vec::new();
     for index in 0..300 {
@@ -233,6 +237,9 @@ fn half_open_and_slow_connections_are_closed_when_idle_and_do_not_hold_others_up
 /// What is promised costs nothing: 2,000 connections announce 100 MB each.
 #[test]
 fn promised_megabytes_cost_no_memory() {
+    if !is_alone_with_files(4096) {
+        return;
+    }
     let node = Node::start(&[]);
     let mut promising = Vec::new();
     for _ in 0..2_000 {

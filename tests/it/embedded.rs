@@ -40,6 +40,9 @@ fn tool(cluster: &Cluster, arguments: &str, input: &str) -> String {
 
 #[test]
 fn clusters_side_by_side_keep_their_own_records() {
+    if !process::is_alone_with_files(1024) {
+        return;
+    }
     std::thread::scope(|scope| {
         for name in ["a", "b", "c", "d"] {
             scope.spawn(move || {
@@ -54,6 +57,10 @@ fn clusters_side_by_side_keep_their_own_records() {
 
 #[tokio::test]
 async fn node_starts_restarts_and_stops_inside_an_async_test() {
+    // A process that another test is starting would keep the port open for a moment.
+    if !process::is_test_alone() {
+        return;
+    }
     let mut cluster = Cluster::start().unwrap();
     let address = cluster.address(1).unwrap();
     create_and_write(address, "kept");
@@ -65,6 +72,9 @@ async fn node_starts_restarts_and_stops_inside_an_async_test() {
 
 #[test]
 fn three_nodes_serve_without_one_and_return_from_a_stop_of_all() {
+    if !process::is_alone_with_files(1024) {
+        return;
+    }
     let mut cluster = Cluster::builder()
         .nodes(3)
         .set("num.partitions", 3)

@@ -15,7 +15,7 @@ use kavka::protocol::messages::FetchRequest;
 
 use super::support::client::{Client, encode_request};
 use super::support::node::{Node, PATIENCE};
-use super::support::process::{resident_kib, resident_peak_kib, threads};
+use super::support::process::{is_alone_with_files, resident_kib, resident_peak_kib, threads};
 use super::support::topic::{self, batch, fetch_request, large_batch, name, produce};
 
 fn small_round_trip(client: &mut Client) {
@@ -79,6 +79,9 @@ fn bulky_requests_take_turns_among_themselves() {
 fn unread_fetches_cost_no_memory_and_no_threads() {
     const READERS: usize = 200;
     const PIPELINED: usize = 10;
+    if !is_alone_with_files(1024) {
+        return;
+    }
     let (node, mut client) = node_with_a_small_topic();
     topic::create(&mut client, "large", 1, &[]);
     for _ in 0..20 {

@@ -14,7 +14,9 @@ use kavka::protocol::messages::ApiVersionsRequest;
 
 use super::support::client::{Client, encode_request};
 use super::support::node::{Node, wait_until};
-use super::support::process::{descriptors, resident_kib, soft_limit_of_descriptors, threads};
+use super::support::process::{
+    descriptors, is_alone_with_files, may_open_files, resident_kib, soft_limit_of_descriptors, threads,
+};
 use super::support::topic::{self, batch, fetch_request, produce};
 
 const CONNECTIONS: usize = 10_000;
@@ -100,6 +102,10 @@ fn round_trips(client: &mut Client) -> Vec<Duration> {
 
 #[test]
 fn ten_thousand_idle_and_half_open_connections_cost_little_and_hold_nobody_up() {
+    // A node keeps a third of its open files for its logs.
+    if !may_open_files(16_384) {
+        return;
+    }
     let node = Node::start_with_soft_limit(500, &[]);
     let process = node.process_id();
     assert!(soft_limit_of_descriptors(process).is_none_or(|limit| limit > CONNECTIONS as u64));
@@ -136,6 +142,9 @@ fn ten_thousand_idle_and_half_open_connections_cost_little_and_hold_nobody_up() 
 #[test]
 fn connections_beyond_the_limit_of_open_files_close_the_least_used_ones() {
     const LIMIT: u32 = 400;
+    if !is_alone_with_files(1024) {
+        return;
+    }
     let script = format!("ulimit -n {LIMIT} && exec \"$0\" \"$@\"");
     let node = Node::start_through(vec!["sh".to_owned(), "-c".to_owned(), script], &[]);
     let mut client = Client::connect(node.address());
@@ -175,6 +184,9 @@ fn connections_beyond_the_limit_of_open_files_close_the_least_used_ones() {
 
 #[test]
 fn very_low_limit_of_open_files_gets_a_warning_and_idle_clients_do_not_end_the_node() {
+    if !is_alone_with_files(1024) {
+        return;
+    }
     let script = "ulimit -n 128 && exec \"$0\" \"$@\"".to_owned();
     let node = Node::start_through(vec!["sh".to_owned(), "-c".to_owned(), script], &[]);
     let write_new_topic = |name: &str| {

@@ -10,6 +10,7 @@ use kavka::record::{BatchBuilder, BatchOptions};
 use super::support::client::Client;
 use super::support::node::{Node, PATIENCE, wait_until};
 use super::support::ports::Port;
+use super::support::process::is_alone_with_files;
 use super::support::topic::{self, produce};
 
 pub fn ask(port: u16, request: &[u8]) -> String {
@@ -125,6 +126,9 @@ fn what_is_no_request_for_metrics_is_refused() {
 
 #[test]
 fn connections_that_ask_nothing_hold_up_nobody_who_does() {
+    if !is_alone_with_files(1024) {
+        return;
+    }
     let taken = Port::free();
     let port = taken.number();
     let _node = Node::start(&[("kavka.metrics.listener", &format!("127.0.0.1:{port}"))]);

@@ -11,6 +11,7 @@ use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, kavka_command, wait_until};
 use crate::support::ports::Port;
+use crate::support::process::is_alone_with_files;
 use crate::support::{tool, topic};
 
 const LISTENER: &str = "kavka.schema.registry.listener";
@@ -255,6 +256,9 @@ fn only_extensions_that_keep_nobody_out_are_passed_over() {
 
 #[test]
 fn clients_that_start_together_are_served_and_bad_requests_refused() {
+    if !is_alone_with_files(1024) {
+        return;
+    }
     let (_node, port) = node_with_registry(&[]);
     let mut clients = Vec::from_iter((0..200).map(|_| Http::to(&port)));
     clients

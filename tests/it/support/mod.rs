@@ -8,3 +8,4 @@ pub mod ports;
 pub mod process;
 pub mod tool;
 pub mod topic;
+pub mod turns;

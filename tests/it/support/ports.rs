@@ -6,14 +6,14 @@
 //! listens may connect to itself.
 
 use std::fmt;
-use std::fs::{File, OpenOptions};
 use std::hash::{BuildHasher, RandomState};
 use std::net::Ipv4Addr;
 use std::ops::Range;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use rustix::fs::{FlockOperation, flock};
 use socket2::{Domain, SockAddr, Socket, Type};
 
 /// Systems give clients none below 32,768.
@@ -22,13 +22,14 @@ const PORTS: Range<u32> = 10_000..32_768;
 /// A port on 127.0.0.1 that nobody listens on, and that no other test gets while this is there.
 pub struct Port {
     number: u16,
-    _lock: File,
+    _lock: UnixDatagram,
 }
 
 impl Port {
     pub fn free() -> Port {
         static FIRST: OnceLock<u32> = OnceLock::new();
         static NEXT: AtomicU32 = AtomicU32::new(0);
+        super::turns::wait_for_turn();
         let first = *FIRST.get_or_init(|| RandomState::new().hash_one(0) as u32 % PORTS.len() as u32);
         for _ in PORTS {
             let position = first.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % PORTS.len() as u32;
@@ -53,18 +54,11 @@ impl fmt::Display for Port {
     }
 }
 
-/// `None`: another test has it. The lock ends with the file, or the process.
-fn lock_of(number: u16) -> Option<File> {
-    let directory = std::env::temp_dir().join("kavka-test-ports");
-    std::fs::create_dir_all(&directory).unwrap();
-    let file = OpenOptions::new()
-        .create(true)
-        .truncate(false)
-        .write(true)
-        .open(directory.join(number.to_string()))
-        .ok()?;
-    flock(&file, FlockOperation::NonBlockingLockExclusive).ok()?;
-    Some(file)
+/// `None`: another test has it. The lock is a socket with an abstract name. Unlike a file, that belongs to no
+/// user and to no temporary folder, and ends with the process.
+fn lock_of(number: u16) -> Option<UnixDatagram> {
+    let name = SocketAddr::from_abstract_name(format!("kavka-test-port-{number}")).unwrap();
+    UnixDatagram::bind_addr(&name).ok()
 }
 
 /// By the rules by which a node binds. The socket does not listen: it accepts nothing and keeps no node from
@@ -83,9 +77,13 @@ mod ports_test {
     use std::sync::atomic::AtomicBool;
 
     use super::*;
+    use crate::support::process::is_alone_with_files;
 
     #[test]
     fn no_port_is_handed_out_twice_nor_one_that_is_listened_on() {
+        if !is_alone_with_files(1024) {
+            return;
+        }
         let ports: Vec<Port> = (0..200).map(|_| Port::free()).collect();
         let numbers: HashSet<u16> = ports.iter().map(Port::number).collect();
         assert_eq!(numbers.len(), ports.len());

@@ -43,6 +43,7 @@ pub fn is_test_alone() -> bool {
     if std::env::var_os(IS_ALONE).is_some() {
         return true;
     }
+    super::turns::wait_for_turn();
     let folder = tempfile::tempdir().unwrap();
     let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
     alone.args(["--exact", std::thread::current().name().unwrap()]);
@@ -55,4 +56,23 @@ pub fn is_test_alone() -> bool {
     assert!(printed.contains(" 1 passed"), "{printed}");
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
     false
+}
+
+/// Raises this process's limit of open files as far as it may, and returns it.
+pub fn open_files_max() -> u64 {
+    kavka::network::descriptors::raise_soft_limit().unwrap_or(u64::MAX)
+}
+
+/// Whether a process may open so many files. If not, the calling test is named as skipped.
+pub fn may_open_files(count: u64) -> bool {
+    let is_allowed = open_files_max() >= count;
+    if !is_allowed {
+        kavka_test_support::skip(&format!("a hard limit of {count} open files (ulimit -Hn)"));
+    }
+    is_allowed
+}
+
+/// Like [`is_test_alone`], for a test that needs this limit of open files and would leave others too few.
+pub fn is_alone_with_files(count: u64) -> bool {
+    may_open_files(count) && is_test_alone()
 }
