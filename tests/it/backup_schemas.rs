@@ -15,7 +15,7 @@ use crate::backup::Folder;
 use crate::mirror_acls::{create_topics, run};
 use crate::mirror_schemas::{ask, register, wait_until_equal};
 use crate::schema_registry::{Http, node_with_registry};
-use crate::support::node::{Node, wait_until};
+use crate::support::node::{Node, PATIENCE, wait_up_to};
 use crate::support::ports::Port;
 use crate::support::topic;
 
@@ -248,23 +248,25 @@ fn running_backup_has_new_ids_at_once_and_outlasts_a_silent_registry() {
     let mut command = backup.command(Some(&node), &with(&port, "backup run --interval 1s"));
     backup.1 = Some(command.stdout(Stdio::null()).spawn().unwrap());
     let count = |text: &str| files_with(&backup, text).len();
-    wait_until("the subjects are stored", || count("s399") > 0);
+    // The first reading takes over a thousand requests.
+    wait_up_to(10 * PATIENCE, "the subjects are stored", || count("s399") > 0);
     register(&port, "s398", "Second");
     purge(&port, "s399");
     register(&port, "s399", "Anew");
     let before = count("topic_count");
-    wait_until("a later checkpoint is written", || {
+    wait_up_to(4 * PATIENCE, "a later checkpoint is written", || {
         count("topic_count") >= before + 2
     });
     assert!(count("Second") > 0 && count("Anew") > 0);
 
+    // A reading that has begun has a minute until it fails.
     registry.pause();
-    wait_until("a checkpoint names the registry", || {
+    wait_up_to(4 * PATIENCE, "a checkpoint names the registry", || {
         count("The schemas are older") > 0
     });
     registry.resume();
     register(&port, "orders-value", "Last");
-    wait_until("the backup goes on", || count("orders-value") > 0);
+    wait_up_to(4 * PATIENCE, "the backup goes on", || count("orders-value") > 0);
 }
 
 #[test]

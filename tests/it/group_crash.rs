@@ -93,7 +93,7 @@ impl Member {
     fn run(mut self, address: SocketAddr) {
         while !self.shared.end.load(Ordering::SeqCst) {
             let Ok(mut client) = Client::try_connect(address) else {
-                thread::yield_now();
+                thread::sleep(std::time::Duration::from_millis(5));
                 continue;
             };
             while !self.shared.end.load(Ordering::SeqCst) {

@@ -272,7 +272,7 @@ fn member_that_is_silent_is_removed_and_its_group_described_as_empty() {
     let mut client = Client::connect(node.address());
     find_coordinator(&mut client, "g");
     let member_id = new_member_id(&mut client, "g");
-    let join = join_request("g", member_id).with_session_timeout_ms(200);
+    let join = join_request("g", member_id).with_session_timeout_ms(3_000);
     let joined = client.call(JOIN_GROUP, &join);
     client.call(SYNC_GROUP, &sync_request("g", &joined, &[]));
     let mut state = || {

@@ -1,6 +1,6 @@
 //! A change of `listeners` on a running broker.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::sync::Arc;
 
 use kavka::protocol::messages::{MetadataRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
@@ -231,6 +231,10 @@ fn listener_that_cannot_be_opened_as_asked_stays_closed_and_stops_no_start() {
         let is_named = |line: &str| line.contains("stays closed") && line.contains(reason);
         wait_until(reason, || node.output().lines().any(is_named));
     }
+    // A process that another test is starting may have a copy of the socket, which would go on listening.
+    socket2::SockRef::from(&occupant)
+        .shutdown(Shutdown::Both)
+        .unwrap();
     drop(occupant);
     store(node.address(), &[("listeners", &listeners)]);
     assert!(is_served(&mut Client::connect(address(&port))));

@@ -578,7 +578,7 @@ fn reopened_session_keeps_its_locks_when_its_old_connections_close() {
 
 #[test]
 fn lock_expires_unless_it_is_renewed() {
-    let mut queue = Queue::start(&[], &[("share.record.lock.duration.ms", "1000")]);
+    let mut queue = Queue::start(&[], &[("share.record.lock.duration.ms", "4000")]);
     let (mut a, mut b) = (queue.member("a"), queue.member("b"));
     queue.produce(2);
     let began = Instant::now();
@@ -586,7 +586,7 @@ fn lock_expires_unless_it_is_renewed() {
     queue.configure_group(&[("share.record.lock.duration.ms", "60000")]);
     a.acknowledge(&[(0, 0, &[RENEW])]);
     assert_eq!(b.fetch_within(FOR_EVER_MS), [(1, 1, 2)]);
-    assert!(began.elapsed() >= Duration::from_millis(990));
+    assert!(began.elapsed() >= Duration::from_millis(3_990));
     assert_eq!(a.try_acknowledge(&[(1, 1, &[ACCEPT])]).0, 121);
     a.acknowledge(&[(0, 0, &[ACCEPT])]);
 }

@@ -6,6 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
@@ -28,15 +29,21 @@ pub struct Node {
     is_read: bool,
     is_paused: bool,
     output: Arc<Mutex<String>>,
+    readers: Vec<JoinHandle<()>>,
 }
 
 /// Waits until `condition` holds; fails the test with `what` when it does not in time.
-pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+pub fn wait_until(what: &str, condition: impl FnMut() -> bool) {
+    wait_up_to(PATIENCE, what, condition);
+}
+
+pub fn wait_up_to(patience: Duration, what: &str, mut condition: impl FnMut() -> bool) {
+    let began = Instant::now();
     while !condition() {
-        assert!(Instant::now() < deadline, "gave up waiting until {what}");
-        std::thread::yield_now();
-        std::thread::sleep(Duration::from_millis(2));
+        assert!(began.elapsed() < patience, "gave up waiting until {what}");
+        // A long wait asks less often, which leaves the processors to the nodes.
+        let pause = began.elapsed() / 20;
+        std::thread::sleep(pause.clamp(Duration::from_millis(2), Duration::from_millis(100)));
     }
 }
 
@@ -98,6 +105,7 @@ impl Node {
             is_read: true,
             is_paused: false,
             output: Arc::default(),
+            readers: Vec::new(),
         }
     }
 
@@ -167,13 +175,14 @@ impl Node {
         .filter(|_| self.is_read)
         {
             let output = Arc::clone(&self.output);
-            std::thread::spawn(move || {
+            let reader = std::thread::spawn(move || {
                 for line in BufReader::new(pipe).lines().map_while(Result::ok) {
                     let mut output = output.lock().unwrap();
                     output.push_str(&line);
                     output.push('\n');
                 }
             });
+            self.readers.push(reader);
         }
         self.child = Some(child);
         self.is_paused = false;
@@ -313,7 +322,12 @@ impl Node {
                     "kavka ended with {status} on SIGTERM:\n{}",
                     self.output()
                 );
-                return started.elapsed();
+                let took = started.elapsed();
+                // The caller may count on the last lines of the output.
+                for reader in self.readers.drain(..) {
+                    reader.join().unwrap();
+                }
+                return took;
             }
             assert!(
                 Instant::now() < deadline,
