@@ -102,8 +102,8 @@ fn round_trips(client: &mut Client) -> Vec<Duration> {
 
 #[test]
 fn ten_thousand_idle_and_half_open_connections_cost_little_and_hold_nobody_up() {
-    // A node keeps a third of its open files for its logs.
-    if !may_open_files(16_384) {
+    // A node keeps a third of its open files for its logs, and some for its controller.
+    if !may_open_files(18_000) {
         return;
     }
     let node = Node::start_with_soft_limit(500, &[]);

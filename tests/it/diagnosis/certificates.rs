@@ -59,7 +59,14 @@ fn certificate_of_a_broker_that_has_ended_or_ends_soon_is_replaced() {
     issue(&node, -2);
     let (gauges, operator) = (Gauges::start(&mut node), Operator::at(&node));
     let replace = format!("Replace the key store {}", key_store_of(&node).display());
-    assert_eq!(operator.sees("certificate_expired", &replace).exit_code, 2);
+    let finding = operator.sees("certificate_expired", "Replace the key store");
+    // A path with a blank stands in quotes.
+    let unquoted = |text: &str| text.replace(['\\', '"', '\''], "");
+    assert!(
+        unquoted(&finding.json.to_string()).contains(&unquoted(&replace)),
+        "{finding:?}"
+    );
+    assert_eq!(finding.exit_code, 2);
     assert!(gauges.value("kavka_node_certificate_secondsleft").unwrap() < 0.0);
 
     issue(&node, 10 * 24);
