@@ -17,7 +17,7 @@ from cluster import KAVKA, TEST_PROPERTIES, Cluster, Kind, Node
 from history import history_binary
 from results import check, finish
 
-RELEASE = "0d84acc"
+RELEASE = "45adf4c"
 PROPERTIES = {
     **TEST_PROPERTIES,
     "leader.imbalance.check.interval.seconds": 1,
@@ -28,15 +28,16 @@ PROPERTIES = {
 }
 
 
-def released_binary() -> Path:
-    if given := os.environ.get("KAVKA_RELEASED_BIN"):
+def released_binary(commit: str, variable: str) -> Path:
+    """The program that the variable names, or else a build of the commit."""
+    if given := os.environ.get(variable):
         return Path(given)
-    binary = servers.CACHE / f"kavka-{RELEASE}"
+    binary = servers.CACHE / f"kavka-{commit}"
     if not binary.exists():
         servers.CACHE.mkdir(parents=True, exist_ok=True)
         # The cache may lie inside this workspace, where Cargo would not build another.
         with tempfile.TemporaryDirectory() as source:
-            archive = subprocess.check_output(["git", "archive", RELEASE], cwd=servers.ROOT)
+            archive = subprocess.check_output(["git", "archive", commit], cwd=servers.ROOT)
             subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
             build = "cargo build --release --locked --quiet --bin kavka --target-dir target"
             subprocess.run(build.split(), cwd=source, check=True)
@@ -66,7 +67,7 @@ def roll(cluster: Cluster, clients: Clients, kind: Kind, name: str) -> None:
 
 
 def there_and_back() -> None:
-    released = Kind(kavka_binary=released_binary())
+    released = Kind(kavka_binary=released_binary(RELEASE, "KAVKA_RELEASED_BIN"))
     history_binary()
     with Cluster([Node(node_id, released) for node_id in (1, 2, 3)], properties=PROPERTIES) as cluster:
         try:
