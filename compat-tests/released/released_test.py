@@ -2,10 +2,9 @@
 
 Each folder here is named after a release. It holds the data after a stop (clean) and after a kill (killed),
 and what clients saw of both (expected.json). The data of ab45b5c is one node's, with two log directories.
-Later data is a cluster's, with a dynamic quorum, ACLs and a SCRAM user. That of 0d84acc also has a share
-group, and a tiered topic whose store is the folder `bucket`. To add a release:
-
-    KAVKA_BIN=path/to/released/kavka python released_test.py make NAME
+Later data is a cluster's, with a dynamic quorum, ACLs and a SCRAM user. From 0d84acc on it also has a share
+group, and a tiered topic whose store is the folder `bucket`. From a76a609 on, the first node also runs a
+schema registry.
 """
 
 import contextlib
@@ -16,6 +15,7 @@ import json
 import os
 import pathlib
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
@@ -47,17 +47,20 @@ from confluent_kafka.admin import (
     UserScramCredentialUpsertion,
 )
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "lib"))
-from cluster import KINDS, Cluster, Node, wait_for
+from cluster import KINDS, PATIENCE_SECONDS, Cluster, Node, wait_for
+from released_schemas import LISTENER, avro, fill_registry, observe_registry, register, wait_for_registry
 from results import check, expect, finish
-from servers import Server, kavka_binary
+from servers import Server, free_ports, kavka_binary
 
 HERE = pathlib.Path(__file__).resolve().parent
 AGAINST = "apache" if os.environ.get("COMPAT_AGAINST") == "apache" else "kavka"
+NEW_RELEASE = os.environ.get("RELEASED_STORE")
+# The stored records and offsets keep their timestamps, and must outlast any number of years.
+NO_EXPIRY = {"log.retention.ms": -1, "offsets.retention.minutes": 50_000_000}
 PROPERTIES = {
+    **NO_EXPIRY,
     "offsets.topic.num.partitions": 3,
     "transaction.state.log.num.partitions": 2,
-    "log.retention.ms": -1,
     "log.cleaner.backoff.ms": 500,
     "log.cleaner.min.cleanable.ratio": 0.01,
 }
@@ -72,6 +75,9 @@ TIERED_PROPERTIES = {
     "rlmm.config.remote.log.metadata.topic.num.partitions": 2,
     "share.coordinator.state.topic.num.partitions": 2,
     "remote.log.manager.task.interval.ms": 500,
+    "log.retention.check.interval.ms": 500,
+    "log.initial.task.delay.ms": 500,
+    "log.segment.delete.delay.ms": 0,
 }
 # The metadata log of a dynamic quorum holds the voters' addresses, so these ports cannot be chosen freely.
 CONTROLLER_PORTS = {1: 57093, 2: 57103, 3: 57113}
@@ -204,7 +210,7 @@ def observe(bootstrap: str) -> dict[str, Any]:
     """What a client sees of all user topics and groups."""
     admin = AdminClient({"bootstrap.servers": bootstrap})
     answer: dict[str, Any] = {}
-    topics = {n: t for n, t in admin.list_topics(timeout=10).topics.items() if not n.startswith("__")}
+    topics = {n: t for n, t in admin.list_topics(timeout=10).topics.items() if not n.startswith("_")}
     for name, topic in sorted(topics.items()):
         for partition in sorted(topic.partitions):
             here = TopicPartition(name, partition)
@@ -284,8 +290,29 @@ def add_acls_and_user(bootstrap: str) -> None:
         future.result()
 
 
+def run_tool(cluster: Cluster, words: str) -> str:
+    command = [kavka_binary(), *words.split(), "--bootstrap-server", cluster.bootstrap]
+    return subprocess.check_output(command, text=True, timeout=PATIENCE_SECONDS)
+
+
+def add_tiered_topic(cluster: Cluster) -> None:
+    configs = {"remote.storage.enable": "true", "local.retention.ms": 1000, "segment.ms": 60_000}
+    cluster.create_topic("tiered", configs=configs)
+    send(cluster.bootstrap, "tiered", 300)
+    words = "get-offsets --topic tiered --time earliest-local"
+    wait_for("local segments to go", lambda: int(run_tool(cluster, words).split(":")[-1]) >= 200)
+
+
+def add_share_group(cluster: Cluster) -> None:
+    cluster.create_topic("queue")
+    send(cluster.bootstrap, "queue", 50)
+    run_tool(cluster, "configs --alter --group workers --add-config share.auto.offset.reset=earliest")
+    cluster.wait_for_metadata()
+    run_tool(cluster, "console-share-consumer --group workers --topic queue --max-messages 20")
+
+
 def observe_cluster(cluster: Cluster) -> dict[str, Any]:
-    """What `observe` sees, and the ACLs and users."""
+    """What `observe` sees, and the ACLs, the users, the share group and the schemas."""
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     anything = AclBindingFilter(
         ResourceType.ANY, None, ResourcePatternType.ANY, None, None, AclOperation.ANY, AclPermissionType.ANY
@@ -299,12 +326,19 @@ def observe_cluster(cluster: Cluster) -> dict[str, Any]:
         name: [[each.mechanism.name, each.iterations] for each in user.scram_credential_infos]
         for name, user in admin.describe_user_scram_credentials().result().items()
     }
-    return observe(cluster.bootstrap) | {"acls": sorted(acls), "users": users}
+    answer = observe(cluster.bootstrap) | {"acls": sorted(acls), "users": users}
+    if "queue id" in answer:
+        answer["workers"] = run_tool(cluster, "share-groups --describe --offsets --group workers").split()
+    if LISTENER in cluster[1].properties:
+        answer |= observe_registry(wait_for_registry(cluster))
+    return answer
 
 
-def observe_share_group(cluster: Cluster) -> list[str]:
-    words = f"share-groups --describe --offsets --group workers --bootstrap-server {cluster.bootstrap}"
-    return subprocess.check_output([kavka_binary(), *words.split()], text=True).split()
+def can_bind_controller_ports() -> bool:
+    """The system may have lent one of them to a client of another test."""
+    for port in CONTROLLER_PORTS.values():
+        socket.create_server(("127.0.0.1", port)).close()
+    return True
 
 
 @contextlib.contextmanager
@@ -315,6 +349,11 @@ def running_cluster(data: pathlib.Path) -> Iterator[Cluster]:
         for each, port in CONTROLLER_PORTS.items()
     ]
     properties: dict[str, object] = {**CLUSTER_PROPERTIES}
+    if is_new := not data.exists():
+        (data / "bucket").mkdir(parents=True)
+    if is_new or (data / "node-1/_schemas-0").exists():
+        nodes[0].properties[LISTENER] = f"127.0.0.1:{free_ports(1)[0]}"
+        nodes[0].properties["kavka.schema.registry.allow.insecure"] = "true"
     if (data / "bucket").exists():
         properties |= {**TIERED_PROPERTIES, "kavka.remote.storage.url": data / "bucket"}
     with (
@@ -322,8 +361,9 @@ def running_cluster(data: pathlib.Path) -> Iterator[Cluster]:
         contextlib.closing(Cluster(nodes, properties=properties)) as cluster,
     ):
         fcntl.flock(ports, fcntl.LOCK_EX)
+        wait_for("the controllers' ports to be free", can_bind_controller_ports)
         try:
-            if not data.exists():
+            if is_new:
                 cluster.format()
             cluster.start()
             cluster.wait_for_metadata()
@@ -336,10 +376,14 @@ def running_cluster(data: pathlib.Path) -> Iterator[Cluster]:
 
 
 def make(release: pathlib.Path) -> None:
+    release.mkdir()
     expected = {}
     with running_cluster(release / "clean") as cluster:
         add_acls_and_user(cluster.bootstrap)
         fill(cluster.bootstrap)
+        add_tiered_topic(cluster)
+        add_share_group(cluster)
+        fill_registry(wait_for_registry(cluster))
         wait_for("the cleaner", lambda: all(map(is_compacted, release.glob("clean/node-*"))))
         expected["clean"] = observe_cluster(cluster)
         for node in cluster.brokers:
@@ -351,10 +395,11 @@ def make(release: pathlib.Path) -> None:
     with running_cluster(release / "killed") as cluster:
         send(cluster.bootstrap, "plain", 37, first=400)
         transactions(cluster.bootstrap, 100)
+        register(wait_for_registry(cluster), "late", avro("Late", n="int"))
         expected["killed"] = observe_cluster(cluster)
     # These files only hold space, and git cannot compress their random bytes.
     for reserve in release.glob("*/*/.kavka_reserve"):
-        reserve.write_bytes(bytes(reserve.stat().st_size))
+        reserve.unlink()
     (release / "expected.json").write_text(json.dumps(expected, indent=1))
 
 
@@ -374,8 +419,6 @@ def opens_whole(data: pathlib.Path, expected: dict[str, Any]) -> None:
         if (copy / "node-1").exists():
             with running_cluster(copy) as cluster:
                 found = observe_cluster(cluster)
-                if "workers" in expected:
-                    found["workers"] = observe_share_group(cluster)
         else:
             found = observe_single_node(copy)
     for name in sorted(expected.keys() | found.keys()):
@@ -383,9 +426,9 @@ def opens_whole(data: pathlib.Path, expected: dict[str, Any]) -> None:
 
 
 def main() -> None:
-    if sys.argv[1:2] == ["make"]:
-        make(HERE / sys.argv[2])
-    paths = sorted(HERE.glob("*/expected.json"))
+    if NEW_RELEASE:
+        make(HERE / NEW_RELEASE)
+    paths = sorted(HERE.glob(f"{NEW_RELEASE or '*'}/expected.json"))
     assert paths, "no released data was found"
     # Apache Kafka has no store of its own. The family tiered tests it with Aiven's plug-in.
     paths = [path for path in paths if AGAINST == "kavka" or not (path.parent / "clean/bucket").exists()]
