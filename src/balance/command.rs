@@ -17,9 +17,8 @@ use super::real_site::RealSite;
 use super::state_file::StateFile;
 use super::{cordon, emptiness, flags, report, survey};
 use kavka_cluster_client::Cluster;
-use kavka_tools::shell::units::{counted, listed};
-use kavka_tools::shell::{Call, ToolError, ToolResult};
-use kavka_tools::{fail, say};
+use kavka_shell::units::{counted, listed};
+use kavka_shell::{Call, ToolError, ToolResult, fail, say};
 
 const VOTER_ADVICE: &str =
     "If it is also a voter, first take it out of the quorum with `kavka metadata-quorum remove-controller`";

@@ -12,10 +12,9 @@ use kavka_cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use kavka_cluster_client::{Cluster, ClusterError};
 use kavka_concepts::ConfigResource;
 use kavka_protocol::ErrorCode;
-use kavka_tools::shell::quoting::flag;
-use kavka_tools::shell::units::listed;
-use kavka_tools::shell::{Call, ToolResult};
-use kavka_tools::{fail, say};
+use kavka_shell::quoting::flag;
+use kavka_shell::units::listed;
+use kavka_shell::{Call, ToolResult, fail, say};
 
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 const ALL: &str = "*";

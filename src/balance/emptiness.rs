@@ -2,7 +2,7 @@
 //! and therefore any doubt counts as not empty. Pure.
 
 use super::layout::{Disk, Drain, Layout};
-use kavka_tools::shell::units::counted;
+use kavka_shell::units::counted;
 
 /// Counts the replicas that the metadata has on what is drained.
 pub(super) fn left(layout: &Layout, drain: &Drain) -> usize {

@@ -6,10 +6,9 @@ use super::command::run;
 use super::executor::Pace;
 use super::layout::Drain;
 use super::planner::Wishes;
-use kavka_tools::misuse;
-use kavka_tools::shell::connection::broker_flags;
-use kavka_tools::shell::flags::{file, switch, value};
-use kavka_tools::shell::{Flags, Syntax, Tool, ToolError, ToolResult, units};
+use kavka_shell::connection::broker_flags;
+use kavka_shell::flags::{file, switch, value};
+use kavka_shell::{Flags, Syntax, Tool, ToolError, ToolResult, misuse, units};
 
 const MOVES_PER_BROKER: usize = 4;
 pub const MIN_DIFFERENCE_BYTES: u64 = 1 << 30;

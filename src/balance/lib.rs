@@ -30,7 +30,7 @@ pub mod survey;
 #[cfg(test)]
 mod test_support;
 
-use kavka_tools::shell::Tool;
+use kavka_shell::Tool;
 
 pub use flags::MIN_DIFFERENCE_BYTES;
 

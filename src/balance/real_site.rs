@@ -21,7 +21,7 @@ use kavka_cluster_client::admin::reassignments::ElectionType;
 use kavka_cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult};
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_protocol::ErrorCode;
-use kavka_tools::shell::{Call, ToolResult};
+use kavka_shell::{Call, ToolResult};
 
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(2);

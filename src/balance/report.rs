@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use super::layout::{Broker, Disk, Drain, Layout};
 use super::planner::{Change, Goal, Load, Move, Place, Plan};
 use kavka_collections::stable_sort::StableSort;
-use kavka_tools::shell::table::aligned;
-use kavka_tools::shell::units::{bytes, counted, listed};
+use kavka_shell::table::aligned;
+use kavka_shell::units::{bytes, counted, listed};
 
 const MOVES_SHOWN_MAX: usize = 15;
 const UNMET_OF_A_GOAL_SHOWN_MAX: usize = 5;

@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::executor::journal::Journal;
 use kavka_io::disk::{Disk, DiskLock, SystemDisk};
-use kavka_tools::fail;
-use kavka_tools::shell::{ToolError, ToolResult};
+use kavka_shell::{ToolError, ToolResult, fail};
 
 pub(super) struct StateFile {
     directory: PathBuf,

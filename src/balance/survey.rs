@@ -13,8 +13,7 @@ use kavka_cluster_client::{Cluster, ClusterError, Metadata, Node, Partition};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
-use kavka_tools::fail;
-use kavka_tools::shell::ToolResult;
+use kavka_shell::{ToolResult, fail};
 
 /// A broker that is silent for this long counts as down, even if the controller has not fenced it yet.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(15);

@@ -8,7 +8,7 @@ use clap::{Arg, Command, ValueHint, value_parser};
 
 use super::CliError;
 use kavka_config::error::hide_password;
-use kavka_tools::shell::{Flags, Manner, Syntax};
+use kavka_shell::{Flags, Manner, Syntax};
 
 pub(super) struct BasicCommand {
     pub(super) name: &'static str,

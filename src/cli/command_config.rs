@@ -9,7 +9,7 @@ use kavka_client::Connector;
 use kavka_cluster_client::{ClientSettings, Properties};
 use kavka_config::java::jvm_options;
 use kavka_config::properties;
-use kavka_tools::shell::flags::file;
+use kavka_shell::flags::file;
 
 pub(super) fn flag() -> Arg {
     file(

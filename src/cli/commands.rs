@@ -4,9 +4,9 @@ use clap::Command;
 
 use super::basic_command::BasicCommand;
 use super::{check, daemon, docker, dump_log, node_scripts, schema_registry, setup, storage, strimzi};
-use kavka_tools::shell::{Manner, Tool};
+use kavka_shell::{Manner, Tool};
 use kavka_tools::{
-    cluster, configs, consume, groups, health, partitions, produce, records, schemas, security, topics,
+    cluster, configs, consume, groups, partitions, produce, records, schemas, security, topics,
 };
 
 pub(super) enum Entry {
@@ -41,7 +41,7 @@ static TOOLS_BY_FOLDER: &[&[Tool]] = &[
     groups::TOOLS,
     produce::TOOLS,
     cluster::TOOLS,
-    health::TOOLS,
+    kavka_health::TOOLS,
     topics::TOOLS,
     consume::TOOLS,
     configs::TOOLS,

@@ -13,8 +13,8 @@ use clap::Arg;
 use super::invocation::{Daemon, NODE_CLASS};
 use super::{CliError, start};
 use kavka_io::print_error;
-use kavka_tools::shell::Manner;
-use kavka_tools::shell::flags::{switch, value};
+use kavka_shell::Manner;
+use kavka_shell::flags::{switch, value};
 
 const NODE_DAEMON_NAME: &str = "kafkaServer";
 

@@ -8,8 +8,8 @@ use super::CliError;
 use super::basic_command::file_argument;
 use super::dump_log_decoders::{FieldDecoder, RecordDecoder};
 use kavka_collections::stable_sort::StableSort;
-use kavka_tools::shell::Flags;
-use kavka_tools::shell::flags::{file, optional_value, switch, value};
+use kavka_shell::Flags;
+use kavka_shell::flags::{file, optional_value, switch, value};
 
 #[derive(Debug)]
 pub(super) struct DumpOptions {

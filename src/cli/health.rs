@@ -13,8 +13,8 @@ use kavka_concepts::HealthQuestion;
 use kavka_config::{KafkaConfig, ProcessRole, SecurityProtocol};
 use kavka_protocol::{ApiKey, ErrorCode};
 use kavka_server::security::own_connector;
-use kavka_tools::shell::Flags;
-use kavka_tools::shell::flags::{switch, value};
+use kavka_shell::Flags;
+use kavka_shell::flags::{switch, value};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 

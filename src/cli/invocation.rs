@@ -12,7 +12,7 @@ use super::commands::{self, Entry};
 use super::daemon::without_launcher_flags;
 use super::{help, start};
 use kavka_config::properties;
-use kavka_tools::shell::{KAFKA_VERSION, Manner, Tool};
+use kavka_shell::{KAFKA_VERSION, Manner, Tool};
 
 pub(super) const NODE_CLASS: &str = "kafka.Kafka";
 

@@ -1,6 +1,6 @@
 //! The command line. `commands.rs` lists the commands, and `invocation.rs` finds the one that is meant.
-//! Those that work on this machine are here. Those that ask a cluster are in `tools/`, `balance/` and
-//! `console/`.
+//! Those that work on this machine are here. Those that ask a cluster are in `tools/`, `health/`,
+//! `balance/`, `mirror/` and `console/`.
 //!
 //! A command prints its result to stdout. If it fails, it prints one line to stderr and exits with 1.
 
@@ -46,8 +46,8 @@ use std::process::ExitCode;
 use invocation::{Invocation, Process};
 use kavka_client::Address;
 use kavka_config::listeners::parse_host_port;
+use kavka_shell::{Flags, ToolError};
 use kavka_telemetry::log_output;
-use kavka_tools::shell::{Flags, ToolError};
 
 /// The line that tells the user why a command failed. Every error converts into it.
 #[derive(Debug)]

@@ -12,9 +12,9 @@ use kavka_config::properties;
 use kavka_io::http;
 use kavka_network::descriptors;
 use kavka_registry::alone::LoneRegistry;
+use kavka_shell::Flags;
+use kavka_shell::flags::{file, value};
 use kavka_telemetry::logging;
-use kavka_tools::shell::Flags;
-use kavka_tools::shell::flags::{file, value};
 
 pub(super) const COMMAND: BasicCommand = BasicCommand {
     name: "schema-registry",

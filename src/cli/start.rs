@@ -20,10 +20,10 @@ use kavka_network::descriptors;
 use kavka_registry::NodeRegistry;
 use kavka_server::security::own_connector;
 use kavka_server::{NodeProgress, Reread};
+use kavka_shell::Flags;
+use kavka_shell::flags::value;
 use kavka_telemetry::complaints::Cause;
 use kavka_telemetry::{info, logging, warn};
-use kavka_tools::shell::Flags;
-use kavka_tools::shell::flags::value;
 
 const REGISTRY_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 

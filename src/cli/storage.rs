@@ -20,8 +20,8 @@ use super::basic_command::BasicCommand;
 use super::{CliError, node_config, scram, start};
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_server::formatting::{self, DynamicVoter, FormatOptions, InitialControllers};
-use kavka_tools::shell::Flags;
-use kavka_tools::shell::flags::{file, switch, value};
+use kavka_shell::Flags;
+use kavka_shell::flags::{file, switch, value};
 
 pub(super) const FORMAT: BasicCommand = BasicCommand {
     name: "format",

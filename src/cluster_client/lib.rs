@@ -4,6 +4,8 @@
 //! admin/               typed calls that return values
 //! producer/            batches, partitioning and idempotence
 //! consumer/            the fetcher, and the members of groups
+//! mirror_state         reads what mirrors, backups and restores store in a cluster
+//! internal_retention   whether retention may delete that state, or other records that a cluster needs
 //! leaders, settle      requests to the leaders of partitions; the wait until all brokers show a change
 //! coordinators         requests to the coordinators of many groups
 //! cluster, retry       routes a request to its node, and repeats it until a deadline
@@ -22,8 +24,10 @@ pub mod consumer;
 mod coordinators;
 mod delays;
 mod error;
+pub mod internal_retention;
 mod leaders;
 mod metadata;
+pub mod mirror_state;
 mod nodes;
 pub mod producer;
 mod retry;

@@ -17,11 +17,10 @@ use kavka_io::http::TlsSource;
 use kavka_io::signals::StopSignals;
 use kavka_registry::client::RegistryClient;
 use kavka_security::tls::HttpsServerTls;
-use kavka_tools::shell::connection::broker_flags;
-use kavka_tools::shell::files::read_text;
-use kavka_tools::shell::flags::{file, switch, value};
-use kavka_tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
-use kavka_tools::{misuse, say};
+use kavka_shell::connection::broker_flags;
+use kavka_shell::files::read_text;
+use kavka_shell::flags::{file, switch, value};
+use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, misuse, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "console",

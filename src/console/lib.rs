@@ -29,7 +29,7 @@ mod server;
 mod view;
 mod visit;
 
-use kavka_tools::shell::Tool;
+use kavka_shell::Tool;
 
 pub use in_node::NodeConsole;
 

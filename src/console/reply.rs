@@ -8,7 +8,7 @@ use super::view::Page;
 use kavka_cluster_client::ClusterError;
 use kavka_protocol::ErrorCode;
 use kavka_registry::client::RegistryCallError;
-use kavka_tools::shell::ToolError;
+use kavka_shell::ToolError;
 
 pub(super) type ConsoleResult<T = Reply> = Result<T, Problem>;
 

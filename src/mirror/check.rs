@@ -15,13 +15,13 @@ use crate::positions::{self, Group, TopicIds};
 use crate::reading::session::fetch_alone;
 use crate::reading::{Place, offsets, partitions_of};
 use crate::{Mirror, MirrorResult, SIDE_BY_SIDE};
+use kavka_cluster_client::mirror_state::{Phase, State};
 use kavka_cluster_client::{Metadata, Route};
 use kavka_concepts::ConfigResource;
 use kavka_protocol::messages::{DescribeClusterRequest, DescribeLogDirsRequest};
 use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 use kavka_record::Batches;
-use kavka_tools::mirror_state::{Phase, State};
-use kavka_tools::shell::units::{bytes, counted, duration, listed};
+use kavka_shell::units::{bytes, counted, duration, listed};
 
 /// The source of a config that is set on its topic.
 const SET_ON_TOPIC: i8 = 1;

@@ -9,14 +9,14 @@ use crate::error::{At, refuse};
 use crate::settings::Selection;
 use crate::{Mirror, MirrorResult, Patterns, SIDE_BY_SIDE};
 use kavka_cluster_client::admin::copies::CopySupport;
+use kavka_cluster_client::mirror_state::{
+    Change, GroupEntry, PartitionEntry, STATE_TOPIC, State, TopicEntry, of_topic, read_changes,
+};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Route};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 use kavka_protocol::messages::MetadataRequest;
-use kavka_tools::mirror_state::{
-    Change, GroupEntry, PartitionEntry, STATE_TOPIC, State, TopicEntry, of_topic, read_changes,
-};
-use kavka_tools::shell::units::listed;
+use kavka_shell::units::listed;
 
 pub(crate) async fn cluster_id(cluster: &Cluster) -> ClusterResult<String> {
     let request = |_| MetadataRequest::default().with_topics(Some(Vec::new()));

@@ -11,9 +11,9 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::{Mirror, MirrorError, Patterns, Promotion, Settings, metrics};
 use kavka_cluster_client::Properties;
 use kavka_io::clock::{Clock, SystemClock};
-use kavka_tools::shell::escapes::with_escapes;
-use kavka_tools::shell::flags::{switch, value};
-use kavka_tools::shell::{Call, Syntax, Tool, ToolError, ToolResult, client_keys, files, time};
+use kavka_shell::escapes::with_escapes;
+use kavka_shell::flags::{switch, value};
+use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, client_keys, files, time};
 
 pub const TOOLS: &[Tool] = &[
     Tool {
@@ -124,8 +124,8 @@ fn settings(call: &Call) -> ToolResult<Settings> {
         return Ok(settings);
     }
     let settings = settings.reversed();
-    let [source, destination] = [&settings.source, &settings.destination]
-        .map(|it| kavka_tools::shell::units::listed(&it.client.bootstrap));
+    let [source, destination] =
+        [&settings.source, &settings.destination].map(|it| kavka_shell::units::listed(&it.client.bootstrap));
     call.out.line(&format!(
         "On the way back, the source is {source} and the destination is {destination}."
     ));

@@ -11,12 +11,12 @@ use crate::error::At;
 use crate::reading::records::RecordWalk;
 use crate::reading::{Place, may_be, offsets, partitions_of};
 use crate::{Mirror, MirrorError, MirrorResult};
+use kavka_cluster_client::mirror_state::TopicEntry;
 use kavka_cluster_client::{Cluster, ClusterResult};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
-use kavka_tools::mirror_state::TopicEntry;
-use kavka_tools::shell::units::counted;
+use kavka_shell::units::counted;
 
 const PARTITIONS_AT_ONCE: usize = 4;
 

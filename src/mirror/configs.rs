@@ -6,10 +6,10 @@ use crate::error::At;
 use crate::reading::about;
 use crate::{Mirror, MirrorError, MirrorResult};
 use kavka_cluster_client::admin::configs::ConfigChange;
+use kavka_cluster_client::mirror_state::{Change, State, TopicEntry};
 use kavka_cluster_client::{Cluster, ClusterResult};
 use kavka_concepts::ConfigResource;
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
-use kavka_tools::mirror_state::{Change, State, TopicEntry};
 
 /// Kafka 3.6 has replaced this by the next two.
 const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";

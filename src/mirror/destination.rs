@@ -20,7 +20,7 @@ use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kavka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
-use kavka_tools::shell::units::listed;
+use kavka_shell::units::listed;
 
 pub(crate) struct Destination {
     pub cluster: Cluster,

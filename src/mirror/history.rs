@@ -8,7 +8,7 @@
 //! expire. That holds for one leader only, because each replica cleans by itself.
 
 use crate::reading::Place;
-use kavka_tools::mirror_state::{CopyEnd, EpochStart, PartitionEntry, SourceEnd};
+use kavka_cluster_client::mirror_state::{CopyEnd, EpochStart, PartitionEntry, SourceEnd};
 
 const EPOCHS_MAX: usize = 12;
 const SOURCE_ENDS_MAX: usize = 12;

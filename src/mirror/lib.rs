@@ -14,7 +14,7 @@
 //! reading/            fetches from Kafka 2.1 or later, and knows nothing of the destination
 //! destination, jobs   the calls that write to kavka; repeats the jobs of a process
 //! clusters, metrics   the calls that several commands make; the copier's page for Prometheus
-//! store               writes the state, which `tools/mirror_state.rs` describes
+//! store               writes the state, which `cluster_client/mirror_state.rs` describes
 //! ```
 //!
 //! `concepts/copy_append.rs` defines the mark, the copy append and its ticket. To *promote* a topic is to end
@@ -63,8 +63,8 @@ pub use settings::{Patterns, Selection, Settings};
 
 use destination::Destination;
 use kavka_cluster_client::Cluster;
+use kavka_cluster_client::mirror_state::State;
 use kavka_io::clock::Clock;
-use kavka_tools::mirror_state::State;
 use store::Store;
 
 /// So many topics, partitions or groups are worked on side by side where each needs a request of its own.

@@ -15,6 +15,7 @@ use crate::reading::records::RecordWalk;
 use crate::reading::session::{fetch_alone, is_fetched_by_id};
 use crate::reading::{Place, about, answer_for, epoch_ends, some_offsets};
 use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
+use kavka_cluster_client::mirror_state::CopyEnd;
 use kavka_cluster_client::{Cluster, ClusterResult};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::CopyAnswer;
@@ -22,7 +23,6 @@ use kavka_io::switches::{Rule, is_off};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::EARLIEST;
 use kavka_record::BatchHeader;
-use kavka_tools::mirror_state::CopyEnd;
 
 /// The end of a copy.
 pub(crate) struct Tail<'a> {

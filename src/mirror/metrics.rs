@@ -7,10 +7,9 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{Mirror, MirrorError, MirrorResult};
+use kavka_cluster_client::mirror_state::{Phase, Report, TopicEntry};
 use kavka_metrics::text::{push_head, push_label};
 use kavka_metrics::{MetricsServer, PAGES_MAX, Registry};
-use kavka_tools::health::mirrors::{behind_ms, recent_loss};
-use kavka_tools::mirror_state::{Phase, Report, TopicEntry};
 
 pub(crate) async fn serve(mirror: &Mirror) -> MirrorResult<Infallible> {
     let (address, started_ms) = (mirror.settings.metrics_listener.as_deref(), mirror.clock.now_ms());
@@ -64,7 +63,7 @@ fn page(mirror: &Mirror, started_ms: i64) -> String {
     let mut text = String::new();
     let mut add = |suffix, help, value| push(&mut text, ("mirror", name), suffix, help, value);
     let age = |at_ms: i64| now_ms.saturating_sub(at_ms).max(0) as f64 / 1000.0;
-    let (bytes, behind) = (mirror.copied_bytes.get(), behind_ms(report) as f64 / 1000.0);
+    let (bytes, behind) = (mirror.copied_bytes.get(), report.behind_ms() as f64 / 1000.0);
     let checkpoint = age(report.checkpoint_ms.unwrap_or(started_ms));
     add("copied_bytes_total", "Bytes copied.", bytes as f64);
     add("lag_records", "Offsets left to copy.", report.lag as f64);
@@ -77,7 +76,7 @@ fn page(mirror: &Mirror, started_ms: i64) -> String {
     };
     let copying = count(&|it| it.phase == Phase::Copying);
     let stopped = count(&|it| matches!(it.phase, Phase::Stopped { .. }));
-    let with_loss = count(&|it| recent_loss(it, now_ms).is_some());
+    let with_loss = count(&|it| it.recent_loss(now_ms).is_some());
     let waiting = report.topics.values().filter(|it| it.obstacle.is_some()).count();
     let late = report.topics.values().filter(|it| it.is_near_retention).count();
     for (suffix, help, value) in [

@@ -15,11 +15,11 @@ use crate::reading::about;
 use crate::settings::Selection;
 use crate::{Mirror, MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::admin::groups::ListedGroup;
+use kavka_cluster_client::mirror_state::{Change, GroupEntry, Position, State, of_topic};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
-use kavka_tools::mirror_state::{Change, GroupEntry, Position, State, of_topic};
 
 /// No coordinator can fence a copier. So it sends a commit only for this long after the state has allowed it,
 /// and a promotion waits longer before it commits.

@@ -6,7 +6,7 @@ use crate::clusters::read_upstream;
 use crate::error::{At, refuse};
 use crate::reading::id_of;
 use crate::{Mirror, MirrorResult, Patterns};
-use kavka_tools::mirror_state::{Phase, State, TopicEntry};
+use kavka_cluster_client::mirror_state::{Phase, State, TopicEntry};
 
 impl Mirror {
     /// Lists what only the destination has of stopped or promoted topics. With `executes`, it then deletes
@@ -44,7 +44,7 @@ impl Mirror {
                 }
                 self.list_losses(name, entry, &upstream).await?;
             }
-            let address = kavka_tools::shell::units::listed(&self.settings.destination.client.bootstrap);
+            let address = kavka_shell::units::listed(&self.settings.destination.client.bootstrap);
             if !executes {
                 self.say(format!("Nothing was changed. --execute deletes these topics at {address}, with their groups' positions."));
                 return Ok(());

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use regex::Regex;
 
+use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_cluster_client::{ClientSettings, Properties};
 use kavka_concepts::copy_append::MARK_KEY;
 use kavka_config::ConfigError;
 use kavka_config::providers::{self, ConfigProviders};
 use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
-use kavka_tools::mirror_state::STATE_TOPIC;
-use kavka_tools::shell::units::parse_bytes;
+use kavka_shell::units::parse_bytes;
 
 const KEYS: [&str; 9] = [
     "name",

@@ -14,13 +14,13 @@ use uuid::Uuid;
 use crate::error::At;
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::admin::topics::NewTopic;
+use kavka_cluster_client::mirror_state::{Change, STATE_TOPIC, State, read_changes};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{CopyAppend, MARK, MARK_KEY};
 use kavka_io::clock::Clock;
 use kavka_protocol::ErrorCode;
 use kavka_record::{BatchBuilder, BatchOptions};
-use kavka_tools::mirror_state::{Change, STATE_TOPIC, State, read_changes};
 
 const CONFIGS: [(&str, &str); 6] = [
     ("cleanup.policy", "compact"),

@@ -5,8 +5,8 @@ use futures_util::future::LocalBoxFuture;
 use crate::error::{At, refuse};
 use crate::positions::{Group, offset_in, read};
 use crate::{Mirror, MirrorResult, Patterns};
-use kavka_tools::mirror_state::Phase;
-use kavka_tools::shell::units::counted;
+use kavka_cluster_client::mirror_state::Phase;
+use kavka_shell::units::counted;
 
 impl Mirror {
     /// Fails if a topic differs or is stopped. Lag is no difference.

@@ -3,11 +3,17 @@
 //! tracing's own macros would give a line of `src/raft/types.rs` the target `kavka_raft::types`. These give
 //! it `kavka::raft::types`, which is the module's path in the library.
 
-/// Returns what takes the place of `kavka_`. Filters know the buckets as a part of tiered storage.
+/// Returns what takes the place of `kavka_`. Filters know some crates as parts of others.
 const fn parent_of(module: &str) -> &'static [u8] {
-    match module.as_bytes().first_chunk::<13>() {
-        Some(b"kavka_buckets") => b"kavka::remote::store::",
-        _ => b"kavka::",
+    let module = module.as_bytes();
+    if matches!(module.first_chunk(), Some(b"kavka_buckets")) {
+        b"kavka::remote::store::"
+    } else if matches!(module.first_chunk(), Some(b"kavka_health"))
+        || matches!(module.first_chunk(), Some(b"kavka_shell"))
+    {
+        b"kavka::tools::"
+    } else {
+        b"kavka::"
     }
 }
 
@@ -75,5 +81,21 @@ mod tests {
     #[test]
     fn target_is_the_path_in_the_library() {
         assert_eq!(target!(), "kavka::telemetry::macros::tests");
+    }
+
+    #[test]
+    fn crate_that_was_part_of_another_keeps_its_released_target() {
+        use super::library_path;
+
+        assert_eq!(
+            library_path("kavka_buckets::s3"),
+            *b"kavka::remote::store::buckets::s3"
+        );
+        assert_eq!(
+            library_path("kavka_health::survey"),
+            *b"kavka::tools::health::survey"
+        );
+        assert_eq!(library_path("kavka_shell"), *b"kavka::tools::shell");
+        assert_eq!(library_path("kavka_tools::topics"), *b"kavka::tools::topics");
     }
 }

@@ -6,14 +6,15 @@ use std::path::Path;
 use clap::{Arg, Command, ValueHint};
 use serde_json::{Value, json};
 
-use super::shell::flags::{file, switch, value};
-use super::shell::java_style::joined;
-use super::shell::{Call, Syntax, Tool, ToolError, ToolResult, files};
 use kavka_cluster_client::Properties;
 use kavka_config::providers::ConfigProviders;
 use kavka_registry::Level;
-use kavka_registry::client::{RegistryCallError, RegistryClient, SchemaReference, SchemaText};
+use kavka_registry::client::{RegistryClient, SchemaReference, SchemaText};
 use kavka_schema_formats::SchemaType;
+use kavka_shell::flags::{file, switch, value};
+use kavka_shell::java_style::joined;
+use kavka_shell::registry::{DEFAULT_URL, client_of, url_of};
+use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, files, misuse};
 
 pub const TOOLS: &[Tool] = &[TOOL];
 
@@ -27,15 +28,6 @@ const TOOL: Tool = Tool {
     flags,
     main: |call| Box::pin(run(call)),
 };
-
-pub const URL: &str = "schema.registry.url";
-pub(super) const DEFAULT_URL: &str = "http://localhost:8081";
-/// In a serializer's properties, `LOGIN` may have this prefix, and the registry's `ssl.` keys must have it.
-const PREFIX: &str = "schema.registry.";
-const LOGIN: &str = "basic.auth.user.info";
-/// Error codes of the registry's API.
-const SUBJECT_SOFTLY_DELETED: u32 = 40404;
-const VERSION_SOFTLY_DELETED: u32 = 40406;
 
 fn flags(command: Command) -> Command {
     let connection = [
@@ -108,27 +100,6 @@ fn flags(command: Command) -> Command {
         ])
 }
 
-impl From<RegistryCallError> for ToolError {
-    fn from(error: RegistryCallError) -> Self {
-        Self::Failed(match &error {
-            // This advice is only for http, because with https the cause is more likely a certificate.
-            RegistryCallError::Unreachable { url, .. } if url.starts_with("http:") => format!(
-                "{error} A node serves one with kavka.schema.registry.listener=localhost:8081, and --url \
-                 names another."
-            ),
-            RegistryCallError::Refused { status: 401, .. } => format!(
-                "The schema registry needs a valid login, as {LOGIN}=USER:PASSWORD in the file of \
-                 --command-config. It says: {error}"
-            ),
-            RegistryCallError::Refused {
-                code: SUBJECT_SOFTLY_DELETED | VERSION_SOFTLY_DELETED,
-                ..
-            } => format!("{error} The flag for that is --permanent."),
-            _ => error.to_string(),
-        })
-    }
-}
-
 async fn run(call: &Call) -> ToolResult {
     let registry = registry_of(call)?;
     match call.flags.subcommand().unwrap_or_default() {
@@ -150,32 +121,6 @@ fn registry_of(call: &Call) -> ToolResult<RegistryClient> {
     let properties = Properties(ConfigProviders::declared_in(&given)?.resolve(&given, |_| true)?);
     let url = url_of(call.flags.text("url")?, &properties);
     client_of(url.as_deref().unwrap_or(DEFAULT_URL), &properties)
-}
-
-/// The URL that a flag, the properties or the environment name.
-pub fn url_of(flag: Option<&str>, properties: &Properties) -> Option<String> {
-    let property = properties.text(URL).filter(|url| !url.is_empty());
-    // A config provider may have left the URL empty. The login beside it is not meant for another registry.
-    let has_login = properties.0.keys().any(|key| key.ends_with(LOGIN));
-    let may_use_variable = properties.text(URL).is_none() || !has_login;
-    let variable = std::env::var("SCHEMA_REGISTRY_URL")
-        .ok()
-        .filter(|url| may_use_variable && !url.trim().is_empty());
-    flag.or(property).map(str::to_owned).or(variable)
-}
-
-pub fn client_of(url: &str, properties: &Properties) -> ToolResult<RegistryClient> {
-    let property = |key: &str| properties.text(key).filter(|text| !text.is_empty());
-    let ssl_keys = properties.0.iter().filter_map(|(key, text)| {
-        let key = key.strip_prefix(PREFIX).filter(|key| key.starts_with("ssl."))?;
-        Some((key.to_owned(), text.clone()))
-    });
-    let login = property(&format!("{PREFIX}{LOGIN}")).or(property(LOGIN));
-    Ok(RegistryClient::remote(
-        url,
-        &BTreeMap::from_iter(ssl_keys),
-        login,
-    )?)
 }
 
 fn print(call: &Call, document: &Value, text: &str) {

@@ -6,7 +6,7 @@ use super::*;
 use crate::layout::{PartitionLayout, Replica};
 use crate::planner::{Wishes, plan};
 use crate::test_support::{GIB, partition, roomy_brokers};
-use kavka_tools::shell::ToolError;
+use kavka_shell::ToolError;
 
 const THROTTLED: Pace = Pace {
     moves_per_broker: 2,

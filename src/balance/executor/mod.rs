@@ -28,8 +28,7 @@ use super::layout::{Drain, Layout};
 use super::planner::Change;
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
-use kavka_tools::fail;
-use kavka_tools::shell::ToolResult;
+use kavka_shell::{ToolResult, fail};
 
 /// The controller refuses a request that makes too many records.
 const PARTITIONS_PER_REQUEST: usize = 1000;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::layout::{Layout, PartitionLayout};
 use crate::planner::Change;
 use kavka_concepts::TopicPartition;
-use kavka_tools::shell::units::{bytes, duration, listed};
+use kavka_shell::units::{bytes, duration, listed};
 
 /// The rate is averaged over this time, because a throttle lets bytes through in bursts. They can be a
 /// broker's whole quota window apart, which is 11 s by default.

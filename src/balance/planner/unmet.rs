@@ -11,7 +11,7 @@ use super::swaps::{Band, Strictness};
 use super::{Goal, Unmet, counts, disks, placing};
 use crate::layout::{BRIM_PERCENT, FILL_PERCENT, FULL_PERCENT};
 use kavka_collections::stable_sort::CollectByInsert;
-use kavka_tools::shell::units::{bytes, counted, listed};
+use kavka_shell::units::{bytes, counted, listed};
 
 /// A broker does not report the replicas that wait for their deletion, so they look like other files.
 const OTHER_FILES: &str = "unless replicas have left it within file.delete.delay.ms (a minute by default), \

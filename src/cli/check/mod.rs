@@ -34,8 +34,8 @@ use super::{CliError, command_config, print, start};
 use kavka_client::{Address, Connector};
 use kavka_config::{KafkaConfig, properties};
 use kavka_remote::store::SegmentStore;
-use kavka_tools::shell::Flags;
-use kavka_tools::shell::flags::{file, value};
+use kavka_shell::Flags;
+use kavka_shell::flags::{file, value};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);

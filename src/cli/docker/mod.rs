@@ -45,9 +45,9 @@ use description::{Container, Description, Source};
 use files::SystemFiles;
 use kavka_server::Reread;
 use kavka_server::formatting::{DynamicVoter, FormatOptions, InitialControllers};
+use kavka_shell::Flags;
+use kavka_shell::flags::file;
 use kavka_telemetry::{logging, warn};
-use kavka_tools::shell::Flags;
-use kavka_tools::shell::flags::file;
 pub(super) use official::key_after_prefix;
 
 /// Variables or properties.

@@ -2,7 +2,7 @@
 
 use crate::dump_log;
 use crate::dump_log_options::{self, DECODERS, DumpOptions};
-use kavka_tools::shell::{Call, Syntax, Tool, ToolResult};
+use kavka_shell::{Call, Syntax, Tool, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
     name: "dump-log",

@@ -6,6 +6,6 @@ mod dump_log;
 mod server_stop;
 mod storage;
 
-use kavka_tools::shell::Tool;
+use kavka_shell::Tool;
 
 pub(super) const TOOLS: &[Tool] = &[server_stop::TOOL, storage::TOOL, dump_log::TOOL];

@@ -10,9 +10,8 @@ use rustix::process::{Signal, kill_process};
 use crate::running_nodes;
 use kavka_collections::stable_sort::StableSort;
 use kavka_config::value::split_list;
-use kavka_tools::shell::flags::value;
-use kavka_tools::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult};
-use kavka_tools::{fail, say};
+use kavka_shell::flags::value;
+use kavka_shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult, fail, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "server-stop",

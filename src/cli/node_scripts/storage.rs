@@ -5,9 +5,8 @@ use serde_json::json;
 
 use crate::{CliError, storage};
 use kavka_concepts::ids::uuid_text;
+use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, misuse};
 use kavka_tools::cluster::features;
-use kavka_tools::misuse;
-use kavka_tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
     name: "storage",

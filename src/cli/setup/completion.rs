@@ -8,8 +8,8 @@ use clap_complete::Shell;
 
 use super::topic_names;
 use crate::{commands, help, start};
-use kavka_tools::shell::flags::switch;
-use kavka_tools::shell::{Call, Syntax, Tool, ToolResult};
+use kavka_shell::flags::switch;
+use kavka_shell::{Call, Syntax, Tool, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
     name: "completion",

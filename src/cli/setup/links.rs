@@ -8,9 +8,8 @@ use std::path::{Path, PathBuf};
 use clap::{Arg, ValueHint};
 
 use crate::commands::script_names;
-use kavka_tools::shell::flags::switch;
-use kavka_tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
-use kavka_tools::{fail, say};
+use kavka_shell::flags::switch;
+use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, fail, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "links",

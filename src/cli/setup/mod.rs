@@ -4,6 +4,6 @@ mod completion;
 mod links;
 mod topic_names;
 
-use kavka_tools::shell::Tool;
+use kavka_shell::Tool;
 
 pub(super) const TOOLS: &[Tool] = &[links::TOOL, completion::TOOL];

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::commands::tool_named;
 use kavka_cluster_client::ClusterError;
-use kavka_tools::shell::connection::cluster_of_partial_line;
-use kavka_tools::shell::{Call, ToolResult};
+use kavka_shell::connection::cluster_of_partial_line;
+use kavka_shell::{Call, ToolResult};
 
 /// The user's shell stands still while the cluster is asked, so this is short.
 const TIMEOUT: Duration = Duration::from_secs(1);

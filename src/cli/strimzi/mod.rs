@@ -28,9 +28,9 @@ use super::{CliError, start};
 use kavka_config::properties;
 use kavka_io::signals::StopSignals;
 use kavka_server::NodeProgress;
+use kavka_shell::Flags;
+use kavka_shell::flags::value;
 use kavka_telemetry::{logging, warn};
-use kavka_tools::shell::Flags;
-use kavka_tools::shell::flags::value;
 
 pub(super) const COMMAND: BasicCommand = BasicCommand {
     name: "strimzi-run",

@@ -9,7 +9,17 @@ use kavka_protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest,
     DescribeAclsResponse,
 };
-use kavka_security::acl::{AccessControlEntry, AclFilter};
+use kavka_security::acl::{AccessControlEntry, AclFilter, codes};
+
+pub const ALL_ACLS: AclFilter<'static> = AclFilter {
+    resource_type: codes::ANY,
+    resource_name: None,
+    pattern_type: codes::ANY,
+    principal: None,
+    host: None,
+    operation: codes::ANY,
+    permission_type: codes::ANY,
+};
 
 impl Cluster {
     pub async fn describe_acls(&self, filter: AclFilter<'_>) -> ClusterResult<BTreeSet<AccessControlEntry>> {

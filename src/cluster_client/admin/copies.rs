@@ -1,12 +1,14 @@
-//! Sends copy appends, and finds out whether a broker takes them. This is an extension of kavka.
+//! Sends copy appends, and finds out which brokers and topics take them. This is an extension of kavka.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::{ByPartition, Cluster, ClusterError, ClusterResult, Route, by_topic, check, completed, text};
-use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
-use kavka_concepts::{HealthQuestion, TopicPartition};
+use kavka_concepts::copy_append::{CopyAnswer, CopyAppend, MARK, MARK_KEY};
+use kavka_concepts::{ConfigResource, HealthQuestion, TopicPartition};
+use kavka_config::describe::ConfigSource;
 use kavka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kavka_protocol::messages::produce_response::PartitionProduceResponse;
 use kavka_protocol::messages::{ApiVersionsRequest, ProduceRequest};
@@ -26,6 +28,27 @@ pub enum CopySupport {
 }
 
 impl Cluster {
+    /// Whether each topic is marked. One whose configs this user may not read is left out.
+    pub async fn marks(&self, topics: &[&str]) -> ClusterResult<BTreeMap<String, bool>> {
+        if topics.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let resources = Vec::from_iter(topics.iter().copied().map(ConfigResource::topic));
+        let described = self.describe_configs(&resources, Some(&[MARK_KEY])).await?;
+        let marks = described.into_iter().filter_map(|(topic, configs)| {
+            let entry = configs
+                .ok()?
+                .into_iter()
+                .find(|it| it.name.as_str() == MARK_KEY)?;
+            let is_own = entry.config_source == ConfigSource::TopicConfig as i8;
+            Some((
+                topic.name.to_string(),
+                is_own && entry.value?.trim().parse() == Ok(MARK),
+            ))
+        });
+        Ok(marks.collect())
+    }
+
     /// Makes one attempt, and also returns for how long the leader throttles this client. The leader waits
     /// for its followers up to `wait`, which must be shorter than the timeout of a request.
     pub async fn copy_append(

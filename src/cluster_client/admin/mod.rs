@@ -3,7 +3,7 @@
 //! A call that changes metadata returns when the controller has committed the change. Call
 //! [`settle`](super::Cluster::settle) before anything relies on the brokers to show it.
 
-pub(crate) mod acls;
+pub mod acls;
 pub mod configs;
 pub mod copies;
 #[cfg(test)]

@@ -4,8 +4,8 @@ use std::fmt::Display;
 
 use maud::{Markup, html};
 
-use kavka_tools::shell::escapes::with_escapes;
-pub(crate) use kavka_tools::shell::units::bytes;
+use kavka_shell::escapes::with_escapes;
+pub(crate) use kavka_shell::units::bytes;
 
 /// Stands for a value that is not known.
 pub(crate) fn unknown() -> Markup {
@@ -105,7 +105,7 @@ mod text_test {
 
     #[test]
     fn times_are_read_as_people_write_them() {
-        let parse_time = kavka_tools::shell::time::parse_ms;
+        let parse_time = kavka_shell::time::parse_ms;
         let noon = 1_700_049_600_000;
         for text in [
             &*time(noon),

@@ -17,11 +17,12 @@ use crate::error::{At, refuse};
 use crate::positions::TopicIds;
 use crate::settings::AclChoice;
 use crate::{Mirror, MirrorError, MirrorResult};
+use kavka_cluster_client::admin::acls::ALL_ACLS;
+use kavka_cluster_client::mirror_state::{AclEntry, Change, Phase, State, of_topic};
 use kavka_protocol::ErrorCode;
 use kavka_security::acl::{AccessControlEntry, AclFilter, AclOperation, codes};
-use kavka_tools::mirror_state::{AclEntry, Change, Phase, State, of_topic};
-use kavka_tools::security::{ALL_ACLS, acl_text};
-use kavka_tools::shell::units::counted;
+use kavka_shell::acl_names;
+use kavka_shell::units::counted;
 use rules::{Acls, CLUSTER, GROUP, Owners, Plan, Reach, Resources, TOPIC, allows, denies, is_wide, touches};
 
 pub(crate) const ACLS_AT_ONCE: usize = 1000;
@@ -91,7 +92,7 @@ pub(crate) fn resources_of<'a>(acls: impl Iterator<Item = &'a AccessControlEntry
         };
         format!(
             "{} {}{star}",
-            acl_text::resource_type_name(acl.resource_type),
+            acl_names::resource_type_name(acl.resource_type),
             acl.resource_name
         )
     };

@@ -15,14 +15,12 @@ use crate::error::{At, refuse};
 use crate::restore::{Restoration, Target};
 use crate::{MirrorResult, Selection};
 use kavka_cluster_client::Cluster;
+use kavka_cluster_client::admin::acls::ALL_ACLS;
+use kavka_cluster_client::mirror_state::State;
 use kavka_protocol::ErrorCode;
 use kavka_security::acl::{AccessControlEntry, codes};
-use kavka_tools::mirror_state::State;
-use kavka_tools::security::ALL_ACLS;
-use kavka_tools::security::acl_text::{
-    operation_name, pattern_type_name, permission_type_name, resource_type_name,
-};
-use kavka_tools::shell::units::counted;
+use kavka_shell::acl_names::{operation_name, pattern_type_name, permission_type_name, resource_type_name};
+use kavka_shell::units::counted;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Acls {

@@ -12,11 +12,11 @@ use crate::{Patterns, Selection};
 use kavka_cluster_client::{ClientSettings, Cluster, Properties};
 use kavka_io::clock::SystemClock;
 use kavka_registry::client::RegistryClient;
-use kavka_tools::schemas::{client_of, url_of};
-use kavka_tools::shell::connection::broker_flags;
-use kavka_tools::shell::flags::{file, switch, value};
-use kavka_tools::shell::units::parse_bytes;
-use kavka_tools::shell::{Call, Syntax, Tool, ToolError, ToolResult, files, time};
+use kavka_shell::connection::broker_flags;
+use kavka_shell::flags::{file, switch, value};
+use kavka_shell::registry::{client_of, url_of};
+use kavka_shell::units::parse_bytes;
+use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, files, time};
 
 pub const TOOL: Tool = Tool {
     name: "backup",

@@ -14,9 +14,9 @@ use super::walk::Walk;
 use crate::MirrorResult;
 use crate::check::some_of;
 use crate::error::refuse;
-use kavka_tools::shell::table::aligned;
-use kavka_tools::shell::time::iso;
-use kavka_tools::shell::units::{bytes, counted};
+use kavka_shell::table::aligned;
+use kavka_shell::time::iso;
+use kavka_shell::units::{bytes, counted};
 
 const TOPICS_AT_ONCE: usize = 4;
 

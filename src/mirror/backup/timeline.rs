@@ -8,7 +8,7 @@ use super::format::{CHECKPOINTS, Checkpoint, LABEL_KEY, Label, checkpoint_key, c
 use crate::error::refuse;
 use crate::{MirrorError, MirrorResult};
 use kavka_buckets::StoreError;
-use kavka_tools::shell::time::iso;
+use kavka_shell::time::iso;
 
 pub struct Timeline {
     pub newest: Checkpoint,

@@ -18,10 +18,10 @@ use crate::matching::{LastCopied, Tail, end_of, match_tails};
 use crate::reading::session::fetch_alone;
 use crate::reading::{answer_for, some_offsets};
 use crate::{MirrorError, MirrorResult, history};
+use kavka_cluster_client::mirror_state::{Change, Loss, Phase, State, TopicEntry};
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
 use kavka_io::switches::{Rule, is_off};
 use kavka_protocol::special_timestamps::EARLIEST;
-use kavka_tools::mirror_state::{Change, Loss, Phase, State, TopicEntry};
 
 /// This bounds the size of the requests, and of one change of the state.
 const ROUTES_AT_ONCE: usize = 2000;

@@ -20,10 +20,10 @@ use crate::clusters::confirm_leaders;
 use crate::error::{At, refuse};
 use crate::positions::{self, GROUPS_AT_ONCE, Group, Positions, PositionsRead, TopicIds, is_own, offset_in};
 use crate::reading::{about, may_be, partitions_of, some_offsets};
+use kavka_cluster_client::mirror_state::{Change, GroupEntry, Phase, State};
 use kavka_concepts::TopicPartition;
 use kavka_io::switches::{Rule, is_off};
 use kavka_protocol::special_timestamps::LATEST;
-use kavka_tools::mirror_state::{Change, GroupEntry, Phase, State};
 
 pub(super) struct CheckpointMemory {
     open: Option<Checkpoint>,

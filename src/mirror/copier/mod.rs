@@ -36,8 +36,10 @@ use crate::jobs::Jobs;
 use crate::positions::TopicIds;
 use crate::reading::pace::Pace;
 use crate::{Mirror, MirrorError, MirrorResult};
+use kavka_cluster_client::mirror_state::{
+    Change, MirrorEntry, Phase, REACHING_THE_SOURCE, State, TopicEntry,
+};
 use kavka_concepts::TopicPartition;
-use kavka_tools::mirror_state::{Change, MirrorEntry, Phase, REACHING_THE_SOURCE, State, TopicEntry};
 use routes::Progress;
 pub(crate) use routes::places;
 

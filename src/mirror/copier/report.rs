@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::Copier;
 use super::routes::Progress;
 use crate::MirrorResult;
-use kavka_tools::mirror_state::{Change, Phase, Report, TopicReport};
-use kavka_tools::shell::units::{bytes, counted, duration};
+use kavka_cluster_client::mirror_state::{Change, Phase, Report, TopicReport};
+use kavka_shell::units::{bytes, counted, duration};
 
 /// This keeps a report below a hundred kilobytes.
 const TOPICS_MAX: usize = 200;

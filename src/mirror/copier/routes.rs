@@ -16,8 +16,8 @@ use crate::error::{At, refuse};
 use crate::reading::{Place, id_of, may_be, partitions_of};
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Metadata;
+use kavka_cluster_client::mirror_state::{Phase, State, TopicEntry};
 use kavka_concepts::TopicPartition;
-use kavka_tools::mirror_state::{Phase, State, TopicEntry};
 
 /// How far one partition is.
 #[derive(Default)]

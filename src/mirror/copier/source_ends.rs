@@ -4,8 +4,8 @@ use super::Copier;
 use crate::error::At;
 use crate::reading::some_offsets;
 use crate::{MirrorResult, history};
+use kavka_cluster_client::mirror_state::{Change, SourceEnd, State};
 use kavka_protocol::special_timestamps::LATEST;
-use kavka_tools::mirror_state::{Change, SourceEnd, State};
 
 const HOUR_MS: i64 = 3_600_000;
 

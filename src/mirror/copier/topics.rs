@@ -17,11 +17,11 @@ use crate::error::{At, refuse};
 use crate::reading::{about, id_of, may_be, partitions_of, some_offsets};
 use crate::{MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::admin::topics::{NewPartitions, NewTopic};
+use kavka_cluster_client::mirror_state::{Loss, Phase, State, TopicEntry};
 use kavka_cluster_client::{Metadata, Topic};
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::LATEST;
-use kavka_tools::mirror_state::{Loss, Phase, State, TopicEntry};
 
 #[derive(Default)]
 pub(super) struct TopicMemory {

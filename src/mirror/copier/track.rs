@@ -17,12 +17,12 @@ use crate::error::{At, refuse, stop};
 use crate::reading::answer_for;
 use crate::reading::session::{Fetched, Session, fetch_alone};
 use crate::{MirrorError, MirrorResult, history};
+use kavka_cluster_client::mirror_state::{Change, EpochStart, State};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
 use kavka_io::switches::{Rule, is_off};
 use kavka_protocol::ErrorCode;
 use kavka_record::RecordError;
-use kavka_tools::mirror_state::{Change, EpochStart, State};
 
 /// A gap at a log's end is believed after so many empty fetches of that partition alone, ten seconds apart.
 const EMPTY_FETCHES_OF_A_GAP: u32 = 6;

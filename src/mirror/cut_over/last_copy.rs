@@ -13,9 +13,9 @@ use crate::positions::{self, Positions, TopicIds, is_own, offset_in};
 use crate::reading::{Place, about, offsets};
 use crate::{Mirror, MirrorResult, history};
 use kavka_cluster_client::Metadata;
+use kavka_cluster_client::mirror_state::{Phase, State};
 use kavka_concepts::copy_append::CopyAppend;
 use kavka_protocol::special_timestamps::EARLIEST;
-use kavka_tools::mirror_state::{Phase, State};
 
 impl Mirror {
     /// Checks that the sealed logs are the source's, and copies all that goes with them.

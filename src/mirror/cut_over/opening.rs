@@ -10,11 +10,11 @@ use crate::{Mirror, MirrorResult};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_cluster_client::admin::transactions::AbortMarker;
+use kavka_cluster_client::mirror_state::{Change, Phase, State, TopicEntry};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::LATEST;
-use kavka_tools::mirror_state::{Change, Phase, State, TopicEntry};
 
 impl Mirror {
     pub(super) async fn open(&self, topics: &TopicIds) -> MirrorResult {

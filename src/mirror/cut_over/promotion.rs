@@ -22,12 +22,12 @@ use crate::positions::{self, COMMIT_SECONDS, Positions, TopicIds};
 use crate::reading::{answer_for, id_of, offsets, partitions_of};
 use crate::{Mirror, MirrorResult, Patterns};
 use kavka_cluster_client::Metadata;
+use kavka_cluster_client::mirror_state::{Change, Phase, State, TopicEntry};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::CopyAnswer;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
-use kavka_tools::mirror_state::{Change, Phase, State, TopicEntry};
-use kavka_tools::shell::units::{counted, duration};
+use kavka_shell::units::{counted, duration};
 
 pub struct Promotion {
     pub topics: Patterns,

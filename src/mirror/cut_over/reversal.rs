@@ -13,13 +13,13 @@ use crate::matching::{LastCopied, Tail, end_of, match_tails};
 use crate::positions::{self, Group, TopicIds};
 use crate::reading::{Place, answer_for, id_of, partitions_of, some_offsets};
 use crate::{Mirror, MirrorError, MirrorResult, Settings, history};
+use kavka_cluster_client::mirror_state::{
+    Change, CopyEnd, EpochStart, PartitionEntry, Phase, STATE_TOPIC, SourceEnd, State, TopicEntry,
+};
 use kavka_cluster_client::{ByPartition, Metadata, Topic};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{CopyAnswer, MARK, MARK_KEY};
 use kavka_protocol::special_timestamps::LATEST;
-use kavka_tools::mirror_state::{
-    Change, CopyEnd, EpochStart, PartitionEntry, Phase, STATE_TOPIC, SourceEnd, State, TopicEntry,
-};
 
 /// What a topic of the source is to a mirror.
 pub(crate) enum Relation {

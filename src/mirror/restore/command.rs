@@ -7,8 +7,8 @@ use clap::Command;
 use super::Restoration;
 use crate::backup::command::{cluster_flags, connect, open, selection, store_flags, time_of};
 use crate::command::await_signal;
-use kavka_tools::shell::flags::{switch, value};
-use kavka_tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use kavka_shell::flags::{switch, value};
+use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult};
 
 pub const TOOL: Tool = Tool {
     name: "restore",

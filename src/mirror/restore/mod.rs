@@ -30,10 +30,10 @@ use crate::error::refuse;
 use crate::store::Store;
 use crate::{MirrorResult, Selection};
 use kavka_cluster_client::Cluster;
+use kavka_cluster_client::mirror_state::{RestoreEntry, RestorePhase};
 use kavka_concepts::TopicPartition;
 use kavka_registry::client::RegistryClient;
-use kavka_tools::mirror_state::{RestoreEntry, RestorePhase};
-use kavka_tools::shell::units::counted;
+use kavka_shell::units::counted;
 
 pub struct Restoration {
     pub destination: Cluster,

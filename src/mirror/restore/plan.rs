@@ -17,12 +17,12 @@ use crate::reading::{about, may_be};
 use crate::settings::is_reserved;
 use crate::{MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::Metadata;
+use kavka_cluster_client::mirror_state::{RestoreEntry, RestorePhase};
 use kavka_concepts::copy_append::MARK_KEY;
 use kavka_protocol::ErrorCode;
-use kavka_tools::mirror_state::{RestoreEntry, RestorePhase};
-use kavka_tools::shell::table::aligned;
-use kavka_tools::shell::time::iso;
-use kavka_tools::shell::units::bytes;
+use kavka_shell::table::aligned;
+use kavka_shell::time::iso;
+use kavka_shell::units::bytes;
 
 const DELETION_WAIT_SECONDS: u32 = 5;
 

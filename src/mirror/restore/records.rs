@@ -19,8 +19,8 @@ use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Metadata;
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
 use kavka_protocol::ErrorCode;
-use kavka_tools::shell::time::iso;
-use kavka_tools::shell::units::bytes;
+use kavka_shell::time::iso;
+use kavka_shell::units::bytes;
 
 /// Each holds about four objects in memory.
 const TOPICS_AT_ONCE: usize = 4;

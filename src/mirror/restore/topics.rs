@@ -16,10 +16,10 @@ use crate::{MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::admin::configs::ConfigChange;
 use kavka_cluster_client::admin::topics::NewTopic;
+use kavka_cluster_client::mirror_state::{Change, RestoreEntry, RestorePhase, State};
 use kavka_concepts::copy_append::{CopyAppend, MARK, MARK_KEY};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::LATEST;
-use kavka_tools::mirror_state::{Change, RestoreEntry, RestorePhase, State};
 
 const RETENTION_KEYS: [&str; 2] = ["retention.ms", "retention.bytes"];
 

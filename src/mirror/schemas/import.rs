@@ -8,10 +8,10 @@ use super::rules::{is_held, is_open, is_shared, raised_floor};
 use super::{Registries, unless_hidden};
 use crate::error::{At, refuse};
 use crate::{Mirror, MirrorResult};
+use kavka_cluster_client::mirror_state::{Change, STATE_TOPIC, State, SubjectEntry};
 use kavka_registry::client::{RegistryClient, SchemaText, SubjectVersion};
 use kavka_registry::copying::{SubjectConfig, context_and_name};
 use kavka_schema_formats::SchemaType;
-use kavka_tools::mirror_state::{Change, STATE_TOPIC, State, SubjectEntry};
 
 pub(crate) const REFERENCE_DEPTH_MAX: usize = 64;
 

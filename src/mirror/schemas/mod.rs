@@ -24,12 +24,12 @@ use crate::settings::Side;
 use crate::{Mirror, MirrorError, MirrorResult, SIDE_BY_SIDE};
 use import::Importer;
 use kavka_cluster_client::ClusterError;
+use kavka_cluster_client::mirror_state::{Change, Phase, State, SubjectEntry};
 use kavka_protocol::ErrorCode;
 use kavka_registry::client::{RegistryCallError, RegistryCallResult, RegistryClient};
 use kavka_registry::copying::context_and_name;
-use kavka_tools::mirror_state::{Change, Phase, State, SubjectEntry};
-use kavka_tools::schemas::{URL, client_of};
-use kavka_tools::shell::units::counted;
+use kavka_shell::registry::{URL, client_of};
+use kavka_shell::units::counted;
 use rules::{is_held, is_shared, topic_of};
 
 /// A pass ends after so many subjects, so that a first copy does not keep new ids waiting.
@@ -378,7 +378,7 @@ impl Mirror {
         let mut own = registries.destination.all_subjects().await.at_destination()?;
         own.retain(|name| subjects.binary_search(name).is_err());
         if !own.is_empty()
-            && !own.contains(kavka_tools::mirror_state::STATE_TOPIC)
+            && !own.contains(kavka_cluster_client::mirror_state::STATE_TOPIC)
             && !self.settings.is_reversed
         {
             remarks.notes.push(format!(

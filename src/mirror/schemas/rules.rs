@@ -1,7 +1,7 @@
 //! Decides which subjects are copied, and where the destination's own ids begin. Pure.
 
+use kavka_cluster_client::mirror_state::{Phase, STATE_TOPIC, State};
 use kavka_registry::copying::context_and_name;
-use kavka_tools::mirror_state::{Phase, STATE_TOPIC, State};
 
 /// A source can give out so many ids before they meet the destination's.
 pub(crate) const ID_GAP: u32 = 1_000_000;

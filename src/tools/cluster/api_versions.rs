@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use crate::shell::connection::broker_flags;
-use crate::shell::java_style::{DEFAULT_CAPACITY, java_hash, joined, sort_by_hash};
-use crate::shell::{Call, Syntax, Tool, ToolResult};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Node, Route};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_protocol::ApiKey;
 use kavka_protocol::messages::ApiVersionsResponse;
 use kavka_protocol::messages::api_versions_response::ApiVersion;
+use kavka_shell::connection::broker_flags;
+use kavka_shell::java_style::{DEFAULT_CAPACITY, java_hash, joined, sort_by_hash};
+use kavka_shell::{Call, Syntax, Tool, ToolResult, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "broker-api-versions",

@@ -2,9 +2,9 @@
 
 use std::io::Write;
 
-use crate::shell::{ToolError, ToolResult};
 use kavka_concepts::MetadataVersion;
 use kavka_concepts::feature_table::{FEATURES, Feature, METADATA_VERSION_NAMES};
+use kavka_shell::{ToolError, ToolResult, fail};
 
 pub fn parse_feature(text: &str) -> ToolResult<(String, i16)> {
     let Some((name, level)) = text.split_once('=') else {

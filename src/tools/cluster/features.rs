@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 
 use super::feature_levels::{self, parse_feature, parse_release};
 use super::present;
-use crate::shell::connection::{broker_flags, controller_flag};
-use crate::shell::flags::{switch, value};
-use crate::shell::{Call, Flags, Syntax, Tool, ToolResult};
 use kavka_cluster_client::Route;
 use kavka_cluster_client::admin::features::UpgradeType;
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::MetadataVersion;
 use kavka_concepts::feature_table::{FEATURES, Feature};
+use kavka_shell::connection::{broker_flags, controller_flag};
+use kavka_shell::flags::{switch, value};
+use kavka_shell::{Call, Flags, Syntax, Tool, ToolResult, fail, misuse, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "features",

@@ -13,17 +13,16 @@ use serde_json::{Value, json};
 use super::now_ms;
 use super::table::table;
 use super::transactions::{failed_to, producer_json};
-use crate::health::mirrors::marks;
-use crate::shell::java_style::{
-    DEFAULT_CAPACITY, distinct, partition_hash, sort_as_java_hash_map, sort_by_hash,
-};
-use crate::shell::{Call, ToolResult};
 use kavka_cluster_client::admin::transactions::{ProducerState, TransactionFilter};
 use kavka_cluster_client::{Cluster, ClusterResult};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
 use kavka_protocol::ErrorCode;
+use kavka_shell::java_style::{
+    DEFAULT_CAPACITY, distinct, partition_hash, sort_as_java_hash_map, sort_by_hash,
+};
+use kavka_shell::{Call, ToolResult, misuse};
 
 const PARTITIONS_PER_REQUEST: usize = 500;
 const MINUTE_MS: i64 = 60_000;
@@ -71,7 +70,7 @@ async fn remove_mirrored(cluster: &Cluster, open: &mut Vec<OpenTransaction>) -> 
         .iter()
         .filter(|it| is_copied(it))
         .map(|(partition, _)| &*partition.topic);
-    let marks = marks(cluster, &distinct(topics.collect())).await?;
+    let marks = cluster.marks(&distinct(topics.collect())).await?;
     open.retain(|it| !is_copied(it) || marks.get(&*it.0.topic) == Some(&false));
     Ok(())
 }

@@ -10,8 +10,8 @@ mod quorum_description;
 mod table;
 mod transactions;
 
-use super::shell::{Call, Tool, ToolError, ToolResult};
 use kavka_io::clock::{Clock, SystemClock};
+use kavka_shell::{Call, Tool, ToolError, ToolResult};
 
 pub const TOOLS: &[Tool] = &[
     api_versions::TOOL,

@@ -6,11 +6,6 @@ use clap::Command;
 use uuid::Uuid;
 
 use super::{quorum_description, required_number};
-use crate::shell::connection::{broker_flags, controller_flag};
-use crate::shell::files::read_text;
-use crate::shell::flags::{switch, value};
-use crate::shell::java_style::joined;
-use crate::shell::{Call, Syntax, Tool, ToolError, ToolResult};
 use kavka_client::Address;
 use kavka_cluster_client::{ClusterError, Properties};
 use kavka_concepts::ids::{parse_directory_id, uuid_text};
@@ -18,6 +13,11 @@ use kavka_concepts::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
 use kavka_config::SecurityProtocol;
 use kavka_config::listeners::parse_endpoints;
 use kavka_protocol::ErrorCode;
+use kavka_shell::connection::{broker_flags, controller_flag};
+use kavka_shell::files::read_text;
+use kavka_shell::flags::{switch, value};
+use kavka_shell::java_style::joined;
+use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, fail, misuse, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "metadata-quorum",

@@ -6,14 +6,14 @@ use serde_json::{Value, json};
 
 use super::table::table;
 use super::{now_ms, present};
-use crate::shell::java_style::list;
-use crate::shell::{Call, ToolResult};
 use kavka_client::Address;
 use kavka_cluster_client::NO_QUORUM_ADVICE;
 use kavka_cluster_client::admin::quorum::Quorum;
 use kavka_concepts::ids::uuid_text;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::describe_quorum_response::ReplicaState;
+use kavka_shell::java_style::list;
+use kavka_shell::{Call, ToolResult, fail, misuse, say};
 
 pub(super) async fn describe(call: &Call) -> ToolResult {
     let (is_status, shows_ages) = (call.flags.has("status"), call.flags.has("human-readable"));

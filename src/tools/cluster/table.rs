@@ -1,6 +1,6 @@
 //! The table of `metadata-quorum` and `transactions`: each cell is padded and followed by a tab. Pure.
 
-use crate::shell::table::in_columns;
+use kavka_shell::table::in_columns;
 
 pub(super) fn table<const COLUMNS: usize>(
     headers: [&str; COLUMNS],

@@ -7,16 +7,16 @@ use serde_json::{Value, json};
 
 use super::table::table;
 use super::{hanging, now_ms, present, required_number};
-use crate::shell::connection::broker_flags;
-use crate::shell::flags::{switch, value};
-use crate::shell::java_style::{DEFAULT_CAPACITY, joined, partition_hash, sort_by_hash};
-use crate::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult};
 use kavka_cluster_client::admin::transactions::{
     AbortMarker, DescribedTransaction, ProducerState, TransactionFilter,
 };
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, CoordinatorKind};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
+use kavka_shell::connection::broker_flags;
+use kavka_shell::flags::{switch, value};
+use kavka_shell::java_style::{DEFAULT_CAPACITY, joined, partition_hash, sort_by_hash};
+use kavka_shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult, fail, misuse};
 
 pub(super) const TOOL: Tool = Tool {
     name: "transactions",

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::shell::ToolResult;
+use kavka_shell::{ToolResult, fail};
 
 const BRACKETS: [char; 2] = ['[', ']'];
 

@@ -4,9 +4,6 @@ use serde_json::{Map, Value, json};
 
 use super::changes::Changes;
 use super::entity::{Entity, EntityType, Kind};
-use crate::shell::client_keys::CURLY_QUOTES;
-use crate::shell::java_style::{java_hash, joined, sort_by_hash};
-use crate::shell::{Call, ToolError, ToolResult};
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::admin::quotas::{EntityQuotas, QuotaMatch};
 use kavka_cluster_client::admin::scram::{NewCredential, ScramUser};
@@ -17,6 +14,9 @@ use kavka_concepts::client_quotas::{
 };
 use kavka_config::value::java_double;
 use kavka_security::sasl::scram::{MIN_ITERATIONS, ScramMechanism};
+use kavka_shell::client_keys::CURLY_QUOTES;
+use kavka_shell::java_style::{java_hash, joined, sort_by_hash};
+use kavka_shell::{Call, ToolError, ToolResult, fail, say};
 
 const CLIENT_QUOTAS: &[&str] = &[
     PRODUCER_BYTE_RATE,

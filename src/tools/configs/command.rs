@@ -10,11 +10,11 @@ use clap::Command;
 use super::changes::{self, Changes};
 use super::entity::{Entity, EntityType, Kind};
 use super::{clients, resources};
-use crate::shell::connection::{broker_flags, controller_flag};
-use crate::shell::files::read_properties;
-use crate::shell::flags::{file, switch, value};
-use crate::shell::{Call, Syntax, Tool, ToolResult};
 use kavka_cluster_client::Cluster;
+use kavka_shell::connection::{broker_flags, controller_flag};
+use kavka_shell::files::read_properties;
+use kavka_shell::flags::{file, switch, value};
+use kavka_shell::{Call, Syntax, Tool, ToolResult, fail, misuse, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "configs",

@@ -1,10 +1,10 @@
 //! What the flags of `configs` point at. Pure.
 
-use crate::shell::java_style::joined;
-use crate::shell::{Flags, ToolResult};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::ConfigResourceType;
 use kavka_concepts::client_quotas::{CLIENT_ID, IP, USER};
+use kavka_shell::java_style::joined;
+use kavka_shell::{Flags, ToolResult, misuse};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {

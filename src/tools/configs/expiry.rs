@@ -2,9 +2,9 @@
 //!
 //! Such a change is accepted, as in Kafka. The console shows the same warnings.
 
-use crate::internal_retention::{CONFIG_KEYS, GUARDED, is_guarded, what_expires};
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::admin::configs::{ConfigChange, ConfigEntry};
+use kavka_cluster_client::internal_retention::{CONFIG_KEYS, GUARDED, is_guarded, what_expires};
 use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::describe::ConfigSource;
 use kavka_protocol::ErrorCode;

@@ -18,6 +18,6 @@ mod entity;
 pub mod expiry;
 mod resources;
 
-use super::shell::Tool;
+use kavka_shell::Tool;
 
 pub const TOOLS: &[Tool] = &[command::TOOL, client_metrics::TOOL];

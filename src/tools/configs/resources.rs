@@ -8,14 +8,14 @@ use serde_json::{Value, json};
 use super::changes::Changes;
 use super::entity::{Entity, EntityType};
 use super::expiry;
-use crate::shell::java_style::{DEFAULT_CAPACITY, joined, sort_as_java_hash_map, sort_by_hash};
-use crate::shell::{Call, Manner, ToolError, ToolResult};
 use kavka_cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::{ConfigResource, ConfigResourceType, topic_name};
 use kavka_config::describe::ConfigSource;
 use kavka_protocol::ErrorCode;
+use kavka_shell::java_style::{DEFAULT_CAPACITY, joined, sort_as_java_hash_map, sort_by_hash};
+use kavka_shell::{Call, Manner, ToolError, ToolResult, fail};
 
 /// The names in Java's admin client, by their numbers in DescribeConfigs.
 const SOURCES: [&str; 9] = [

@@ -5,11 +5,11 @@ use std::time::Duration;
 use clap::Arg;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::shell::flags::value;
-use crate::shell::{Call, Manner, ToolError, ToolResult};
 use kavka_cluster_client::consumer::{RecordSource, Subscription};
 use kavka_cluster_client::{Cluster, ClusterResult, Properties};
 use kavka_config::java::java_pattern;
+use kavka_shell::flags::value;
+use kavka_shell::{Call, Manner, ToolError, ToolResult, misuse};
 
 /// Java's consumers wait for their cluster for ever, and the scripts that start them rely on that. So
 /// under its stock name, such as `kafka-console-consumer.sh`, a tool waits this long.

@@ -15,11 +15,11 @@ use super::formatter::{self, Formatter};
 use super::stdout::{self, Stdout};
 use crate::records::flags::{FORMAT_FLAGS, format_of};
 use crate::records::{self, Decoder, Format, Part, Query, Undecided};
-use crate::shell::files::read_properties;
-use crate::shell::flags::{file, switch, value};
-use crate::shell::{Call, ToolError, ToolResult, property_keys};
 use kavka_cluster_client::consumer::{ConsumerRecord, RecordSource, Verdict};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Properties};
+use kavka_shell::files::read_properties;
+use kavka_shell::flags::{file, switch, value};
+use kavka_shell::{Call, ToolError, ToolResult, misuse, property_keys, say};
 
 /// After a signal, a write that is under way gets this long, so that its records are not printed again.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_millis(500);

@@ -5,13 +5,13 @@ use clap::Command;
 use super::client;
 use super::console::{self, Console};
 use crate::records::flags::{query_flags, time_of};
-use crate::shell::connection::broker_flags;
-use crate::shell::flags::{switch, value};
-use crate::shell::profiles::{GROUP_ID, GROUP_INSTANCE_ID};
-use crate::shell::{Call, Syntax, Tool, ToolResult};
 use kavka_cluster_client::Properties;
 use kavka_cluster_client::consumer::{Consumer, ConsumerSettings, OffsetReset, Plan, Start, Subscription};
 use kavka_concepts::TopicPartition;
+use kavka_shell::connection::broker_flags;
+use kavka_shell::flags::{switch, value};
+use kavka_shell::profiles::{GROUP_ID, GROUP_INSTANCE_ID};
+use kavka_shell::{Call, Syntax, Tool, ToolResult, misuse};
 
 pub(super) const TOOL: Tool = Tool {
     name: "console-consumer",

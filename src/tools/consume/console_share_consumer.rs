@@ -4,11 +4,11 @@ use clap::Command;
 
 use super::client;
 use super::console::{self, Console};
-use crate::shell::connection::broker_flags;
-use crate::shell::flags::{switch, value};
-use crate::shell::profiles::GROUP_ID;
-use crate::shell::{Call, Syntax, Tool, ToolResult};
 use kavka_cluster_client::consumer::{Acknowledgement, ConsumerSettings, ShareConsumer};
+use kavka_shell::connection::broker_flags;
+use kavka_shell::flags::{switch, value};
+use kavka_shell::profiles::GROUP_ID;
+use kavka_shell::{Call, Syntax, Tool, ToolResult, misuse};
 
 const NAME: &str = "console-share-consumer";
 

@@ -20,7 +20,7 @@ mod formatter;
 mod performance;
 mod stdout;
 
-use super::shell::Tool;
+use kavka_shell::Tool;
 
 pub const TOOLS: &[Tool] = &[
     console_consumer::TOOL,

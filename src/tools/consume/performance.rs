@@ -7,12 +7,12 @@ use jiff::Zoned;
 
 use super::client::{self, Signals};
 use super::date_format::DateFormat;
-use crate::shell::connection::broker_flags;
-use crate::shell::flags::{optional_value, switch, value};
-use crate::shell::profiles::GROUP_INSTANCE_ID;
-use crate::shell::{Call, Syntax, Tool, ToolError, ToolResult};
 use kavka_cluster_client::Properties;
 use kavka_cluster_client::consumer::{Consumer, ConsumerSettings, Plan, RecordSource, Verdict};
+use kavka_shell::connection::broker_flags;
+use kavka_shell::flags::{optional_value, switch, value};
+use kavka_shell::profiles::GROUP_INSTANCE_ID;
+use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, misuse, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "consumer-perf-test",

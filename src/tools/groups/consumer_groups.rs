@@ -17,15 +17,15 @@ use super::table::{
     assignment_json, assignment_text, fixed, growing, or_blank,
 };
 use super::{deletion, listing, offset_deletion, reset, syntax};
-use crate::shell::flags::{optional_value, value};
-use crate::shell::java_style::sort_as_java_hash_map;
-use crate::shell::{Call, Syntax, Tool, ToolResult};
 use kavka_cluster_client::admin::group_members::{GroupDescription, GroupMember, is_consumer_protocol};
 use kavka_cluster_client::admin::groups::CommittedOffset;
 use kavka_cluster_client::{ClusterResult, take_group};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::subscription_regex::SubscriptionRegex;
+use kavka_shell::flags::{optional_value, value};
+use kavka_shell::java_style::sort_as_java_hash_map;
+use kavka_shell::{Call, Syntax, Tool, ToolResult, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "consumer-groups",

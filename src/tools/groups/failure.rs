@@ -4,8 +4,8 @@
 //! the words of Kafka's tools, which show how often an exception was wrapped on its way.
 
 use super::session::Kind;
-use crate::shell::ToolError;
 use kavka_cluster_client::ClusterError;
+use kavka_shell::ToolError;
 
 pub(super) type Outcome<T = ()> = Result<T, Failure>;
 

@@ -7,10 +7,11 @@
 use std::collections::{HashMap, HashSet};
 
 use super::session::Session;
-use crate::shell::java_style::{distinct, sort_as_java_hash_map};
 use kavka_cluster_client::admin::streams_groups::StreamsGroup;
 use kavka_cluster_client::{Cluster, ClusterError};
 use kavka_protocol::ErrorCode;
+use kavka_shell::java_style::{distinct, sort_as_java_hash_map};
+use kavka_shell::say;
 
 const ENDINGS: [&str; 4] = [
     "-changelog",

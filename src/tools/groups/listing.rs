@@ -8,12 +8,12 @@ use super::failure::{Failure, Outcome, Stage, failed_at};
 use super::names::{TYPES, UNKNOWN, filter_of, spelled_as};
 use super::session::{Kind, Session};
 use super::table::{GROUP, TRAILING_SPACE, fixed, table, widest};
-use crate::shell::connection::broker_flags;
-use crate::shell::flags::{switch, value};
-use crate::shell::java_style::sort_as_java_hash_map;
-use crate::shell::{Call, Syntax, Tool, ToolError, ToolResult};
 use kavka_cluster_client::admin::group_members::is_consumer_protocol;
 use kavka_cluster_client::admin::groups::ListedGroup;
+use kavka_shell::connection::broker_flags;
+use kavka_shell::flags::{switch, value};
+use kavka_shell::java_style::sort_as_java_hash_map;
+use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, misuse};
 
 pub(super) const TOOL: Tool = Tool {
     name: "groups",

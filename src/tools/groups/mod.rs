@@ -33,7 +33,7 @@ mod table;
 mod target;
 mod topology;
 
-use super::shell::Tool;
+use kavka_shell::Tool;
 
 pub use names::is_inactive;
 pub use session::Kind;

@@ -1,8 +1,8 @@
 //! Parses the group states, group types and partitions that the flags of the group tools name. Pure.
 
 use super::failure::{Failure, Outcome};
-use crate::shell::java_style::distinct;
 use kavka_concepts::TopicPartition;
+use kavka_shell::java_style::distinct;
 
 pub(super) const UNKNOWN: &str = "Unknown";
 pub(super) const TYPES: [&str; 4] = ["Classic", "Consumer", "Share", "Streams"];

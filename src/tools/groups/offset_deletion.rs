@@ -11,11 +11,12 @@ use super::logs::{metadata_of, partitions_of};
 use super::names::Selection;
 use super::session::Session;
 use super::table::{Column, PARTITION, TOPIC, fixed};
-use crate::shell::java_style::{distinct, sort_as_java_hash_map, sort_by_partition_hash};
 use kavka_cluster_client::{ClusterError, ClusterResult, take_group};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
+use kavka_shell::java_style::{distinct, sort_as_java_hash_map, sort_by_partition_hash};
+use kavka_shell::say;
 
 /// In the results, this partition index stands for a whole topic whose partitions could not be looked up.
 const WHOLE_TOPIC: i32 = -1;

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::plan::Offsets;
-use crate::shell::table::java_length;
 use kavka_concepts::TopicPartition;
+use kavka_shell::table::java_length;
 
 /// Kafka's tools quote each name that is longer than this.
 const UNQUOTED_LENGTH_MAX: usize = 24;

@@ -14,15 +14,15 @@ use super::plan::{Offsets, Target};
 use super::reset_report::{self, Remark};
 use super::session::{Kind, Session};
 use super::{consumer_groups, internal_topics, target};
-use crate::shell::java_style::{
-    distinct, java_hash, joined, sort_as_java_hash_map, sort_by_hash, sort_by_partition_hash,
-};
 use kavka_cluster_client::admin::groups::GroupOffsets;
 use kavka_cluster_client::admin::streams_groups::StreamsGroup;
 use kavka_cluster_client::{ByPartition, ClusterError, ClusterResult, take_group};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
+use kavka_shell::java_style::{
+    distinct, java_hash, joined, sort_as_java_hash_map, sort_by_hash, sort_by_partition_hash,
+};
 
 /// With this initial capacity, `sort_by_hash` imitates a map that is just large enough for its entries.
 const SMALLEST_MAP: usize = 0;

@@ -9,12 +9,12 @@ use super::failure::{Failure, Outcome, Stage, failed_at};
 use super::names::spelled_as;
 use super::table::{Column, coordinator_json, table};
 use super::{syntax, target};
-use crate::shell::java_style::sort_as_java_hash_map;
-use crate::shell::{Call, ToolError, ToolResult};
 use kavka_cluster_client::admin::group_members::{GroupDescription, is_consumer_protocol};
 use kavka_cluster_client::admin::groups::{GroupOffsets, ListedGroup};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_concepts::TopicPartition;
+use kavka_shell::java_style::sort_as_java_hash_map;
+use kavka_shell::{Call, ToolError, ToolResult};
 
 const DEFAULT_TIMEOUT_MS: i64 = 30_000;
 

@@ -11,12 +11,12 @@ use super::table::{
     assignment_text, fixed,
 };
 use super::{deletion, listing, offset_deletion, reset, syntax, target};
-use crate::shell::java_style::sort_as_java_hash_map;
-use crate::shell::{Call, Syntax, Tool, ToolResult};
 use kavka_cluster_client::admin::group_members::GroupDescription;
 use kavka_cluster_client::admin::share_offsets::ShareOffset;
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
+use kavka_shell::java_style::sort_as_java_hash_map;
+use kavka_shell::{Call, Syntax, Tool, ToolResult, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "share-groups",

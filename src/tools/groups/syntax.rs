@@ -4,9 +4,9 @@ use clap::Command;
 
 use super::session::Kind;
 use super::target;
-use crate::shell::connection::broker_flags;
-use crate::shell::flags::{optional_value, switch, value};
-use crate::shell::{Flags, ToolResult};
+use kavka_shell::connection::broker_flags;
+use kavka_shell::flags::{optional_value, switch, value};
+use kavka_shell::{Flags, ToolResult, misuse};
 
 pub(super) const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "delete-offsets"];
 const VIEWS: [&str; 4] = ["members", "offsets", "state", "topology"];

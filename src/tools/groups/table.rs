@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::shell::java_style::joined;
-use crate::shell::table::{java_length, padded};
 use kavka_cluster_client::Node;
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
+use kavka_shell::java_style::joined;
+use kavka_shell::table::{java_length, padded};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Column {

@@ -8,11 +8,11 @@ use clap::Arg;
 use super::failure::{Failure, Outcome};
 use super::plan::Target;
 use super::plan_file::{self, PlanFileError};
-use crate::shell::files::read_text;
-use crate::shell::flags::{file, switch, value};
-use crate::shell::java_style::joined;
-use crate::shell::{Call, Flags, time};
 use kavka_config::value::duration_seconds;
+use kavka_shell::files::read_text;
+use kavka_shell::flags::{file, switch, value};
+use kavka_shell::java_style::joined;
+use kavka_shell::{Call, Flags, time};
 
 /// All flags that name a target. The relative ones, `by-duration` and `shift-by`, must come last, because
 /// `ABSOLUTE_FLAGS` cuts them off. `syntax.rs` declares `to-current`, and this file all others.

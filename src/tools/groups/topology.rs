@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, HashMap};
 
 use serde_json::{Value, json};
 
-use crate::shell::java_style::{joined, list};
 use kavka_protocol::messages::streams_group_describe_response::{
     TopologyDescription, TopologyDescriptionNode,
 };
+use kavka_shell::java_style::{joined, list};
 
 // The values of `node_type`. Any other is taken for a sink.
 const SOURCE: i8 = 1;

@@ -6,12 +6,12 @@ use clap::Command;
 use futures_util::future::{try_join, try_join_all};
 use serde_json::{Value, json};
 
-use crate::shell::connection::broker_flags;
-use crate::shell::flags::{switch, value};
-use crate::shell::units::{counted, listed};
-use crate::shell::{Call, Syntax, Tool, ToolError, ToolResult};
 use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Node, Partition};
 use kavka_concepts::TopicPartition;
+use kavka_shell::connection::broker_flags;
+use kavka_shell::flags::{switch, value};
+use kavka_shell::units::{counted, listed};
+use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, fail, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "add-replicas",

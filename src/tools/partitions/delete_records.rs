@@ -6,12 +6,12 @@ use clap::Command;
 use serde_json::json;
 
 use super::json_file::{JsonFile, duplicates};
-use crate::shell::connection::broker_flags;
-use crate::shell::flags::file;
-use crate::shell::java_style::joined;
-use crate::shell::{Call, Syntax, Tool, ToolResult};
 use kavka_cluster_client::ClusterError;
 use kavka_concepts::TopicPartition;
+use kavka_shell::connection::broker_flags;
+use kavka_shell::flags::file;
+use kavka_shell::java_style::joined;
+use kavka_shell::{Call, Syntax, Tool, ToolResult, fail, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "delete-records",

@@ -4,13 +4,13 @@ use clap::Command;
 use serde_json::json;
 
 use super::partition_filter::PartitionFilter;
-use crate::shell::connection::broker_flags;
-use crate::shell::flags::{switch, value};
-use crate::shell::{Call, Flags, Syntax, Tool, ToolResult, time};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
+use kavka_shell::connection::broker_flags;
+use kavka_shell::flags::{switch, value};
+use kavka_shell::{Call, Flags, Syntax, Tool, ToolResult, fail, misuse, time};
 
 pub(super) const TOOL: Tool = Tool {
     name: "get-offsets",

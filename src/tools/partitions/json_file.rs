@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::shell::files::read_text;
-use crate::shell::{Output, ToolError, ToolResult};
 use kavka_concepts::TopicPartition;
+use kavka_shell::files::read_text;
+use kavka_shell::{Output, ToolError, ToolResult, fail};
 
 const SHOWN_LETTERS_MAX: usize = 60;
 

@@ -6,18 +6,18 @@ use clap::Command;
 use serde_json::json;
 
 use super::json_file::{JsonFile, Place, duplicates};
-use crate::shell::connection::broker_flags;
-use crate::shell::flags::{file, switch, value};
-use crate::shell::java_style::{
-    DEFAULT_CAPACITY, joined, list, partition_hash, sort_by_hash, sort_by_partition_hash,
-};
-use crate::shell::{Call, Syntax, Tool, ToolResult};
 use kavka_cluster_client::admin::reassignments::ElectionType;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use kavka_shell::connection::broker_flags;
+use kavka_shell::flags::{file, switch, value};
+use kavka_shell::java_style::{
+    DEFAULT_CAPACITY, joined, list, partition_hash, sort_by_hash, sort_by_partition_hash,
+};
+use kavka_shell::{Call, Syntax, Tool, ToolResult, fail, misuse, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "leader-election",

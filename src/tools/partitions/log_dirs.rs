@@ -6,13 +6,13 @@ use clap::Command;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use crate::shell::connection::broker_flags;
-use crate::shell::flags::{switch, value};
-use crate::shell::java_style::{java_hash, joined, sort_by_hash, sort_by_partition_hash};
-use crate::shell::{Call, Syntax, Tool, ToolResult};
 use kavka_cluster_client::ClusterError;
 use kavka_cluster_client::admin::log_dirs::{LogDir, StoredReplica};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
+use kavka_shell::connection::broker_flags;
+use kavka_shell::flags::{switch, value};
+use kavka_shell::java_style::{java_hash, joined, sort_by_hash, sort_by_partition_hash};
+use kavka_shell::{Call, Syntax, Tool, ToolResult, fail, misuse, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "log-dirs",

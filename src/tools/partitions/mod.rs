@@ -17,9 +17,9 @@ mod log_dirs;
 mod partition_filter;
 mod reassign;
 
-use super::shell::java_style::{DEFAULT_CAPACITY, distinct, sort_by_hash};
-use super::shell::{Call, Tool, ToolError, ToolResult};
 use kavka_cluster_client::Cluster;
+use kavka_shell::java_style::{DEFAULT_CAPACITY, distinct, sort_by_hash};
+use kavka_shell::{Call, Tool, ToolError, ToolResult};
 
 pub const TOOLS: &[Tool] = &[
     get_offsets::TOOL,

@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use regex::bytes::Regex;
 
-use crate::shell::ToolResult;
-use crate::shell::java_style::topic_pattern;
 use kavka_config::value::split_at_commas;
+use kavka_shell::java_style::topic_pattern;
+use kavka_shell::{ToolResult, misuse};
 
 #[derive(Debug)]
 pub(super) struct PartitionFilter(Vec<Rule>);

@@ -17,13 +17,15 @@ use super::encoder::{self, Encoder};
 use super::input::{self, Doubt, Piece};
 use super::line_reader::{self, LineReader};
 use crate::records::json_line::{self, Oddity};
-use crate::shell::files::read_properties;
-use crate::shell::flags::{file, optional_value, switch, value};
-use crate::shell::units::counted;
-use crate::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult, connection, property_keys};
 use kavka_cluster_client::Properties;
 use kavka_cluster_client::producer::{Headers, Producer, ProducerSettings};
 use kavka_io::clock::{Clock, SystemClock};
+use kavka_shell::files::read_properties;
+use kavka_shell::flags::{file, optional_value, switch, value};
+use kavka_shell::units::counted;
+use kavka_shell::{
+    Call, Manner, Syntax, Tool, ToolError, ToolResult, connection, fail, misuse, property_keys,
+};
 
 pub(super) const TOOL: Tool = Tool {
     name: "console-producer",

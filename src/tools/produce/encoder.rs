@@ -4,11 +4,11 @@ use clap::Arg;
 
 use crate::records::flags::{self, FORMAT_FLAGS};
 use crate::records::{Catalog, Draft, Encoding, Format, Part};
-use crate::shell::flags::{switch, value};
-use crate::shell::{Call, ToolResult};
 use kavka_cluster_client::Properties;
 use kavka_cluster_client::producer::NewRecord;
 use kavka_registry::client::RegistryClient;
+use kavka_shell::flags::{switch, value};
+use kavka_shell::{Call, ToolResult, fail};
 
 /// Like `FORMAT_FLAGS`, this is indexed by `Part`: the key, and then the value.
 const SCHEMA_FLAGS: [&str; 2] = ["key-schema", "value-schema"];

@@ -7,8 +7,8 @@ use std::io::{self, Read};
 
 use tokio::sync::mpsc;
 
-use crate::shell::encoding::Decoder;
 use kavka_protocol::java_text;
+use kavka_shell::encoding::Decoder;
 
 const READ_BYTES: usize = 256 << 10;
 const PIECES_AHEAD_MAX: usize = 4;

@@ -4,10 +4,10 @@
 
 use regex::bytes::Regex;
 
-use crate::shell::ToolResult;
 use kavka_cluster_client::Properties;
 use kavka_cluster_client::producer::{Headers, NewRecord};
 use kavka_config::java::java_pattern;
+use kavka_shell::{ToolResult, fail};
 
 pub(super) const KEYS: [&str; 9] = [
     "topic",

@@ -17,9 +17,9 @@ mod payloads;
 mod performance;
 mod stats;
 
-use super::shell::{Call, Manner, Tool, ToolError, ToolResult};
 use kavka_cluster_client::ClusterError;
 use kavka_cluster_client::producer::Producer;
+use kavka_shell::{Call, Manner, Tool, ToolError, ToolResult, fail};
 
 pub const TOOLS: &[Tool] = &[console_producer::TOOL, performance::TOOL];
 

@@ -8,13 +8,13 @@ use clap::Command;
 use super::Losses;
 use super::payloads::{self, Keys, Payloads, Values};
 use super::stats::Stats;
-use crate::shell::flags::{file, switch, value};
-use crate::shell::profiles::TRANSACTIONAL_ID;
-use crate::shell::{Call, Flags, Syntax, Tool, ToolError, ToolResult, connection, files};
 use kavka_cluster_client::Properties;
 use kavka_cluster_client::producer::{Headers, NewRecord, Producer, ProducerSettings};
 use kavka_config::java::java_pattern;
 use kavka_io::clock::{Clock, SystemClock};
+use kavka_shell::flags::{file, switch, value};
+use kavka_shell::profiles::TRANSACTIONAL_ID;
+use kavka_shell::{Call, Flags, Syntax, Tool, ToolError, ToolResult, connection, fail, files, misuse, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "producer-perf-test",

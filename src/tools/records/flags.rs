@@ -3,12 +3,11 @@
 use clap::Arg;
 
 use super::{Catalog, Criteria, Decoder, Format, Part, Query};
-use crate::schemas;
-use crate::shell::connection::is_for_default_address;
-use crate::shell::flags::value;
-use crate::shell::{Call, ToolError, ToolResult, time};
 use kavka_cluster_client::Properties;
 use kavka_registry::client::RegistryClient;
+use kavka_shell::connection::is_for_default_address;
+use kavka_shell::flags::value;
+use kavka_shell::{Call, ToolError, ToolResult, registry, time};
 
 const NO_REGISTRY: &str = "No schema registry is known. --schema-registry names one.";
 pub(crate) const FORMAT_FLAGS: [&str; 2] = ["key-format", "value-format"];
@@ -90,9 +89,9 @@ pub(crate) fn decoder(call: &Call, properties: &Properties, defaults: [Format; 2
 /// The registry on `localhost` is the default only together with the default broker, because it would decode
 /// the records of another cluster with the wrong schemas.
 pub(crate) fn registry(call: &Call, properties: &Properties) -> ToolResult<Result<RegistryClient, String>> {
-    let default = is_for_default_address(properties).then(|| schemas::DEFAULT_URL.to_owned());
-    match schemas::url_of(call.flags.text("schema-registry")?, properties).or(default) {
-        Some(url) => schemas::client_of(&url, properties).map(Ok),
+    let default = is_for_default_address(properties).then(|| registry::DEFAULT_URL.to_owned());
+    match registry::url_of(call.flags.text("schema-registry")?, properties).or(default) {
+        Some(url) => registry::client_of(&url, properties).map(Ok),
         None => Ok(Err(NO_REGISTRY.to_owned())),
     }
 }

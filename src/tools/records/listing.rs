@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::io::{self, Write};
 
 use super::{Decoded, Decoder, Format, Part, Query, hex, json_line, readable_with_escapes};
-use crate::shell::escapes::with_escapes;
-use crate::shell::time;
 use kavka_cluster_client::consumer::ConsumerRecord;
+use kavka_shell::escapes::with_escapes;
+use kavka_shell::time;
 
 /// Without the byte-order mark, Excel does not take the file for UTF-8.
 const CSV_TITLES: &str = "\u{feff}partition,offset,time,key,value,headers,transaction\r\n";

@@ -42,6 +42,6 @@ pub(crate) use listing::plain_text;
 pub use query::{Criteria, Query, Undecided};
 pub use scan::{INFLATED_BATCH_MAX, Scan, ScanStart, unread_batch};
 
-use super::shell::Tool;
+use kavka_shell::Tool;
 
 pub const TOOLS: &[Tool] = &[search::TOOL];

@@ -7,8 +7,6 @@ use std::io;
 use std::ops::Range;
 
 use super::{Decoder, Layout, Query, Undecided};
-use crate::shell::ToolResult;
-use crate::shell::units::counted;
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_cluster_client::consumer::{ConsumerRecord, Slice, SliceRequest};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Topic};
@@ -16,6 +14,8 @@ use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 use kavka_record::RecordError;
+use kavka_shell::ToolResult;
+use kavka_shell::units::counted;
 
 /// The most that one batch may inflate to. Producers begin a new batch after about a megabyte.
 pub const INFLATED_BATCH_MAX: usize = 16 << 20;

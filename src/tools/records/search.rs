@@ -7,13 +7,13 @@ use clap::Command;
 
 use super::scan::Tally;
 use super::{Format, Layout, Scan, ScanStart, flags};
-use crate::shell::connection::broker_flags;
-use crate::shell::flags::value;
-use crate::shell::units::counted;
-use crate::shell::{Call, Syntax, Tool, ToolError, ToolResult};
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
+use kavka_shell::connection::broker_flags;
+use kavka_shell::flags::value;
+use kavka_shell::units::counted;
+use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, fail};
 
 pub(super) const TOOL: Tool = Tool {
     name: "search",

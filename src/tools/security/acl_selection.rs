@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use super::acl_text::{RESOURCE_TYPES, operation_name, pattern_text, pattern_type_name, resource_type_name};
+use super::acl_text::pattern_text;
 use super::principals;
-use crate::shell::java_style::list;
-use crate::shell::{Flags, ToolResult};
+use kavka_cluster_client::admin::acls::ALL_ACLS;
 use kavka_security::acl::{AccessControlEntry, AclFilter, AclOperation, CLUSTER_NAME, ResourceType, codes};
+use kavka_shell::acl_names::{RESOURCE_TYPES, operation_name, pattern_type_name, resource_type_name};
+use kavka_shell::java_style::list;
+use kavka_shell::{Flags, ToolResult, fail, misuse};
 
 const RESOURCE_FLAGS: [(&str, ResourceType); 5] = [
     ("topic", ResourceType::Topic),
@@ -28,16 +30,6 @@ const ROLES: [(&str, ResourceType, &[AclOperation]); 5] = {
         ("consumer", ResourceType::Topic, &[Read, Describe]),
         ("consumer", ResourceType::Group, &[Read]),
     ]
-};
-
-pub const ALL_ACLS: AclFilter<'static> = AclFilter {
-    resource_type: codes::ANY,
-    resource_name: None,
-    pattern_type: codes::ANY,
-    principal: None,
-    host: None,
-    operation: codes::ANY,
-    permission_type: codes::ANY,
 };
 
 /// A resource pattern. With the pattern type `ANY` or `MATCH`, it is a filter that stands for several.

@@ -8,16 +8,18 @@ use std::collections::{BTreeSet, HashSet};
 use clap::{Arg, Command};
 use serde_json::json;
 
-use super::acl_selection::{self, ALL_ACLS};
-use super::acl_text::{entry_lines, entry_of, pattern_of, pattern_type_name, to_json};
+use super::acl_selection;
+use super::acl_text::{entry_lines, entry_of, pattern_of, to_json};
 use super::principals;
-use crate::shell::connection::{broker_flags, controller_flag};
-use crate::shell::flags::{optional_value, switch, value};
-use crate::shell::java_style::{DEFAULT_CAPACITY, distinct, java_hash, sort_by_hash};
-use crate::shell::{Call, Flags, Syntax, Tool, ToolResult};
 use kavka_cluster_client::Cluster;
+use kavka_cluster_client::admin::acls::ALL_ACLS;
 use kavka_security::Principal;
 use kavka_security::acl::{AccessControlEntry, AclFilter, codes};
+use kavka_shell::acl_names::pattern_type_name;
+use kavka_shell::connection::{broker_flags, controller_flag};
+use kavka_shell::flags::{optional_value, switch, value};
+use kavka_shell::java_style::{DEFAULT_CAPACITY, distinct, java_hash, sort_by_hash};
+use kavka_shell::{Call, Flags, Syntax, Tool, ToolResult, fail, misuse, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "acls",

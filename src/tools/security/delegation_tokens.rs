@@ -11,12 +11,12 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
 use super::principals;
-use crate::shell::connection::broker_flags;
-use crate::shell::flags::{optional_value, switch, value};
-use crate::shell::java_style::list;
-use crate::shell::{Call, Flags, Manner, Syntax, Tool, ToolError, ToolResult};
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::admin::tokens::IssuedToken;
+use kavka_shell::connection::broker_flags;
+use kavka_shell::flags::{optional_value, switch, value};
+use kavka_shell::java_style::list;
+use kavka_shell::{Call, Flags, Manner, Syntax, Tool, ToolError, ToolResult, fail, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "delegation-tokens",

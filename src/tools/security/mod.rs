@@ -3,20 +3,18 @@
 //! ```text
 //! acls                 the tool
 //! acl_selection        the resources and ACLs that its flags describe
-//! acl_text             the names of an ACL's parts, in text and in JSON
+//! acl_text             ACLs in text and in JSON
 //! delegation_tokens    the tool
 //! ```
 
 mod acl_selection;
-pub mod acl_text;
+mod acl_text;
 mod acls;
 mod delegation_tokens;
 
-use super::shell::{Flags, Tool, ToolResult};
 use kavka_cluster_client::text;
 use kavka_security::Principal;
-
-pub use acl_selection::ALL_ACLS;
+use kavka_shell::{Flags, Tool, ToolResult, fail};
 
 pub const TOOLS: &[Tool] = &[acls::TOOL, delegation_tokens::TOOL];
 

@@ -9,11 +9,11 @@ use base64::alphabet::URL_SAFE;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use uuid::Uuid;
 
-use crate::shell::java_style::{
+use kavka_config::{ConfigDefinition, LogConfig};
+use kavka_shell::java_style::{
     DEFAULT_CAPACITY, java_hash, joined, list, sort_as_java_hash_map, sort_by_hash, topic_pattern,
 };
-use crate::shell::{ToolError, ToolResult};
-use kavka_config::{ConfigDefinition, LogConfig};
+use kavka_shell::{ToolError, ToolResult, fail};
 
 const TOPIC_ID_LENGTH_MAX: usize = 24;
 

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use super::arguments;
 use super::show::existing;
-use crate::shell::java_style::joined;
-use crate::shell::{Call, ToolResult};
 use kavka_cluster_client::admin::topics::{ByTopic, NewPartitions, NewTopic};
 use kavka_cluster_client::{Cluster, Metadata};
 use kavka_concepts::topic_name;
 use kavka_protocol::ErrorCode;
+use kavka_shell::java_style::joined;
+use kavka_shell::{Call, ToolResult, fail, say};
 
 pub(super) async fn create(call: &Call, cluster: &Cluster) -> ToolResult {
     let name = call.flags.required("topic")?;

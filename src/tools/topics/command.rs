@@ -4,9 +4,9 @@ use clap::{Arg, Command};
 
 use super::change;
 use super::show::{self, FILTERS};
-use crate::shell::connection::broker_flags;
-use crate::shell::flags::{switch, value};
-use crate::shell::{Call, Syntax, Tool, ToolResult};
+use kavka_shell::connection::broker_flags;
+use kavka_shell::flags::{switch, value};
+use kavka_shell::{Call, Syntax, Tool, ToolResult, misuse, say};
 
 pub(super) const TOOL: Tool = Tool {
     name: "topics",

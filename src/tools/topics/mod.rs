@@ -12,6 +12,6 @@ mod change;
 mod command;
 mod show;
 
-use super::shell::Tool;
+use kavka_shell::Tool;
 
 pub const TOOLS: &[Tool] = &[command::TOOL];

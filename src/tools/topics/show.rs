@@ -5,8 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::arguments;
-use crate::shell::java_style::{joined, sort_as_java_hash_map};
-use crate::shell::{Call, Flags, ToolResult};
 use kavka_cluster_client::admin::configs::ConfigEntry;
 use kavka_cluster_client::admin::reassignments::Reassignment;
 use kavka_cluster_client::admin::topics::{PARTITIONS_PER_RESPONSE, PartitionDescription, TopicDescription};
@@ -17,6 +15,8 @@ use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_config::describe::ConfigSource;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::is_internal;
+use kavka_shell::java_style::{joined, sort_as_java_hash_map};
+use kavka_shell::{Call, Flags, ToolResult, fail};
 
 type Filter = fn(&ShownPartition<'_>) -> bool;
 type Reassignments = BTreeMap<TopicPartition, Reassignment>;

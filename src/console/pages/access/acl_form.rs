@@ -12,7 +12,7 @@ use crate::view::{Page, forms, text};
 use crate::visit::Visit;
 use kavka_security::acl::AclOperation::Alter;
 use kavka_security::acl::{AccessControlEntry, CLUSTER_NAME, ResourceType, codes};
-use kavka_tools::security::acl_text::{RESOURCE_TYPES, operation_name};
+use kavka_shell::acl_names::{RESOURCE_TYPES, operation_name};
 
 /// The codes of the operations that apply to any of these types, and the code for "all".
 fn operations_of(types: impl Iterator<Item = ResourceType>) -> Vec<i8> {

@@ -10,12 +10,12 @@ use crate::view::lists::Listing;
 use crate::view::table::{Key, TableColumn, sort_keys};
 use crate::view::{Tone, forms, text, widgets};
 use crate::visit::Visit;
+use kavka_cluster_client::admin::acls::ALL_ACLS;
 use kavka_collections::stable_sort::StableSort;
 use kavka_protocol::ErrorCode;
 use kavka_security::acl::AclOperation::{Alter, Describe};
 use kavka_security::acl::{AccessControlEntry, AclFilter, codes};
-use kavka_tools::security::ALL_ACLS;
-use kavka_tools::security::acl_text::{operation_name, permission_type_name, resource_type_name};
+use kavka_shell::acl_names::{operation_name, permission_type_name, resource_type_name};
 
 /// Writes `DESCRIBE_CONFIGS` as "describe configs".
 pub(super) fn in_words(name: &str) -> String {

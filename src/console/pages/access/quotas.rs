@@ -23,7 +23,7 @@ use kavka_concepts::client_quotas::{
     PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, USER,
 };
 use kavka_security::acl::AclOperation::{AlterConfigs, DescribeConfigs};
-use kavka_tools::shell::units::parse_bytes;
+use kavka_shell::units::parse_bytes;
 
 /// Each part with its label.
 const PARTS: [(&str, &str); 3] = [(USER, "User"), (CLIENT_ID, "Client id"), (IP, "IP address")];

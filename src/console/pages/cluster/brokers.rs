@@ -13,12 +13,12 @@ use crate::visit::Visit;
 use kavka_cluster_client::admin::log_dirs::LogDir;
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::ConfigResource;
+use kavka_health::diagnosis::DISK_SHARE_MAX;
+use kavka_health::overview::{Broker, BrokerState, Overview, stored_bytes};
+use kavka_health::restart_check;
+use kavka_health::survey::{self, Depth};
+use kavka_health::verdict::Verdict;
 use kavka_security::acl::AclOperation::{Describe, DescribeConfigs};
-use kavka_tools::health::diagnosis::DISK_SHARE_MAX;
-use kavka_tools::health::overview::{Broker, BrokerState, Overview, stored_bytes};
-use kavka_tools::health::restart_check;
-use kavka_tools::health::survey::{self, Depth};
-use kavka_tools::health::verdict::Verdict;
 
 pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     let depth = Depth {

@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use crate::link::Link;
 use crate::view::{Tone, text, widgets};
-use kavka_tools::health::diagnosis::{self, FINDINGS_OF_A_KIND_SHOWN_MAX, Finding, Level};
+use kavka_health::diagnosis::{self, FINDINGS_OF_A_KIND_SHOWN_MAX, Finding, Level};
 
 /// `is_all_seen` is false if the user's rights or the size of the cluster hide something from the diagnosis.
 pub(super) fn of(findings: &[Finding], is_all_seen: bool) -> Markup {

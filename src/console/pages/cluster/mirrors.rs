@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use crate::view::table::{TableColumn, sort_keys};
 use crate::view::{Tone, text, widgets};
 use crate::visit::Visit;
-use kavka_tools::health::mirrors::{Activity, BackupSummary, MirrorSummary};
+use kavka_health::mirrors::{Activity, BackupSummary, MirrorSummary};
 
 pub(super) fn card(visit: &Visit, mirrors: &[MirrorSummary<'_>]) -> Markup {
     if mirrors.is_empty() {

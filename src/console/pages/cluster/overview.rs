@@ -14,10 +14,10 @@ use crate::view::{Page, Tone, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::ClusterResult;
 use kavka_cluster_client::admin::lag::GroupLag;
-use kavka_tools::health::diagnosis::{self, Circumstances, PATIENCE_MS};
-use kavka_tools::health::overview::{Answers, BrokerAnswers, BrokerState, Overview, Part, Trouble, Voter};
-use kavka_tools::health::survey::{self, Depth};
-use kavka_tools::shell::quoting::flag;
+use kavka_health::diagnosis::{self, Circumstances, PATIENCE_MS};
+use kavka_health::overview::{Answers, BrokerAnswers, BrokerState, Overview, Part, Trouble, Voter};
+use kavka_health::survey::{self, Depth};
+use kavka_shell::quoting::flag;
 
 /// With more groups, the lag of all of them is too much to ask for every few seconds.
 const GROUPS_MAX: usize = 500;

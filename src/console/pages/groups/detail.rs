@@ -22,9 +22,9 @@ use kavka_cluster_client::ClusterResult;
 use kavka_cluster_client::admin::group_members::{GroupMember, is_consumer_protocol};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::{ConfigResource, ConfigResourceType};
+use kavka_shell::units::listed;
 use kavka_tools::groups::Kind;
 use kavka_tools::groups::logs::{Logs, Wanted};
-use kavka_tools::shell::units::listed;
 
 /// The group's page with the tab `tab` open, whose content is refreshed every five seconds.
 pub(super) fn live_tab(visit: &Visit, group: &Group, tab: &str, content: Markup) -> Reply {

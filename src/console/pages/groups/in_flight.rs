@@ -17,8 +17,8 @@ use kavka_cluster_client::Node;
 use kavka_cluster_client::admin::group_members::GroupMember;
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::in_flight::{FlightState, RangeInFlight, member_digest};
+use kavka_shell::units::listed;
 use kavka_tools::groups::Kind;
-use kavka_tools::shell::units::listed;
 
 /// What all brokers have answered.
 #[derive(Default)]

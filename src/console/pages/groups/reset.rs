@@ -21,10 +21,10 @@ use kavka_cluster_client::Metadata;
 use kavka_cluster_client::admin::group_members::is_consumer_protocol;
 use kavka_concepts::TopicPartition;
 use kavka_security::acl::AclOperation::{Describe, Read};
+use kavka_shell::time;
 use kavka_tools::groups::Kind;
 use kavka_tools::groups::logs::{Logs, Wanted, partitions_of};
 use kavka_tools::groups::plan::{LogRange, Step, Target};
-use kavka_tools::shell::time;
 
 /// The options of the form's field `to`, each with its label.
 const TARGETS: [(&str, &str); 5] = [

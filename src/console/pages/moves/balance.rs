@@ -18,7 +18,7 @@ use kavka_balance::planner::{self, Change, Goal, Load, Move, Place, Plan, Wishes
 use kavka_balance::{MIN_DIFFERENCE_BYTES, report, survey};
 use kavka_collections::stable_sort::StableSort;
 use kavka_security::acl::AclOperation::Describe;
-use kavka_tools::shell::ToolError;
+use kavka_shell::ToolError;
 
 const PLANNING_TIME_MAX: Duration = Duration::from_secs(5);
 const REPLICAS_MAX: usize = 300_000;

@@ -8,8 +8,8 @@ use super::search::Direction;
 use crate::fields::Fields;
 use crate::reply::{ConsoleResult, Problem};
 use kavka_cluster_client::admin::offsets::IsolationLevel;
+use kavka_shell::time;
 use kavka_tools::records::{Criteria, Format, Query};
-use kavka_tools::shell::time;
 
 /// A page reads at most this many partitions. Its address holds an offset for each of them,
 /// and must stay short enough to pass through proxies.

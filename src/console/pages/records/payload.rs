@@ -8,9 +8,9 @@ use std::ops::Range;
 use maud::{Markup, html};
 
 use kavka_schema_formats::SchemaType;
+use kavka_shell::escapes::with_escapes;
 use kavka_tools::records::json_text::{self, Token, TokenKind, Tokens};
 use kavka_tools::records::{Decoded, Form, Format, Part, Query, hex, readable_with_escapes};
-use kavka_tools::shell::escapes::with_escapes;
 
 /// Deeper levels are neither indented nor folded, or a few brackets could fill the memory with blanks.
 const INDENT_LEVELS_MAX: usize = 12;

@@ -14,9 +14,8 @@ use crate::view::table::{TableColumn, sort_keys};
 use crate::view::{Tone, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::Partition;
+use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_concepts::{ConfigResource, TopicPartition};
-use kavka_tools::health::mirrors::marks;
-use kavka_tools::mirror_state::STATE_TOPIC;
 
 /// The page reloads no more often, because the graph costs many requests and has at most one point a minute.
 const REFRESH_SECONDS: u32 = 60;
@@ -47,7 +46,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
             html! { "of all replicas" },
         ),
     ]);
-    let marks = marks(&visit.cluster, &[topic.name]).await;
+    let marks = visit.cluster.marks(&[topic.name]).await;
     let is_marked = marks.is_ok_and(|marks| marks.get(topic.name) == Some(&true));
     let body = html! {
         (widgets::live("figures", html! { @if is_marked { (read_only_notice(topic.name)) } (figures) }))

@@ -7,12 +7,12 @@ use crate::pages::refusal::{self, Need};
 use crate::reply::{ConsoleResult, Problem};
 use crate::view::{Page, text, widgets};
 use crate::visit::Visit;
+use kavka_cluster_client::internal_retention;
 use kavka_cluster_client::{Node, Partition, Topic};
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use kavka_security::acl::AclOperation::Describe;
-use kavka_tools::internal_retention;
 
 const TOPIC_ID: &str = "topic-id";
 /// No topic has a longer name.

@@ -15,10 +15,10 @@ use kavka_cluster_client::admin::transactions::{DescribedTransaction, ProducerSt
 use kavka_cluster_client::{ClusterError, Node};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
+use kavka_health::diagnosis::PATIENCE_MS;
 use kavka_protocol::ErrorCode;
 use kavka_security::acl::AclOperation::{Describe, Read};
-use kavka_tools::health::diagnosis::PATIENCE_MS;
-use kavka_tools::shell::quoting::flag;
+use kavka_shell::quoting::flag;
 
 /// Returns the coordinator, and what it knows of the transactional id. All brokers are asked, because a
 /// FindCoordinator request would create the internal topic of transactions.

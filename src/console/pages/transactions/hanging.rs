@@ -10,11 +10,11 @@ use crate::view::{Tone, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::{ClusterResult, Metadata, Node};
 use kavka_collections::stable_sort::StableSort;
-use kavka_tools::health::diagnosis::PATIENCE_MS;
-use kavka_tools::health::open_transactions;
-use kavka_tools::health::overview::{OpenTransaction, TransactionOwner};
-use kavka_tools::shell::quoting::flag;
-use kavka_tools::shell::units::listed;
+use kavka_health::diagnosis::PATIENCE_MS;
+use kavka_health::open_transactions;
+use kavka_health::overview::{OpenTransaction, TransactionOwner};
+use kavka_shell::quoting::flag;
+use kavka_shell::units::listed;
 
 pub(super) struct Hanging {
     /// It is empty if none was found.

@@ -11,13 +11,13 @@ use crate::error::{At, refuse};
 use crate::store::Store;
 use crate::{MirrorError, MirrorResult, metrics};
 use kavka_cluster_client::admin::copies::CopySupport;
+use kavka_cluster_client::mirror_state::{BackupReport, Change, Loss, STATE_TOPIC, State};
 use kavka_cluster_client::{Cluster, ClusterResult, Route, topic_name};
 use kavka_io::clock::SystemClock;
 use kavka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kavka_protocol::messages::{DescribeClusterRequest, MetadataRequest};
 use kavka_security::acl::AclOperation::{self, Alter, Delete, Read, Write};
-use kavka_tools::mirror_state::{BackupReport, Change, Loss, STATE_TOPIC, State};
-use kavka_tools::shell::{Call, ToolError, ToolResult};
+use kavka_shell::{Call, ToolError, ToolResult};
 
 #[derive(Default)]
 pub(super) struct Reporter {

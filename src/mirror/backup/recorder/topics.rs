@@ -12,11 +12,11 @@ use crate::error::{At, refuse};
 use crate::reading::{Place, about, id_of, may_be};
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Metadata;
+use kavka_cluster_client::mirror_state::{RestorePhase, State};
 use kavka_concepts::copy_append::MARK_KEY;
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_config::describe::ConfigSource;
 use kavka_protocol::ErrorCode;
-use kavka_tools::mirror_state::{RestorePhase, State};
 
 /// A compacted topic is copied anew when its generation has grown by this factor since it was first complete.
 const GROWTH_MAX: u64 = 3;

@@ -21,8 +21,8 @@ use crate::error::refuse;
 use crate::{MirrorError, MirrorResult};
 use kavka_buckets::StoreError;
 use kavka_io::switches::{Rule, is_off};
-use kavka_tools::shell::time::iso;
-use kavka_tools::shell::units::{bytes, counted};
+use kavka_shell::time::iso;
+use kavka_shell::units::{bytes, counted};
 
 const OBJECTS_AT_ONCE: usize = 16;
 const READING_ACLS: &str = "reading the ACLs";

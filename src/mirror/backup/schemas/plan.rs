@@ -17,10 +17,10 @@ use crate::schemas::rules::{ID_GAP, topic_of};
 use crate::schemas::unless_hidden;
 use crate::store::Store;
 use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
+use kavka_cluster_client::mirror_state::{Change, STATE_TOPIC, SubjectEntry, SubjectRestore};
 use kavka_registry::client::{RegistryCallError, RegistryClient, SubjectVersion};
 use kavka_registry::copying::{SubjectConfig, context_and_name};
-use kavka_tools::mirror_state::{Change, STATE_TOPIC, SubjectEntry, SubjectRestore};
-use kavka_tools::shell::units::counted;
+use kavka_shell::units::counted;
 
 const ENTRIES_AT_ONCE: usize = 1000;
 const STILL_REFERRED_TO: u32 = 42206;

@@ -6,8 +6,8 @@ use super::super::workloads::transactions::INPUT;
 use super::applications::{TRIMMED, add_partition, make_anew};
 use super::sites::{Link, SiteId, Sites};
 use crate::isolation::{note, now_ms};
+use kavka_cluster_client::mirror_state::Phase;
 use kavka_io::sim_network::{Delays, HostId};
-use kavka_tools::mirror_state::Phase;
 
 #[derive(Debug, Clone, Copy)]
 pub enum Fault {

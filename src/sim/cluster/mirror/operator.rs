@@ -5,8 +5,8 @@ use super::super::workloads::producers::COMPACTED;
 use super::applications::TOPICS;
 use super::sites::{Link, PATIENCE_MS, SECOND, SiteId, Sites};
 use crate::isolation::{note, now_ms};
+use kavka_cluster_client::mirror_state::Phase;
 use kavka_mirror::{Patterns, Promotion};
-use kavka_tools::mirror_state::Phase;
 
 fn all_topics() -> Patterns {
     Patterns::new("topics", ".*").unwrap()

@@ -11,9 +11,9 @@ use super::applications::{GROUPS, produce_plainly};
 use super::judge::NO_POSITION;
 use super::ledger::Entry;
 use super::sites::{Link, SiteId, Sites};
+use kavka_cluster_client::mirror_state::Phase;
 use kavka_log::TopicPartition;
 use kavka_protocol::ErrorCode;
-use kavka_tools::mirror_state::Phase;
 
 pub const HANGS: &str = "a transaction hangs";
 

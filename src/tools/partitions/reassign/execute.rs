@@ -14,12 +14,12 @@ use super::plan::{self, Assignment, LogDirs, Plan, Replica};
 use super::throttles::{self, Throttled};
 use super::{placement, plural, refusal};
 use crate::partitions::as_java_set;
-use crate::shell::java_style::{joined, sort_by_partition_hash};
-use crate::shell::{Call, ToolResult};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
+use kavka_shell::java_style::{joined, sort_by_partition_hash};
+use kavka_shell::{Call, ToolResult, fail, say};
 
 const DEFAULT_TIMEOUT_MS: i64 = 10_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -9,12 +9,12 @@ use super::placement;
 use super::plan::{self, Assignment, LogDirs};
 use crate::partitions::broker_list;
 use crate::partitions::json_file::{JsonFile, duplicates};
-use crate::shell::java_style::{list, sort_by_partition_hash};
-use crate::shell::{Call, ToolError, ToolResult};
 use kavka_cluster_client::admin::reassignments::Reassignment;
 use kavka_cluster_client::{Cluster, Node};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::placement::{UsableBroker, place};
+use kavka_shell::java_style::{list, sort_by_partition_hash};
+use kavka_shell::{Call, ToolError, ToolResult, fail, say};
 
 const MOVES_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -18,9 +18,9 @@ mod throttles;
 
 use clap::Command;
 
-use crate::shell::connection::{broker_flags, controller_flag};
-use crate::shell::flags::{file, switch, value};
-use crate::shell::{Call, Flags, Syntax, Tool, ToolError, ToolResult};
+use kavka_shell::connection::{broker_flags, controller_flag};
+use kavka_shell::flags::{file, switch, value};
+use kavka_shell::{Call, Flags, Syntax, Tool, ToolError, ToolResult, misuse};
 
 pub(super) const TOOL: Tool = Tool {
     name: "reassign-partitions",

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 
 use super::plan::{Assignment, LogDirs, Replica};
-use crate::shell::Call;
 use kavka_cluster_client::admin::log_dirs::ReplicaLocation;
 use kavka_cluster_client::admin::reassignments::Reassignment;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Node};
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
+use kavka_shell::Call;
 
 /// The brokers of all partitions of these topics.
 pub(super) async fn assignment_of(cluster: &Cluster, topics: BTreeSet<&str>) -> ClusterResult<Assignment> {

@@ -6,9 +6,9 @@ use std::fmt;
 use serde_json::{Value, json};
 
 use crate::partitions::json_file::{JsonFile, Place, duplicates};
-use crate::shell::java_style::joined;
-use crate::shell::{Output, ToolResult};
 use kavka_concepts::TopicPartition;
+use kavka_shell::java_style::joined;
+use kavka_shell::{Output, ToolResult, fail};
 
 /// In `log_dirs`, this leaves the choice to the broker.
 const ANY_LOG_DIR: &str = "any";

@@ -6,14 +6,14 @@ use serde_json::{Value, json};
 
 use super::plan::{Plan, Replica};
 use super::{placement, throttles};
-use crate::shell::java_style::joined;
-use crate::shell::{Call, ToolResult};
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::admin::log_dirs::ReplicaLocation;
 use kavka_cluster_client::admin::reassignments::Reassignment;
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
+use kavka_shell::java_style::joined;
+use kavka_shell::{Call, ToolResult, say};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {

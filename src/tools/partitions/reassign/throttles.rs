@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::plan::{Assignment, Plan};
 use super::plural;
 use crate::partitions::as_java_set;
-use crate::shell::java_style::{distinct, joined, sort_as_java_hash_map};
-use crate::shell::{Call, ToolResult};
 use kavka_cluster_client::admin::configs::{
     ConfigChange, FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, LOG_DIR_RATE,
 };
 use kavka_cluster_client::admin::reassignments::Reassignment;
 use kavka_cluster_client::{Cluster, ClusterResult};
 use kavka_concepts::{ConfigResource, TopicPartition};
+use kavka_shell::java_style::{distinct, joined, sort_as_java_hash_map};
+use kavka_shell::{Call, ToolResult, say};
 
 /// The replicas that send and receive copies, each as `PARTITION:BROKER`, as in a topic's configs.
 #[derive(Debug, Default)]

@@ -14,9 +14,9 @@ use serde_json::value::RawValue;
 use super::{checksum_of, key_checksum_of};
 use crate::records::json_text::tokens;
 use crate::records::{Catalog, Draft, EncodeError, Encoding, Format, Part};
-use crate::shell::time::{self, LIKELY_MILLISECONDS};
 use kavka_record::NO_TIMESTAMP;
 use kavka_registry::{SchemaChoice, SchemaId};
+use kavka_shell::time::{self, LIKELY_MILLISECONDS};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LineError {

@@ -1,0 +1,164 @@
+//! Findings about groups that keep rebalancing, get no tasks, are stuck, or stand outside the log. Pure.
+
+use super::Case;
+use super::finding::{Finding, Kind, Level};
+use super::wording::{flag, listed, name, span};
+use crate::stuck_partitions::LaggingPartition;
+use kavka_cluster_client::admin::lag::{GroupLag, Position};
+use kavka_cluster_client::by_topic;
+use kavka_concepts::node_report::TroubleKind;
+use kavka_shell::units::{self, counted};
+
+const UNREADY_MS_MAX: i64 = 10_000;
+
+pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for reported in case.reported() {
+        if let TroubleKind::GroupRebalances { group, rebalances } = reported.kind {
+            findings.push(keeps_rebalancing(reported.node, group, *rebalances).since(reported.age_ms));
+        }
+        // A new application waits a moment for its internal topics.
+        if let TroubleKind::StreamsGroupUnready { group, cause } = reported.kind
+            && reported.age_ms >= Some(case.circumstances.patience_ms.min(UNREADY_MS_MAX))
+        {
+            findings.push(unready(group, cause).since(reported.age_ms));
+        }
+    }
+    findings.extend(case.overview.unassigned_groups.iter().map(|id| unassigned(id)));
+    let lagging = case.overview.lagging_partitions.iter();
+    findings.extend(lagging.filter(|it| case.is_overdue(Some(it.age_ms))).map(stuck));
+    for group in case.overview.groups.iter().flatten() {
+        findings.extend(before_start(case, group));
+        findings.extend(beyond_end(case, group));
+    }
+    findings
+}
+
+fn unready(group: &str, cause: &str) -> Finding {
+    let title = format!("The streams group {} has no tasks.", name(group));
+    let effect = format!("It processes nothing, because the topics do not fit its topology: {cause}");
+    Finding::new(Kind::StreamsGroupUnready, Level::Advice, title, effect).step(
+        "Create the topic that is missing, or give the topics the numbers of partitions that it expects. If an \
+         input has got more partitions, its keys have moved, and the application may need a reset.",
+    )
+}
+
+fn unassigned(group: &str) -> Finding {
+    let title = format!("No member of the group {} has a partition.", name(group));
+    let effect = "It reads nothing, and its clients may get no error.";
+    Finding::new(Kind::GroupWithoutPartitions, Level::Advice, title, effect).step(
+        "Correct its subscription. The topics must exist, and its user must be allowed to describe them. With \
+         group.protocol=consumer, a pattern must match a topic's whole name.",
+    )
+}
+
+fn stuck(lagging: &LaggingPartition) -> Finding {
+    let LaggingPartition {
+        group,
+        position,
+        age_ms,
+        owner: (client_id, host),
+    } = lagging;
+    let (partition, offset) = (&position.partition, position.committed);
+    let title = format!(
+        "The group {} is stuck in {partition}, although it keeps up elsewhere.",
+        name(group)
+    );
+    let effect = format!(
+        "Its next record there, at offset {offset}, is {} old, and its lag is {}.",
+        span(*age_ms),
+        position.lag()
+    );
+    Finding::new(Kind::StuckPartition, Level::Advice, title, effect).step(format!(
+        "Look at the log of the client {} at {}. It may fail at that record, have paused the partition, or be too \
+         slow for it.",
+        name(client_id),
+        host.trim_start_matches('/')
+    ))
+}
+
+fn keeps_rebalancing(coordinator: i32, group: &str, rebalances: u32) -> Finding {
+    let title = format!(
+        "The group {} keeps rebalancing, {rebalances} times in five minutes.",
+        name(group)
+    );
+    let effect = "Each time its members pause, and they may process records twice.";
+    Finding::new(Kind::GroupRebalances, Level::Advice, title, effect).step(format!(
+        "Stop or mend the member that keeps leaving; the log of broker {coordinator} names it. It may crash \
+         again and again, as at a record that it cannot read, or need longer than max.poll.interval.ms for \
+         the records of one poll."
+    ))
+}
+
+/// In a marked topic, a group without members has only what a mirror commits for its consumers at the source.
+fn own_positions<'a>(case: &Case<'a>, group: &'a GroupLag) -> impl Iterator<Item = &'a Position> {
+    let marks = &case.overview.mirrors.marks;
+    group
+        .positions
+        .iter()
+        .filter(move |it| group.state != "Empty" || marks.get(&*it.partition.topic) != Some(&true))
+}
+
+fn before_start(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
+    let outside = Vec::from_iter(own_positions(case, group).filter(|it| it.is_before_start()));
+    if outside.is_empty() {
+        return None;
+    }
+    let gaps = outside.iter().map(|position| position.missed_records());
+    let missed = usize::try_from(gaps.fold(0, i64::saturating_add)).unwrap_or(usize::MAX);
+    let title = format!(
+        "The group {} has an offset that is older than all records of {}.",
+        name(&group.group_id),
+        partitions(&outside)
+    );
+    let effect = format!(
+        "It has missed up to {}, which were deleted, although Kafka's tools still count them as lag. Its \
+         consumers jump by auto.offset.reset, which by default also skips all that is left.",
+        counted(missed, "record")
+    );
+    let finding = Finding::new(Kind::OffsetOutsideLog, Level::Advice, title, effect)
+        .step("Stop its consumers, and let it go on with the oldest record that is left:")
+        .command(reset(case, group, &outside, "--to-earliest"));
+    Some(finding)
+}
+
+fn beyond_end(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
+    let outside = Vec::from_iter(own_positions(case, group).filter(|it| it.is_beyond_end()));
+    if outside.is_empty() {
+        return None;
+    }
+    let title = format!(
+        "The group {} has an offset beyond the end of {}.",
+        name(&group.group_id),
+        partitions(&outside)
+    );
+    let effect = "The log has lost records, or the offset is from another cluster. Its consumers jump by \
+                  auto.offset.reset, or skip new records if the log reaches that offset first.";
+    let finding = Finding::new(Kind::OffsetOutsideLog, Level::Advice, title, effect)
+        .step("Stop its consumers, and let it read those partitions again. With --to-latest it skips them instead:")
+        .command(reset(case, group, &outside, "--to-earliest"));
+    Some(finding)
+}
+
+fn partitions(positions: &[&Position]) -> String {
+    listed(positions.iter().map(|position| &position.partition))
+}
+
+/// The command that resets the group in `positions`. It names each of these partitions, so that the group
+/// keeps its place in all others.
+fn reset(case: &Case<'_>, group: &GroupLag, positions: &[&Position], target: &str) -> String {
+    let (tool, topic_flag) = match group.is_streams_group {
+        true => ("streams-groups", "input-topic"),
+        false => ("consumer-groups", "topic"),
+    };
+    let indexes = positions.iter().map(|it| (&it.partition, it.partition.partition));
+    let topics = by_topic(indexes).map(|(topic, indexes)| {
+        let value = format!("{}:{}", topic.as_str(), units::listed(indexes));
+        flag(topic_flag, &value)
+    });
+    let (group, topics) = (flag("group", &group.group_id), Vec::from_iter(topics).join(" "));
+    case.command(
+        tool,
+        &format!("--reset-offsets {group} {topics} {target} --execute"),
+    )
+}

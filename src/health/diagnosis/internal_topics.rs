@@ -1,0 +1,128 @@
+//! Findings about the cluster's own topics: one cannot be created, expires, or has too few replicas. Pure.
+
+use std::collections::BTreeSet;
+
+use super::Case;
+use super::finding::{Finding, Kind, Level};
+use super::wording::{flag, listed};
+use crate::overview::ExpiringTopic;
+use kavka_concepts::node_report::TroubleKind;
+use kavka_protocol::internal_topics::{
+    GROUP_METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
+};
+use kavka_shell::units::counted;
+
+/// Kafka's default for these topics. A cluster with fewer brokers is taken to have chosen its risk.
+const SAFE_REPLICAS: usize = 3;
+
+/// Each topic, and what depends on it.
+const TOPICS: [(&str, &str); 4] = [
+    (GROUP_METADATA_TOPIC, "groups"),
+    (TRANSACTION_STATE_TOPIC, "transactions"),
+    (SHARE_GROUP_STATE_TOPIC, "share groups"),
+    (REMOTE_LOG_METADATA_TOPIC, "tiered topics"),
+];
+
+pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
+    let overview = case.overview;
+    let running = overview
+        .brokers
+        .keys()
+        .filter(|id| overview.is_running(**id))
+        .count();
+    let taking_replicas = overview
+        .brokers
+        .values()
+        .filter(|broker| broker.takes_replicas())
+        .count();
+    let mut findings = Vec::from_iter(overview.expiring_topics.iter().map(|topic| expires(case, topic)));
+    for (topic, dependants) in TOPICS {
+        let Ok(found) = overview.metadata.topic(topic) else {
+            findings.extend(missing(case, topic, dependants, running));
+            continue;
+        };
+        let fewest_replicas = found
+            .partitions
+            .iter()
+            .map(|partition| partition.replicas.len())
+            .min();
+        if let Some(replicas) = fewest_replicas
+            && replicas < SAFE_REPLICAS
+            && taking_replicas >= SAFE_REPLICAS
+        {
+            findings.push(underprotected(case, topic, dependants, replicas));
+        }
+    }
+    findings
+}
+
+fn expires(case: &Case<'_>, topic: &ExpiringTopic) -> Finding {
+    let ExpiringTopic { name, content } = topic;
+    let title = format!("Retention may delete records of the topic {name}.");
+    let effect = format!(
+        "They are {content}. Some may be gone already. Those are served from memory until the next restart or \
+         fail-over, and are then lost."
+    );
+    let change = format!(
+        "--alter {} --add-config retention.ms=-1,retention.bytes=-1",
+        flag("topic", name)
+    );
+    // The coordinator of share groups deletes its old records itself, which compaction would forbid.
+    let policy = if name == SHARE_GROUP_STATE_TOPIC {
+        ""
+    } else {
+        ",cleanup.policy=compact"
+    };
+    Finding::new(Kind::InternalTopicExpires, Level::Trouble, title, effect)
+        .step("Keep its records from now on. That brings back none. If its earliest offset is above 0, then before any \
+             restart save the schemas, or let each group commit again:")
+        .command(case.command("configs", &(change + policy)))
+}
+
+/// A topic that does not exist is a finding only if a node reports that it cannot be created.
+fn missing(case: &Case<'_>, wanted: &str, dependants: &str, running: usize) -> Option<Finding> {
+    let (settings, cause, age_ms) = case.reported().find_map(|reported| match reported.kind {
+        TroubleKind::InternalTopicMissing {
+            topic,
+            settings,
+            cause,
+        } if topic == wanted => Some((settings, cause, reported.age_ms)),
+        _ => None,
+    })?;
+    let title = format!("The topic {wanted} cannot be created.");
+    let effect = format!("Without it, {dependants} do not work, and their clients wait.");
+    let finding = Finding::new(Kind::InternalTopicMissing, Level::Trouble, title, effect).since(age_ms);
+    // `settings` are the configs that ask for more replicas than there are brokers, with their values. There
+    // are none if the cause is another.
+    let Some(needed) = settings.iter().map(|(_, value)| *value).max() else {
+        return Some(finding.step(format!("Remove the cause: {cause}.")));
+    };
+    let mut lowered = BTreeSet::new();
+    lowered.extend(settings.iter().map(|(key, _)| format!("{key}={running}")));
+    Some(
+        finding
+            .step(format!(
+                "It needs {needed} brokers, but the cluster has {running} running. Start more brokers."
+            ))
+            .step(format!(
+                "Or set {} in the properties file of each broker, and restart them.",
+                listed(lowered)
+            )),
+    )
+}
+
+fn underprotected(case: &Case<'_>, topic: &str, dependants: &str, replicas: usize) -> Finding {
+    let title = format!("The topic {topic} has only {}.", counted(replicas, "replica"));
+    let effect = format!(
+        "The loss of {} stops {dependants}, however many replicas their own topics have.",
+        counted(replicas, "broker")
+    );
+    let arguments = format!(
+        "{} --replication-factor {SAFE_REPLICAS} --execute",
+        flag("topic", topic)
+    );
+    Finding::new(Kind::InternalTopicUnderprotected, Level::Advice, title, effect)
+        .step("Give it more replicas. If its min.insync.replicas is above their present number, writes fail until \
+             the copies are in sync, so choose a quiet moment:")
+        .command(case.command("add-replicas", &arguments))
+}

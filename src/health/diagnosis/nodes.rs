@@ -1,0 +1,240 @@
+//! Findings about the quorum, and about brokers that do not serve. Pure.
+//!
+//! A broker is called silent if it is not fenced but has not answered, and a voter if it has not fetched
+//! lately.
+
+use super::Case;
+use super::finding::{Finding, Kind, Level};
+use super::moves::cancellation;
+use super::wording::{flag, listed};
+use crate::overview::{Broker, BrokerState, Part, Voter};
+use kavka_concepts::ids::uuid_text;
+use kavka_concepts::node_report::TroubleKind;
+use kavka_shell::units::counted;
+
+/// A broker that has fetched the metadata log less than this long ago is taken to be alive.
+const RECENT_FETCH_MS: i64 = 1000;
+
+pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if case.overview.is_quorum_lost {
+        findings.push(no_quorum(case));
+    }
+    for (id, broker) in &case.overview.brokers {
+        findings.extend(match broker.state {
+            BrokerState::Running => None,
+            BrokerState::Missing if case.overview.without_listener.contains(id) => None,
+            BrokerState::Silent => Some(silent_broker(case, *id, broker)),
+            // A fenced broker that has sent its report still runs.
+            BrokerState::Fenced if broker.report.is_some() => Some(fenced_broker(case, *id, broker)),
+            BrokerState::Fenced | BrokerState::Missing => Some(down_broker(case, *id, broker)),
+        });
+    }
+    let voters = case.overview.voters.as_deref().unwrap_or_default();
+    let silent = Vec::from_iter(voters.iter().filter(|voter| voter.is_silent()));
+    let (following, majority) = (voters.len() - silent.len(), voters.len() / 2 + 1);
+    let to_spare = following.saturating_sub(majority);
+    findings.extend(silent.iter().map(|voter| silent_voter(case, voter, to_spare)));
+    findings
+}
+
+/// The controllers that `node` says it cannot reach, and for how long. With `None`, any node's word counts.
+fn controllers_out_of_reach(case: &Case<'_>, node: Option<i32>) -> Option<(String, Option<i64>)> {
+    let mut reported = case
+        .reported()
+        .filter(|reported| node.is_none_or(|id| id == reported.node));
+    reported.find_map(|reported| {
+        let TroubleKind::NoQuorum { voters } = reported.kind else {
+            return None;
+        };
+        // A node that knows only its bootstrap servers has no ids for them, and reports negative ones.
+        let voters = voters.iter().map(|(id, address)| match id {
+            0.. => format!("{id} at {address}"),
+            _ => address.clone(),
+        });
+        Some((listed(voters), reported.age_ms))
+    })
+}
+
+fn no_quorum(case: &Case<'_>) -> Finding {
+    let (controllers, age_ms) = controllers_out_of_reach(case, None).unwrap_or_else(|| {
+        (
+            "those of controller.quorum.bootstrap.servers or controller.quorum.voters".to_owned(),
+            None,
+        )
+    });
+    Finding::new(
+        Kind::NoQuorum,
+        Level::Trouble,
+        "The quorum has no active controller.",
+        "No leader can be elected, and no topic or config can be changed. Partitions work only as long as their \
+         leader and its ISR stay up.",
+    )
+    .since(age_ms)
+    .step(format!(
+        "Start the controllers that have stopped. More than half of them must run and reach each other. The \
+         controllers are: {controllers}. Restart no other node until then, because it could not register again."
+    ))
+    .step("If most controllers have lost their disks, follow docs/quorum.md, and do not format them yet.")
+}
+
+fn address_of(broker: &Broker) -> String {
+    broker
+        .node
+        .as_ref()
+        .map_or("its address".to_owned(), |node| node.address.to_string())
+}
+
+fn silent_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
+    let (title, address) = (format!("Broker {id} does not answer."), address_of(broker));
+    let effect = format!(
+        "The cluster still counts it as running, so it keeps the {} that it leads. Clients that cannot reach \
+         it cannot use them. If it is dead, producers with acks=all also wait wherever it is still in the ISR.",
+        counted(broker.leaders, "partition")
+    );
+    let finding = Finding::new(Kind::BrokerSilent, Level::Trouble, title, effect);
+    let unreachable = format!(
+        "It was in touch with the controllers a moment ago, but this machine gets no answer from {address}. \
+         If that is still so when you ask again, open the network to that address. Correct the broker's \
+         advertised.listeners and restart it, if the address is wrong."
+    );
+    // Each broker fetches the metadata log, so the quorum's leader knows whether the process is alive.
+    match case.overview.last_fetches_ms_ago.get(&id) {
+        Some(age_ms) if *age_ms < RECENT_FETCH_MS => finding.step(unreachable),
+        age_ms => finding.since(age_ms.copied()).step(format!(
+            "Start it if it has stopped, and restart it if it hangs. If it runs, see whether this machine \
+             reaches {address}."
+        )),
+    }
+}
+
+fn effect_of_absence(broker: &Broker) -> String {
+    match broker.replicas {
+        0 => "No partition that this user can see has a replica on it.".to_owned(),
+        count => format!("It cannot serve its {}.", counted(count, "replica")),
+    }
+}
+
+fn fenced_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
+    let title = format!("Broker {id} runs, but it is fenced.");
+    let finding = Finding::new(
+        Kind::BrokerFenced,
+        Level::Trouble,
+        title,
+        effect_of_absence(broker),
+    );
+    match controllers_out_of_reach(case, Some(id)) {
+        Some((controllers, age_ms)) => finding.since(age_ms).step(format!(
+            "It reaches no active controller. Open the network from its machine to the controllers, which it \
+             knows as: {controllers}."
+        )),
+        None => finding.step(
+            "If it is starting or stopping, wait. If this does not pass, its log says why its heartbeats fail.",
+        ),
+    }
+}
+
+fn down_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
+    let finding = Finding::new(
+        Kind::BrokerDown,
+        Level::Trouble,
+        format!("Broker {id} is down."),
+        effect_of_absence(broker),
+    )
+    .since(case.overview.last_fetches_ms_ago.get(&id).copied())
+    .step("Start it again, and it catches up by itself. If it does not start, its log says why.");
+    // Each way to replace the broker needs an active controller.
+    if case.overview.is_quorum_lost {
+        return finding;
+    }
+    with_way_to_replace(case, finding, id, broker)
+}
+
+/// Adds the next thing to do if the broker is gone for good.
+fn with_way_to_replace(case: &Case<'_>, finding: Finding, id: i32, broker: &Broker) -> Finding {
+    let moves = case.overview.moves.iter().flatten();
+    let coming = moves.filter(|(_, reassignment)| reassignment.adding.contains(&id));
+    if let Some(command) = cancellation(case, &Vec::from_iter(coming.map(|(partition, _)| partition))) {
+        return finding
+            .step("If it is gone for good, take back the moves to it, and ask again:")
+            .command(command);
+    }
+    let drain = case.command("drain", &format!("--broker {id} --execute"));
+    let partitions = case
+        .overview
+        .partitions
+        .iter()
+        .flat_map(|partitions| &partitions.in_trouble);
+    // These are the replica sets of the broker's partitions that are in trouble.
+    let own_sets = Vec::from_iter(
+        partitions
+            .map(|(_, set)| set)
+            .filter(|set| set.members.contains(&id)),
+    );
+    let most_replicas = own_sets.iter().map(|set| set.members.len()).max().unwrap_or(0);
+    let usable_brokers = case
+        .overview
+        .brokers
+        .values()
+        .filter(|broker| broker.takes_replicas())
+        .count();
+    if broker.replicas == 0 && case.overview.has_read(Part::Partitions) {
+        finding
+            .losing_step("If it is gone for good, let the cluster forget it. That gives up any last copy on its disks:")
+            .command(case.command("cluster", &format!("unregister --id {id}")))
+    } else if most_replicas > usable_brokers {
+        let step = format!(
+            "If it is gone for good, start another broker in its place first, because some partitions need \
+             {most_replicas} brokers that run and are not cordoned. Then move its replicas there:"
+        );
+        finding.step(step).command(drain)
+    } else {
+        let step = if own_sets.iter().any(|set| set.leader.is_none()) {
+            "If it is gone for good, move its replicas to the other brokers. This cannot bring back a \
+             partition that is offline:"
+        } else {
+            "If it is gone for good, move its replicas to the other brokers:"
+        };
+        finding.step(step).command(drain)
+    }
+}
+
+fn silent_voter(case: &Case<'_>, voter: &Voter, to_spare: usize) -> Finding {
+    let id = voter.id;
+    let effect = match to_spare {
+        0 => "If one more controller stops, no leader can be elected and no topic be changed.".to_owned(),
+        _ => format!(
+            "The quorum can do without {}.",
+            counted(to_spare, "more controller")
+        ),
+    };
+    let title = format!("Controller {id} does not follow the quorum.");
+    let finding =
+        Finding::new(Kind::VoterSilent, Level::Trouble, title, effect).since(voter.last_fetch_ms_ago);
+    let directory = flag("controller-directory-id", &uuid_text(voter.directory_id));
+    let remove = case.command(
+        "metadata-quorum",
+        &format!("remove-controller --controller-id {id} {directory}"),
+    );
+    if voter.has_new_disk {
+        return finding
+            .step(
+                "It runs with a new disk, which has no vote. Remove its old disk from the quorum. Then run \
+                 `kavka metadata-quorum add-controller` on its machine, with its server.properties as \
+                 --command-config:",
+            )
+            .command(remove);
+    }
+    let place = voter
+        .address
+        .as_ref()
+        .map_or(String::new(), |address| format!(" Its address is {address}."));
+    let finding = finding.step(format!("Start it before you restart any other node.{place}"));
+    match voter.directory_id.is_nil() {
+        // Only a static quorum has no directory ids, and its voters cannot be removed.
+        true => finding,
+        false => finding
+            .step("If it is gone for good, remove it from the quorum:")
+            .command(remove),
+    }
+}

@@ -1,0 +1,201 @@
+//! Findings about partitions that are offline or lack replicas. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Case;
+use super::finding::{Finding, Kind, Level};
+use super::wording::{flag, listed, named, partitions_are};
+use crate::overview::Trouble;
+use kavka_cluster_client::admin::replica_sets::{MIN_ISR, ReplicaSet};
+use kavka_cluster_client::internal_retention::is_guarded;
+use kavka_cluster_client::mirror_state::STATE_TOPIC;
+use kavka_concepts::TopicPartition;
+use kavka_concepts::node_report::TroubleKind;
+use kavka_protocol::internal_topics::{
+    GROUP_METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
+};
+
+/// A step has a command for at most this many topics or partitions. The next diagnosis has the next ones.
+const COMMANDS_MAX: usize = 5;
+
+pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
+    // This gives `None` if no partition has the trouble.
+    let sets_with = |wanted: Trouble| {
+        let all = case
+            .overview
+            .partitions
+            .iter()
+            .flat_map(|partitions| &partitions.in_trouble);
+        let found = all.filter(|(trouble, set)| *trouble == wanted && !case.overview.is_out_of_sight(set));
+        let sets = Vec::from_iter(found.map(|(_, set)| set));
+        if sets.is_empty() { None } else { Some(sets) }
+    };
+    let findings = [
+        awaits_replicas(case),
+        sets_with(Trouble::Offline).map(|sets| offline(case, &sets)),
+        sets_with(Trouble::UnderMinIsr).map(|sets| under_min_isr(case, &sets)),
+        sets_with(Trouble::UnderReplicated).map(|sets| under_replicated(case, &sets)),
+    ];
+    findings.into_iter().flatten().collect()
+}
+
+fn awaits_replicas(case: &Case<'_>) -> Option<Finding> {
+    let (mut partitions, mut awaited, mut oldest_ms) = (Vec::new(), BTreeSet::<i32>::new(), None);
+    for reported in case.reported() {
+        if let TroubleKind::AwaitsReplicas { partition, brokers } = reported.kind {
+            partitions.push(TopicPartition::from(partition));
+            awaited.extend(brokers);
+            oldest_ms = oldest_ms.max(reported.age_ms);
+        }
+    }
+    if partitions.is_empty() {
+        return None;
+    }
+    let awaited = named("broker", awaited);
+    let title = format!("{} waiting for {awaited}.", partitions_are(partitions.len()));
+    let effect = format!(
+        "No leader is elected for {}, because the last copy of acknowledged records may be there.",
+        listed(&partitions)
+    );
+    let mut finding = Finding::new(Kind::AwaitsReplicas, Level::Trouble, title, effect)
+        .since(oldest_ms)
+        .step(format!("Start {awaited} with all disks. Then no record is lost."));
+    // A partition that describes other data gets a step of its own, after the ordinary ones.
+    let mut by_harm = BTreeMap::<&str, Vec<&TopicPartition>>::new();
+    for partition in &partitions {
+        by_harm
+            .entry(harm_beyond(&partition.topic))
+            .or_default()
+            .push(partition);
+    }
+    for (harm, mut partitions) in by_harm {
+        partitions.truncate(COMMANDS_MAX);
+        finding = finding.losing_step(format!(
+            "Only if that is impossible, elect the best replica of {} that runs. This LOSES the newest records \
+             that it lacks, also acknowledged ones, and how many cannot be told{harm}:",
+            listed(&partitions)
+        ));
+        for partition in partitions {
+            let (topic, index) = (flag("topic", &partition.topic), partition.partition);
+            let election = format!("--election-type unclean {topic} --partition {index}");
+            finding = finding.command(case.command("leader-election", &election));
+        }
+    }
+    Some(finding)
+}
+
+/// What else is lost with records of this topic, as a sentence to append. It is empty for an ordinary topic.
+pub(super) fn harm_beyond(topic: &str) -> &'static str {
+    match topic {
+        REMOTE_LOG_METADATA_TOPIC => {
+            ". OTHER TOPICS lose records with them: all in tiered storage that they describe"
+        }
+        TRANSACTION_STATE_TOPIC => ". Transactions in other topics may then hang, or be half visible",
+        GROUP_METADATA_TOPIC | SHARE_GROUP_STATE_TOPIC => ". Groups may then repeat or skip records",
+        STATE_TOPIC => ". Any mirror or restore may then forget its topics, or that those became writable",
+        _ if is_guarded(topic) => ". Records in other topics may then lose their schemas",
+        _ => "",
+    }
+}
+
+fn names(sets: &[&ReplicaSet]) -> String {
+    listed(sets.iter().map(|set| set.name()))
+}
+
+/// Says how to get back the replicas that cannot serve, which depends on why they cannot.
+fn with_ways_to_replicas(case: &Case<'_>, mut finding: Finding, sets: &[&ReplicaSet]) -> Finding {
+    let (mut down, mut without_disk, mut behind) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    for set in sets {
+        for id in &set.members {
+            if !case.overview.is_running(*id) {
+                down.insert(*id);
+            } else if set.offline.contains(id) {
+                without_disk.insert(*id);
+            } else if set.leader.is_some() && !set.in_sync.contains(id) {
+                behind.insert(*id);
+            }
+        }
+    }
+    if !down.is_empty() {
+        finding = finding.step(format!("Bring back {}.", named("broker", down)));
+    }
+    if !without_disk.is_empty() {
+        let brokers = named("broker", without_disk);
+        finding = finding.step(format!(
+            "Mend the disks of {brokers}, where replicas are offline."
+        ));
+    }
+    if !behind.is_empty() {
+        finding = finding.step(format!(
+            "Wait for {} to catch up. If this does not pass, look there at the log, the disk, the network to \
+             the leaders, and any throttle.",
+            named("broker", behind)
+        ));
+    }
+    if sets.iter().any(|set| set.is_reassigning) {
+        finding = finding.step("Wait until the moves of these partitions have filled their new replicas.");
+    }
+    match finding.advice.is_empty() {
+        true => finding
+            .step("All their brokers run. If this does not pass, the active controller's log says why."),
+        false => finding,
+    }
+}
+
+fn offline(case: &Case<'_>, sets: &[&ReplicaSet]) -> Finding {
+    let title = format!("{} offline.", partitions_are(sets.len()));
+    let effect = format!("Nobody can read or write {}.", names(sets));
+    with_ways_to_replicas(
+        case,
+        Finding::new(Kind::Offline, Level::Trouble, title, effect),
+        sets,
+    )
+}
+
+fn under_min_isr(case: &Case<'_>, sets: &[&ReplicaSet]) -> Finding {
+    let title = format!("{} below {MIN_ISR}.", partitions_are(sets.len()));
+    let effect = format!(
+        "Producers with acks=all fail on {}, and consumers get no new records there.",
+        names(sets)
+    );
+    let finding = with_ways_to_replicas(
+        case,
+        Finding::new(Kind::UnderMinIsr, Level::Trouble, title, effect),
+        sets,
+    );
+    // A topic's min ISR must go down to its smallest ISR, but it cannot be less than 1.
+    let mut smallest_isrs = BTreeMap::<&str, usize>::new();
+    for set in sets {
+        if let Some(partition) = &set.partition {
+            let smallest = smallest_isrs.entry(&partition.topic).or_insert(usize::MAX);
+            *smallest = set.in_sync.len().min(*smallest).max(1);
+        }
+    }
+    let mut finding = finding.step(
+        "If writing matters more than safety, accept fewer copies, and undo that afterwards. \
+         Until then, the loss of these copies loses acknowledged records:",
+    );
+    for (topic, smallest) in smallest_isrs.into_iter().take(COMMANDS_MAX) {
+        let change = format!(
+            "--alter {} --add-config {MIN_ISR}={smallest}",
+            flag("topic", topic)
+        );
+        finding = finding.command(case.command("configs", &change));
+    }
+    finding
+}
+
+fn under_replicated(case: &Case<'_>, sets: &[&ReplicaSet]) -> Finding {
+    let title = format!("{} under-replicated.", partitions_are(sets.len()));
+    let mut in_sync = sets.iter().flat_map(|set| &set.in_sync);
+    let for_clients = match in_sync.all(|id| case.overview.is_running(*id)) {
+        true => "Clients do not notice.",
+        false => "Where a dead broker is still in the ISR, producers with acks=all wait.",
+    };
+    let effect = format!("There are fewer copies of {}. {for_clients}", names(sets));
+    with_ways_to_replicas(
+        case,
+        Finding::new(Kind::UnderReplicated, Level::Trouble, title, effect),
+        sets,
+    )
+}

@@ -1,0 +1,210 @@
+//! Asks for the state of a cluster's mirrors, backups and restores, and for the marks of topics.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use kavka_cluster_client::mirror_state::{
+    Entry, Phase, Report, RestoreEntry, RestorePhase, STATE_TOPIC, State, TopicEntry, read_changes,
+};
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata};
+use kavka_concepts::TopicPartition;
+use kavka_concepts::ids::uuid_text;
+use kavka_protocol::ErrorCode;
+
+/// A copier reports every five seconds, but cannot while the state's leader moves.
+const SILENCE_MS_MAX: i64 = 60_000;
+
+#[derive(Debug, Default)]
+pub struct Mirrors {
+    /// It lacks the topics that were deleted here, and the restores that are finished.
+    pub(super) state: State,
+    /// Why the state could not be read.
+    pub(super) error: Option<ClusterError>,
+    /// Whether each topic is marked, as far as that is known.
+    pub(super) marks: BTreeMap<String, bool>,
+    /// When the last of the topics that are `Sealing` became so.
+    pub(super) sealed_ms: Option<i64>,
+    pub(super) now_ms: i64,
+}
+
+/// The fields are keys of the JSON of `kavka status`.
+#[derive(Debug, Serialize)]
+pub struct MirrorSummary<'a> {
+    pub name: &'a str,
+    pub source_cluster_id: &'a str,
+    pub is_reversed: bool,
+    pub state: Activity,
+    pub topics: usize,
+    pub stopped_topics: usize,
+    pub promoted_topics: usize,
+    /// This and the next are known only while it runs.
+    pub lag: Option<i64>,
+    pub behind_ms: Option<i64>,
+    pub checkpoint_ms_ago: Option<i64>,
+    pub report_ms_ago: Option<i64>,
+}
+
+/// The fields are keys of the JSON of `kavka status`.
+#[derive(Debug, Serialize)]
+pub struct BackupSummary<'a> {
+    pub url: &'a str,
+    pub state: &'static str,
+    pub topics: usize,
+    pub complete_ms_ago: Option<i64>,
+    pub max_age_ms: i64,
+    pub report_ms_ago: i64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Activity {
+    Running,
+    Silent,
+    /// It does not run, and all its topics are promoted or deleted.
+    Ended,
+}
+
+impl Activity {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Silent => "silent",
+            Self::Ended => "ended",
+        }
+    }
+}
+
+impl Mirrors {
+    pub fn summaries(&self) -> Vec<MirrorSummary<'_>> {
+        let summaries = self.state.mirrors.iter().map(|(name, entry)| {
+            let count = |is_counted: fn(&Phase) -> bool| {
+                self.state
+                    .topics_of(name)
+                    .filter(|(_, it)| is_counted(&it.phase))
+                    .count()
+            };
+            let (topics, promoted_topics) =
+                (count(|_| true), count(|it| matches!(it, Phase::Promoted { .. })));
+            let (last, fresh) = (self.state.reports.get(name), self.fresh_report(name));
+            MirrorSummary {
+                name,
+                source_cluster_id: &entry.source_cluster_id,
+                is_reversed: entry.is_reversed,
+                state: match fresh {
+                    Some(_) => Activity::Running,
+                    None if promoted_topics == topics => Activity::Ended,
+                    None => Activity::Silent,
+                },
+                topics,
+                stopped_topics: count(|it| matches!(it, Phase::Stopped { .. })),
+                promoted_topics,
+                lag: fresh.map(|it| it.lag),
+                behind_ms: fresh.map(Report::behind_ms),
+                checkpoint_ms_ago: last.and_then(|it| Some(self.age_ms(it.checkpoint_ms?))),
+                report_ms_ago: last.map(|it| self.age_ms(it.at_ms)),
+            }
+        });
+        summaries.collect()
+    }
+
+    pub fn backups(&self) -> Vec<BackupSummary<'_>> {
+        Vec::from_iter(self.state.backups.iter().map(|(url, it)| BackupSummary {
+            url,
+            state: match it.complete_ms {
+                _ if it.is_too_old(self.now_ms) => "old",
+                _ if !it.failures.is_empty() => "failing",
+                None => "incomplete",
+                Some(_) => "fresh",
+            },
+            topics: it.topics,
+            complete_ms_ago: it.complete_ms.map(|at_ms| self.age_ms(at_ms)),
+            max_age_ms: it.max_age_ms,
+            report_ms_ago: self.age_ms(it.at_ms),
+        }))
+    }
+
+    pub(super) fn is_being_restored(&self, topic: &str) -> bool {
+        self.state.restores.contains_key(topic)
+    }
+
+    pub(super) fn fresh_report(&self, mirror: &str) -> Option<&Report> {
+        self.state
+            .reports
+            .get(mirror)
+            .filter(|it| self.age_ms(it.at_ms) < SILENCE_MS_MAX)
+    }
+
+    pub(super) fn age_ms(&self, at_ms: i64) -> i64 {
+        self.now_ms.saturating_sub(at_ms).max(0)
+    }
+
+    pub(super) fn is_denied(&self) -> bool {
+        self.error
+            .as_ref()
+            .is_some_and(|error| error.code() == ErrorCode::TopicAuthorizationFailed)
+    }
+
+    async fn read(&mut self, cluster: &Cluster, metadata: &Metadata) -> ClusterResult<()> {
+        let (mut state, mut offsets) = (State::default(), BTreeMap::new());
+        let first = catch_up(cluster, &mut state, &mut offsets).await;
+        let names = metadata.known_topics().map(|(name, _)| name);
+        self.marks = cluster
+            .marks(&Vec::from_iter(names.filter(|name| *name != STATE_TOPIC)))
+            .await?;
+        first?;
+        // A mark can be judged only by an entry that was the same before and after the mark was read.
+        let first_end = state.next_offset;
+        catch_up(cluster, &mut state, &mut offsets).await?;
+        self.marks
+            .retain(|name, _| offsets.get(name).is_none_or(|offset| *offset < first_end));
+        state.topics.retain(|name, entry| {
+            let topic = metadata.topic(name);
+            topic.is_ok_and(|topic| entry.id.as_ref().is_none_or(|id| *id == uuid_text(topic.id)))
+        });
+        state.restores.retain(|name, entry| match &entry.id {
+            _ if entry.phase == RestorePhase::Done => false,
+            Some(id) => metadata.topic(name).is_ok_and(|it| *id == uuid_text(it.id)),
+            // Somebody else may have created the topic since it was claimed.
+            None => self.marks.get(name) == Some(&true) && !state.topics.contains_key(name),
+        });
+        let sealing = state.topics.iter().filter(|(_, it)| it.phase == Phase::Sealing);
+        if let Some(offset) = sealing.filter_map(|(name, _)| offsets.get(name)).max() {
+            let range = [(TopicPartition::new(STATE_TOPIC, 0), *offset..state.next_offset)].into();
+            let times = cluster.first_record_times(metadata, &range).await;
+            self.sealed_ms = times.into_values().next().transpose()?.flatten();
+        }
+        self.state = state;
+        Ok(())
+    }
+}
+
+/// A cluster that lacks the state's topic is asked nothing.
+pub(super) async fn ask(cluster: &Cluster, metadata: Option<&Metadata>, now_ms: i64) -> Mirrors {
+    let mut mirrors = Mirrors {
+        now_ms,
+        ..Mirrors::default()
+    };
+    if let Some(metadata) = metadata.filter(|it| it.topic(STATE_TOPIC).is_ok()) {
+        mirrors.error = Box::pin(mirrors.read(cluster, metadata)).await.err();
+    }
+    mirrors
+}
+
+/// `offsets` gets the offset of each topic's latest entry.
+async fn catch_up(
+    cluster: &Cluster,
+    state: &mut State,
+    offsets: &mut BTreeMap<String, i64>,
+) -> ClusterResult<()> {
+    let start = state.next_offset;
+    let mut apply = |offset, key: &[u8], value: Option<&[u8]>| {
+        if let Some((TopicEntry::KIND | RestoreEntry::KIND, name)) =
+            String::from_utf8_lossy(key).split_once('/')
+        {
+            offsets.insert(name.to_owned(), offset);
+        }
+        state.apply(offset, key, value)
+    };
+    read_changes(cluster, start, &mut apply).await.map(drop)
+}

@@ -1,0 +1,66 @@
+//! `kavka status`: says what is wrong with a cluster, and shows its parts.
+
+use clap::Command;
+
+use super::diagnosis::{self, Circumstances, Level, PATIENCE_MS};
+use super::overview::Overview;
+use super::survey::{self, Depth};
+use super::{impatient_client, json, screen, timeout_flag};
+use kavka_shell::connection::broker_flags;
+use kavka_shell::flags::{switch, value};
+use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult};
+
+pub(super) const TOOL: Tool = Tool {
+    name: "status",
+    classes: &[],
+    summary: "says what is wrong with a cluster, and what helps",
+    syntax: Syntax::Plain,
+    old_spellings: &[],
+    has_json: true,
+    flags,
+    main: |call| Box::pin(run(call)),
+};
+
+fn flags(command: Command) -> Command {
+    let patience = value(
+        "patience",
+        "SECONDS",
+        "How long a transaction, a move or a copy to the store may take before it is named. The default is 300.",
+    );
+    command
+        .args([
+            switch("all", "Does not cut long lists."),
+            timeout_flag(),
+            patience,
+        ])
+        .args(broker_flags())
+        .after_help("The exit code is 2 if there is trouble, else 1 if a part could not be read, else 0.")
+}
+
+async fn run(call: &Call) -> ToolResult {
+    let patience = call.flags.number::<u32>("patience")?;
+    let circumstances = Circumstances {
+        connection: call.connection_flags(),
+        patience_ms: patience.map_or(PATIENCE_MS, |seconds| i64::from(seconds) * 1000),
+    };
+    // This client has short timeouts, because the tool is run when nodes are gone.
+    let cluster = impatient_client(call)?;
+    let depth = Depth {
+        mirrors: true,
+        lags: true,
+        transactions: true,
+    };
+    let overview = Overview::of(survey::ask(&cluster, depth).await?);
+    let findings = diagnosis::of(&overview, &circumstances);
+    match call.out.is_json() {
+        true => call.out.json(&json::document(&overview, &findings)),
+        false => call
+            .out
+            .print(&screen::text(&overview, &findings, call.flags.has("all"))),
+    }
+    match diagnosis::worst_level(&findings) {
+        Some(Level::Trouble) => Err(ToolError::Exit(2)),
+        Some(Level::Unread) => Err(ToolError::Exit(1)),
+        _ => Ok(()),
+    }
+}

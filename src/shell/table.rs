@@ -1,0 +1,49 @@
+//! Lays text out in columns. Pure.
+
+use super::java_style::joined;
+
+/// Java counts UTF-16 units when it pads a text.
+pub fn java_length(text: &str) -> usize {
+    text.encode_utf16().count()
+}
+
+/// Unlike a width in `format!`, this cannot panic when a node has sent a very long text.
+pub fn padded(cell: &str, width: usize) -> String {
+    format!("{cell}{}", " ".repeat(width.saturating_sub(java_length(cell))))
+}
+
+/// Pads each cell to the width of its column.
+pub fn in_columns(rows: &[impl AsRef<[String]>]) -> Vec<Vec<String>> {
+    let mut widths = Vec::new();
+    for row in rows.iter().map(AsRef::as_ref) {
+        widths.resize(widths.len().max(row.len()), 0);
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = java_length(cell).max(*width);
+        }
+    }
+    let pad = |row: &[String]| {
+        row.iter()
+            .zip(&widths)
+            .map(|(cell, width)| padded(cell, *width))
+            .collect()
+    };
+    rows.iter().map(AsRef::as_ref).map(pad).collect()
+}
+
+/// The lines of a table as kavka's own tools print it.
+pub fn aligned(rows: &[impl AsRef<[String]>]) -> Vec<String> {
+    let line = |cells| joined(cells, "  ").trim_end().to_owned();
+    in_columns(rows).into_iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod table_test {
+    use super::*;
+
+    #[test]
+    fn columns_are_as_wide_as_their_longest_cell() {
+        let rows = [["a", "bb"], ["ccc", "d"]].map(|row| row.map(str::to_owned));
+        assert_eq!(aligned(&rows), ["a    bb", "ccc  d"]);
+        assert_eq!(padded("a", 100_000).len(), 100_000);
+    }
+}
