@@ -6,7 +6,6 @@ use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -20,6 +19,7 @@ use kavka_cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use kavka_cluster_client::admin::reassignments::ElectionType;
 use kavka_cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult};
 use kavka_concepts::{ConfigResource, TopicPartition};
+use kavka_io::signals::{StopSignal, StopSignals};
 use kavka_protocol::ErrorCode;
 use kavka_shell::{Call, ToolResult};
 
@@ -29,6 +29,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const PAUSES_IN_ELAPSED: u32 = 50;
 /// How often the progress is printed if stderr is no terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
+/// The program `timeout` and a closing terminal send their signal twice. Within this time, it counts once.
+const REPEAT_WINDOW: Duration = Duration::from_secs(2);
 const STALLS_SHOWN_MAX: usize = 5;
 /// The sources of a config that a topic (1) or a broker (2) sets for itself at run time.
 const DYNAMIC_SOURCES: [i8; 2] = [1, 2];
@@ -52,18 +54,7 @@ impl<'a> RealSite<'a> {
     /// From now on, a signal no longer ends the process before its throttles are removed.
     pub(super) fn new(call: &'a Call, cluster: &'a Cluster, file: &'a StateFile) -> ToolResult<Self> {
         let (sender, stop) = watch::channel(None);
-        let mut interrupt = signal(SignalKind::interrupt())?;
-        let mut terminate = signal(SignalKind::terminate())?;
-        tokio::spawn(async move {
-            loop {
-                let is_interrupt = tokio::select! {
-                    _ = interrupt.recv() => true,
-                    _ = terminate.recv() => false,
-                };
-                let earlier = *sender.borrow();
-                sender.send_replace(Some(escalate_or_exit(earlier, is_interrupt)));
-            }
-        });
+        tokio::spawn(obey(StopSignals::listen_in_tool()?, sender));
         Ok(Self {
             call,
             cluster,
@@ -297,14 +288,18 @@ impl Site for RealSite<'_> {
     }
 }
 
-/// The first Ctrl-C stops after the running moves. A second one, or SIGTERM, stops now, which still removes
-/// the throttles. A signal after that ends the process, since the cluster may not be answering. The journal
-/// lets the next run go on from any point.
-fn escalate_or_exit(earlier: Option<Stop>, is_interrupt: bool) -> Stop {
-    match earlier {
-        None if is_interrupt => Stop::AfterRunningMoves,
-        None | Some(Stop::AfterRunningMoves) => Stop::Now,
-        Some(Stop::Now) => {
+/// The first Ctrl-C stops after the running moves. A second one, SIGTERM or SIGHUP stops now, which still
+/// removes the throttles. A signal after that ends the process, since the cluster may not be answering. The
+/// journal lets the next run go on from any point.
+async fn obey(mut signals: StopSignals, stop: watch::Sender<Option<Stop>>) {
+    if signals.next().await == StopSignal::Interrupt {
+        stop.send_replace(Some(Stop::AfterRunningMoves));
+        signals.received().await;
+    }
+    stop.send_replace(Some(Stop::Now));
+    let stopped = Instant::now();
+    loop {
+        if signals.next().await == StopSignal::Interrupt || stopped.elapsed() > REPEAT_WINDOW {
             kavka_io::print_error("\nThrottles may be left. Run this again to remove them.");
             std::process::exit(1)
         }

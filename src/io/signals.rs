@@ -1,4 +1,4 @@
-//! The signals that shut a node down cleanly, and those that it ignores.
+//! The signals that end a node or a tool cleanly, and those that a node ignores.
 
 use std::future::poll_fn;
 use std::io;
@@ -11,9 +11,26 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// signals that it has received meanwhile.
 static KEPT: Mutex<Option<StopSignals>> = Mutex::new(None);
 
-pub struct StopSignals(Vec<Signal>);
+/// Each has its number, which is the same on every Unix.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StopSignal {
+    Hangup = 1,
+    Interrupt = 2,
+    Terminate = 15,
+}
+
+impl StopSignal {
+    /// What a shell reports for a process that this signal has ended.
+    pub fn exit_code(self) -> u8 {
+        128 + self as u8
+    }
+}
+
+/// From the first listener on, these signals no longer end the process. Each listener receives all of them.
+pub struct StopSignals(Vec<(StopSignal, Signal)>);
 
 impl StopSignals {
+    /// For a node or another server.
     pub fn listen() -> io::Result<Self> {
         if let Some(kept) = KEPT.lock().take() {
             return Ok(kept);
@@ -27,10 +44,17 @@ impl StopSignals {
         ] {
             drop(signal(harmless)?);
         }
-        let mut signals = vec![signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
-        // Under `nohup`, SIGHUP stays ignored, so that the node outlives its terminal.
+        Self::listen_in_tool()
+    }
+
+    /// Leaves all other signals alone, so SIGQUIT still ends a tool at once.
+    pub fn listen_in_tool() -> io::Result<Self> {
+        let listen =
+            |stop: StopSignal| signal(SignalKind::from_raw(stop as i32)).map(|signal| (stop, signal));
+        let mut signals = vec![listen(StopSignal::Interrupt)?, listen(StopSignal::Terminate)?];
+        // Under `nohup`, SIGHUP stays ignored, so that the process outlives its terminal.
         if !super::platform::is_hangup_ignored() {
-            signals.push(signal(SignalKind::hangup())?);
+            signals.push(listen(StopSignal::Hangup)?);
         }
         Ok(Self(signals))
     }
@@ -42,16 +66,18 @@ impl StopSignals {
     }
 
     pub async fn received(&mut self) {
+        self.next().await;
+    }
+
+    pub async fn next(&mut self) -> StopSignal {
         poll_fn(|context| {
-            match self
-                .0
-                .iter_mut()
-                .any(|signal| signal.poll_recv(context).is_ready())
-            {
-                true => Poll::Ready(()),
-                false => Poll::Pending,
+            for (stop, signal) in &mut self.0 {
+                if signal.poll_recv(context).is_ready() {
+                    return Poll::Ready(*stop);
+                }
             }
+            Poll::Pending
         })
-        .await;
+        .await
     }
 }

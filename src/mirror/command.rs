@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Arg, Command, ValueHint};
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{Mirror, MirrorError, Patterns, Promotion, Settings, metrics};
 use kavka_cluster_client::Properties;
 use kavka_io::clock::{Clock, SystemClock};
+use kavka_io::signals::StopSignals;
 use kavka_shell::escapes::with_escapes;
 use kavka_shell::flags::{switch, value};
 use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, client_keys, files, time};
@@ -173,13 +173,10 @@ async fn run(call: &Call) -> ToolResult {
     Ok(())
 }
 
-/// A container's first process ignores these signals unless it handles them.
+/// A container's first process ignores a signal unless it handles it.
 pub(crate) async fn await_signal() -> std::io::Result<()> {
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    tokio::select! {
-        _ = interrupt.recv() => Ok(()),
-        _ = terminate.recv() => Ok(()),
-    }
+    StopSignals::listen_in_tool()?.received().await;
+    Ok(())
 }
 
 /// The copier may end at any moment.

@@ -1,10 +1,16 @@
 //! `kavka balance` and `kavka drain` on the disks of a broker. `compat-tests/balance` has whole clusters.
 
+use std::fs::{self, File};
+use std::process::Command;
+use std::time::Duration;
+
 use kavka::protocol::ErrorCode;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::configs::{BROKER, SET, alter, altered};
 use crate::cordons::{described, move_to};
+use crate::mirror_status::Running;
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, kavka_command, wait_until};
@@ -111,4 +117,107 @@ fn directory_for_a_replica_that_is_yet_to_come_is_no_cause_for_a_warning() {
     assert_eq!(move_to(&mut client, "astray", "/none"), ErrorCode::LogDirNotFound);
     wait_until("the fault is logged", || node.output().contains("astray-0"));
     assert_eq!(node.output().matches("unable to alter log dirs").count(), 1);
+}
+
+/// A run of `kavka balance` whose throttle makes its move take hours.
+struct SlowRun {
+    balance: Running,
+    node: Node,
+    directory: tempfile::TempDir,
+}
+
+impl SlowRun {
+    fn start_through(launcher: &[&str]) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let dirs = three_dirs(&directory);
+        let node = Node::start(&[("log.dirs", &dirs.join(",")), (CORDONS, &dirs[1..].join(","))]);
+        let mut client = Client::connect(node.address());
+        topic::create(&mut client, "t", 2, &[]);
+        for partition in 0..2 {
+            topic::produce(&mut client, "t", partition, topic::large_batch(700_000)).unwrap();
+        }
+        assert_eq!(
+            alter(&mut client, BROKER, "1", &[(CORDONS, SET, &dirs[2])]),
+            altered()
+        );
+        wait_until("the second disk is open", || {
+            described(&mut client) == [(false, 2), (false, 0), (true, 0)]
+        });
+        let output = File::create(directory.path().join("output")).unwrap();
+        // The tests themselves may run under nohup.
+        let balance = Command::new("env")
+            .arg("--default-signal")
+            .args(launcher)
+            .arg(kavka_command(&[]).get_program())
+            .args(["balance", "--min-difference=0", "--execute", "--throttle=100"])
+            .arg(format!("--bootstrap-server={}", node.address()))
+            .env("XDG_STATE_HOME", directory.path())
+            .stdout(output.try_clone().unwrap())
+            .stderr(output)
+            .spawn();
+        let run = Self {
+            balance: Running(balance.unwrap()),
+            node,
+            directory,
+        };
+        wait_until("the throttle is set", || run.is_throttled());
+        run
+    }
+
+    fn is_throttled(&self) -> bool {
+        let configs = tool(
+            &self.node,
+            "configs --describe --entity-type brokers --entity-name 1",
+        );
+        configs.contains("replica.alter.log.dirs.io.max.bytes.per.second")
+    }
+
+    fn send(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.balance.0), signal).unwrap();
+    }
+
+    fn output(&self) -> String {
+        fs::read_to_string(self.directory.path().join("output")).unwrap()
+    }
+
+    fn assert_clean_end(mut self) {
+        wait_until("the run ends", || self.balance.0.try_wait().unwrap().is_some());
+        let (status, output) = (self.balance.0.wait().unwrap(), self.output());
+        assert_eq!(status.code(), Some(1), "{status}: {output}");
+        assert!(output.contains("Interrupted. Run the same"), "{output}");
+        wait_until("the throttle is gone", || !self.is_throttled());
+    }
+}
+
+#[test]
+fn balance_removes_its_throttle_on_sighup() {
+    let run = SlowRun::start_through(&[]);
+    run.send(Signal::HUP);
+    run.assert_clean_end();
+}
+
+#[test]
+fn balance_removes_its_throttle_although_sigterm_comes_twice() {
+    let mut run = SlowRun::start_through(&[]);
+    // The run cannot end while the node is silent.
+    run.node.pause();
+    run.send(Signal::TERM);
+    // Without a gap, the two would arrive as one.
+    std::thread::sleep(Duration::from_millis(100));
+    run.send(Signal::TERM);
+    run.node.resume();
+    run.assert_clean_end();
+}
+
+#[test]
+fn balance_under_nohup_outlives_its_terminal() {
+    let run = SlowRun::start_through(&["nohup"]);
+    run.send(Signal::HUP);
+    run.send(Signal::INT);
+    wait_until("Ctrl-C counts as the first signal", || {
+        run.output().contains("No more moves start")
+    });
+    assert!(run.is_throttled());
+    run.send(Signal::INT);
+    run.assert_clean_end();
 }

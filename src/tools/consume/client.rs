@@ -3,20 +3,17 @@
 use std::time::Duration;
 
 use clap::Arg;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use kavka_cluster_client::consumer::{RecordSource, Subscription};
 use kavka_cluster_client::{Cluster, ClusterResult, Properties};
 use kavka_config::java::java_pattern;
+use kavka_io::signals::StopSignals;
 use kavka_shell::flags::value;
 use kavka_shell::{Call, Manner, ToolError, ToolResult, misuse};
 
 /// Java's consumers wait for their cluster for ever, and the scripts that start them rely on that. So
 /// under its stock name, such as `kafka-console-consumer.sh`, a tool waits this long.
 const STOCK_FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(1 << 30);
-/// A shell reports a process that a signal has ended with 128 and the signal's number.
-const INTERRUPTED: u8 = 130;
-const TERMINATED: u8 = 143;
 
 pub(super) fn topic_flag() -> Arg {
     value("topic", "TOPIC", "The topic to read.")
@@ -64,41 +61,18 @@ pub(super) fn cluster(call: &Call, properties: &Properties) -> ToolResult<Cluste
     Ok(Cluster::new(settings))
 }
 
-/// From its creation on, Ctrl-C and SIGTERM no longer end the process.
-pub(super) struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Signals {
-    pub(super) fn new() -> std::io::Result<Self> {
-        Ok(Self {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-        })
-    }
-
-    /// Waits for a signal, and returns the exit code that stands for it.
-    pub(super) async fn next(&mut self) -> u8 {
-        tokio::select! {
-            _ = self.interrupt.recv() => INTERRUPTED,
-            _ = self.terminate.recv() => TERMINATED,
-        }
-    }
-}
-
 /// Runs `source` while `work` uses it. Returns the result of `work`, and the result of the last commit.
 ///
-/// `work` must watch [`Signals`] of its own, and end at the first signal. A second signal ends the tool here,
-/// even if the cluster does not answer the last commit.
+/// `work` must watch [`StopSignals`] of its own, and end at the first signal. A second signal ends the tool
+/// here, even if the cluster does not answer the last commit.
 pub(super) async fn drive<T>(
     source: &impl RecordSource,
     work: impl Future<Output = T>,
 ) -> ToolResult<(T, ClusterResult<()>)> {
-    let mut signals = Signals::new()?;
+    let mut signals = StopSignals::listen_in_tool()?;
     let second_signal = async {
         signals.next().await;
-        let code = signals.next().await;
+        let code = signals.next().await.exit_code();
         // The program `timeout` sends its signal twice, which must not cost the last commit.
         tokio::time::sleep(Duration::from_secs(2)).await;
         code

@@ -10,13 +10,14 @@ use std::time::Duration;
 use clap::Arg;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::client::{self, Signals};
+use super::client;
 use super::formatter::{self, Formatter};
 use super::stdout::{self, Stdout};
 use crate::records::flags::{FORMAT_FLAGS, format_of};
 use crate::records::{self, Decoder, Format, Part, Query, Undecided};
 use kavka_cluster_client::consumer::{ConsumerRecord, RecordSource, Verdict};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Properties};
+use kavka_io::signals::StopSignals;
 use kavka_shell::files::read_properties;
 use kavka_shell::flags::{file, switch, value};
 use kavka_shell::{Call, ToolError, ToolResult, misuse, property_keys, say};
@@ -183,7 +184,7 @@ impl<'a> Console<'a> {
             Ok(Err(error)) => return Err(error.into()),
             Err(_) => return self.end(Ending::NoContact),
         }
-        let signals = Signals::new()?;
+        let signals = StopSignals::listen_in_tool()?;
         let (ending, committed) = client::drive(source, self.print_all(source, signals)).await?;
         if let Err(error) = committed {
             call.out
@@ -248,14 +249,14 @@ impl<'a> Console<'a> {
         }
     }
 
-    async fn print_all(&mut self, source: &impl RecordSource, mut signals: Signals) -> Ending {
+    async fn print_all(&mut self, source: &impl RecordSource, mut signals: StopSignals) -> Ending {
         let mut closed = pin!(stdout::closed());
         let mut idle = pin!(sleep_until(Instant::now() + self.idle_timeout));
         let mut renewed = Instant::now();
         while Some(self.record_count) != self.max_records {
             tokio::select! {
                 biased;
-                code = signals.next() => return Ending::Signal(code),
+                signal = signals.next() => return Ending::Signal(signal.exit_code()),
                 () = &mut closed => return Ending::ReaderLeft,
                 ready = source.ready() => match ready {
                     Ok(true) => {}
@@ -289,7 +290,7 @@ impl<'a> Console<'a> {
     async fn write_and_confirm(
         &mut self,
         source: &impl RecordSource,
-        signals: &mut Signals,
+        signals: &mut StopSignals,
     ) -> Result<(), Ending> {
         let mut write = pin!(self.stdout.write_buffer());
         tokio::select! {
@@ -298,11 +299,11 @@ impl<'a> Console<'a> {
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Err(Ending::ReaderLeft),
                 Err(error) => return Err(Ending::CannotWrite(error)),
             },
-            code = signals.next() => {
+            signal = signals.next() => {
                 if let Ok(Ok(())) = timeout(LAST_WRITE_TIMEOUT, write).await {
                     source.confirm();
                 }
-                return Err(Ending::Signal(code));
+                return Err(Ending::Signal(signal.exit_code()));
             }
         }
         Ok(())

@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 use clap::Command;
 use jiff::Zoned;
 
-use super::client::{self, Signals};
+use super::client;
 use super::date_format::DateFormat;
 use kavka_cluster_client::Properties;
 use kavka_cluster_client::consumer::{Consumer, ConsumerSettings, Plan, RecordSource, Verdict};
+use kavka_io::signals::StopSignals;
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{optional_value, switch, value};
 use kavka_shell::profiles::GROUP_INSTANCE_ID;
@@ -144,8 +145,11 @@ async fn run(call: &Call) -> ToolResult {
     if let Ok(contact) = tokio::time::timeout(measurement.timeout(), cluster.make_first_contact()).await {
         contact?;
     }
-    let (measured, committed) =
-        client::drive(&measurement.consumer, measurement.run(Signals::new()?)).await?;
+    let (measured, committed) = client::drive(
+        &measurement.consumer,
+        measurement.run(StopSignals::listen_in_tool()?),
+    )
+    .await?;
     if let Err(error) = committed {
         call.out.note(&format!("The offsets were not committed: {error}"));
     }
@@ -182,7 +186,7 @@ impl Measurement<'_> {
         Duration::from_millis(self.timeout_ms.try_into().unwrap_or(0))
     }
 
-    async fn run(&self, mut signals: Signals) -> ToolResult {
+    async fn run(&self, mut signals: StopSignals) -> ToolResult {
         let start_time = Zoned::now();
         let start = Sample {
             at: Instant::now(),
@@ -195,7 +199,7 @@ impl Measurement<'_> {
             let ready = tokio::time::timeout(self.timeout(), self.consumer.ready());
             let has_records = tokio::select! {
                 biased;
-                code = signals.next() => return Err(ToolError::Exit(code)),
+                signal = signals.next() => return Err(ToolError::Exit(signal.exit_code())),
                 ready = ready => match ready {
                     Ok(has_records) => has_records?,
                     Err(_timed_out) => false,

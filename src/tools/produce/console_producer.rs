@@ -9,7 +9,6 @@ use std::pin::pin;
 use std::time::Duration;
 
 use clap::Command;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Notify;
 
 use super::Losses;
@@ -20,6 +19,7 @@ use crate::records::json_line::{self, Oddity};
 use kavka_cluster_client::Properties;
 use kavka_cluster_client::producer::{Headers, Producer, ProducerSettings};
 use kavka_io::clock::{Clock, SystemClock};
+use kavka_io::signals::StopSignals;
 use kavka_shell::files::read_properties;
 use kavka_shell::flags::{file, optional_value, switch, value};
 use kavka_shell::units::counted;
@@ -238,14 +238,14 @@ async fn run(call: &Call) -> ToolResult {
         is_sync: call.flags.has("sync"),
         prompts: io::stdin().is_terminal() && io::stdout().is_terminal(),
     };
-    let mut signals = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
+    let mut signals = StopSignals::listen_in_tool()?;
     let result = console.send_until_signal(line_bytes_max, &mut signals).await;
     // Closing waits for the outstanding acknowledgements, unless a signal ends that wait.
     let closed = tokio::select! {
         () = console.producer.close() => Ok(()),
-        exit = next_signal(&mut signals) => {
+        signal = signals.next() => {
             call.out.note("Interrupted before all records were acknowledged.");
-            Err(exit)
+            Err(ToolError::Exit(signal.exit_code()))
         }
     };
     console.count_outcomes();
@@ -258,14 +258,6 @@ async fn run(call: &Call) -> ToolResult {
     console.producer.check().map_err(|_| ToolError::Exit(1))?;
     // Lost records fail the tool only if it was called as a command of `kavka`.
     console.losses.verdict()
-}
-
-/// Returns the exit that a shell expects after the signal: 128 and the signal's number.
-async fn next_signal([interrupt, terminate]: &mut [Signal; 2]) -> ToolError {
-    tokio::select! {
-        _ = interrupt.recv() => ToolError::Exit(130),
-        _ = terminate.recv() => ToolError::Exit(143),
-    }
 }
 
 /// True for a line as `--output json` prints it.
@@ -288,19 +280,19 @@ struct Console<'a> {
 }
 
 impl Console<'_> {
-    async fn send_until_signal(&mut self, line_bytes_max: usize, signals: &mut [Signal; 2]) -> ToolResult {
+    async fn send_until_signal(&mut self, line_bytes_max: usize, signals: &mut StopSignals) -> ToolResult {
         let (stop, call) = (Notify::new(), self.call);
         let mut sending = pin!(self.send_stdin(line_bytes_max, &stop));
-        let exit = tokio::select! {
+        let signal = tokio::select! {
             result = &mut sending => return result,
-            exit = next_signal(signals) => exit,
+            signal = signals.next() => signal,
         };
         stop.notify_one();
         match tokio::time::timeout(LAST_LINES_TIMEOUT, sending).await {
             Ok(result) => result?,
             Err(_) => call.out.note("Interrupted before all lines were sent."),
         }
-        Err(exit)
+        Err(ToolError::Exit(signal.exit_code()))
     }
 
     /// Stdin arrives in pieces of whole lines. After `stop`, only the pieces that were already read are sent.
