@@ -52,6 +52,8 @@ impl Node {
             replica_manager: fixture.manager.clone(),
             log_manager: fixture.manager.log_manager().clone(),
             connection_limits: server.connection_limits(),
+            runtime: Handle::current(),
+            look_ups: Mutex::default(),
             group_coordinator,
             listeners: None,
         };
