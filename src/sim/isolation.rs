@@ -91,6 +91,18 @@ impl Isolated {
         }
     }
 
+    /// Tries the seeds until one shows this violation.
+    pub fn search_for_violation(&self, seeds: impl Iterator<Item = u64>, words: &str) {
+        if kavka_test_support::seeds::are_few() {
+            return kavka_test_support::skip("more seeds");
+        }
+        let mut violations = seeds.filter_map(|seed| self.run(seed).violation);
+        assert!(
+            violations.any(|violation| violation.contains(words)),
+            "no seed shows: {words}"
+        );
+    }
+
     pub fn expect_violation(&self, seed: u64, words: &str) {
         let SeedOutcome { history, violation } = self.run(seed);
         let violation = violation.unwrap_or_default();

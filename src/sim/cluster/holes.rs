@@ -93,6 +93,5 @@ fn random_faults_find_a_hole_that_counts_as_compaction() {
         switch_off(Some(Rule::TellHolesFromGaps));
         super::simulate(seed);
     });
-    let mut violations = (0..300).filter_map(|seed| simulation.run(seed).violation);
-    assert!(violations.any(|violation| violation.contains(VIOLATION)));
+    simulation.search_for_violation(0..300, VIOLATION);
 }

@@ -186,8 +186,7 @@ fn expect_harm_of_advice(rule: Rule, first_seed: u64, harm: &str) {
         simulate_with_operator(seed);
     });
     let seeds = (first_seed..).step_by(4).take(25);
-    let mut violations = seeds.filter_map(|seed| simulation.run(seed).violation);
-    assert!(violations.any(|violation| violation.contains(harm)));
+    simulation.search_for_violation(seeds, harm);
 }
 
 #[test]

@@ -122,6 +122,5 @@ fn clean_roll_sets_records_aside_if_a_broker_stops_at_once() {
         switch_off(Some(Rule::MatchBeforeShutdown));
         roll(seed);
     });
-    let mut violations = (0..40).filter_map(|seed| simulation.run(seed).violation);
-    assert!(violations.any(|violation| violation.contains("unknown whether they were committed")));
+    simulation.search_for_violation(0..40, "unknown whether they were committed");
 }

@@ -183,9 +183,15 @@ impl Scene {
     }
 }
 
+/// With few seeds, only the variant with the default settings runs.
+fn variants() -> impl Iterator<Item = u64> {
+    (0..VARIANTS)
+        .filter(|variant| !kavka_test_support::seeds::are_few() || *variant == WITH_ELR_AND_FAST_FAILOVER)
+}
+
 pub(super) fn passes(scenario: impl FnOnce(u64) + Send + 'static) {
     let simulation = Isolated::new(scenario);
-    (0..VARIANTS).for_each(|variant| simulation.expect_success(variant));
+    variants().for_each(|variant| simulation.expect_success(variant));
 }
 
 fn loses_records_without(rule: Rule, scenario: fn(u64)) {
@@ -193,7 +199,7 @@ fn loses_records_without(rule: Rule, scenario: fn(u64)) {
         switch_off(Some(rule));
         scenario(variant);
     });
-    (0..VARIANTS).for_each(|variant| simulation.expect_violation(variant, "committed records"));
+    variants().for_each(|variant| simulation.expect_violation(variant, "committed records"));
 }
 
 #[test]
@@ -394,7 +400,7 @@ fn log_that_other_software_has_made_is_no_stray() {
 #[test]
 fn records_are_lost_if_other_software_leaves_the_seal() {
     let simulation = Isolated::new(|variant| other_software_has_run(variant, false));
-    (0..VARIANTS).for_each(|variant| simulation.expect_violation(variant, "committed records"));
+    variants().for_each(|variant| simulation.expect_violation(variant, "committed records"));
 }
 
 fn all_stop_and_the_last_loses_its_folder(variant: u64) {

@@ -121,8 +121,7 @@ fn expect_harm(rule: Rule, faults: &'static [Fault], harm: &str) {
         strike_for(&mut sites, 1000);
         sites.settle(FORTH);
     });
-    let mut violations = (0..40).filter_map(|seed| simulation.run(seed).violation);
-    assert!(violations.any(|violation| violation.contains(harm)));
+    simulation.search_for_violation(0..40, harm);
 }
 
 #[test]

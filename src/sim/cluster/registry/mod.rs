@@ -195,8 +195,7 @@ fn id_names_two_schemas_if_brokers_take_late_batches() {
         switch_off(Some(Rule::RefuseLateSchemas));
         simulate(seed);
     });
-    let mut violations = (0..20).filter_map(|seed| simulation.run(seed).violation);
-    assert!(violations.any(|violation| violation.contains(TWO_SCHEMAS)));
+    simulation.search_for_violation(0..20, TWO_SCHEMAS);
 }
 
 #[test]

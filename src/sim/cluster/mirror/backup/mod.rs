@@ -140,8 +140,7 @@ fn expect_harm(rule: Rule, faults: &'static [Fault], harm: &str) {
         strike_for(&mut sites, 1000);
         sites.run_for(2200);
     });
-    let mut violations = (0..100).filter_map(|seed| simulation.run(seed).violation);
-    assert!(violations.any(|violation| violation.contains(harm)));
+    simulation.search_for_violation(0..100, harm);
 }
 
 #[test]
