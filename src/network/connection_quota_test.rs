@@ -50,6 +50,8 @@ fn failed_look_up_lifts_no_limit_of_a_host() {
     assert_eq!(admitted(), [true, false, false]);
     assert!(quota.update(9, 9, "no\0name:0,127.0.0.3:0").is_err());
     assert_eq!(admitted(), [false, false, true]);
+    assert!(quota.update(9, 9, "127.0.0.2:0,no\0name:5").is_err());
+    assert_eq!(admitted(), [false, true, true]);
 }
 
 #[test]

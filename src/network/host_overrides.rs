@@ -51,8 +51,12 @@ impl HostOverrides {
         let found = look_up(host);
         self.has_unresolved_name |= found.is_err();
         if let Some(addresses) = found.as_ref().ok().or(former.addresses.get(host)) {
-            self.limits
-                .extend(addresses.iter().map(|address| (*address, count)));
+            for address in addresses {
+                // A former address may now be that of another host, whose own entry counts.
+                if found.is_ok() || !self.limits.contains_key(address) {
+                    self.limits.insert(*address, count);
+                }
+            }
             self.addresses.insert(host.to_owned(), addresses.clone());
         }
         found.map(drop).map_err(|error| error.to_string())
