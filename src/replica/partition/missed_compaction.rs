@@ -7,8 +7,8 @@
 //!
 //! A gap is harmless during a first copy: if the leader sends a value, it has not yet cleaned that value
 //! away. So the value's tombstone stays on the leader for at least `delete.retention.ms` more, and the copy
-//! reaches it. That holds only if the copy makes no long pause, and only for one leader, because each replica
-//! cleans by itself.
+//! reaches it. That holds only if the copy makes no long pause and does not fall behind, as it can under a
+//! throttle. And it holds only for one leader, because each replica cleans by itself.
 
 use bytes::Bytes;
 
@@ -81,11 +81,15 @@ pub(super) struct FirstCopy {
     /// The leader, and the time of its last response.
     source: Option<(i32, i64)>,
     attempts: u32,
+    /// The high watermark that the copy has to reach next, and the time at which the leader had it.
+    goal: Option<(i64, i64)>,
+    /// How long it took to reach the first goal, which is to copy the whole log.
+    whole_log_ms: Option<i64>,
 }
 
 impl FirstCopy {
     pub fn begin(&mut self, leader: i32, now_ms: i64) {
-        self.source = Some((leader, now_ms));
+        (self.source, self.goal, self.whole_log_ms) = (Some((leader, now_ms)), None, None);
     }
 
     pub fn end(&mut self) {
@@ -97,12 +101,25 @@ impl FirstCopy {
         self.attempts = (self.attempts + 1).min(30);
     }
 
-    /// Notes a response. Returns true if it continues the copy without a long pause.
+    /// Notes how far the copy has come, after `on_response`.
+    pub fn on_progress(&mut self, end_offset: i64, high_watermark: i64, now_ms: i64) {
+        let (offset, since_ms) = *self.goal.get_or_insert((high_watermark, now_ms));
+        if end_offset >= offset {
+            self.whole_log_ms.get_or_insert(now_ms - since_ms);
+            self.goal = Some((high_watermark, now_ms));
+        }
+    }
+
+    /// Notes a response. Returns true if it continues the copy without a long pause or lag.
     pub fn on_response(&mut self, leader: i32, now_ms: i64, delete_retention_ms: i64) -> bool {
         let pause_ms_max = (delete_retention_ms / 2).max(PAUSE_MS_MIN << self.attempts);
-        let goes_on = self
-            .source
-            .is_some_and(|(source, last_ms)| source == leader && now_ms - last_ms <= pause_ms_max);
+        // To begin anew is no help against a lag that is shorter than a copy of the whole log.
+        let lags = (self.goal.zip(self.whole_log_ms))
+            .is_some_and(|((_, since_ms), whole_log_ms)| now_ms - since_ms > pause_ms_max.max(whole_log_ms));
+        let goes_on = !lags
+            && self
+                .source
+                .is_some_and(|(source, last_ms)| source == leader && now_ms - last_ms <= pause_ms_max);
         self.source = goes_on.then_some((leader, now_ms));
         goes_on
     }
@@ -135,6 +152,21 @@ mod missed_compaction_test {
         let large = SMALL_LOG_BYTES + 1;
         assert!(!may_hide_deletions(large, DAY_MS / 4, DAY_MS));
         assert!(may_hide_deletions(large, DAY_MS, DAY_MS) && may_hide_deletions(1, 0, DAY_MS));
+    }
+
+    #[test]
+    fn first_copy_ends_when_it_falls_behind_but_not_when_it_is_only_long() {
+        // The copy gets one record every 100 ms, and the leader this many in a second.
+        for (written_a_second, goes_on) in [(5, true), (20, false)] {
+            let mut copy = FirstCopy::default();
+            copy.begin(1, 0);
+            let has_gone_on = (0..200).all(|step| {
+                let is_first_copy = copy.on_response(1, step * 100, 1000);
+                copy.on_progress(step, 50 + step * written_a_second / 10, step * 100);
+                is_first_copy
+            });
+            assert_eq!(has_gone_on, goes_on);
+        }
     }
 
     #[test]
