@@ -8,9 +8,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Instant;
 
+use bytes::Buf;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use kavka::io::disk::{Disk, OpenMode, SystemDisk};
+use kavka::protocol::ErrorCode;
 use kavka::protocol::messages::FetchRequest;
 
 use super::support::client::{Client, encode_request};
@@ -136,13 +138,21 @@ fn sessions_of_very_many_partitions_are_bounded() {
     request.topics[0].partitions = (0..PARTITIONS)
         .map(|partition| template.clone().with_partition(partition))
         .collect();
-    let with_a_session = (0..60)
-        .filter(|_| {
-            let response = client.call(11, &request);
-            assert_eq!(response.error_code, 0);
-            response.session_id != 0
-        })
-        .count();
+    let encoded = encode_request(11, 0, &request);
+    let mut open_session = || {
+        client.stream().write_all(&encoded).unwrap();
+        // The error code and the session's id follow the correlation id and the throttle time.
+        let mut rest = client.receive_frame().slice(8..);
+        assert_eq!(rest.get_i16(), 0);
+        rest.get_i32()
+    };
+    let ids = Vec::from_iter((0..60).map(|_| open_session()).filter(|id| *id != 0));
+    // On a slow machine the first sessions grow old enough to be evicted, so those that remain are counted.
+    let remains = |id: &i32| {
+        let stray = FetchRequest::default().with_session_id(*id).with_session_epoch(7);
+        client.call(11, &stray).error_code == ErrorCode::InvalidFetchSessionEpoch.code()
+    };
+    let with_a_session = ids.into_iter().filter(remains).count();
     assert!((1..60).contains(&with_a_session), "{with_a_session} sessions");
     let peak = resident_peak_kib(node.process_id());
     assert!(peak < 700 * 1024, "{peak} KiB were resident");
