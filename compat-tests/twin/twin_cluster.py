@@ -92,6 +92,14 @@ class Twin(Cluster):
         answer = self[broker].ask("DescribeConfigs", 4, resources=resources, includeSynonyms=True)
         return {config["name"]: config for config in answer["results"][0]["configs"]}
 
+    def has_conflicting_lags(self) -> bool:
+        """Whether the default minimum compaction lag is above the maximum."""
+        keys = [f"log.cleaner.{bound}.compaction.lag.ms" for bound in ("min", "max")]
+        resources = [{"resourceType": BROKER_RESOURCE, "resourceName": "1", "configurationKeys": keys}]
+        answer = self[1].ask("DescribeConfigs", 4, resources=resources)
+        values = {config["name"]: int(config["value"]) for config in answer["results"][0]["configs"]}
+        return values[keys[0]] > values[keys[1]]
+
     def view(self, partition: steps.Partition) -> View:
         """Raises an OSError if retention or the cleaner gets in the way, and the caller then tries again."""
         topic, index = partition

@@ -25,6 +25,9 @@ class Comparison:
         self._policies: dict[str, Policy] = {}
 
     def take(self, step: steps.Step) -> None:
+        # Apache Kafka accepts such defaults, but cannot start with them.
+        if isinstance(step, steps.Restart) and self._twins[0].has_conflicting_lags():
+            self.take(steps.Configure(None, {"log.cleaner.max.compaction.lag.ms": None}))
         with concurrent.futures.ThreadPoolExecutor() as pool:
             expected, answer = pool.map(lambda twin: twin.carry_out(step), self._twins)
         results.expect(answer, expected, "the answer")
