@@ -910,7 +910,7 @@ fn waiting_fetch_learns_of_the_new_leader_which_goes_on_where_the_old_one_was() 
         (partition.error_code, partition.current_leader.leader_id) == (6, 2)
     });
     assert_eq!(response.node_endpoints[0].port, i32::from(cluster.node(2).port));
-    assert_eq!(cluster.leader(TOPIC, 0), 2);
+    wait_until("the metadata names it too", || cluster.leader(TOPIC, 0) == 2);
     let mut a = Member::new(cluster.node(2).address(), topic_id, "a");
     let mut partition = PartitionData::default();
     wait_until("the new leader answers", || {
