@@ -590,17 +590,28 @@ impl Moves {
             Some(pause) => state.queue.push_back(pause.moving),
             None => {}
         }
-        // A swap frees the old disk and ends the double writes, so it does not wait for another move's copy.
-        let urgent = (state.queue.iter()).position(|moving| moving.is_urgent.swap(false, Ordering::AcqRel));
         let next = match state.is_stopping {
             true => None,
-            false => state.queue.remove(urgent.unwrap_or(0)),
+            false => state.queue.pop_front(),
         };
         match next {
             Some(_) => state.steps += 1,
             None => state.threads -= 1,
         }
         next
+    }
+
+    /// Takes a move whose wait for the controller has ended. A swap frees the old disk and ends the double
+    /// writes, so it waits neither for another move's copy nor for its pause.
+    fn begin_urgent_step(&self) -> Option<Arc<Move>> {
+        let mut state = self.state.lock();
+        if state.is_stopping {
+            return None;
+        }
+        let urgent =
+            (state.queue.iter()).position(|moving| moving.is_urgent.swap(false, Ordering::AcqRel))?;
+        state.steps += 1;
+        state.queue.remove(urgent)
     }
 
     fn end_step(&self) {
@@ -613,6 +624,16 @@ impl Worker for Mover {
     /// Returns how long the thread sleeps before the next call, or `None` to end it.
     fn turn(&mut self) -> Option<Duration> {
         let manager = self.manager.upgrade()?;
+        if let Some(urgent) = manager.moves.begin_urgent_step() {
+            match manager.step(&urgent) {
+                MoveStep::Done => manager.finish_move(&urgent),
+                MoveStep::Again(_) | MoveStep::Continue(_) => {
+                    manager.moves.state.lock().queue.push_back(urgent)
+                }
+            }
+            manager.moves.end_step();
+            return Some(Duration::ZERO);
+        }
         if let Some(pause) = self.pause.as_mut().filter(|pause| pause.goes_on(&manager)) {
             let piece = pause.left.min(PAUSE_MAX);
             pause.left -= piece;

@@ -725,3 +725,20 @@ fn move_that_waits_for_the_controller_holds_up_no_other() {
         .unwrap();
     until(|| copy.log_end_offset() == 1);
 }
+
+#[test]
+fn accepted_move_ends_during_the_pause_of_another() {
+    let fixture = waiting_move();
+    fixture.publish(&[slow()]);
+    fixture.publish(&topic_in("u", id(1), directory_id(0)));
+    add_chunks(&fixture, "u", 3);
+    alter(&fixture, "u", "/b").unwrap();
+    let logs = fixture.manager.log_manager();
+    let throttled = logs.future(&topic_partition("u")).unwrap();
+    until(|| throttled.log_end_offset() == 1);
+    let accepted = Arc::clone(&fixture.manager.moves.state.lock().moves[&topic_partition("t")]);
+    PendingAssignment(accepted).accept();
+    until(|| fixture.manager.moving_replicas() == 1);
+    assert_eq!(dir_of(&fixture, "t"), Path::new("/b"));
+    assert_eq!(throttled.log_end_offset(), 1);
+}
