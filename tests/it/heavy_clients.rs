@@ -132,7 +132,11 @@ fn unread_fetches_cost_no_memory_and_no_threads() {
 #[test]
 fn sessions_of_very_many_partitions_are_bounded() {
     const PARTITIONS: i32 = 50_000;
-    let (node, mut client) = node_with_a_small_topic();
+    // glibc keeps the memory of an evicted session for the thread that had allocated it. With several arenas,
+    // the peak would therefore depend on which threads happen to serve the requests.
+    let node = Node::start_through(vec!["env".to_owned(), "MALLOC_ARENA_MAX=1".to_owned()], &[]);
+    let mut client = Client::connect(node.address());
+    topic::create(&mut client, "small", 1, &[]);
     let mut request: FetchRequest = fetch_request("small", 0, 0, 0).with_session_epoch(0);
     let template = request.topics[0].partitions[0].clone();
     request.topics[0].partitions = (0..PARTITIONS)

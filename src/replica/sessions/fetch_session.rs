@@ -381,7 +381,7 @@ impl FetchSessionShard {
         if is_full && !self.try_evict(key, now_ms) {
             return INVALID_SESSION_ID;
         }
-        let mut partitions = SessionPartitions::default();
+        let mut partitions = SessionPartitions::with_capacity(answers.len());
         for answer in answers {
             partitions.push(&answer.partition, answer.request, ToldOffsets::by(&answer.data));
         }

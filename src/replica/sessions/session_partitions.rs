@@ -102,6 +102,13 @@ pub(super) struct SessionPartitions {
 }
 
 impl SessionPartitions {
+    pub(super) fn with_capacity(partitions: usize) -> Self {
+        let mut empty = Self::default();
+        empty.all.reserve(partitions);
+        empty.numbers.reserve(partitions);
+        empty
+    }
+
     pub(super) fn len(&self) -> usize {
         self.all.len()
     }
