@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use super::definition::{ConfigDefinition, ConfigKey, ConfigType};
 use super::{ConfigError, KafkaConfig, authorizer_config, tiering_checks, value};
 
+#[doc(hidden)]
 pub const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 /// Keys whose values change what kavka does.

@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::io;
 use std::task::Poll;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -10,6 +11,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 /// A listener that an earlier step of the start has made. The next `listen` takes it over, together with the
 /// signals that it has received meanwhile.
 static KEPT: Mutex<Option<StopSignals>> = Mutex::new(None);
+
+/// A closing terminal and the program `timeout` send their signal twice, which must not cost the last work.
+const GRACE: Duration = Duration::from_secs(2);
 
 /// Each has its number, which is the same on every Unix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +71,13 @@ impl StopSignals {
 
     pub async fn received(&mut self) {
         self.next().await;
+    }
+
+    /// For a tool that is ending already: returns the next signal, but only after a short grace period.
+    pub async fn next_after_grace(&mut self) -> StopSignal {
+        let signal = self.next().await;
+        tokio::time::sleep(GRACE).await;
+        signal
     }
 
     pub async fn next(&mut self) -> StopSignal {

@@ -38,8 +38,8 @@ pub(crate) async fn may_have_lost_group(context: &RequestContext, group_id: &str
 }
 
 /// Only the controllers' files need a session timeout that suits this broker's heartbeats. So the one in its
-/// own file may be shorter than the ordinary silence between two of them.
-/// Half of the result is therefore at least a little more than that silence.
+/// own file may be shorter than the ordinary silence between two of them. With a heartbeat every 10 s and a
+/// session timeout of 9 s, this returns 21 s, half of which is a little more than that silence.
 fn session_ms(context: &RequestContext) -> i64 {
     let config = &context.broker.config;
     let heartbeat_ms = i64::from(config.broker_heartbeat_interval_ms);

@@ -91,7 +91,9 @@ impl Partition {
             has_thinned_batch(records) || cleaned_to.is_ok_and(|offset| offset.is_some())
         };
         let is_first_copy = first_copy.on_response(leader, now_ms, config.delete_retention_ms);
-        first_copy.on_progress(end_offset, *high_watermark, now_ms);
+        if is_first_copy {
+            first_copy.on_progress(end_offset, *high_watermark, now_ms);
+        }
         let is_copied = || {
             let end = (end_offset, log.epoch_for_offset(end_offset - 1));
             log.is_marked() && has_only_copied_gaps(records, end, *high_watermark, self.leader_epoch())

@@ -72,10 +72,7 @@ pub(super) async fn drive<T>(
     let mut signals = StopSignals::listen_in_tool()?;
     let second_signal = async {
         signals.next().await;
-        let code = signals.next().await.exit_code();
-        // The program `timeout` sends its signal twice, which must not cost the last commit.
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        code
+        signals.next_after_grace().await.exit_code()
     };
     tokio::select! {
         ended = source.drive(work) => Ok(ended),

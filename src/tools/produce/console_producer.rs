@@ -241,15 +241,9 @@ async fn run(call: &Call) -> ToolResult {
     let mut signals = StopSignals::listen_in_tool()?;
     let result = console.send_until_signal(line_bytes_max, &mut signals).await;
     // Closing waits for the outstanding acknowledgements, unless a signal ends that wait.
-    let late_signal = async {
-        let signal = signals.next().await;
-        // A closing terminal and the program `timeout` send their signal twice, which must cost no record.
-        tokio::time::sleep(LAST_LINES_TIMEOUT).await;
-        signal
-    };
     let closed = tokio::select! {
         () = console.producer.close() => Ok(()),
-        signal = late_signal => {
+        signal = signals.next_after_grace() => {
             call.out.note("Interrupted before all records were acknowledged.");
             Err(ToolError::Exit(signal.exit_code()))
         }
