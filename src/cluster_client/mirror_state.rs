@@ -67,6 +67,8 @@ tables! {
     partitions: PartitionEntry = "partition",
     /// By the topic's id in this cluster, a slash and the group's id.
     positions: GroupEntry = "positions",
+    /// By the topic's id in this cluster.
+    retentions: RetentionEntry = "retention",
     /// By the ACL's parts, as a JSON array.
     acls: AclEntry = "acl",
     /// By the subject's name.
@@ -93,6 +95,9 @@ pub struct BackupReport {
     /// What keeps failing, such as "writing to the store", and why.
     pub failures: BTreeMap<String, String>,
     pub loss: Option<Loss>,
+    /// What the copy lacks or may lack, although nothing has failed.
+    #[serde(default)]
+    pub notes: Vec<String>,
 }
 
 impl BackupReport {
@@ -152,6 +157,9 @@ pub struct Report {
     pub failures: BTreeMap<String, String>,
     /// The chosen topics that could not be begun, and why.
     pub left_out: BTreeMap<String, String>,
+    /// What the copy lacks or may lack, although nothing has failed.
+    #[serde(default)]
+    pub notes: Vec<String>,
 }
 
 impl Report {
@@ -275,6 +283,12 @@ pub struct Position {
     pub previous: Option<i64>,
     /// The last offset, with its metadata, that was published while no topic was stopped.
     pub safe: Option<(i64, String)>,
+}
+
+/// The configs by which the source deletes, as they were last read. The copy gets them at its promotion.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetentionEntry {
+    pub configs: BTreeMap<String, String>,
 }
 
 /// An ACL that a mirror has made, and may delete.

@@ -41,6 +41,16 @@ pub enum Rule {
     AbortSkippedTransactions,
     /// A backup ends when another process has written its next checkpoint, and does not replace that.
     FenceBackup,
+    /// A copy compares its last record with the source's, even if their leader epochs are equal.
+    CompareDespiteEqualEpoch,
+    /// A copy passes a gap only if a later batch proves it, and not because the source is silent.
+    AwaitProofOfGap,
+    /// A copy is complete only if it begins no later than its source.
+    JudgeLogStarts,
+    /// A promotion deletes no offset of a group that has moved to the destination.
+    KeepMovedGroup,
+    /// A promoted topic that is deleted at the destination is copied again.
+    CopyAgainAfterDrill,
 }
 
 #[cfg(any(test, feature = "testing"))]

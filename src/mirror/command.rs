@@ -1,13 +1,13 @@
 //! The command line of `kavka mirror`.
 
-use std::io::Write;
+use std::io::{Write, stderr, stdout};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Arg, Command, ValueHint};
 
-use crate::{Mirror, MirrorError, Patterns, Promotion, Settings, metrics};
+use crate::{Mirror, MirrorError, Patterns, Print, Promotion, Settings, metrics};
 use kavka_cluster_client::Properties;
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_io::signals::StopSignals;
@@ -133,7 +133,7 @@ fn settings(call: &Call) -> ToolResult<Settings> {
 }
 
 /// The lines of a command that `is_lasting` begin with the time.
-pub(crate) fn printer(is_lasting: bool) -> Box<dyn Fn(&str)> {
+pub(crate) fn printer<W: Write + 'static>(stream: fn() -> W, is_lasting: bool) -> Print {
     let clock = SystemClock::new();
     Box::new(move |line| {
         let stamp = if is_lasting {
@@ -142,14 +142,15 @@ pub(crate) fn printer(is_lasting: bool) -> Box<dyn Fn(&str)> {
             String::new()
         };
         // A closed pipe must not end a copy or a promotion.
-        let _ = writeln!(std::io::stdout(), "{stamp}{}", with_escapes(line, &[]));
+        let _ = writeln!(stream(), "{stamp}{}", with_escapes(line, &[]));
     })
 }
 
 async fn run(call: &Call) -> ToolResult {
     let flags = &call.flags;
-    let print = printer(matches!(flags.subcommand(), Some("run" | "reverse")));
-    let mirror = Mirror::new(settings(call)?, Arc::new(SystemClock::new()), print);
+    let is_lasting = matches!(flags.subcommand(), Some("run" | "reverse"));
+    let (print, print_remark) = (printer(stdout, is_lasting), printer(stderr, is_lasting));
+    let mirror = Mirror::new(settings(call)?, Arc::new(SystemClock::new()), print, print_remark);
     let topics = || match flags.texts("topics") {
         [] => Patterns::new("--topics", ".*"),
         lists => Patterns::new("--topics", &lists.join(",")),

@@ -70,6 +70,9 @@ use store::Store;
 /// So many topics, partitions or groups are worked on side by side where each needs a request of its own.
 const SIDE_BY_SIDE: usize = 8;
 
+/// It takes one line that is meant for the user.
+pub type Print = Box<dyn Fn(&str)>;
+
 /// One value serves one command: `check`, `run`, `verify`, `promote` or `recopy`.
 pub struct Mirror {
     settings: Settings,
@@ -77,13 +80,14 @@ pub struct Mirror {
     destination: Destination,
     store: Store,
     clock: Arc<dyn Clock>,
-    print: Box<dyn Fn(&str)>,
+    print: Print,
+    print_remark: Print,
     copied_bytes: Cell<u64>,
 }
 
 impl Mirror {
-    /// Nothing connects yet. `print` gets each line that is meant for the user.
-    pub fn new(settings: Settings, clock: Arc<dyn Clock>, print: Box<dyn Fn(&str)>) -> Self {
+    /// Nothing connects yet. `print` gets the lines for stdout, and `print_remark` those for stderr.
+    pub fn new(settings: Settings, clock: Arc<dyn Clock>, print: Print, print_remark: Print) -> Self {
         let destination = Cluster::new(settings.destination.client.clone());
         Self {
             source: Cluster::new(settings.source.client.clone()),
@@ -96,11 +100,16 @@ impl Mirror {
             settings,
             clock,
             print,
+            print_remark,
         }
     }
 
     fn say(&self, line: impl AsRef<str>) {
         (self.print)(line.as_ref());
+    }
+
+    fn remark(&self, line: impl AsRef<str>) {
+        (self.print_remark)(line.as_ref());
     }
 
     fn seconds(&self, count: u32) -> Duration {

@@ -181,7 +181,8 @@ pub fn open(call: &Call, writes: bool) -> ToolResult<Backup> {
         bucket,
         prefix,
         clock: Arc::new(SystemClock::new()),
-        print: printer(writes),
+        print: printer(std::io::stdout, writes),
+        print_remark: printer(std::io::stderr, writes),
         second: Duration::from_secs(1),
     })
 }

@@ -42,6 +42,7 @@ use std::time::Duration;
 pub use format::Checkpoint;
 pub use recorder::Recording;
 
+use crate::Print;
 use kavka_buckets::Bucket;
 use kavka_io::clock::Clock;
 
@@ -52,8 +53,9 @@ pub struct Backup {
     /// It is empty or ends in a slash.
     pub prefix: String,
     pub clock: Arc<dyn Clock>,
-    /// It gets each line that is meant for the user.
-    pub print: Box<dyn Fn(&str)>,
+    /// These get the lines for stdout and for stderr.
+    pub print: Print,
+    pub print_remark: Print,
     /// All fixed periods are multiples of this. The simulation shortens it.
     pub second: Duration,
 }
@@ -61,6 +63,10 @@ pub struct Backup {
 impl Backup {
     pub(crate) fn say(&self, line: impl AsRef<str>) {
         (self.print)(line.as_ref());
+    }
+
+    pub(crate) fn remark(&self, line: impl AsRef<str>) {
+        (self.print_remark)(line.as_ref());
     }
 
     pub(crate) fn seconds(&self, count: u32) -> Duration {

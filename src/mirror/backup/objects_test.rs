@@ -46,6 +46,7 @@ async fn listing_outlasts_a_short_outage_but_not_a_long_one() {
         prefix: String::new(),
         clock: Arc::new(SystemClock::new()),
         print: Box::new(|_| {}),
+        print_remark: Box::new(|_| {}),
         second: Duration::from_millis(20),
     };
     assert_eq!(backup(1).checkpoint_numbers().await.unwrap(), [1, 2]);

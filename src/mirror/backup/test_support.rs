@@ -73,6 +73,7 @@ pub fn read_edited(mut input: &[u8]) -> String {
         prefix: PREFIX.to_owned(),
         clock: Arc::new(SystemClock::new()),
         print: Box::new(move |line| lines.borrow_mut().push(line.to_owned())),
+        print_remark: Box::new(|_| {}),
         second: Duration::from_secs(1),
     };
     let runtime = tokio::runtime::Builder::new_current_thread()

@@ -64,6 +64,7 @@ impl Copier<'_> {
             lag,
             checkpoint_ms: self.checkpoint_ms.get(),
             topics: topics.into_iter().take(TOPICS_MAX).collect(),
+            notes: Vec::new(),
             failures: self.jobs.failures.borrow().clone(),
             left_out: self
                 .left_out

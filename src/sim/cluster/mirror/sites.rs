@@ -27,7 +27,7 @@ use kavka_cluster_client::Properties;
 use kavka_io::clock::Clock;
 use kavka_io::sim_network::{HostId, SimHost, SimNetwork};
 use kavka_log::TopicPartition;
-use kavka_mirror::{Mirror, MirrorError, MirrorResult, Settings};
+use kavka_mirror::{Mirror, MirrorError, MirrorResult, Print, Settings};
 
 /// What the mirror takes for a second.
 pub const SECOND: Duration = Duration::from_millis(80);
@@ -289,15 +289,15 @@ impl Sites {
 
     fn launch(&mut self, link: Link, host: HostId, run: impl AsyncFnOnce(&Mirror) -> MirrorResult + 'static) {
         let settings = self.settings(link);
-        self.start_program(host, async move |clock, print| {
-            run(&Mirror::new(settings, clock, print)).await
+        self.start_program(host, async move |clock, [print, print_remark]| {
+            run(&Mirror::new(settings, clock, print, print_remark)).await
         });
     }
 
     pub fn start_program(
         &mut self,
         host: HostId,
-        run: impl AsyncFnOnce(Arc<dyn Clock>, Box<dyn Fn(&str)>) -> MirrorResult + 'static,
+        run: impl AsyncFnOnce(Arc<dyn Clock>, [Print; 2]) -> MirrorResult + 'static,
     ) {
         let (process, output) = (
             Process::new(host, &self.network),
@@ -310,7 +310,7 @@ impl Sites {
                 note(format_args!("program {host}: {line}"));
                 printed.borrow_mut().lines.extend([line, "\n"]);
             };
-            let result = run(clock, Box::new(print)).await;
+            let result = run(clock, [Box::new(print.clone()), Box::new(print)]).await;
             note(format_args!("program {host} ends with {result:?}"));
             returned.borrow_mut().result = Some(result);
         });

@@ -77,7 +77,7 @@ impl Sites {
             Properties(BTreeMap::new()),
         );
         add_client_settings(&mut properties, "", &self.worlds[site].setup);
-        self.start_program(host, async move |clock, print| {
+        self.start_program(host, async move |clock, [print, print_remark]| {
             let (url, prefix) = (format!("simulated://{PREFIX}"), PREFIX.to_owned());
             let backup = Backup {
                 url,
@@ -85,6 +85,7 @@ impl Sites {
                 prefix,
                 clock,
                 print,
+                print_remark,
                 second: SECOND,
             };
             run(&backup, Cluster::new(ClientSettings::new(&properties).unwrap())).await
