@@ -1,0 +1,310 @@
+//! Judges whether a copy has all that the user chose. Pure.
+//!
+//! `check`, `verify`, `promote`, a backup, a restore and the reports for `kavka status` all tell a
+//! `Judgement` what they have seen, and it alone decides what is a *loss*. A loss fails the command unless
+//! the user accepts it. Every other finding is only named.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use crate::MirrorResult;
+use crate::error::refuse;
+use kavka_concepts::TopicPartition;
+use kavka_io::switches::{Rule, is_off};
+
+/// So many findings of one kind about one part are named, and the others are counted.
+const NAMED_MAX: usize = 20;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Part {
+    Topics,
+    Records,
+    Groups,
+    Schemas,
+    Acls,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    /// The source has it and the copy does not, and waiting will not change that.
+    Missing,
+    /// The user chose it, but it cannot be copied.
+    LeftOut,
+    /// The user chose it, but it could not be read, so nobody knows whether the copy has it.
+    Unseen,
+    /// It is on its way.
+    Lag,
+    /// The user did not choose it.
+    Excluded,
+    DeletedAtSource,
+    /// The source's lists leave out what the user may not describe, so there may be more.
+    MayBeHidden,
+}
+
+impl Kind {
+    pub fn is_loss(self) -> bool {
+        matches!(self, Self::Missing | Self::LeftOut | Self::Unseen)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// The copy goes on, so what it lacks at its end is lag.
+    Growing,
+    /// Nothing more will be copied.
+    Final,
+}
+
+impl Stage {
+    /// What it means that something is not copied yet.
+    pub fn shortfall(self) -> Kind {
+        match self {
+            Self::Growing => Kind::Lag,
+            Self::Final => Kind::Missing,
+        }
+    }
+}
+
+/// What a command does about a loss. `--accept-loss` and `--force` accept it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OnLoss {
+    Fail,
+    Accept,
+}
+
+/// What has become of a topic that the user chose, unless it is simply being copied.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum TopicFate {
+    NotBegun,
+    LeftOut(String),
+    Stopped(String),
+    CopyDeleted,
+    /// The source does not list it. Kafka answers alike if it is deleted and if the user may not see it.
+    Unlisted,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Judgement {
+    findings: BTreeMap<(Kind, Part), BTreeSet<String>>,
+}
+
+fn offsets_in(range: &Range<i64>) -> String {
+    match range.end - 1 {
+        last if last == range.start => format!("the offset {last}"),
+        last => format!("the offsets {} to {last}", range.start),
+    }
+}
+
+/// The offsets that the source still has, and that lie before the start of the copy's log.
+pub(crate) fn lacking_beginning(source: &Range<i64>, copy: &Range<i64>) -> Option<Range<i64>> {
+    let lacking = source.start..copy.start.min(source.end);
+    (!lacking.is_empty() && !is_off(Rule::JudgeLogStarts)).then_some(lacking)
+}
+
+impl Judgement {
+    /// `text` is one or more whole sentences that name their subject.
+    pub fn add(&mut self, kind: Kind, part: Part, text: impl Into<String>) {
+        self.findings.entry((kind, part)).or_default().insert(text.into());
+    }
+
+    pub fn topic(&mut self, name: &str, fate: &TopicFate, stage: Stage) {
+        let (kind, text) = match fate {
+            TopicFate::NotBegun => (stage.shortfall(), format!("{name} is not copied yet.")),
+            TopicFate::LeftOut(reason) => (Kind::LeftOut, format!("{name} is left out. {reason}")),
+            TopicFate::Stopped(reason) => (Kind::Missing, format!("{name} is stopped. {reason}")),
+            TopicFate::CopyDeleted => (
+                Kind::Missing,
+                format!("The copy of {name} was deleted at the destination."),
+            ),
+            TopicFate::Unlisted => (
+                Kind::DeletedAtSource,
+                format!("The source has no topic {name}, or does not show it to this user."),
+            ),
+        };
+        self.add(kind, Part::Topics, text);
+    }
+
+    /// Compares both ends of a log. Each range goes from the log start to the log end. Read the copy's
+    /// first, because it follows the source's and could otherwise seem to be ahead.
+    pub fn log(&mut self, name: &TopicPartition, source: Range<i64>, copy: Range<i64>, stage: Stage) {
+        if source.start < 0 || source.end < 0 {
+            let text = format!("The source does not tell where {name} begins and ends.");
+            return self.add(Kind::Unseen, Part::Records, text);
+        }
+        if let Some(lacking) = lacking_beginning(&source, &copy) {
+            let offsets = offsets_in(&lacking);
+            let text = format!("The copy of {name} lacks {offsets}, which the source still has.");
+            self.add(Kind::Missing, Part::Records, text);
+        }
+        let overtaken = copy.end..source.start;
+        if copy.end > 0 && !overtaken.is_empty() {
+            let offsets = offsets_in(&overtaken);
+            let text = format!("The source has deleted {offsets} of {name}, which the copy never got.");
+            self.add(Kind::DeletedAtSource, Part::Records, text);
+        }
+        let rest = copy.end.max(source.start)..source.end;
+        if !rest.is_empty() {
+            let offsets = offsets_in(&rest);
+            let text = match stage {
+                Stage::Growing => format!("The copy of {name} does not have {offsets} yet."),
+                Stage::Final => format!("The source has {offsets} of {name}, beyond the end of the copy."),
+            };
+            self.add(stage.shortfall(), Part::Records, text);
+        }
+    }
+
+    /// Notes that a part could not be compared, if `result` is an error. `what` is such as "The ACLs".
+    pub fn seen<T>(&mut self, part: Part, what: &str, result: MirrorResult<T>) -> Option<T> {
+        let note = |error| {
+            self.add(
+                Kind::Unseen,
+                part,
+                format!("{what} could not be compared. {error}"),
+            )
+        };
+        result.map_err(note).ok()
+    }
+
+    pub fn merge(&mut self, other: Self) {
+        for (key, texts) in other.findings {
+            self.findings.entry(key).or_default().extend(texts);
+        }
+    }
+
+    pub fn is_complete(&self) -> bool {
+        !self.findings.keys().any(|(kind, _)| kind.is_loss())
+    }
+
+    pub fn has_loss_of(&self, part: Part) -> bool {
+        self.findings.keys().any(|it| it.0.is_loss() && it.1 == part)
+    }
+
+    /// Every loss, since nobody can accept one that is not named.
+    pub fn losses(&self) -> Vec<String> {
+        let losses = self.findings.iter().filter(|((kind, _), _)| kind.is_loss());
+        losses.flat_map(|(_, texts)| texts.iter().cloned()).collect()
+    }
+
+    /// The first findings of each wanted kind. They are few enough for a report to `kavka status`.
+    pub fn summary(&self, is_wanted: impl Fn(Kind) -> bool) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (_, texts) in self.findings.iter().filter(|((kind, _), _)| is_wanted(*kind)) {
+            lines.extend(texts.iter().take(NAMED_MAX).cloned());
+            if texts.len() > NAMED_MAX {
+                lines.push(format!("The like holds for {} more.", texts.len() - NAMED_MAX));
+            }
+        }
+        lines
+    }
+
+    /// The findings that are no loss.
+    pub fn notes(&self) -> Vec<String> {
+        self.summary(|kind| !kind.is_loss())
+    }
+
+    /// Names the findings through `remark`, which prints to stderr, and fails at a loss that is not accepted.
+    pub fn conclude(&self, on_loss: OnLoss, remark: &dyn Fn(&str)) -> MirrorResult {
+        for note in self.notes() {
+            remark(&format!("Note: {note}"));
+        }
+        for loss in self.losses() {
+            match on_loss {
+                OnLoss::Fail => remark(&format!("Problem: {loss}")),
+                OnLoss::Accept => remark(&format!("Warning: {loss}")),
+            }
+        }
+        if on_loss == OnLoss::Fail && !self.is_complete() {
+            refuse!("The copy is not complete. If you can do without what it lacks, add --accept-loss.");
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod completeness_test {
+    use std::cell::RefCell;
+
+    use super::*;
+    use crate::MirrorError;
+
+    fn kinds(judgement: &Judgement) -> Vec<Kind> {
+        judgement.findings.keys().map(|it| it.0).collect()
+    }
+
+    fn concluded(judgement: &Judgement, on_loss: OnLoss) -> (MirrorResult, Vec<String>) {
+        let lines = RefCell::new(Vec::new());
+        let result = judgement.conclude(on_loss, &|line| lines.borrow_mut().push(line.to_owned()));
+        (result, lines.into_inner())
+    }
+
+    #[test]
+    fn both_ends_of_a_log_count() {
+        use Kind::{DeletedAtSource, Lag, Missing, Unseen};
+        for (source, copy, stage, expected) in [
+            (0..110, 0..110, Stage::Final, vec![]),
+            (50..110, 0..110, Stage::Final, vec![]),
+            (110..110, 110..110, Stage::Final, vec![]),
+            (0..110, 100..110, Stage::Growing, vec![Missing]),
+            (0..110, 110..110, Stage::Growing, vec![Missing]),
+            (0..110, 0..100, Stage::Growing, vec![Lag]),
+            (0..110, 0..100, Stage::Final, vec![Missing]),
+            (50..110, 0..0, Stage::Growing, vec![Lag]),
+            (50..110, 0..20, Stage::Growing, vec![Lag, DeletedAtSource]),
+            (-1..-1, 0..0, Stage::Growing, vec![Unseen]),
+        ] {
+            let mut judgement = Judgement::default();
+            judgement.log(&TopicPartition::new("a", 0), source.clone(), copy.clone(), stage);
+            assert_eq!(kinds(&judgement), expected, "{source:?} and {copy:?}");
+        }
+    }
+
+    #[test]
+    fn topic_that_is_not_begun_is_lag_until_the_copy_ends() {
+        for (fate, expected) in [
+            (TopicFate::NotBegun, [true, false]),
+            (TopicFate::Unlisted, [true, true]),
+            (TopicFate::CopyDeleted, [false, false]),
+            (TopicFate::LeftOut(String::new()), [false, false]),
+            (TopicFate::Stopped(String::new()), [false, false]),
+        ] {
+            let is_complete = [Stage::Growing, Stage::Final].map(|stage| {
+                let mut judgement = Judgement::default();
+                judgement.topic("a", &fate, stage);
+                judgement.is_complete()
+            });
+            assert_eq!(is_complete, expected, "{fate:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_loss_fails_and_it_names_the_flag() {
+        let mut judgement = Judgement::default();
+        for kind in [
+            Kind::Lag,
+            Kind::Excluded,
+            Kind::DeletedAtSource,
+            Kind::MayBeHidden,
+        ] {
+            judgement.add(kind, Part::Groups, "Something.");
+        }
+        let (result, lines) = concluded(&judgement, OnLoss::Fail);
+        assert_eq!((result, lines.len()), (Ok(()), 4));
+        judgement.seen::<()>(Part::Acls, "The ACLs", Err(MirrorError::Refused("No.".into())));
+        let error = concluded(&judgement, OnLoss::Fail).0.unwrap_err();
+        assert!(error.to_string().contains("--accept-loss"));
+        let (result, lines) = concluded(&judgement, OnLoss::Accept);
+        assert_eq!(result, Ok(()));
+        assert_eq!(lines[4], "Warning: The ACLs could not be compared. No.");
+    }
+
+    #[test]
+    fn each_loss_is_named_and_notes_are_bounded() {
+        let mut judgement = Judgement::default();
+        for index in 0..100 {
+            judgement.add(Kind::Missing, Part::Schemas, index.to_string());
+            judgement.add(Kind::Lag, Part::Records, index.to_string());
+        }
+        assert_eq!(judgement.losses().len(), 100);
+        assert_eq!(judgement.notes()[NAMED_MAX..], ["The like holds for 80 more."]);
+    }
+}
