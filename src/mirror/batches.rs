@@ -1,6 +1,7 @@
 //! Turns what a source has sent into the batches of one copy append. Pure.
 //!
-//! A batch is not inflated, unless it has an old format or begins below the offset that is wanted.
+//! A batch is not inflated, unless it has an old format, lacks its largest timestamp, or begins below the
+//! offset that is wanted.
 
 use std::ops::Range;
 
@@ -143,13 +144,15 @@ impl Copies {
         Ok(())
     }
 
-    fn push(&mut self, mut header: BatchHeader, batch: &[u8]) {
+    fn push(&mut self, mut header: BatchHeader, batch: &Bytes) {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(batch);
         self.offsets.end = header.next_offset();
-        if !header.has_producer_id() && header.delete_horizon_ms().is_none() {
+        let largest_timestamp = omitted_largest_timestamp(&header, batch);
+        if !header.has_producer_id() && header.delete_horizon_ms().is_none() && largest_timestamp.is_none() {
             return;
         }
+        header.max_timestamp = largest_timestamp.unwrap_or(header.max_timestamp);
         if header.has_producer_id() {
             header.producer_id = shifted(header.producer_id);
         }
@@ -176,6 +179,16 @@ impl Copies {
         self.offsets.end = offset + 1;
         Ok(())
     }
+}
+
+/// Older versions of Sarama leave it at -1, and some brokers store that. No search by time would find the
+/// batch.
+fn omitted_largest_timestamp(header: &BatchHeader, batch: &Bytes) -> Option<i64> {
+    if header.max_timestamp != NO_TIMESTAMP || header.base_timestamp == NO_TIMESTAMP {
+        return None;
+    }
+    let records = records_of_bounded(batch, DECODED_SIZE_MAX).ok()?;
+    records.map_while(Result::ok).map(|it| it.timestamp).max()
 }
 
 fn filler(base_offset: i64) -> Result<Bytes, RecordError> {

@@ -152,3 +152,20 @@ fn mutated_batches_give_an_error_or_ascending_offsets() {
         }
     });
 }
+
+#[test]
+fn copy_gets_the_largest_timestamp_that_its_source_lacks() {
+    let mut batch = thinned().to_vec();
+    let header = BatchHeader {
+        max_timestamp: NO_TIMESTAMP,
+        ..BatchHeader::parse(&batch).unwrap()
+    };
+    batch[..RECORD_BATCH_OVERHEAD].copy_from_slice(&header.encode());
+    let crc = batch_crc(&batch);
+    batch[CRC_OFFSET..CRC_OFFSET + 4].copy_from_slice(&crc.to_be_bytes());
+    let copied = Copies::of(&batch.into(), 10).unwrap().bytes.freeze();
+    assert_eq!(
+        (headers(&copied)[0].max_timestamp, records(&copied)),
+        (130, records(&thinned()))
+    );
+}

@@ -51,7 +51,11 @@ fn flags(command: Command) -> Command {
         "reverse",
         "Acts on the way back, where the file's source is the destination.",
     );
-    let named = |name, about: &'static str| Command::new(name).about(about).arg(file.clone());
+    let named = |name, about: &'static str| {
+        Command::new(name)
+            .about(about)
+            .args([file.clone(), accept_gaps_flag()])
+    };
     command
         .after_help(EXAMPLE)
         .subcommand_required(true)
@@ -100,6 +104,21 @@ fn flags(command: Command) -> Command {
         ])
 }
 
+pub(crate) fn accept_gaps_flag() -> Arg {
+    value(
+        "accept-gaps",
+        "PATTERN,...",
+        "Compacted topics whose last offsets may be left out, if the source does not serve them.",
+    )
+}
+
+pub(crate) fn accepted_gaps(call: &Call) -> ToolResult<Patterns> {
+    Ok(Patterns::new(
+        "--accept-gaps",
+        &call.flags.texts("accept-gaps").join(","),
+    )?)
+}
+
 impl From<MirrorError> for ToolError {
     fn from(error: MirrorError) -> Self {
         Self::Failed(error.to_string())
@@ -110,7 +129,8 @@ fn settings(call: &Call) -> ToolResult<Settings> {
     kavka_config::java::jvm_options::check()?;
     let (flags, path) = (&call.flags, Path::new(call.flags.required("file")?));
     let name = path.file_stem().unwrap_or_default().to_string_lossy();
-    let settings = Settings::new(&name, &Properties(files::read_properties(path)?))?;
+    let mut settings = Settings::new(&name, &Properties(files::read_properties(path)?))?;
+    settings.accepted_gaps = accepted_gaps(call)?;
     for (name, side) in [
         ("source", &settings.source),
         ("destination", &settings.destination),

@@ -155,7 +155,8 @@ impl Mirror {
         found.cleaned_here.add(theirs.start..ours.start.min(theirs.end));
         if let (Some(source), Some(copy)) = (&source, &copy) {
             let both = ours.start.max(theirs.start)..ours.end.min(theirs.end);
-            let mut originals = RecordWalk::new(&self.source, source, both.clone(), is_compacted);
+            let accepts_gap = is_compacted && self.settings.accepted_gaps.matches(&name.topic);
+            let mut originals = RecordWalk::new(&self.source, source, both.clone(), accepts_gap);
             let mut copies = RecordWalk::new(&self.destination, copy, both, is_compacted);
             let (mut original, mut copied) = (
                 originals.next().await.at_source()?,

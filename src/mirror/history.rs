@@ -47,9 +47,10 @@ pub(crate) fn add_epoch(entry: &mut PartitionEntry, start: EpochStart) {
 /// records.
 pub(crate) fn note_leader(entry: &mut PartitionEntry, source: &Place, empty_at: Option<i64>, at_ms: i64) {
     let leader = Some((source.leader, source.epoch));
-    entry
-        .source_ends
-        .retain(|end| end.leader.is_none() || (end.leader == leader && empty_at.is_none()));
+    entry.source_ends.retain(|end| {
+        end.leader
+            .is_none_or(|(id, _)| id == source.leader && empty_at.is_none())
+    });
     entry.source_ends.extend(empty_at.map(|offset| SourceEnd {
         offset,
         at_ms,
@@ -127,7 +128,11 @@ mod history_test {
             },
             10,
         );
-        note_leader(&mut entry, &led_by(1), None, 400);
+        let restarted = Place {
+            epoch: 2,
+            ..led_by(1)
+        };
+        note_leader(&mut entry, &restarted, None, 400);
         assert!(is_gap_harmless(&entry, 50, 499, 1000) && !is_gap_harmless(&entry, 50, 500, 1000));
         note_leader(&mut entry, &led_by(2), None, 410);
         note_leader(&mut entry, &led_by(1), None, 420);

@@ -9,6 +9,7 @@
 //! copier/             the process that copies
 //! cut_over/           makes topics writable, and turns a mirror round
 //! configs, positions, acls/, schemas/  what is copied beside the records
+//! following/          follows the partitions of a source, for a mirror or a backup
 //! matching            whether the source still has the last record that was copied
 //! batches, history    turn fetched batches into copies; what is remembered of a partition (pure)
 //! reading/            fetches from Kafka 2.1 or later, and knows nothing of the destination
@@ -39,6 +40,7 @@ mod copier;
 mod cut_over;
 mod destination;
 mod error;
+mod following;
 mod history;
 mod jobs;
 mod matching;

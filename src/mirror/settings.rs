@@ -35,6 +35,8 @@ pub struct Settings {
     pub(crate) destination: Side,
     pub(crate) is_reversed: bool,
     pub(crate) selection: Selection,
+    /// In these compacted topics, offsets at a log's end that the source does not serve count as a gap.
+    pub(crate) accepted_gaps: Patterns,
     pub(crate) acls: AclChoice,
     pub(crate) replication_factor: Option<i16>,
     /// These replace the source's.
@@ -61,7 +63,7 @@ pub(crate) enum AclChoice {
 }
 
 /// Names and regular expressions, with commas between them. An expression must match a whole name.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Patterns {
     names: BTreeSet<String>,
     expressions: Vec<(String, Regex)>,
@@ -286,6 +288,7 @@ impl Settings {
             destination: Side::new(properties, "destination")?,
             is_reversed: false,
             selection: Selection::new(properties)?,
+            accepted_gaps: Patterns::default(),
             acls,
             replication_factor: properties.number("replication.factor")?,
             topic_configs,

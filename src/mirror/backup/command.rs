@@ -7,7 +7,7 @@ use clap::{Arg, Command};
 use tokio::runtime::Handle;
 
 use super::{Backup, Recording};
-use crate::command::{await_signal, keep_freed_memory, printer};
+use crate::command::{accept_gaps_flag, accepted_gaps, await_signal, keep_freed_memory, printer};
 use crate::{Patterns, Selection};
 use kavka_cluster_client::{ClientSettings, Cluster, Properties};
 use kavka_io::clock::SystemClock;
@@ -109,6 +109,7 @@ fn flags(command: Command) -> Command {
                 "DURATION",
                 "When `kavka status` calls the backup too old. The default is 15m, or 26h with --once.",
             ),
+            accept_gaps_flag(),
             value("bytes-per-second", "AMOUNT", "A limit such as 50MB."),
             value(
                 "metrics-listener",
@@ -257,6 +258,7 @@ async fn record(call: &Call) -> ToolResult {
         source,
         registry,
         selection,
+        accepted_gaps: accepted_gaps(call)?,
         is_single: flags.has("once"),
         interval,
         keep,

@@ -9,12 +9,10 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
 use tokio::time::Instant;
 
 use super::Copier;
-use super::routes::Progress;
 use crate::MirrorResult;
 use crate::clusters::confirm_leaders;
 use crate::error::{At, refuse};
@@ -60,7 +58,7 @@ struct Checkpoint {
     positions: Positions,
     ends: Ends,
     /// The source's log starts that had risen before the positions were read.
-    starts: Vec<(Rc<Progress>, i64)>,
+    starts: Vec<(TopicPartition, String, i64)>,
     /// Why some groups are missing.
     unread: MirrorResult,
 }
@@ -104,11 +102,11 @@ impl Copier<'_> {
     async fn open_checkpoint(&self, memory: &mut CheckpointMemory) -> MirrorResult<Checkpoint> {
         let (mirror, at_ms) = (self.mirror, self.mirror.clock.now_ms());
         let starts = Vec::from_iter(
-            self.partitions
-                .borrow()
-                .values()
-                .filter(|it| it.source_start.get() > it.allowed_start.get())
-                .map(|it| (it.clone(), it.source_start.get())),
+            self.following
+                .followers()
+                .iter()
+                .filter(|(_, it)| it.source_start() > it.allowed_start())
+                .map(|(name, it)| (name.clone(), it.copy_id().to_owned(), it.source_start())),
         );
         let topics = mirror.copied_topics(&mirror.state());
         let read = self.read_positions(&topics).await?;
@@ -211,7 +209,7 @@ impl Copier<'_> {
 
     /// A partition for which the checkpoint waits.
     fn holdup<'c>(&self, checkpoint: &'c Checkpoint) -> Option<&'c TopicPartition> {
-        let (state, partitions) = (self.mirror.state(), self.partitions.borrow());
+        let (state, partitions) = (self.mirror.state(), self.following.followers());
         let is_awaited = |topic: &str| match state.topics.get(topic) {
             Some(entry) if entry.id.is_some() => {
                 entry.mirror == self.mirror.settings.name
@@ -224,7 +222,7 @@ impl Copier<'_> {
         let found = checkpoint.ends.iter().find(|(name, (end, epoch))| {
             let has_passed = partitions
                 .get(name)
-                .is_some_and(|it| it.decided_to.get() >= *end && it.matched_epoch.get() >= Some(*epoch));
+                .is_some_and(|it| it.copied().decided_end >= *end && it.matched_epoch() >= Some(*epoch));
             !has_passed && is_awaited(&name.topic)
         });
         found
@@ -238,16 +236,18 @@ impl Copier<'_> {
             return Ok(());
         };
         match self
-            .partitions
-            .borrow()
+            .following
+            .followers()
             .get(name)
-            .filter(|it| it.obstacle.borrow().is_none())
+            .filter(|it| it.obstacle().is_none())
         {
             None => refuse!("They wait for {name}, which is not being copied."),
-            Some(it) if (it.decided_to.get() + 1..=it.copied_to.get()).contains(&checkpoint.ends[name].0) => {
+            Some(it)
+                if (it.copied().decided_end + 1..=it.copied().end).contains(&checkpoint.ends[name].0) =>
+            {
                 refuse!(
                     "They wait for the transaction that is open in {name} since offset {}.",
-                    it.decided_to.get()
+                    it.copied().decided_end
                 )
             }
             Some(_) => Ok(()),
@@ -298,11 +298,8 @@ impl Copier<'_> {
         }
         if is_whole {
             self.checkpoint_ms.set(Some(checkpoint.at_ms));
-            for (progress, start) in checkpoint.starts.into_iter().filter(|_| result.is_ok()) {
-                progress
-                    .allowed_start
-                    .set(progress.allowed_start.get().max(start));
-                self.starts_version.set(self.starts_version.get() + 1);
+            for (name, id, start) in checkpoint.starts.into_iter().filter(|_| result.is_ok()) {
+                self.following.update(&name, &id, |it| it.allow_start(start));
             }
         }
         result

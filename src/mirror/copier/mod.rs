@@ -2,57 +2,48 @@
 //!
 //! ```text
 //! topics        begins, grows and stops topics, and copies their configs
-//! routes        follows the leaders of both sides, and puts each partition into its track
-//! admission     lets a partition into its track
-//! track         fetches and appends
+//! routes        follows the leaders of both sides
+//! appends       writes what `following/` has fetched
+//! admission     prepares a partition for its appends
 //! checkpoints   publishes the positions of groups
 //! source_ends   stores where the source's compacted logs end
 //! report        tells the state and the user how far the copy is
 //! ```
-//!
-//! A *track* has the partitions that have the same two leaders, so a broker that hangs holds up only its own.
-//! A *route* is a partition under two given leaders. After any error a route leaves its track, and must be
-//! *admitted* again. A *checkpoint* is the positions of all groups, and the source's log ends after them.
 
 mod admission;
+mod appends;
 mod checkpoints;
 mod report;
 mod routes;
 mod source_ends;
 mod topics;
-mod track;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::rc::Rc;
 
 use futures_util::future::{LocalBoxFuture, select_all};
 use tokio::time::sleep;
 
 use crate::configs::Retention;
 use crate::error::At;
+use crate::following::Following;
 use crate::jobs::Jobs;
 use crate::positions::TopicIds;
-use crate::reading::pace::Pace;
+use crate::reading::Place;
 use crate::{Mirror, MirrorError, MirrorResult};
 use kavka_cluster_client::mirror_state::{
     Change, MirrorEntry, Phase, REACHING_THE_SOURCE, State, TopicEntry,
 };
-use kavka_concepts::TopicPartition;
-use routes::Progress;
 pub(crate) use routes::places;
 
 struct Copier<'a> {
     mirror: &'a Mirror,
     /// A topic is copied only once its configs have been read by this process.
     retentions: RefCell<BTreeMap<String, Retention>>,
-    partitions: RefCell<BTreeMap<TopicPartition, Rc<Progress>>>,
+    following: Following<Place>,
     needs_routes: Cell<bool>,
-    pace: Pace,
     checkpoint_ms: Cell<Option<i64>>,
-    /// It rises whenever a checkpoint has allowed higher log starts.
-    starts_version: Cell<u64>,
     jobs: Jobs<'a>,
     left_out: RefCell<BTreeMap<String, String>>,
     /// The topics of the source that are themselves copies of the destination's.
@@ -72,15 +63,14 @@ impl Mirror {
             let copier = Copier {
                 mirror: self,
                 retentions: RefCell::default(),
-                partitions: RefCell::default(),
                 needs_routes: Cell::new(true),
-                pace: Pace::new(
-                    self.source.clone(),
+                following: Following::new(
+                    self.brief(&self.source),
+                    self.clock.clone(),
                     self.settings.second,
                     self.settings.bytes_per_second,
                 ),
                 checkpoint_ms: Cell::new(checkpoint_ms),
-                starts_version: Cell::new(0),
                 jobs: Jobs::new("mirror", self.settings.second, &self.print),
                 left_out: RefCell::default(),
                 copied_from_here: RefCell::default(),
@@ -172,7 +162,7 @@ impl Copier<'_> {
     async fn run(&self) -> MirrorError {
         let (mirror, jobs) = (self.mirror, &self.jobs);
         let (mut topics, mut checkpoints, mut report) = Default::default();
-        let (mut acls, mut schemas) = Default::default();
+        let (mut acls, mut schemas, mut source_ends) = Default::default();
         let jobs = [
             jobs.repeat("looking for topics", 10, async move || {
                 self.follow_topics(&mut topics).await
@@ -180,8 +170,8 @@ impl Copier<'_> {
             jobs.repeat("copying the positions", 1, async move || {
                 self.advance_checkpoint(&mut checkpoints).await
             }),
-            jobs.repeat("watching the source's compaction", 1, async || {
-                self.note_source_ends().await
+            jobs.repeat("watching the source's compaction", 1, async move || {
+                self.note_source_ends(&mut source_ends).await
             }),
             jobs.repeat("copying the ACLs", 5, async move || {
                 mirror.follow_acls(&mut acls).await
@@ -196,6 +186,7 @@ impl Copier<'_> {
                 mirror.brief(&mirror.source).nodes().await.map(drop).at_source()
             }),
             Box::pin(self.keep_routing()),
+            Box::pin(async { match self.following.run(self).await {} }),
         ];
         select_all(jobs).await.0
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Copier;
-use super::routes::Progress;
 use crate::MirrorResult;
+use crate::following::Goal;
 use kavka_cluster_client::mirror_state::{Change, Phase, Report, TopicReport};
 use kavka_shell::units::{bytes, counted, duration};
 
@@ -21,30 +21,6 @@ pub(super) struct ReportMemory {
     last_line: Option<(Instant, u64, i64, usize)>,
     /// What the user was last told of each topic.
     told: BTreeMap<String, String>,
-}
-
-impl Progress {
-    fn lag(&self) -> Option<i64> {
-        Some(self.source_end.get()?.saturating_sub(self.copied_to.get()).max(0))
-    }
-
-    /// How long it has been waiting, or working towards one end of the source.
-    fn update_time_behind(&self) -> Duration {
-        let is_copying = self.matched_epoch.get().is_some() && self.obstacle.borrow().is_none();
-        match self.goal.get() {
-            Some((end, since))
-                if !is_copying || self.copied_to.get() < end.min(self.source_end.get().unwrap_or(end)) =>
-            {
-                since.elapsed()
-            }
-            _ => {
-                let end = self.source_end.get().unwrap_or(0);
-                self.goal
-                    .set((!is_copying || self.copied_to.get() < end).then(|| (end, Instant::now())));
-                Duration::ZERO
-            }
-        }
-    }
 }
 
 impl Copier<'_> {
@@ -83,21 +59,24 @@ impl Copier<'_> {
     }
 
     fn topic_reports(&self) -> BTreeMap<String, TopicReport> {
-        let (state, partitions) = (self.mirror.state(), self.partitions.borrow());
+        let (state, now_ms) = (self.mirror.state(), self.mirror.clock.monotonic_ms());
         let last = state.reports.get(&self.mirror.settings.name);
         let reports = self.mirror.copied_topics(&state).into_keys().map(|name| {
-            let first = kavka_concepts::TopicPartition::new(name.as_str(), 0);
-            let (mut report, mut is_known) = (TopicReport::default(), partitions.contains_key(&first));
-            for (_, progress) in partitions.range(first..).take_while(|(it, _)| *it.topic == *name) {
-                let behind = progress.update_time_behind();
-                is_known &= progress.lag().is_some();
-                report.lag = report.lag.saturating_add(progress.lag().unwrap_or(0));
-                report.behind_ms = report.behind_ms.max(behind.as_millis() as i64);
-                if report.obstacle.is_none() && !behind.is_zero() {
-                    report.obstacle = progress.obstacle.borrow().as_ref().map(ToString::to_string);
+            let (mut report, mut is_known) = (TopicReport::default(), None);
+            self.following.update_topic(&name, |follower| {
+                *is_known.get_or_insert(true) &= follower.lag().is_some();
+                report.lag = report.lag.saturating_add(follower.lag().unwrap_or(0));
+                if let Goal::Pending { since_ms } = follower.advance_goal(now_ms)
+                    && since_ms < now_ms
+                {
+                    report.behind_ms = report.behind_ms.max(now_ms - since_ms);
+                    report.obstacle = report
+                        .obstacle
+                        .take()
+                        .or_else(|| follower.obstacle().map(ToString::to_string));
                 }
-            }
-            if !is_known {
+            });
+            if is_known != Some(true) {
                 report.lag = report
                     .lag
                     .max(last.and_then(|it| it.topics.get(&name)).map_or(0, |it| it.lag));

@@ -1,125 +1,51 @@
-//! Follows the leaders of both sides, puts each partition into its track, and runs the tracks.
+//! Follows the leaders of both sides, and gives each partition its route.
 
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
-use std::pin::pin;
-use std::rc::Rc;
-
-use futures_util::StreamExt;
-use futures_util::future::{AbortHandle, abortable};
-use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
 use super::Copier;
-use super::track::Track;
 use crate::error::{At, refuse};
+use crate::following::Route;
 use crate::reading::{Place, id_of, may_be, partitions_of};
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::{Phase, State, TopicEntry};
 use kavka_concepts::TopicPartition;
+use kavka_concepts::ids::uuid_text;
 
-/// How far one partition is.
-#[derive(Default)]
-pub(super) struct Progress {
-    /// The id of its topic at the destination.
-    pub topic_id: String,
-    /// Its name in the state.
-    pub key: String,
-    pub copied_to: Cell<i64>,
-    /// All transactions that begin below this offset have their markers at the destination.
-    pub decided_to: Cell<i64>,
-    pub source_end: Cell<Option<i64>>,
-    pub source_start: Cell<i64>,
-    /// The log start that the copy may have. It follows the source's with the checkpoints.
-    pub allowed_start: Cell<i64>,
-    /// While it is in its track, the source's leader epoch under which the copy was found to be a prefix.
-    pub matched_epoch: Cell<Option<i32>>,
-    pub obstacle: RefCell<Option<MirrorError>>,
-    /// An end of the source that the copy has not reached, and when it was seen.
-    pub goal: Cell<Option<(i64, Instant)>>,
-    /// When the source's end is next stored, if the topic is compacted.
-    pub next_source_end_ms: Cell<i64>,
+const LOOKS_IN_A_SECOND_MAX: u32 = 10;
+/// While a partition keeps failing, the pause between two looks at all metadata doubles up to this.
+const LONGEST_PAUSE_SECONDS: u32 = 3;
+/// It looks this often even if nothing fails.
+const LOOK_SECONDS: u32 = 20;
+
+pub(super) fn state_key(route: &Route<Place>) -> String {
+    format!("{}/{}", uuid_text(route.copy.topic_id), route.name().partition)
 }
 
-pub(super) struct Route {
-    pub source: Place,
-    pub copy: Place,
-    pub progress: Rc<Progress>,
-    /// False once another route has replaced it.
-    pub is_current: Cell<bool>,
+/// The entry of the route's topic, if that is still copied.
+pub(super) fn topic_in<'a>(state: &'a State, route: &Route<Place>) -> Option<&'a TopicEntry> {
+    let topic = state.topics.get(&*route.name().topic)?;
+    (topic.phase == Phase::Copying && topic.id == Some(uuid_text(route.copy.topic_id))).then_some(topic)
 }
-
-impl Route {
-    pub fn name(&self) -> &TopicPartition {
-        &self.source.name
-    }
-
-    fn leaders(&self) -> (i32, i32) {
-        (self.source.leader, self.copy.leader)
-    }
-
-    /// The entry of its topic, if the route may still append.
-    pub fn topic_in<'a>(&self, state: &'a State) -> Option<&'a TopicEntry> {
-        let topic = state
-            .topics
-            .get(&*self.name().topic)
-            .filter(|_| self.is_current.get())?;
-        (topic.phase == Phase::Copying && topic.id.as_ref() == Some(&self.progress.topic_id)).then_some(topic)
-    }
-}
-
-type Routes = BTreeMap<TopicPartition, Rc<Route>>;
 
 impl Copier<'_> {
     pub(super) async fn keep_routing(&self) -> MirrorError {
-        let mut tracks = BTreeMap::<(i32, i32), (Rc<Track>, AbortHandle)>::new();
-        let (mut running, mut routes, mut version) = (FuturesUnordered::new(), Routes::new(), 0);
-        let mut pause = self.mirror.seconds(1) / 10;
+        let shortest_pause = self.mirror.seconds(1) / LOOKS_IN_A_SECOND_MAX;
+        let (mut pause, mut version) = (shortest_pause, 0);
         loop {
-            let mut look = pin!(self.next_look(version, pause));
-            let found = loop {
-                tokio::select! {
-                    biased;
-                    found = &mut look => break found,
-                    Some(_) = running.next() => {}
-                }
-            };
-            // A partition that keeps failing must not have all metadata fetched ten times a second.
-            let longer_pause = (pause * 2).min(self.mirror.seconds(3));
+            let found = self.next_look(version, pause).await;
+            pause = (pause * 2).min(self.mirror.seconds(LONGEST_PAUSE_SECONDS));
             self.jobs.note(
                 "looking for leaders",
                 found.as_ref().map(drop).map_err(Clone::clone),
             );
             let Ok((source, copy, was_calm)) = found else {
                 self.needs_routes.set(true);
-                pause = longer_pause;
                 continue;
             };
             version = self.mirror.state().topics_version;
-            let new_routes = self.reroute(&mut routes, &source, &copy);
-            pause = if was_calm || !new_routes.is_empty() {
-                self.mirror.seconds(1) / 10
-            } else {
-                longer_pause
-            };
-            let used = BTreeSet::from_iter(routes.values().map(|route| route.leaders()));
-            for (leaders, (track, handle)) in &tracks {
-                track.needs_sweep.set(true);
-                if !used.contains(leaders) {
-                    handle.abort();
-                }
-            }
-            tracks.retain(|leaders, _| used.contains(leaders));
-            self.pace.session_count.set(used.len().max(1));
-            for route in new_routes {
-                let (track, _) = tracks.entry(route.leaders()).or_insert_with(|| {
-                    let track = Rc::new(Track::default());
-                    let (future, handle) = abortable(Box::pin(self.drive(track.clone())));
-                    running.push(future);
-                    (track, handle)
-                });
-                track.enqueue(route);
+            if self.reroute(&source, &copy) || was_calm {
+                pause = shortest_pause;
             }
         }
     }
@@ -136,70 +62,35 @@ impl Copier<'_> {
         let was_calm = !self.needs_routes.get();
         while !self.needs_routes.take()
             && mirror.state().topics_version == topics_version
-            && began.elapsed() < mirror.seconds(20)
+            && began.elapsed() < mirror.seconds(LOOK_SECONDS)
         {
-            sleep(mirror.seconds(1) / 10).await;
+            sleep(mirror.seconds(1) / LOOKS_IN_A_SECOND_MAX).await;
         }
         let (source, copy) = mirror.both_sides().await?;
         Ok((source, copy, was_calm))
     }
 
-    /// Returns the routes that are new.
-    fn reroute(&self, routes: &mut Routes, source: &Metadata, copy: &Metadata) -> Vec<Rc<Route>> {
-        let (state, mut partitions) = (self.mirror.state(), self.partitions.borrow_mut());
-        let (mut old_routes, old_partitions) = (std::mem::take(routes), std::mem::take(&mut *partitions));
-        let mut new_routes = Vec::new();
-        for (topic, topic_id) in self.mirror.copied_topics(&state) {
-            let (Ok(original), true) = (
-                source.topic(&topic),
-                self.retentions.borrow().contains_key(&topic),
-            ) else {
+    /// Returns true if any route is new.
+    fn reroute(&self, source: &Metadata, copy: &Metadata) -> bool {
+        let state = self.mirror.state();
+        let (topics, mut routes) = (self.mirror.copied_topics(&state), Vec::new());
+        for (topic, topic_id) in &topics {
+            let (Ok(original), true) = (source.topic(topic), self.retentions.borrow().contains_key(topic))
+            else {
                 continue;
             };
-            for name in partitions_of(&topic, original) {
-                let progress = old_partitions
-                    .get(&name)
-                    .filter(|it| it.topic_id == topic_id)
-                    .cloned();
-                let progress = progress.unwrap_or_else(|| {
-                    let key = format!("{topic_id}/{}", name.partition);
-                    Rc::new(Progress {
-                        topic_id: topic_id.clone(),
-                        key,
-                        ..Progress::default()
+            for name in partitions_of(topic, original) {
+                let route = places(&state.topics[topic], &name, source, copy)
+                    .map(|(source, copy)| Route {
+                        track: (source.leader, Some(copy.leader)),
+                        source,
+                        copy,
                     })
-                });
-                partitions.insert(name.clone(), progress.clone());
-                match places(&state.topics[&topic], &name, source, copy) {
-                    Ok((source, copy))
-                        if old_routes
-                            .get(&name)
-                            .is_some_and(|old| old.source == source && old.copy == copy) =>
-                    {
-                        routes.extend(old_routes.remove_entry(&name));
-                    }
-                    Ok((source, copy)) => {
-                        let route = Rc::new(Route {
-                            source,
-                            copy,
-                            progress,
-                            is_current: Cell::new(true),
-                        });
-                        new_routes.push(route.clone());
-                        routes.insert(name, route);
-                    }
-                    Err(error) => {
-                        progress.obstacle.replace(Some(error));
-                        self.needs_routes.set(true);
-                    }
-                }
+                    .inspect_err(|_| self.needs_routes.set(true));
+                routes.push((name, topic_id.as_str(), route));
             }
         }
-        for old in old_routes.values() {
-            old.is_current.set(false);
-            old.progress.matched_epoch.set(None);
-        }
-        new_routes
+        self.following.set_routes(routes)
     }
 }
 

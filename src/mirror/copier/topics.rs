@@ -339,12 +339,10 @@ impl Copier<'_> {
     }
 
     fn is_matched(&self, name: &str, original: &Topic) -> bool {
-        let partitions = self.partitions.borrow();
-        partitions_of(name, original).iter().all(|it| {
-            partitions
-                .get(it)
-                .is_some_and(|it| it.matched_epoch.get().is_some())
-        })
+        let partitions = self.following.followers();
+        partitions_of(name, original)
+            .iter()
+            .all(|it| partitions.get(it).is_some_and(|it| it.matched_epoch().is_some()))
     }
 
     /// Reports the records that the source of a promoted topic has beyond the copy.

@@ -58,7 +58,7 @@ impl Mirror {
                         copy: LastCopied::At(&self.destination, copy),
                         end: log.log_end,
                         skipped_to: state.partition(name).map_or(0, |it| it.skipped_to),
-                        is_own: false,
+                        accepts_gap: self.settings.accepted_gaps.matches(&name.topic),
                         source_epoch,
                         is_compacted: configs.retention.tombstones_ms.is_some(),
                     });

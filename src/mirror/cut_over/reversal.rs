@@ -321,7 +321,7 @@ impl Mirror {
                     end: end.offset,
                     // The source keeps its own records here, so they must be proven.
                     skipped_to: 0,
-                    is_own: false,
+                    accepts_gap: self.settings.accepted_gaps.matches(&name.topic),
                     source_epoch: sides
                         .upstream
                         .partition(name)

@@ -11,6 +11,7 @@ pub(crate) mod records;
 pub(crate) mod session;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use uuid::Uuid;
 
@@ -25,6 +26,7 @@ use kavka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use kavka_protocol::messages::{BrokerId, OffsetForLeaderEpochRequest};
+use kavka_protocol::special_timestamps::LATEST;
 
 pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
 
@@ -54,6 +56,19 @@ impl Place {
 
 pub(crate) fn about(subject: impl std::fmt::Display, error: &ClusterError) -> ClusterError {
     ClusterError::api(error.code(), format!("{subject}: {error}"))
+}
+
+pub(crate) fn silence(name: &TopicPartition, offset: i64) -> ClusterError {
+    ClusterError::Unanswered(format!(
+        "{name} does not serve offset {offset} yet. Its storage may be slow. If instead compaction has removed \
+         the last records of that log, write one more to it, or give --accept-gaps {}.",
+        name.topic
+    ))
+}
+
+pub(crate) fn accepted_gap(name: &TopicPartition, offsets: Range<i64>) -> String {
+    let (first, last) = (offsets.start, offsets.end - 1);
+    format!("Warning: The offsets {first} to {last} of {name} are left out, as --accept-gaps allows.")
 }
 
 /// The id as the state holds it.
@@ -87,7 +102,16 @@ pub(crate) async fn some_offsets(
     names: &[TopicPartition],
     timestamp: i64,
 ) -> ClusterResult<ByPartition<i64>> {
-    Box::pin(cluster.list_offsets(names.to_vec(), timestamp, IsolationLevel::ReadUncommitted)).await
+    let mut answers =
+        Box::pin(cluster.list_offsets(names.to_vec(), timestamp, IsolationLevel::ReadUncommitted)).await?;
+    // Any copy would seem to have reached an end that the broker does not know.
+    for unknown in answers
+        .values_mut()
+        .filter(|it| timestamp == LATEST && matches!(it, Ok(..0)))
+    {
+        *unknown = Err(ErrorCode::OffsetNotAvailable.into());
+    }
+    Ok(answers)
 }
 
 /// Like [`some_offsets`], but the error of one partition fails the call.

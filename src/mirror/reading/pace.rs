@@ -13,6 +13,8 @@ use kavka_cluster_client::Cluster;
 /// The fetches of all sessions together ask for this much. A session holds about four times its share.
 const FETCHED_BYTES_MAX: u64 = 24 << 20;
 const FETCH_BYTES_MAX: u64 = 4 << 20;
+/// After a longer pause, the source may have other logs under the same names and leader epochs.
+const PAUSE_SECONDS_MAX: u32 = 10;
 
 pub(crate) struct Pace {
     source: Cluster,
@@ -34,41 +36,43 @@ impl Pace {
         }
     }
 
+    /// The bytes for which one fetch may ask.
+    pub fn share(&self) -> i32 {
+        let all_sessions = self
+            .bytes_per_second
+            .map_or(FETCHED_BYTES_MAX, |rate| FETCHED_BYTES_MAX.min(rate / 4));
+        (all_sessions / self.session_count.get() as u64).clamp(1, FETCH_BYTES_MAX) as i32
+    }
+
+    pub fn charge(&self, response: &Response, asked_at: Instant) {
+        if let Some(rate) = self.bytes_per_second {
+            let cost = Duration::from_secs_f64(response.bytes() as f64 / rate as f64);
+            self.rate_used_until.update(|until| until.max(asked_at) + cost);
+        }
+    }
+
     pub async fn fetch(
         &self,
         session: &mut Session,
         last_response: &mut Option<Instant>,
     ) -> MirrorResult<Response> {
-        let rate = self.bytes_per_second;
         if self.rate_used_until.get() > Instant::now() {
             sleep_until(self.rate_used_until.get()).await;
         }
-        if session.goes_by_name
+        if !session.notices_other_log()
             && last_response
                 .take()
-                .is_some_and(|last| last.elapsed() > self.second * 10)
+                .is_some_and(|last| last.elapsed() > self.second * PAUSE_SECONDS_MAX)
         {
-            refuse!("The copy has paused, so it checks that its topics were not made anew.");
+            refuse!("The copy has paused, so it checks that the source still has the same logs.");
         }
         let began = Instant::now();
-        let all_sessions = rate.map_or(FETCHED_BYTES_MAX, |rate| FETCHED_BYTES_MAX.min(rate / 4));
-        let bytes_max = (all_sessions / self.session_count.get() as u64).clamp(1, FETCH_BYTES_MAX);
         let response = session
-            .fetch(&self.source, bytes_max as i32, self.second / 2)
+            .fetch(&self.source, self.share(), self.second / 2)
             .await
             .at_source()?;
         *last_response = Some(Instant::now());
-        if let Some(rate) = rate {
-            let bytes: usize = response
-                .partitions
-                .iter()
-                .flat_map(|(_, it)| it)
-                .map(|it| it.batches.len())
-                .sum();
-            let cost = Duration::from_secs_f64(bytes as f64 / rate as f64);
-            self.rate_used_until
-                .set(self.rate_used_until.get().max(began) + cost);
-        }
+        self.charge(&response, began);
         if !response.throttle.is_zero() {
             sleep(response.throttle).await;
         }

@@ -12,7 +12,6 @@ use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, t
 use kavka_concepts::TopicPartition;
 use kavka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kavka_protocol::messages::{FetchRequest, FetchResponse};
-use kavka_protocol::{ApiKey, ErrorCode};
 
 const LAST_VERSION_WITH_NAMES: i16 = 12;
 /// A request with this epoch lists all partitions, closes the session that it names, and opens another.
@@ -32,7 +31,7 @@ pub(crate) struct Response {
     /// The partitions with news.
     pub partitions: Vec<(TopicPartition, ClusterResult<Fetched>)>,
     pub throttle: Duration,
-    /// False if a throttle or the loss of the session may have kept news back.
+    /// False if a throttle may have kept news back.
     pub has_all_news: bool,
 }
 
@@ -45,10 +44,26 @@ pub(crate) struct Session {
     moved: BTreeSet<TopicPartition>,
     names: BTreeMap<Uuid, Arc<str>>,
     /// True if the last request has named its topics, so that it could not tell one that was made anew.
-    pub goes_by_name: bool,
+    goes_by_name: bool,
+    partition_bytes_max: Option<i32>,
+}
+
+impl Response {
+    pub fn bytes(&self) -> usize {
+        self.partitions
+            .iter()
+            .flat_map(|(_, it)| it)
+            .map(|it| it.batches.len())
+            .sum()
+    }
 }
 
 impl Session {
+    /// True if the next fetch fails after a restart of the leader, and for a topic that was made anew.
+    pub fn notices_other_log(&self) -> bool {
+        self.epoch > OPENING_EPOCH && !self.goes_by_name
+    }
+
     /// All places must have one leader.
     pub fn want(&mut self, place: &Place, offset: i64) {
         if self
@@ -101,17 +116,10 @@ impl Session {
                 .with_min_bytes(1)
                 .with_max_bytes(bytes_max)
                 .with_max_wait_ms(wait.as_millis() as i32)
-                .with_topics(self.topics(&listed, bytes_max))
+                .with_topics(self.topics(&listed, self.partition_bytes_max.unwrap_or(bytes_max)))
         };
         let response = Box::pin(cluster.send_once(max_version, Route::Node(leader), build)).await?;
-        let is_evicted = [
-            ErrorCode::FetchSessionIdNotFound,
-            ErrorCode::InvalidFetchSessionEpoch,
-        ]
-        .contains(&ErrorCode::from_code(response.error_code));
-        if is_evicted && epoch > OPENING_EPOCH {
-            return Ok(Response::default());
-        }
+        // The loss of the session is an error too, because the leader may have restarted with another log.
         check(response.error_code, None)?;
         self.id = response.session_id;
         if self.id != 0 {
@@ -166,13 +174,24 @@ impl Session {
     }
 }
 
-/// Kafka 2.8 and 3.0 have topic ids, but their fetches go by name.
-pub(crate) async fn is_fetched_by_id(cluster: &Cluster, place: &Place) -> ClusterResult<bool> {
-    let served = cluster.handshake(Route::Node(place.leader)).await?.api_keys;
-    Ok(!place.topic_id.is_nil()
-        && served
-            .iter()
-            .any(|it| it.api_key == ApiKey::Fetch.code() && it.max_version > LAST_VERSION_WITH_NAMES))
+/// Makes one attempt at the one leader of these places, without a session.
+pub(crate) async fn fetch_together<'p>(
+    cluster: &Cluster,
+    wanted: impl IntoIterator<Item = (&'p Place, i64)>,
+    bytes_max: i32,
+    partition_bytes_max: i32,
+    wait: Duration,
+) -> ClusterResult<Response> {
+    let mut session = Session::default();
+    wanted
+        .into_iter()
+        .for_each(|(place, offset)| session.want(place, offset));
+    (session.epoch, session.partition_bytes_max) = (NO_SESSION_EPOCH, Some(partition_bytes_max));
+    let response = session.fetch(cluster, bytes_max, wait).await?;
+    if !response.throttle.is_zero() {
+        tokio::time::sleep(response.throttle).await;
+    }
+    Ok(response)
 }
 
 /// Fetches one partition without a session. An empty answer is not the work of a throttle.
@@ -185,13 +204,7 @@ pub(crate) async fn fetch_alone(
 ) -> ClusterResult<Fetched> {
     let mut retry = cluster.retry();
     loop {
-        let mut session = Session::default();
-        session.want(place, offset);
-        session.epoch = NO_SESSION_EPOCH;
-        let mut response = session.fetch(cluster, bytes_max, wait).await?;
-        if !response.throttle.is_zero() {
-            tokio::time::sleep(response.throttle).await;
-        }
+        let mut response = fetch_together(cluster, [(place, offset)], bytes_max, bytes_max, wait).await?;
         match response
             .partitions
             .pop()

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::{Instant, sleep};
 
 use super::Recorder;
-use super::ledger::{Ledger, Stage, Topic};
+use super::ledger::{Ledger, Topic};
 use crate::MirrorResult;
 use crate::clusters::confirm_leaders;
 use crate::configs;
@@ -82,7 +82,12 @@ impl Recorder<'_> {
     pub(super) async fn complete(&self, published: &mut Reading) -> MirrorResult {
         let began = Instant::now();
         let is_starting = |ledger: &Ledger| {
-            ledger.version == 0 || ledger.cursors().any(|(_, it, _)| it.stage != Stage::Fetched)
+            ledger.version == 0
+                || ledger.routes().any(|(name, folder, _)| {
+                    self.following
+                        .follower(&name, folder)
+                        .is_none_or(|it| it.current_source_end().is_none())
+                })
         };
         let mut is_waiting = true;
         while is_waiting && began.elapsed() < self.backup.seconds(5) {
@@ -162,7 +167,13 @@ impl Recorder<'_> {
                 name.clone(),
                 (
                     topic.generation,
-                    topic.cursors.iter().map(|it| it.source_start).collect(),
+                    (0..topic.cursors.len() as i32)
+                        .map(|index| {
+                            self.following
+                                .follower(&TopicPartition::new(name.as_str(), index), &topic.manifest.folder)
+                                .map_or(0, |it| it.source_start())
+                        })
+                        .collect(),
                 ),
             );
             known.extend(topic.manifest.groups.iter().map(|(id, it)| Group {
@@ -300,20 +311,20 @@ impl Recorder<'_> {
             };
             let index = name.partition as usize;
             let (cursor, partition) = (
-                topic.cursors.get(index),
+                self.following.follower(name, &topic.manifest.folder),
                 topic.manifest.partitions.get(index).copied().unwrap_or_default(),
             );
-            let place = cursor
-                .filter(|it| it.stage == Stage::Fetched)
-                .and_then(|it| it.place.as_ref());
+            let matched_epoch = cursor
+                .as_ref()
+                .and_then(|it| it.current_source_end().and(it.matched_epoch()));
             if topic.end.is_some()
                 || partition.end < partition.needed_end.max(*end)
                 || !partition.has_caught_up
-                || place.is_none_or(|it| it.epoch < *epoch)
+                || matched_epoch < Some(*epoch)
             {
                 left = left.saturating_add(end.saturating_sub(partition.end).max(0));
                 first = first.or(Some(name));
-                obstacle = obstacle.or_else(|| Some(format!("{name} waits. {}", cursor?.obstacle.as_ref()?)));
+                obstacle = obstacle.or_else(|| Some(format!("{name} waits. {}", cursor?.obstacle()?)));
             }
         }
         Some((

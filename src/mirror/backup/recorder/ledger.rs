@@ -7,7 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::backup::format::{Manifest, Partition, generation_folder};
 use crate::backup::runs::{Draft, Run};
 use crate::configs::Retention;
+use crate::error::refuse;
+use crate::following::Route;
 use crate::reading::Place;
+use crate::{MirrorError, MirrorResult};
 use kavka_concepts::TopicPartition;
 use kavka_io::switches::{Rule, is_off};
 
@@ -20,7 +23,7 @@ pub(super) struct Ledger {
     /// The chosen topics whose configs cannot be read, and why.
     pub left_out: BTreeMap<String, String>,
     pub being_restored: BTreeSet<String>,
-    /// It rises when a partition gets another leader or stage, except `Fetched`.
+    /// It rises when a partition gets another leader or generation.
     pub version: u64,
     /// How often a generation has followed another of the same topic.
     pub renewals: u64,
@@ -43,6 +46,8 @@ pub(super) struct Topic {
     /// The writer has its pieces.
     pub manifest: Manifest,
     pub cursors: Vec<Cursor>,
+    /// Where the source has each partition, or why that is not known.
+    pub places: Vec<Result<Place, String>>,
     /// A topic is fetched only once this process has read its configs.
     pub retention: Option<Retention>,
     /// The generation gets one more checkpoint.
@@ -61,44 +66,16 @@ pub(super) enum Cause {
     TooSlow,
 }
 
+/// What this process knows of a partition beyond its manifest.
 #[derive(Clone, Default)]
 pub(super) struct Cursor {
-    pub place: Option<Place>,
-    pub stage: Stage,
-    pub obstacle: Option<String>,
-    pub source_start: i64,
-    pub source_end: i64,
-    /// The source's end when this process first fetched it.
-    pub first_source_end: Option<i64>,
     /// Its end in the last checkpoint. The log start must not pass records that no checkpoint has had.
     pub stored_end: i64,
+    /// The source's end when this process first fetched it.
+    first_source_end: Option<i64>,
+    last_leader: Option<i32>,
     /// No tombstone or marker that it still needs began to expire before this.
     current_ms: Option<i64>,
-    /// An end of the source that it has not reached, and when that was seen.
-    awaited: Option<(i64, i64)>,
-}
-
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Stage {
-    #[default]
-    Waiting,
-    /// Its leader has the last batch that was taken.
-    Admitted,
-    Fetched,
-}
-
-/// What a request was made for. Its answer counts only while the ledger still agrees.
-#[derive(Clone, PartialEq, Eq)]
-pub(super) struct Claim {
-    generation: u64,
-    pub place: Place,
-    pub offset: i64,
-}
-
-impl Claim {
-    pub fn index(&self) -> usize {
-        self.place.name.partition as usize
-    }
 }
 
 impl Topic {
@@ -134,35 +111,28 @@ impl Topic {
 
     /// Returns true if any partition has moved.
     pub fn set_places(&mut self, places: Vec<Result<Place, String>>) -> bool {
-        let (count, mut has_moved) = (places.len().max(self.cursors.len()), false);
+        let count = places.len().max(self.cursors.len());
         self.manifest.partitions.resize(count, Partition::default());
         self.cursors.resize(count, Cursor::default());
-        for ((cursor, partition), place) in self.cursors.iter_mut().zip(&self.manifest.partitions).zip(places)
-        {
-            if cursor.place.as_ref() != place.as_ref().ok() {
-                (cursor.place, cursor.stage, has_moved) = (place.clone().ok(), Stage::Waiting, true);
-                cursor.current_ms.take_if(|_| !partition.has_caught_up);
-            }
-            cursor.obstacle = place.err().or(cursor.obstacle.take());
-        }
-        has_moved
+        std::mem::replace(&mut self.places, places) != self.places
     }
 
     pub fn tombstones_ms(&self) -> Option<i64> {
         self.retention?.tombstones_ms
     }
 
-    /// Notes that the source's log did not go beyond `source_end` at that time.
-    pub fn note_time(&mut self, index: usize, at_ms: i64) {
-        let (cursor, partition) = (&mut self.cursors[index], &mut self.manifest.partitions[index]);
-        if cursor.stage != Stage::Fetched {
-            return;
-        }
-        let (end, seen_ms) = *cursor.awaited.get_or_insert((cursor.source_end, at_ms));
-        if partition.end >= end.min(cursor.source_end) {
-            (cursor.current_ms, cursor.awaited) = (Some(seen_ms), None);
-            partition.has_caught_up |= partition.end >= partition.needed_end;
-        }
+    /// Returns the first end that this process has seen.
+    pub fn note_source_end(&mut self, index: usize, end: i64) -> i64 {
+        let partition = &mut self.manifest.partitions[index];
+        partition.needed_end = partition.needed_end.min(end);
+        *self.cursors[index].first_source_end.get_or_insert(end)
+    }
+
+    /// Notes that the partition has all that its source had at that time.
+    pub fn note_current(&mut self, index: usize, at_ms: i64) {
+        let partition = &mut self.manifest.partitions[index];
+        partition.has_caught_up |= partition.end >= partition.needed_end;
+        self.cursors[index].current_ms = Some(at_ms);
     }
 
     /// Says why the generation cannot pass a gap.
@@ -193,12 +163,8 @@ impl Topic {
         (new.manifest.replicas, new.manifest.configs, new.manifest.groups) =
             (old.replicas, old.configs.clone(), old.groups.clone());
         (new.retention, new.may_be_slow) = (self.retention, cause == Cause::TooSlow);
-        new.set_places(
-            self.cursors
-                .iter()
-                .map(|it| it.place.clone().ok_or_else(String::new))
-                .collect(),
-        );
+        new.cursors.resize(self.cursors.len(), Cursor::default());
+        new.set_places(self.places.clone());
         if cause == Cause::Diverged {
             // Other records may now have the offsets that the groups had passed.
             let positions = new
@@ -224,108 +190,81 @@ impl Ledger {
         self.held_bytes >= OBJECTS_IN_MEMORY * self.object_bytes
     }
 
-    pub fn cursors(&self) -> impl Iterator<Item = (&Topic, &Cursor, &Partition)> {
-        let topics = self.topics.values().filter(|topic| topic.end.is_none());
-        topics.flat_map(|topic| {
-            topic
-                .cursors
-                .iter()
-                .zip(&topic.manifest.partitions)
-                .map(move |(cursor, it)| (topic, cursor, it))
+    /// Each has the folder of its generation.
+    pub fn routes(&self) -> impl Iterator<Item = (TopicPartition, &str, MirrorResult<Route<u64>>)> {
+        let topics = self.topics.iter().filter(|(_, topic)| topic.end.is_none());
+        topics.flat_map(|(name, topic)| {
+            (0..).zip(topic.places.clone()).map(|(index, place)| {
+                let route = place.map(|source| Route {
+                    track: (source.leader, None),
+                    source,
+                    copy: topic.generation,
+                });
+                let folder = topic.manifest.folder.as_str();
+                (
+                    TopicPartition::new(name.as_str(), index),
+                    folder,
+                    route.map_err(MirrorError::Refused),
+                )
+            })
         })
     }
 
-    pub fn claims(&self, leader: i32, stages: &[Stage]) -> BTreeMap<TopicPartition, Claim> {
-        let claims = self.cursors().filter_map(|(topic, cursor, partition)| {
-            let place = cursor
-                .place
-                .as_ref()
-                .filter(|it| it.leader == leader && stages.contains(&cursor.stage))?;
-            Some((
-                place.name.clone(),
-                Claim {
-                    generation: topic.generation,
-                    place: place.clone(),
-                    offset: partition.end,
-                },
-            ))
-        });
-        claims.collect()
+    pub fn topic_of(&mut self, route: &Route<u64>) -> MirrorResult<&mut Topic> {
+        match self.topics.get_mut(&*route.name().topic) {
+            Some(topic) if topic.end.is_none() && topic.generation == route.copy => Ok(topic),
+            _ => refuse!("This copy of {} has ended.", route.name().topic),
+        }
     }
 
-    /// The offsets that are still to be fetched, as far as that is known.
-    pub fn lag(&self) -> i64 {
-        self.cursors()
-            .map(|(_, cursor, it)| cursor.source_end.saturating_sub(it.end).max(0))
-            .fold(0, i64::saturating_add)
-    }
-
-    pub fn topic_of(&mut self, claim: &Claim) -> Option<&mut Topic> {
-        self.topics.get_mut(&*claim.place.name.topic).filter(|it| {
-            it.end.is_none()
-                && it.generation == claim.generation
-                && it.cursors[claim.index()].place.as_ref() == Some(&claim.place)
-                && it.manifest.partitions[claim.index()].end == claim.offset
-        })
-    }
-
-    /// Lets a partition be fetched, at the source's log `start` if that is beyond its end. Returns the loss.
-    pub fn admit(&mut self, claim: &Claim, start: i64, now_ms: i64) -> Option<&str> {
-        self.version += 1;
-        let topic = self.topic_of(claim)?;
-        let (cursor, partition) = (
-            &mut topic.cursors[claim.index()],
-            &mut topic.manifest.partitions[claim.index()],
-        );
-        if start > partition.end && partition.end > cursor.stored_end.max(partition.start) {
+    /// Lets a partition go on at `offset`. Returns the loss if that lies beyond its end.
+    pub fn admit(&mut self, route: &Route<u64>, offset: i64, now_ms: i64) -> MirrorResult<Option<&str>> {
+        let (topic, name) = (self.topic_of(route)?, route.name());
+        let index = name.partition as usize;
+        let (cursor, partition) = (&mut topic.cursors[index], &mut topic.manifest.partitions[index]);
+        let end = partition.end;
+        if offset > end && end > cursor.stored_end.max(partition.start) {
             self.wants_checkpoint = true;
-            return None;
+            refuse!("The source has deleted offset {end}. It goes on after the next checkpoint.");
         }
         // What was deleted before the generation began is no loss.
-        let is_loss = start > partition.end && (partition.has_caught_up || partition.end > 0);
-        if start > partition.end {
-            (*partition, cursor.awaited) = (
-                Partition {
-                    start,
-                    end: start,
-                    ..Partition::default()
-                },
-                None,
-            );
+        let is_loss = offset > end && (partition.has_caught_up || end > 0);
+        if offset > end {
+            *partition = Partition {
+                start: offset,
+                end: offset,
+                ..Partition::default()
+            };
         }
-        if partition.start == partition.end && !partition.has_caught_up {
+        let has_other_leader = cursor.last_leader.replace(route.source.leader) != Some(route.source.leader);
+        if !partition.has_caught_up && partition.start == partition.end {
             cursor.current_ms = Some(now_ms);
+        } else if !partition.has_caught_up && has_other_leader {
+            cursor.current_ms = None;
         }
-        cursor.stage = Stage::Admitted;
-        let text = is_loss.then(|| {
-            format!(
-                "The offsets {} to {} of {} were deleted before the backup had them.",
-                claim.offset,
-                start - 1,
-                claim.place.name
-            )
-        })?;
-        Some(&self.loss.insert((now_ms, text)).1)
+        if !is_loss {
+            return Ok(None);
+        }
+        let last = offset - 1;
+        let text = format!("The offsets {end} to {last} of {name} were deleted before the backup had them.");
+        Ok(Some(&self.loss.insert((now_ms, text)).1))
     }
 
-    pub fn set_aside(&mut self, claim: &Claim, obstacle: String) {
-        self.version += 1;
-        if let Some(topic) = self.topic_of(claim) {
-            let cursor = &mut topic.cursors[claim.index()];
-            (cursor.stage, cursor.obstacle) = (Stage::Waiting, Some(obstacle));
+    /// The run must have been fetched at the partition's end.
+    pub fn append(&mut self, route: &Route<u64>, run: &Run, now_ms: i64) -> MirrorResult {
+        let (index, object_bytes) = (route.name().partition as usize, self.object_bytes);
+        let topic = self.topic_of(route)?;
+        let offset = topic.manifest.partitions[index].end;
+        if run.end <= offset {
+            return Ok(());
         }
-    }
-
-    /// Moves the claim on if it takes the run.
-    pub fn append(&mut self, claim: &mut Claim, run: &Run, now_ms: i64) {
-        let (name, index, object_bytes) = (claim.place.name.topic.clone(), claim.index(), self.object_bytes);
-        let Some(topic) = self.topic_of(claim).filter(|_| run.end > claim.offset) else {
-            return;
-        };
-        if run.has_gap
-            && let Some((cause, reason)) = topic.judge_gap(index, now_ms)
-        {
-            return self.end(&name, cause, reason);
+        if run.has_gap && topic.tombstones_ms().is_some() {
+            if let Some((cause, reason)) = topic.judge_gap(index, now_ms) {
+                self.end(&route.name().topic, cause, reason.clone());
+                refuse!("{reason}");
+            }
+            // `note_source_end` lowers this as soon as the source names its end.
+            topic.manifest.partitions[index].needed_end = i64::MAX;
         }
         let is_too_large = topic.draft.bytes.len() + run.size() > object_bytes;
         let full = is_too_large.then(|| (topic.manifest.folder.clone(), std::mem::take(&mut topic.draft)));
@@ -336,10 +275,10 @@ impl Ledger {
                 .bytes
                 .reserve_exact(object_bytes.max(run.size()) - topic.draft.bytes.len());
         }
-        topic.draft.push(index, claim.offset, run);
+        topic.draft.push(index, offset, run);
         topic.manifest.bytes = topic.manifest.bytes.saturating_add(run.batches.len() as u64);
         let partition = &mut topic.manifest.partitions[index];
-        (partition.end, partition.last_batch, claim.offset) = (run.end, run.last_batch, run.end);
+        (partition.end, partition.last_batch) = (run.end, run.last_batch);
         self.held_bytes += run.size();
         self.growing_bytes += run.size();
         self.make_ready(full);
@@ -347,6 +286,7 @@ impl Ledger {
             let largest = self.topics.values().map(|it| it.draft.bytes.len()).max();
             self.close_drafts(largest.unwrap_or(0) / 2);
         }
+        Ok(())
     }
 
     /// Makes the drafts ready that have more than so many bytes.

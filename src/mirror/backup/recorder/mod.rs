@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! topics       follows the cluster's topics, leaders and configs
-//! fetching     lets partitions in, and fetches them
+//! intake       puts what `following/` has fetched into the ledger
 //! completion   reads the positions, and publishes them when all that was written before is fetched
 //! writing      uploads objects and checkpoints, and is the only job that adds to the store
 //! report       tells the cluster and Prometheus how old the backup is
@@ -10,7 +10,7 @@
 //! ```
 
 mod completion;
-mod fetching;
+mod intake;
 mod ledger;
 mod report;
 mod topics;
@@ -27,9 +27,9 @@ use super::Backup;
 use super::format::{self, Checkpoint, LABEL_KEY, Label};
 use crate::clusters::cluster_id;
 use crate::error::{At, refuse};
+use crate::following::Following;
 use crate::jobs::Jobs;
-use crate::reading::pace::Pace;
-use crate::{MirrorError, MirrorResult, Selection};
+use crate::{MirrorError, MirrorResult, Patterns, Selection};
 use kavka_buckets::StoreError;
 use kavka_cluster_client::Cluster;
 use kavka_registry::client::RegistryClient;
@@ -47,6 +47,8 @@ pub struct Recording {
     pub source: Cluster,
     pub registry: Option<RegistryClient>,
     pub selection: Selection,
+    /// In these compacted topics, offsets at a log's end that the source does not serve count as a gap.
+    pub accepted_gaps: Patterns,
     /// It ends when it has all that the cluster had at its start.
     pub is_single: bool,
     /// The time between two checkpoints.
@@ -67,7 +69,7 @@ struct Recorder<'a> {
     brief: Cluster,
     cluster_id: String,
     jobs: Jobs<'a>,
-    pace: Pace,
+    following: Following<u64>,
     reporter: report::Reporter,
     ledger: RefCell<Ledger>,
     newest: RefCell<Option<Checkpoint>>,
@@ -94,13 +96,14 @@ impl Backup {
     ) -> LocalBoxFuture<'a, MirrorResult> {
         Box::pin(async move {
             let source = &settings.source;
+            let brief = source.with_timeouts(self.seconds(10), source.settings().request_timeout);
             let recorder = Recorder {
                 backup: self,
                 settings,
-                brief: source.with_timeouts(self.seconds(10), source.settings().request_timeout),
+                brief: brief.clone(),
                 cluster_id: cluster_id(source).await.at_source()?,
                 jobs: Jobs::new("backup", self.second, &self.print),
-                pace: Pace::new(source.clone(), self.second, settings.bytes_per_second),
+                following: Following::new(brief, self.clock.clone(), self.second, settings.bytes_per_second),
                 ledger: RefCell::new(Ledger::new(settings.object_bytes)),
                 reporter: Default::default(),
                 newest: RefCell::default(),
@@ -143,7 +146,8 @@ impl Recorder<'_> {
             }),
             self.jobs
                 .repeat(COMPLETING, 5, async move || self.complete(&mut positions).await),
-            Box::pin(self.keep_fetching()),
+            Box::pin(self.keep_routing()),
+            Box::pin(async { match self.following.run(self).await {} }),
             Box::pin(self.keep_reporting()),
         ];
         match self.settings.is_single {

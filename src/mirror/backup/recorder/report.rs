@@ -42,7 +42,7 @@ impl Recorder<'_> {
         let mut add =
             |suffix, help, value| metrics::push(&mut text, ("backup", &self.backup.url), suffix, help, value);
         let [age, limit] = [report.age_ms(self.now_ms()), report.max_age_ms].map(|ms| ms as f64 / 1000.0);
-        let (bytes, lag) = (self.uploaded_bytes.get(), self.ledger.borrow().lag());
+        let (bytes, lag) = (self.uploaded_bytes.get(), self.following.lag());
         let failing = report.failures.len();
         add("age_seconds", "The age of what a restore brings back.", age);
         add("max_age_seconds", "The value of --max-age.", limit);

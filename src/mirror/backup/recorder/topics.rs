@@ -117,7 +117,7 @@ impl Recorder<'_> {
                 .map(|it| it.replicas.len() as i16)
                 .min()
                 .unwrap_or(1);
-            if topic.cursors.iter().any(|it| it.place.is_none()) {
+            if topic.places.iter().any(Result::is_err) {
                 self.needs_survey.set(true);
             }
         }

@@ -129,7 +129,7 @@ impl<'a> Writer<'a> {
                 recorder.backup.say(format!(
                     "{} are stored, and {} records are left.",
                     bytes(uploaded),
-                    recorder.ledger.borrow().lag()
+                    recorder.following.lag()
                 ));
             }
         }

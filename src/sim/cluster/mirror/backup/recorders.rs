@@ -110,6 +110,7 @@ impl Sites {
         note(format_args!("program {host} records, once: {is_single}"));
         self.start_on_backup(host, 0, async move |backup, source| {
             let recording = Recording {
+                accepted_gaps: Default::default(),
                 source,
                 registry: None,
                 selection: selection(".*"),

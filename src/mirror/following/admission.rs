@@ -1,0 +1,148 @@
+//! Lets the waiting partitions of a track be fetched, once their copies are found to be prefixes.
+
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use tokio::time::{Instant, sleep};
+
+use super::{Attempt, Copied, Failures, Member, Opened, Sink, Track};
+use crate::error::At;
+use crate::matching::match_tails_within;
+use crate::reading::session::fetch_alone;
+use crate::reading::{answer_for, some_offsets};
+use crate::{MirrorResult, SIDE_BY_SIDE};
+use kavka_protocol::special_timestamps::EARLIEST;
+
+/// This bounds the size of the requests, and of one change of a mirror's state.
+const PARTITIONS_AT_ONCE: usize = 2000;
+/// After this time, partitions that are slow to match wait for the next round, so that the others go on.
+const MATCHING_SECONDS: u32 = 5;
+/// The pause between two rounds doubles up to the longest, and is short again after a calm time.
+const ROUNDS_IN_A_SECOND_MAX: u32 = 20;
+const LONGEST_PAUSE_SECONDS: u32 = 2;
+const CALM_SECONDS: u32 = 5;
+
+/// A member with the offset at which it goes on, and what its copy has.
+type Matched<S> = ((Rc<Member<S>>, i64), Copied);
+
+impl<S: Sink> Track<'_, S> {
+    pub(super) async fn keep_admitting(&self) -> Infallible {
+        let second = self.following.second;
+        let shortest_pause = second / ROUNDS_IN_A_SECOND_MAX;
+        let (mut pause, mut last_round) = (shortest_pause, Instant::now());
+        loop {
+            let attempts = self.begin_attempts();
+            if attempts.is_empty() {
+                self.following.has_changed.notified().await;
+                continue;
+            }
+            if last_round.elapsed() > second * CALM_SECONDS {
+                pause = shortest_pause;
+            }
+            for attempts in attempts.chunks(PARTITIONS_AT_ONCE) {
+                let mut failures = Failures::new();
+                if let Err(error) = self.admit(attempts, &mut failures).await {
+                    failures.extend(attempts.iter().map(|it| (it.clone(), error.clone())));
+                }
+                self.fail(failures).await;
+            }
+            sleep(pause).await;
+            (pause, last_round) = ((pause * 2).min(second * LONGEST_PAUSE_SECONDS), Instant::now());
+        }
+    }
+
+    fn begin_attempts(&self) -> Vec<Attempt<S::Target>> {
+        let table = &mut *self.following.table.borrow_mut();
+        let names = table.waiting.get_mut(&self.id).map(std::mem::take);
+        names
+            .iter()
+            .flatten()
+            .filter_map(|name| table.followers.get_mut(name)?.begin_attempt())
+            .collect()
+    }
+
+    async fn admit(
+        &self,
+        attempts: &[Attempt<S::Target>],
+        failures: &mut Failures<S::Target>,
+    ) -> MirrorResult {
+        let (members, copies): (Vec<_>, Vec<_>) =
+            self.match_ends(attempts, failures).await?.into_iter().unzip();
+        if members.is_empty() {
+            return Ok(());
+        }
+        let verdicts = self.sink.admit(&members).await?;
+        let (mut admitted, mut loads) = (Vec::new(), Vec::new());
+        for (((member, offset), copied), verdict) in members.into_iter().zip(copies).zip(verdicts) {
+            match verdict {
+                Ok(load) => {
+                    self.following
+                        .during(&member.attempt, |it| it.on_matched(copied, offset));
+                    loads.extend(load);
+                    admitted.push(member);
+                }
+                Err(error) => failures.push((member.attempt.clone(), error)),
+            }
+        }
+        if !loads.is_empty() {
+            self.write(loads).await;
+        }
+        let mut queue = self.admitted.borrow_mut();
+        queue.extend(admitted);
+        queue.retain(|it| self.following.is_current(&it.attempt));
+        self.has_admitted.notify_one();
+        Ok(())
+    }
+
+    async fn match_ends(
+        &self,
+        attempts: &[Attempt<S::Target>],
+        failures: &mut Failures<S::Target>,
+    ) -> MirrorResult<Vec<Matched<S>>> {
+        let source = &self.following.source;
+        let names = Vec::from_iter(attempts.iter().map(|it| it.name().clone()));
+        let starts = some_offsets(source, &names, EARLIEST).await.at_source()?;
+        let (mut tails, mut candidates) = (Vec::new(), Vec::new());
+        for (attempt, opened) in attempts.iter().cloned().zip(self.sink.open(attempts).await?) {
+            match (opened, answer_for(&starts, attempt.name()).at_source()) {
+                (Ok(Opened { log, copied, tail }), Ok(start)) => {
+                    let member = Member::<S> {
+                        attempt,
+                        log,
+                        is_compacted: tail.is_compacted,
+                        accepts_gap: tail.accepts_gap,
+                    };
+                    // A new leader's log start can lie below an offset that was passed over.
+                    let offset = copied.end.max(start).max(tail.skipped_to);
+                    candidates.push(((Rc::new(member), offset), copied));
+                    tails.push(tail);
+                }
+                (Err(error), _) | (_, Err(error)) => failures.push((attempt, error)),
+            }
+        }
+        let verdicts = match_tails_within(source, &tails, self.following.second * MATCHING_SECONDS).await;
+        let confirm = async |((member, offset), copied): &Matched<S>| {
+            verdicts[member.attempt.name()].clone()?;
+            if *offset > copied.end && copied.start < copied.end {
+                // The copy's records will be deleted, so the start must be of this very topic. Only a fetch
+                // names it by its id.
+                fetch_alone(source, &member.attempt.source, *offset, 1, Duration::ZERO)
+                    .await
+                    .at_source()?;
+            }
+            MirrorResult::Ok(())
+        };
+        let confirmed = stream::iter(candidates).map(async |it| (confirm(&it).await, it));
+        let mut matched = Vec::new();
+        for outcome in confirmed.buffered(SIDE_BY_SIDE).collect::<Vec<_>>().await {
+            match outcome {
+                (Ok(()), candidate) => matched.push(candidate),
+                (Err(error), ((member, _), _)) => failures.push((member.attempt.clone(), error)),
+            }
+        }
+        matched.retain(|((member, _), _)| self.following.is_current(&member.attempt));
+        Ok(matched)
+    }
+}
