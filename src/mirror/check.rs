@@ -80,11 +80,13 @@ impl Mirror {
                     .iter()
                     .map(Group::from),
             );
-            let read = positions::read(&self.source, &groups, &topics, false).await;
+            let read = positions::read(&self.source, &groups, &topics).await;
             remarks
                 .problems
                 .extend(read.check().at_source().err().map(|error| error.to_string()));
-            remarks.notes.extend(self.unchosen_groups(&topics).await?);
+            remarks
+                .notes
+                .extend(self.judge_uncopied_groups(&topics).await?.notes());
             let partitions = sizes
                 .keys()
                 .flat_map(|name| source.topic(name))

@@ -51,7 +51,7 @@ pub(crate) async fn confirm_leaders(
         Vec::from_iter(topics.flat_map(|(_, topic)| topic.partitions.iter().map(|it| it.leader)))
     };
     let expected = leaders(source);
-    // Asking all would cost a large cluster its whole metadata for each broker, at each checkpoint.
+    // Asking all would cost a large cluster its whole metadata for each broker, every few seconds.
     let checks = stream::iter(fastrand::choose_multiple(&source.brokers, 3)).map(async |broker| {
         let view = cluster.only_at(broker.address.clone()).metadata(None).await?;
         if leaders(&view) == expected {

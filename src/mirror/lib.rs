@@ -8,7 +8,7 @@
 //! recopy, comparison  gives up a stopped copy; compares two partitions record by record
 //! copier/             the process that copies
 //! cut_over/           makes topics writable, and turns a mirror round
-//! configs, positions, acls/, schemas/  what is copied beside the records
+//! configs, positions/, acls/, schemas/  what is copied beside the records
 //! following/          follows the partitions of a source, for a mirror or a backup
 //! matching            whether the source still has the last record that was copied
 //! batches, history    turn fetched batches into copies; what is remembered of a partition (pure)
@@ -35,6 +35,7 @@ mod check;
 mod clusters;
 mod command;
 mod comparison;
+mod completeness;
 mod configs;
 mod copier;
 mod cut_over;
@@ -59,6 +60,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use command::TOOLS;
+pub use completeness::OnLoss;
 pub use cut_over::Promotion;
 pub use error::{MirrorError, MirrorResult};
 pub use settings::{Patterns, Selection, Settings};

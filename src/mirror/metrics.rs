@@ -64,11 +64,11 @@ fn page(mirror: &Mirror, started_ms: i64) -> String {
     let mut add = |suffix, help, value| push(&mut text, ("mirror", name), suffix, help, value);
     let age = |at_ms: i64| now_ms.saturating_sub(at_ms).max(0) as f64 / 1000.0;
     let (bytes, behind) = (mirror.copied_bytes.get(), report.behind_ms() as f64 / 1000.0);
-    let checkpoint = age(report.checkpoint_ms.unwrap_or(started_ms));
+    let positions = age(report.checkpoint_ms.unwrap_or(started_ms));
     add("copied_bytes_total", "Bytes copied.", bytes as f64);
     add("lag_records", "Offsets left to copy.", report.lag as f64);
     add("behind_seconds", "How far the slowest topic is behind.", behind);
-    add("checkpoint_age_seconds", "The age of the positions.", checkpoint);
+    add("checkpoint_age_seconds", "The age of the positions.", positions);
     add("report_age_seconds", "The age of the report.", age(report.at_ms));
 
     let count = |is_counted: &dyn Fn(&TopicEntry) -> bool| {

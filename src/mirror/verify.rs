@@ -2,9 +2,8 @@
 
 use futures_util::future::LocalBoxFuture;
 
-use crate::error::{At, refuse};
-use crate::positions::{Group, offset_in, read};
-use crate::{Mirror, MirrorResult, Patterns};
+use crate::error::refuse;
+use crate::{Mirror, MirrorResult, OnLoss, Patterns};
 use kavka_cluster_client::mirror_state::Phase;
 use kavka_shell::units::counted;
 
@@ -62,47 +61,14 @@ impl Mirror {
                 self.say(format!("{name}: it is left out. {reason}"));
                 bad += 1;
             }
-            Box::pin(self.compare_positions(patterns)).await?;
+            Box::pin(self.compare_positions(patterns))
+                .await?
+                .conclude(OnLoss::Fail, &self.print_remark)?;
             if bad > 0 {
                 refuse!("The copy is not right for {}.", counted(bad, "topic"));
             }
             self.say("All that is copied is equal to the source.");
             Ok(())
         })
-    }
-
-    async fn compare_positions(&self, patterns: &Patterns) -> MirrorResult {
-        let mut topics = self.copied_topics(&self.state());
-        topics.retain(|name, _| patterns.matches(name));
-        let groups = Vec::from_iter(
-            self.settings
-                .selection
-                .groups_of(&self.source)
-                .await
-                .at_source()?
-                .iter()
-                .map(Group::from),
-        );
-        // A group that the destination refuses shows as one that is behind.
-        let here = read(&self.destination, &groups, &topics, false).await.positions;
-        for (group, positions) in read(&self.source, &groups, &topics, false)
-            .await
-            .whole()
-            .at_source()?
-        {
-            let differing = positions
-                .iter()
-                .map(|(name, it)| (name, it.0, offset_in(&here, &group, name)))
-                .find(|(_, theirs, ours)| Some(*theirs) != *ours);
-            self.say(match differing {
-                None => format!("Group {}: its positions are equal.", group.id),
-                Some((name, theirs, Some(ours))) => format!(
-                    "Group {}: at offset {theirs} of {name} at the source, and at {ours} here.",
-                    group.id
-                ),
-                Some((name, ..)) => format!("Group {}: its position in {name} is not copied yet.", group.id),
-            });
-        }
-        Ok(())
     }
 }

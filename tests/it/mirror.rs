@@ -100,11 +100,15 @@ fn groups_go_on_where_they_would_at_the_source() {
     mirror.expect(
         "promote --topics orders",
         0,
-        &["early keeps its own offset 3", "still read-only: other."],
+        &[
+            "early keeps its own offset 3",
+            "deleted keeps the positions",
+            "still read-only: other.",
+        ],
     );
     assert_eq!(
         ["deleted", "plain", "early"].map(|group| next_value(&new, group)),
-        ["b\n", "c\n", "d\n"]
+        ["c\n", "c\n", "d\n"]
     );
     assert_eq!(
         (produce(&new, "orders", "e"), produce(&new, "other", "e")),

@@ -5,14 +5,16 @@
 //! routes        follows the leaders of both sides
 //! appends       writes what `following/` has fetched
 //! admission     prepares a partition for its appends
-//! checkpoints   publishes the positions of groups
+//! positions     publishes the positions of groups, and lets the log starts rise
+//! barriers      reads the log ends for which the positions wait
 //! source_ends   stores where the source's compacted logs end
 //! report        tells the state and the user how far the copy is
 //! ```
 
 mod admission;
 mod appends;
-mod checkpoints;
+mod barriers;
+mod positions;
 mod report;
 mod routes;
 mod source_ends;
@@ -25,6 +27,7 @@ use std::convert::Infallible;
 use futures_util::future::{LocalBoxFuture, select_all};
 use tokio::time::sleep;
 
+use crate::completeness::{Judgement, Part};
 use crate::configs::Retention;
 use crate::error::At;
 use crate::following::Following;
@@ -43,7 +46,8 @@ struct Copier<'a> {
     retentions: RefCell<BTreeMap<String, Retention>>,
     following: Following<Place>,
     needs_routes: Cell<bool>,
-    checkpoint_ms: Cell<Option<i64>>,
+    positions_ms: Cell<Option<i64>>,
+    findings: RefCell<BTreeMap<Part, Judgement>>,
     jobs: Jobs<'a>,
     left_out: RefCell<BTreeMap<String, String>>,
     /// The topics of the source that are themselves copies of the destination's.
@@ -55,7 +59,7 @@ impl Mirror {
     pub fn run(&self) -> LocalBoxFuture<'_, MirrorResult<Infallible>> {
         Box::pin(async move {
             self.take_over().await?;
-            let checkpoint_ms = self
+            let positions_ms = self
                 .state()
                 .reports
                 .get(&self.settings.name)
@@ -70,7 +74,8 @@ impl Mirror {
                     self.settings.second,
                     self.settings.bytes_per_second,
                 ),
-                checkpoint_ms: Cell::new(checkpoint_ms),
+                positions_ms: Cell::new(positions_ms),
+                findings: RefCell::default(),
                 jobs: Jobs::new("mirror", self.settings.second, &self.print),
                 left_out: RefCell::default(),
                 copied_from_here: RefCell::default(),
@@ -161,14 +166,14 @@ impl Mirror {
 impl Copier<'_> {
     async fn run(&self) -> MirrorError {
         let (mirror, jobs) = (self.mirror, &self.jobs);
-        let (mut topics, mut checkpoints, mut report) = Default::default();
+        let (mut topics, mut positions, mut report) = Default::default();
         let (mut acls, mut schemas, mut source_ends) = Default::default();
         let jobs = [
             jobs.repeat("looking for topics", 10, async move || {
                 self.follow_topics(&mut topics).await
             }),
             jobs.repeat("copying the positions", 1, async move || {
-                self.advance_checkpoint(&mut checkpoints).await
+                self.follow_positions(&mut positions).await
             }),
             jobs.repeat("watching the source's compaction", 1, async move || {
                 self.note_source_ends(&mut source_ends).await

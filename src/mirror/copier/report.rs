@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::Copier;
 use crate::MirrorResult;
+use crate::completeness::{Judgement, Part};
 use crate::following::Goal;
 use kavka_cluster_client::mirror_state::{Change, Phase, Report, TopicReport};
 use kavka_shell::units::{bytes, counted, duration};
@@ -24,6 +25,20 @@ pub(super) struct ReportMemory {
 }
 
 impl Copier<'_> {
+    /// Replaces the findings about one part, and names those that are new.
+    pub(super) fn note_findings(&self, part: Part, judgement: Judgement) {
+        let notes = judgement.notes();
+        let told = self
+            .findings
+            .borrow_mut()
+            .insert(part, judgement)
+            .unwrap_or_default()
+            .notes();
+        for note in notes.iter().filter(|it| !told.contains(it)) {
+            self.mirror.remark(format!("Note: {note}"));
+        }
+    }
+
     pub(super) async fn report(&self, memory: &mut ReportMemory) -> MirrorResult {
         let mirror = self.mirror;
         let mut topics = Vec::from_iter(self.topic_reports());
@@ -38,9 +53,14 @@ impl Copier<'_> {
         let report = Report {
             at_ms: mirror.clock.now_ms(),
             lag,
-            checkpoint_ms: self.checkpoint_ms.get(),
+            checkpoint_ms: self.positions_ms.get(),
             topics: topics.into_iter().take(TOPICS_MAX).collect(),
-            notes: Vec::new(),
+            notes: self
+                .findings
+                .borrow()
+                .values()
+                .flat_map(Judgement::notes)
+                .collect(),
             failures: self.jobs.failures.borrow().clone(),
             left_out: self
                 .left_out

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use super::promotion::{Logs, advance, takes_no_copies};
+use super::promotion::{Logs, takes_no_copies};
 use super::rest::Standstill;
 use crate::clusters::read_upstream;
 use crate::configs::TOPICS_AT_ONCE;
 use crate::copier::places;
 use crate::error::{At, refuse};
 use crate::matching::{LastCopied, Tail, end_of, match_tails};
-use crate::positions::{self, Positions, TopicIds, is_own, offset_in};
+use crate::positions::TopicIds;
 use crate::reading::{Place, about, offsets};
-use crate::{Mirror, MirrorResult, history};
+use crate::{Mirror, MirrorResult, OnLoss, history};
 use kavka_cluster_client::Metadata;
-use kavka_cluster_client::mirror_state::{Phase, State};
+use kavka_cluster_client::mirror_state::State;
 use kavka_concepts::copy_append::CopyAppend;
 use kavka_protocol::special_timestamps::EARLIEST;
 
@@ -70,10 +70,9 @@ impl Mirror {
                 .collect::<MirrorResult>()?;
             self.apply_configs(&configs).await?;
         }
-        self.set_positions(topics, standstill.positions.clone(), logs)
-            .await?;
-        self.delete_outdated_positions(topics, &standstill.positions)
-            .await?;
+        self.settle_positions(topics, &standstill.positions, logs)
+            .await?
+            .conclude(OnLoss::Fail, &self.print_remark)?;
         self.raise_starts(&copy, standstill).await?;
         Box::pin(self.copy_last_acls(topics)).await?;
         Box::pin(self.copy_last_schemas(topics)).await?;
@@ -96,101 +95,6 @@ impl Mirror {
             {
                 return Err(about(name, &error)).at_destination();
             }
-        }
-        Ok(())
-    }
-
-    /// A group that has itself read further at the destination keeps its position.
-    pub(super) async fn set_positions(
-        &self,
-        topics: &TopicIds,
-        mut wanted: Positions,
-        logs: &Logs,
-    ) -> MirrorResult {
-        for positions in wanted.values_mut() {
-            positions.retain(|name, (offset, _)| {
-                logs.get(name)
-                    .inspect(|log| *offset = (*offset).max(log.log_start).min(log.log_end))
-                    .is_some()
-            });
-        }
-        let groups = Vec::from_iter(wanted.keys().cloned());
-        let here = positions::read(&self.destination, &groups, topics, false)
-            .await
-            .whole()
-            .at_destination()?;
-        let (stored, mut commits) = (positions::stored(&self.state(), topics), Positions::new());
-        for (group, positions) in &wanted {
-            for (name, position) in positions {
-                let found = offset_in(&here, group, name);
-                let is_foreign = !stored
-                    .get(group)
-                    .and_then(|it| it.get(name))
-                    .is_some_and(|it| is_own(it, found));
-                match found {
-                    Some(found) if is_foreign && found > position.0 && found <= logs[name].log_end => {
-                        self.say(format!(
-                            "The group {} keeps its own offset {found} of {name}. The source had {}.",
-                            group.id, position.0
-                        ));
-                    }
-                    _ if here.get(group).and_then(|it| it.get(name)) == Some(position) => {}
-                    _ => drop(
-                        commits
-                            .entry(group.clone())
-                            .or_default()
-                            .insert(name.clone(), position.clone()),
-                    ),
-                }
-            }
-        }
-        let note = |state: &State| {
-            // This fails if another promotion has opened the topics meanwhile.
-            let mut changes = advance(state, topics, &Phase::Sealing, |_| false)?;
-            changes.extend(positions::changes(
-                state,
-                topics,
-                &commits,
-                |group, name, new, stored| {
-                    (stored.previous, stored.offset) = (offset_in(&here, group, name), Some(new.0));
-                },
-            ));
-            Ok(changes)
-        };
-        self.store.update(&note).await?;
-        self.destination
-            .commit(&commits, None)
-            .await
-            .into_values()
-            .collect()
-    }
-
-    /// Whoever has deleted a group's offsets at the source wants it to begin anew.
-    async fn delete_outdated_positions(&self, topics: &TopicIds, at_source: &Positions) -> MirrorResult {
-        let mut stored = positions::stored(&self.state(), topics);
-        stored.retain(|group, stored| {
-            stored.retain(|name, _| offset_in(at_source, group, name).is_none());
-            !stored.is_empty() && !group.is_share_group && self.settings.has_group(&group.id)
-        });
-        let groups = Vec::from_iter(stored.keys().cloned());
-        for (group, mut here) in positions::read(&self.destination, &groups, topics, false)
-            .await
-            .whole()
-            .at_destination()?
-        {
-            here.retain(|name, (found, _)| {
-                stored[&group]
-                    .get(name)
-                    .is_some_and(|it| is_own(it, Some(*found)))
-            });
-            let deleted = self
-                .destination
-                .delete_committed_offsets(&group.id, &Vec::from_iter(here.into_keys()))
-                .await;
-            deleted
-                .and_then(|all| all.into_values().try_for_each(|it| it))
-                .map_err(|error| about(&group.id, &error))
-                .at_destination()?;
         }
         Ok(())
     }

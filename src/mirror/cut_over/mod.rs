@@ -3,13 +3,15 @@
 //! ```text
 //! promotion   the steps from a copy to a writable topic
 //! rest        whether the source has come to rest, and the copy has all of it
-//! last_copy   the last check of the records, and the last configs and positions
+//! last_copy   the last check of the records, and the last configs
+//! positions   the last positions of the groups
 //! opening     removes the mark, and aborts open transactions
 //! reversal    marks the former source of a promoted topic, so that it can be copied to
 //! ```
 
 mod last_copy;
 mod opening;
+mod positions;
 mod promotion;
 mod rest;
 pub(crate) mod reversal;

@@ -18,9 +18,9 @@ use crate::check::some_of;
 use crate::clusters::read_upstream;
 use crate::error::{At, refuse};
 use crate::matching::end_of;
-use crate::positions::{self, COMMIT_SECONDS, Positions, TopicIds};
+use crate::positions::{COMMIT_SECONDS, TopicIds};
 use crate::reading::{answer_for, id_of, offsets, partitions_of};
-use crate::{Mirror, MirrorResult, Patterns};
+use crate::{Mirror, MirrorResult, OnLoss, Patterns};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::{Change, Phase, State, TopicEntry};
 use kavka_concepts::TopicPartition;
@@ -129,9 +129,9 @@ impl Mirror {
         self.store.update(&give_back).await?;
         let standstill = self.await_rest(topics, promotion.patience).await?;
         self.check_is_own_source().await?;
-        if let Some(text) = self.unchosen_groups(topics).await? {
-            self.say(format!("Warning: {text}"));
-        }
+        self.judge_uncopied_groups(topics)
+            .await?
+            .conclude(OnLoss::Fail, &self.print_remark)?;
         self.check_none_forgotten(&promotion.topics).await?;
         let seal = async {
             self.store
@@ -180,23 +180,9 @@ impl Mirror {
             .await?;
         let seal = async {
             let logs = self.seal(topics).await?;
-            let mut wanted = Positions::new();
-            for (group, stored) in positions::stored(&self.state(), topics)
-                .into_iter()
-                .filter(|(it, _)| self.settings.has_group(&it.id))
-            {
-                // A group whose position was never published begins at the log's start.
-                wanted.insert(
-                    group,
-                    stored
-                        .into_iter()
-                        .map(|(name, it)| (name, it.safe.unwrap_or_default()))
-                        .collect(),
-                );
-            }
-            self.destination
-                .persist(async || self.set_positions(topics, wanted.clone(), &logs).await)
-                .await?;
+            self.force_positions(topics, &logs)
+                .await?
+                .conclude(OnLoss::Accept, &self.print_remark)?;
             self.record_ends(topics, &logs).await
         };
         seal.await

@@ -123,7 +123,7 @@ impl Mirror {
         let mut groups = BTreeSet::from_iter(positions::stored(&self.state(), topics).into_keys());
         groups.retain(|group| self.settings.has_group(&group.id));
         groups.extend(listed.iter().map(Group::from));
-        let read = positions::read(&self.source, &Vec::from_iter(groups), topics, true).await;
+        let read = positions::read_stable(&self.source, &Vec::from_iter(groups), topics).await;
         self.check_no_members(&listed, &read.positions, topics).await?;
         // This is no failure of the source, for which the user would be told of --force.
         if read

@@ -10,7 +10,6 @@ use crate::clusters::removal_of_parts;
 use crate::configs::{self, COPIED_KEYS, Retention, Values, set_limit};
 use crate::error::{At, refuse, stop};
 use crate::matching::{LastCopied, Tail, end_of, match_tails};
-use crate::positions::{self, Group, TopicIds};
 use crate::reading::{Place, answer_for, id_of, partitions_of, some_offsets};
 use crate::{Mirror, MirrorError, MirrorResult, Settings, history};
 use kavka_cluster_client::mirror_state::{
@@ -81,7 +80,7 @@ pub(crate) fn relation(
     }
 }
 
-type Claims = BTreeMap<String, TopicEntry>;
+pub(super) type Claims = BTreeMap<String, TopicEntry>;
 
 /// The two clusters as one look has found them.
 struct Sides<'a> {
@@ -241,50 +240,6 @@ impl Mirror {
         };
         self.store.update(&put).await?;
         Ok(claims)
-    }
-
-    /// The positions from before the cut-over are the mirror's to replace.
-    async fn adopt_positions(&self, claims: &Claims, upstream: &State) -> MirrorResult<Vec<Change>> {
-        let topics = TopicIds::from_iter(
-            claims
-                .iter()
-                .filter_map(|(name, it)| Some((name.clone(), it.id.clone()?))),
-        );
-        let listed = self
-            .settings
-            .selection
-            .groups_of(&self.destination)
-            .await
-            .at_destination()?;
-        // The list lacks the groups whose coordinator is down, so those that were mirrored are asked for too.
-        let promoted = claims
-            .iter()
-            .filter_map(|(name, it)| Some((name.clone(), it.source_id.clone()?)));
-        let mirrored = positions::stored(upstream, &promoted.collect()).into_keys();
-        let groups = Vec::from_iter(mirrored.chain(listed.iter().map(Group::from)));
-        let old = positions::read(&self.destination, &groups, &topics, false)
-            .await
-            .whole()
-            .at_destination()?;
-        // A forced promotion may have left their output behind, so only what it has taken over is safe.
-        let taken_over = |group: &Group, name: &TopicPartition| {
-            let id = claims.get(&*name.topic)?.source_id.as_ref()?;
-            upstream
-                .positions
-                .get(&format!("{id}/{}", group.id))?
-                .partitions
-                .get(&name.partition)?
-                .safe
-                .clone()
-        };
-        Ok(positions::changes(
-            &self.state(),
-            &topics,
-            &old,
-            |group, name, old, stored| {
-                (stored.offset, stored.safe) = (Some(old.0), taken_over(group, name));
-            },
-        ))
     }
 
     /// Returns the entries with which the copy of the topic's partitions goes on.

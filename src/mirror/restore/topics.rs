@@ -5,12 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use tokio::time::Instant;
 
 use super::{Restore, Target};
 use crate::configs::{self, Retention, TOPICS_AT_ONCE};
 use crate::error::{At, refuse};
-use crate::positions::{GROUPS_AT_ONCE, Positions};
+use crate::positions::Positions;
 use crate::reading::{Offsets, Place, about, id_of, may_be, offsets};
 use crate::{MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::Metadata;
@@ -178,19 +177,9 @@ impl Restore<'_> {
             positions.entry(group).or_default().extend(more);
         }
         Box::pin(destination.persist(async || self.raise_starts(&copied).await)).await?;
-        for groups in Vec::from_iter(positions).chunks(GROUPS_AT_ONCE) {
-            // A process that was paused must not commit after another has finished the restore.
-            let commit = async || {
-                let deadline = Instant::now() + self.backup.seconds(10);
-                self.advance(&copied, RestorePhase::Copying).await?;
-                destination
-                    .commit(&groups.iter().cloned().collect(), Some(deadline))
-                    .await
-                    .into_values()
-                    .collect::<MirrorResult>()
-            };
-            Box::pin(destination.persist(commit)).await?;
-        }
+        let fence = async || self.advance(&copied, RestorePhase::Copying).await;
+        let failures = Box::pin(destination.commit_all(positions, fence)).await?;
+        failures.into_values().try_for_each(Err)?;
         self.advance(&all, RestorePhase::Opening).await?;
         let checks =
             stream::iter(targets).map(|it| destination.persist(async move || self.last_configs(it).await));

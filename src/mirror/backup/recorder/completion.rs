@@ -1,30 +1,34 @@
 //! Raises the time as of which the backup is complete, and with it the positions and the log starts.
 //!
-//! The order is that of `copier/checkpoints.rs`, for the same reasons: it reads the positions and then the
-//! ends of all logs. When no transaction below those is open, it reads the ends again, which now lie beyond
-//! the markers, and waits until the ledger has reached them.
+//! `positions/barrier.rs` has the rule. A backup does not follow transactions itself. So it waits until the
+//! source has none open below the barrier, and then reads the ends again, which now lie beyond the markers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::{Instant, sleep};
 
-use super::Recorder;
 use super::ledger::{Ledger, Topic};
-use crate::MirrorResult;
+use super::{READING_GROUPS, Recorder};
+use crate::check::some_of;
 use crate::clusters::confirm_leaders;
 use crate::configs;
 use crate::error::{At, refuse};
-use crate::positions::{Group, Positions, TopicIds};
+use crate::positions::{Barrier, Group, Holdup, LogEnd, Positions, Reached, TopicIds, Wait, hidden_groups};
 use crate::reading::{Offsets, answer_for, may_be, offsets, partitions_of};
+use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::MARK_KEY;
-use kavka_io::switches::{Rule, is_off};
+use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::LATEST;
 
 /// By default, brokers allow no longer transaction.
 const TRANSACTION_SECONDS_MAX: u32 = 900;
+/// A reading waits so long for partitions that are just being admitted.
+const START_SECONDS: u32 = 5;
+/// During a long wait, the groups and the log ends are read again so often.
+const LOOK_AGAIN_SECONDS: u32 = 10;
 
 /// The positions at one time.
 #[derive(Default)]
@@ -32,10 +36,18 @@ pub(super) struct Reading {
     /// The generation of each topic, and the source's log starts before the positions were read.
     topics: BTreeMap<String, (u64, Vec<i64>)>,
     positions: Positions,
+    /// The groups that could not be read. They keep their older positions.
+    unread: BTreeSet<String>,
+    /// A failure that may pass. The other groups get their positions, but the backup is not complete.
+    outage: Option<MirrorError>,
 }
 
-/// A log's end, and a leader epoch that the source had afterwards.
-type Ends = BTreeMap<TopicPartition, (i64, i32)>;
+/// Without any position, a restored group would begin wherever its settings say.
+#[derive(Clone, Copy)]
+enum Placement {
+    AtLogStart,
+    AsRead,
+}
 
 impl Reading {
     fn topic_in<'a>(&self, ledger: &'a mut Ledger, name: &str) -> Option<&'a mut Topic> {
@@ -51,80 +63,9 @@ impl Reading {
         self.topic_in(ledger, name).filter(|it| it.end.is_none())
     }
 
-    /// Adds the positions that the ledger lacks. Unless they `are_published`, they lie at the log's start.
-    /// Without any, a restored group would begin wherever its settings say.
-    fn add_to(&self, ledger: &mut Ledger, are_published: bool) {
-        for (group, positions) in &self.positions {
-            for (name, position) in positions {
-                if let Some(topic) = self
-                    .lasting_topic_in(ledger, &name.topic)
-                    .filter(|it| (name.partition as usize) < it.cursors.len())
-                {
-                    let entry = topic.manifest.groups.entry(group.id.clone()).or_default();
-                    if entry.positions.is_empty() {
-                        entry.is_share_group = group.is_share_group;
-                    }
-                    entry.positions.entry(name.partition).or_insert_with(|| {
-                        if are_published {
-                            position.clone()
-                        } else {
-                            Default::default()
-                        }
-                    });
-                }
-            }
-        }
-    }
-}
-
-impl Recorder<'_> {
-    /// `published` is the reading before this one.
-    pub(super) async fn complete(&self, published: &mut Reading) -> MirrorResult {
-        let began = Instant::now();
-        let is_starting = |ledger: &Ledger| {
-            ledger.version == 0
-                || ledger.routes().any(|(name, folder, _)| {
-                    self.following
-                        .follower(&name, folder)
-                        .is_none_or(|it| it.current_source_end().is_none())
-                })
-        };
-        let mut is_waiting = true;
-        while is_waiting && began.elapsed() < self.backup.seconds(5) {
-            // A survey that was asked for gets one more pause to end.
-            let needed_survey = self.needs_survey.get();
-            self.pause().await;
-            is_waiting = needed_survey || is_starting(&self.ledger.borrow());
-        }
-        self.ledger.borrow_mut().holdup = None;
-        let (at_ms, renewals) = (self.now_ms(), self.ledger.borrow().renewals);
-        let mut reading = Box::pin(self.read_positions()).await?;
-        let mut ends = Box::pin(self.decided_ends(&reading)).await?;
-        let (mut last_look, mut least_left, mut latest) = (Instant::now(), i64::MAX, Reading::default());
-        while let Some((holdup, left)) = self
-            .holdup(&reading, &ends)
-            .filter(|_| !is_off(Rule::AwaitCheckpoint))
-        {
-            if left < least_left {
-                least_left = left;
-                self.last_progress.set(Instant::now());
-            }
-            if last_look.elapsed() > self.backup.seconds(10) {
-                self.ledger.borrow_mut().holdup = Some(holdup);
-                latest = Box::pin(self.look_again(&mut ends)).await.unwrap_or(latest);
-                last_look = Instant::now();
-            }
-            self.pause().await;
-        }
-        let ledger = &mut *self.ledger.borrow_mut();
-        if ledger.renewals != renewals {
-            return Ok(());
-        }
-        for (name, (offset, _)) in reading.positions.values_mut().flatten() {
-            *offset = ends.get(name).map_or(0, |(end, _)| *end).min(*offset);
-        }
-        for (name, (_, starts)) in &reading.topics {
-            let Some(topic) = reading.lasting_topic_in(ledger, name) else {
+    fn raise_starts(&self, ledger: &mut Ledger) {
+        for (name, (_, starts)) in &self.topics {
+            let Some(topic) = self.lasting_topic_in(ledger, name) else {
                 continue;
             };
             for ((partition, cursor), start) in topic
@@ -136,27 +77,137 @@ impl Recorder<'_> {
             {
                 partition.start = cursor.stored_end.min(*start).max(partition.start);
             }
-            topic.manifest.groups.clear();
             topic.manifest.first_bytes.get_or_insert(topic.manifest.bytes);
             topic.may_be_slow = false;
         }
-        reading.add_to(ledger, true);
+    }
+
+    /// Adds the positions that the ledger lacks.
+    fn add_to(&self, ledger: &mut Ledger, placement: Placement) {
+        for (group, positions) in &self.positions {
+            for (name, position) in positions {
+                if let Some(topic) = self
+                    .lasting_topic_in(ledger, &name.topic)
+                    .filter(|it| (name.partition as usize) < it.cursors.len())
+                {
+                    let entry = topic.manifest.groups.entry(group.id.clone()).or_default();
+                    if entry.positions.is_empty() {
+                        entry.is_share_group = group.is_share_group;
+                    }
+                    entry
+                        .positions
+                        .entry(name.partition)
+                        .or_insert_with(|| match placement {
+                            Placement::AsRead => position.clone(),
+                            Placement::AtLogStart => Default::default(),
+                        });
+                }
+            }
+        }
+    }
+}
+
+impl Recorder<'_> {
+    async fn await_survey(&self) {
+        let began = Instant::now();
+        let is_starting = |ledger: &Ledger| {
+            ledger.version == 0
+                || ledger.routes().any(|(name, folder, _)| {
+                    self.following
+                        .follower(&name, folder)
+                        .is_none_or(|it| it.current_source_end().is_none())
+                })
+        };
+        let mut is_waiting = true;
+        while is_waiting && began.elapsed() < self.backup.seconds(START_SECONDS) {
+            // A survey that was asked for gets one more pause to end.
+            let needed_survey = self.needs_survey.get();
+            self.pause().await;
+            is_waiting = needed_survey || is_starting(&self.ledger.borrow());
+        }
+    }
+
+    async fn look_for_hidden_groups(&self) -> MirrorResult {
+        let notes = hidden_groups(&self.brief).await.at_source()?.notes();
+        if self.hidden_groups.replace(notes.clone()) != notes {
+            notes
+                .iter()
+                .for_each(|note| self.backup.remark(format!("Note: {note}")));
+        }
+        Ok(())
+    }
+
+    /// `published` is the reading before this one.
+    pub(super) async fn complete(&self, published: &mut Reading) -> MirrorResult {
+        self.await_survey().await;
+        self.look_for_hidden_groups().await?;
+        self.ledger.borrow_mut().holdup = None;
+        let (at_ms, renewals) = (self.now_ms(), self.ledger.borrow().renewals);
+        let mut reading = Box::pin(self.read_positions()).await?;
+        let mut barrier = Box::pin(self.decided_ends(&reading)).await?;
+        let latest = Box::pin(self.await_barrier(&reading, &mut barrier)).await;
+        let ledger = &mut *self.ledger.borrow_mut();
+        if ledger.renewals != renewals {
+            return Ok(());
+        }
+        barrier.limit(&mut reading.positions);
+        for name in reading.topics.keys() {
+            if let Some(topic) = reading.lasting_topic_in(ledger, name) {
+                topic.manifest.groups.retain(|id, _| reading.unread.contains(id));
+            }
+        }
+        reading.add_to(ledger, Placement::AsRead);
         // A position goes only when it is missing twice. Its topic may just be being deleted.
-        std::mem::replace(published, reading).add_to(ledger, true);
-        latest.add_to(ledger, false);
+        std::mem::replace(published, reading).add_to(ledger, Placement::AsRead);
+        latest.add_to(ledger, Placement::AtLogStart);
+        if let Some(error) = published.outage.take() {
+            return Err(error);
+        }
+        published.raise_starts(ledger);
+        let denied = match published.unread.is_empty() {
+            true => Ok(()),
+            false => Err(MirrorError::Refused(format!(
+                "These groups may not be read, so their positions are older or missing: {}. Allow Describe on them, or \
+                 leave them out with --exclude-groups.",
+                some_of(published.unread.iter().cloned())
+            ))),
+        };
+        self.jobs.note(READING_GROUPS, denied);
         (ledger.complete_ms, ledger.holdup) = (Some(at_ms), None);
         ledger.wants_checkpoint |= !self.has_completed.replace(true);
         Ok(())
     }
 
-    /// Finds new groups during a long wait. And a log that has lost records may never reach its old end
-    /// again.
-    async fn look_again(&self, ends: &mut Ends) -> Option<Reading> {
-        let latest = self.read_positions().await.ok()?;
-        for (name, new) in self.source_ends(&latest).await.unwrap_or_default() {
-            ends.entry(name)
-                .and_modify(|old| *old = (old.0.min(new.0), new.1));
+    /// Returns the last reading that it has made meanwhile.
+    async fn await_barrier(&self, reading: &Reading, barrier: &mut Barrier) -> Reading {
+        let (mut last_look, mut least_left, mut latest) = (Instant::now(), i64::MAX, Reading::default());
+        while let Some(Holdup {
+            name,
+            wait,
+            offsets_left,
+        }) = barrier.holdup(|name| self.reached(reading, name))
+        {
+            if offsets_left < least_left {
+                least_left = offsets_left;
+                self.last_progress.set(Instant::now());
+            }
+            if last_look.elapsed() > self.backup.seconds(LOOK_AGAIN_SECONDS) {
+                self.ledger.borrow_mut().holdup = Some(match wait {
+                    Wait::Obstacle(obstacle) => format!("{name} waits. {obstacle}"),
+                    _ => format!("{name} is still being copied."),
+                });
+                latest = Box::pin(self.look_again(barrier)).await.unwrap_or(latest);
+                last_look = Instant::now();
+            }
+            self.pause().await;
         }
+        latest
+    }
+
+    /// Finds new groups during a long wait, and logs that have lost records.
+    async fn look_again(&self, barrier: &mut Barrier) -> Option<Reading> {
+        let latest = self.read_positions().await.ok()?;
+        barrier.lower_to(&self.source_ends(&latest).await.unwrap_or_default());
         Some(latest)
     }
 
@@ -188,10 +239,18 @@ impl Recorder<'_> {
             .read_positions(&self.brief, known, &names)
             .await
             .at_source()?;
-        let checked = read.check().at_source();
+        let outage = read
+            .errors()
+            .find(|it| it.code() != ErrorCode::GroupAuthorizationFailed);
+        reading.outage = outage.map(MirrorError::Source);
+        reading.unread = read.failed.into_keys().map(|it| it.id).collect();
         reading.positions = read.positions;
-        reading.add_to(&mut self.ledger.borrow_mut(), false);
-        checked.map(|()| reading)
+        reading.add_to(&mut self.ledger.borrow_mut(), Placement::AtLogStart);
+        // A single backup is of no use unless it becomes complete, so it does not wait with this reading.
+        match reading.outage.take_if(|_| self.settings.is_single) {
+            Some(error) => Err(error),
+            None => Ok(reading),
+        }
     }
 
     /// Fails unless the reading is of the very topics that the cluster has. Returns their partitions.
@@ -235,7 +294,7 @@ impl Recorder<'_> {
         Ok(())
     }
 
-    async fn source_ends(&self, reading: &Reading) -> MirrorResult<Ends> {
+    async fn source_ends(&self, reading: &Reading) -> MirrorResult<Barrier> {
         let before = self.brief.metadata(None).await.at_source()?;
         let names = self.partitions_in(&before, reading)?;
         self.check_still_restored().await?;
@@ -243,7 +302,7 @@ impl Recorder<'_> {
         self.ends_of(&names, reading).await
     }
 
-    async fn ends_of(&self, names: &[TopicPartition], reading: &Reading) -> MirrorResult<Ends> {
+    async fn ends_of(&self, names: &[TopicPartition], reading: &Reading) -> MirrorResult<Barrier> {
         let ends: Offsets = offsets(&self.brief, names, LATEST).await.at_source()?;
         let after = self.brief.metadata(None).await.at_source()?;
         for TopicPartition { topic, .. } in names {
@@ -255,18 +314,27 @@ impl Recorder<'_> {
                 refuse!("{topic} was made anew.");
             }
         }
-        let with_epoch = |(name, end)| {
+        let with_epoch = |(name, offset)| {
             after
                 .partition(&name)
-                .map(|it| (name, (end, it.leader_epoch)))
+                .map(|it| {
+                    (
+                        name,
+                        LogEnd {
+                            offset,
+                            epoch: it.leader_epoch,
+                        },
+                    )
+                })
                 .at_source()
         };
-        ends.into_iter().map(with_epoch).collect()
+        let ends = ends.into_iter().map(with_epoch).collect::<MirrorResult<_>>()?;
+        Ok(Barrier { ends })
     }
 
-    async fn decided_ends(&self, reading: &Reading) -> MirrorResult<Ends> {
-        let (began, mut ends) = (Instant::now(), self.source_ends(reading).await?);
-        let (mut open, mut last_look) = (Vec::from_iter(ends.keys().cloned()), began);
+    async fn decided_ends(&self, reading: &Reading) -> MirrorResult<Barrier> {
+        let (began, mut barrier) = (Instant::now(), self.source_ends(reading).await?);
+        let (mut open, mut last_look) = (Vec::from_iter(barrier.ends.keys().cloned()), began);
         loop {
             let stable = self
                 .brief
@@ -274,7 +342,9 @@ impl Recorder<'_> {
                 .await
                 .at_source()?;
             for name in std::mem::take(&mut open) {
-                open.extend((answer_for(&stable, &name).at_source()? < ends[&name].0).then_some(name));
+                open.extend(
+                    (answer_for(&stable, &name).at_source()? < barrier.ends[&name].offset).then_some(name),
+                );
             }
             let Some(name) = open.first() else {
                 let is_needed = |name: &TopicPartition| {
@@ -283,16 +353,18 @@ impl Recorder<'_> {
                         .is_some()
                 };
                 let names = Vec::from_iter(
-                    ends.keys()
-                        .filter(|name| ends[name].0 > 0 && is_needed(name))
+                    barrier
+                        .ends
+                        .keys()
+                        .filter(|name| barrier.ends[name].offset > 0 && is_needed(name))
                         .cloned(),
                 );
-                ends.extend(self.ends_of(&names, reading).await?);
-                return Ok(ends);
+                barrier.ends.extend(self.ends_of(&names, reading).await?.ends);
+                return Ok(barrier);
             };
-            if last_look.elapsed() > self.backup.seconds(10) {
+            if last_look.elapsed() > self.backup.seconds(LOOK_AGAIN_SECONDS) {
                 self.ledger.borrow_mut().holdup = Some(format!("A transaction is still open in {name}."));
-                Box::pin(self.look_again(&mut ends)).await;
+                Box::pin(self.look_again(&mut barrier)).await;
                 last_look = Instant::now();
             }
             if began.elapsed() < self.backup.seconds(TRANSACTION_SECONDS_MAX) {
@@ -302,34 +374,25 @@ impl Recorder<'_> {
         }
     }
 
-    /// Names what the ledger lacks, and counts the offsets.
-    fn holdup(&self, reading: &Reading, ends: &Ends) -> Option<(String, i64)> {
-        let (mut ledger, mut first, mut obstacle, mut left) = (self.ledger.borrow_mut(), None, None, 0i64);
-        for (name, (end, epoch)) in ends {
-            let Some(topic) = reading.topic_in(&mut ledger, &name.topic) else {
-                continue;
-            };
-            let index = name.partition as usize;
-            let (cursor, partition) = (
-                self.following.follower(name, &topic.manifest.folder),
-                topic.manifest.partitions.get(index).copied().unwrap_or_default(),
-            );
-            let matched_epoch = cursor
-                .as_ref()
-                .and_then(|it| it.current_source_end().and(it.matched_epoch()));
-            if topic.end.is_some()
-                || partition.end < partition.needed_end.max(*end)
-                || !partition.has_caught_up
-                || matched_epoch < Some(*epoch)
-            {
-                left = left.saturating_add(end.saturating_sub(partition.end).max(0));
-                first = first.or(Some(name));
-                obstacle = obstacle.or_else(|| Some(format!("{name} waits. {}", cursor?.obstacle()?)));
-            }
-        }
-        Some((
-            obstacle.or(first.map(|name| format!("{name} is still being copied.")))?,
-            left,
-        ))
+    fn reached(&self, reading: &Reading, name: &TopicPartition) -> Option<Reached> {
+        let (mut ledger, index) = (self.ledger.borrow_mut(), name.partition as usize);
+        let topic = reading.topic_in(&mut ledger, &name.topic)?;
+        let (Some(follower), Some(partition)) = (
+            self.following.follower(name, &topic.manifest.folder),
+            topic.manifest.partitions.get(index),
+        ) else {
+            return Some(Reached::default());
+        };
+        let is_usable =
+            topic.end.is_none() && partition.has_caught_up && partition.end >= partition.needed_end;
+        Some(Reached {
+            copied_end: partition.end,
+            decided_end: partition.end,
+            matched_epoch: follower
+                .current_source_end()
+                .and(follower.matched_epoch())
+                .filter(|_| is_usable),
+            obstacle: follower.obstacle().map(ToString::to_string),
+        })
     }
 }

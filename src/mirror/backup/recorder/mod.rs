@@ -40,6 +40,7 @@ use writing::Writer;
 /// A single backup gives up after so long without progress.
 const PATIENCE_SECONDS: u32 = 120;
 const COMPLETING: &str = "becoming complete";
+const READING_GROUPS: &str = "reading all groups";
 const CHOOSING: &str = "choosing topics";
 const EXPIRING: &str = "deleting what has expired";
 
@@ -83,6 +84,8 @@ struct Recorder<'a> {
     /// True once this process has made the ledger complete.
     has_completed: Cell<bool>,
     last_progress: Cell<Instant>,
+    /// The note that groups may be hidden, if that is so.
+    hidden_groups: RefCell<Vec<String>>,
     has_drafts: Notify,
     has_room: Notify,
 }
@@ -114,6 +117,7 @@ impl Backup {
                 is_source_replaced: Cell::new(false),
                 has_completed: Cell::new(false),
                 last_progress: Cell::new(Instant::now()),
+                hidden_groups: RefCell::default(),
                 has_drafts: Notify::new(),
                 has_room: Notify::new(),
             };

@@ -63,7 +63,7 @@ impl Recorder<'_> {
             topics: newest.as_ref().map_or(0, |it| it.topic_count),
             max_age_ms: self.settings.max_age.as_millis().try_into().unwrap_or(i64::MAX),
             holdup: ledger.holdup.clone(),
-            notes: Vec::new(),
+            notes: self.hidden_groups.borrow().clone(),
             failures: self.jobs.failures.borrow().clone(),
             loss: ledger.loss.clone().map(|(at_ms, text)| Loss { at_ms, text }),
         }

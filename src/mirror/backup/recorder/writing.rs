@@ -10,7 +10,7 @@ use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ledger::{Cause, Topic};
-use super::{CHOOSING, COMPLETING, Recorder};
+use super::{CHOOSING, COMPLETING, READING_GROUPS, Recorder};
 use crate::backup::acls::read_acls;
 use crate::backup::format::{
     self, CLUSTER, Catalog, CatalogEntry, Checkpoint, Ending, Manifest, Object, PIECES_IN_A_LIST, Piece,
@@ -137,7 +137,7 @@ impl<'a> Writer<'a> {
 
     fn verdict(&self, is_done: bool) -> MirrorResult {
         let failures = self.recorder.jobs.failures.borrow();
-        let readings = [READING_SCHEMAS, READING_SUBJECTS, READING_ACLS];
+        let readings = [READING_SCHEMAS, READING_SUBJECTS, READING_ACLS, READING_GROUPS];
         match readings.into_iter().find_map(|job| failures.get(job)) {
             _ if self.recorder.is_source_replaced.get() => {
                 refuse!("Another cluster now answers at the source's address.")
@@ -156,7 +156,8 @@ impl<'a> Writer<'a> {
     }
 
     fn holdup(&self) -> Option<String> {
-        let failure = self.recorder.jobs.failures.borrow().get(COMPLETING).cloned();
+        let failures = self.recorder.jobs.failures.borrow();
+        let failure = failures.get(COMPLETING).or(failures.get(READING_GROUPS)).cloned();
         let failure =
             failure.or((!self.recorder.has_completed.get()).then(|| "It is still catching up.".to_owned()));
         self.recorder

@@ -1,0 +1,414 @@
+//! Publishes the positions of groups, and lets the log starts rise. `positions/` has the rules.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use tokio::time::Instant;
+
+use super::Copier;
+use super::barriers::CaughtUp;
+use crate::MirrorResult;
+use crate::completeness::{Judgement, Kind, Part};
+use crate::error::{At, refuse};
+use crate::positions::{
+    self, Barrier, COMMIT_SECONDS, GROUPS_AT_ONCE, Group, GroupsHere, HIDDEN_GROUPS_SECONDS, HeldStarts,
+    Holdup, Positions, PositionsRead, RisenStart, Starts, TopicIds, Wait, offset_in,
+};
+use kavka_cluster_client::mirror_state::{Change, GroupEntry, Phase, State};
+
+const LOOK_SECONDS: u32 = 5;
+/// While positions wait, their barrier is read again so often, and the cause is reported.
+const OVERDUE_SECONDS: u32 = 60;
+/// The destination lets the positions of a group without members expire, so they are committed again.
+const RENEWAL_SECONDS: u32 = 600;
+
+pub(super) struct PositionMemory {
+    pending: Option<Pending>,
+    /// The topics that were being copied at the last look, and the source's positions on them.
+    topics: TopicIds,
+    latest: Positions,
+    /// The safe positions and the floors that need no commit until the next renewal.
+    published: Positions,
+    floors: Positions,
+    held_starts: HeldStarts,
+    caught_up: CaughtUp,
+    hidden: Judgement,
+    /// What the last publication has left undone.
+    undone: Judgement,
+    began: Instant,
+    next_look: Instant,
+    next_rights_check: Instant,
+    last_renewal: Instant,
+    look_outcome: MirrorResult,
+    publication_outcome: MirrorResult,
+}
+
+impl Default for PositionMemory {
+    fn default() -> Self {
+        let now = Instant::now();
+        Self {
+            pending: None,
+            topics: TopicIds::new(),
+            latest: Positions::new(),
+            published: Positions::new(),
+            floors: Positions::new(),
+            held_starts: HeldStarts::default(),
+            caught_up: CaughtUp::new(),
+            hidden: Judgement::default(),
+            undone: Judgement::default(),
+            began: now,
+            next_look: now,
+            next_rights_check: now,
+            last_renewal: now,
+            look_outcome: Ok(()),
+            publication_outcome: Ok(()),
+        }
+    }
+}
+
+/// Positions that wait until the copy has passed their barrier.
+struct Pending {
+    at_ms: i64,
+    topics: TopicIds,
+    /// Only the groups whose positions have changed.
+    positions: Positions,
+    barrier: Barrier,
+    barrier_read: Instant,
+    /// The source's log starts that had risen before the positions were read.
+    starts: Starts,
+    /// Why some groups are missing.
+    unread: MirrorResult,
+}
+
+/// What kind of positions the copier commits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Grade {
+    Floor,
+    /// A forced promotion takes these back.
+    Provisional,
+    Safe,
+}
+
+/// What has become of the groups that were to get positions.
+struct Delivery {
+    done: Positions,
+    left_alone: Vec<Group>,
+    /// The failure of the first group that has one.
+    outcome: MirrorResult,
+}
+
+impl Copier<'_> {
+    /// While there is nothing to do, it repeats the last outcome.
+    pub(super) async fn follow_positions(&self, memory: &mut PositionMemory) -> MirrorResult {
+        self.note_caught_up(
+            &mut memory.caught_up,
+            memory.pending.as_ref().map(|it| &it.barrier),
+        );
+        if memory.next_look <= Instant::now() || memory.look_outcome.is_err() {
+            memory.look_outcome = Box::pin(self.look_at_groups(memory)).await;
+            memory.next_look = Instant::now() + self.mirror.seconds(LOOK_SECONDS);
+        }
+        if let Some(passed) = memory.pending.take_if(|it| self.holdup(&it.barrier).is_none()) {
+            memory.publication_outcome = Box::pin(self.publish(passed, memory)).await;
+        }
+        let mut findings = memory.hidden.clone();
+        findings.merge(memory.undone.clone());
+        self.note_findings(Part::Groups, findings);
+        memory
+            .look_outcome
+            .clone()
+            .and(memory.publication_outcome.clone())
+    }
+
+    /// No failure keeps the groups from their floors, or the logs from their starts.
+    async fn look_at_groups(&self, memory: &mut PositionMemory) -> MirrorResult {
+        let (starts, was_waiting) = (self.risen_starts(), memory.pending.is_some());
+        let seconds = memory.began.elapsed().div_duration_f64(self.mirror.seconds(1));
+        let overdue = memory.held_starts.overdue(&starts, seconds as u64);
+        let result = Box::pin(self.renew_pending(memory, starts)).await;
+        if was_waiting || result.is_err() || !overdue.is_empty() {
+            let mut floors = self.floors(&memory.latest, &overdue);
+            floors.retain(|group, it| memory.floors.get(group) != Some(it));
+            let delivery = Box::pin(self.deliver(floors, &memory.topics, Grade::Floor)).await;
+            self.allow_starts(&overdue);
+            let delivery = delivery?;
+            memory.floors.extend(delivery.done);
+            memory.publication_outcome = memory.publication_outcome.clone().and(delivery.outcome);
+        }
+        result
+    }
+
+    async fn renew_pending(&self, memory: &mut PositionMemory, starts: Starts) -> MirrorResult {
+        let (mirror, at_ms) = (self.mirror, self.mirror.clock.now_ms());
+        let topics = mirror.copied_topics(&mirror.state());
+        let read = self.read_positions(&topics).await?;
+        let needs_renewal = memory.last_renewal.elapsed() > mirror.seconds(RENEWAL_SECONDS);
+        if needs_renewal || topics != memory.topics {
+            (memory.published, memory.floors) = Default::default();
+        }
+        (memory.topics, memory.latest) = (topics.clone(), read.positions.clone());
+        if needs_renewal {
+            memory.last_renewal = Instant::now();
+            self.forget_expired(&topics, &read).await?;
+        }
+        let (unread, mut positions) = (read.check().at_source(), read.positions);
+        positions.retain(|group, it| memory.published.get(group) != Some(it));
+        self.note_groups(&topics, &positions).await?;
+        self.store_caught_up(&memory.caught_up).await?;
+        if memory.next_rights_check <= Instant::now() {
+            memory.next_rights_check = Instant::now() + mirror.seconds(HIDDEN_GROUPS_SECONDS);
+            memory.hidden = positions::hidden_groups(&mirror.brief(&mirror.source))
+                .await
+                .at_source()?;
+        }
+        memory.pending.take_if(|it| {
+            self.holdup(&it.barrier)
+                .is_some_and(|it| it.wait == Wait::Unreachable)
+        });
+        match &mut memory.pending {
+            None => {
+                let barrier = match positions.is_empty() {
+                    true => Barrier::default(),
+                    false => self.read_barrier(&memory.caught_up).await?,
+                };
+                memory.pending = Some(Pending {
+                    at_ms,
+                    topics,
+                    positions,
+                    barrier,
+                    barrier_read: Instant::now(),
+                    starts,
+                    unread,
+                });
+            }
+            Some(pending) if pending.barrier_read.elapsed() >= mirror.seconds(OVERDUE_SECONDS) => {
+                let later = self.read_barrier(&memory.caught_up).await?;
+                // A topic may have been deleted before its copy began.
+                pending.barrier.ends.retain(|name, _| {
+                    later.ends.contains_key(name) || mirror.state().topics.contains_key(&*name.topic)
+                });
+                pending.barrier.lower_to(&later);
+                pending.barrier_read = Instant::now();
+                memory.publication_outcome = self.holdup(&pending.barrier).map_or(Ok(()), explain_delay);
+            }
+            Some(_) => {}
+        }
+        Ok(())
+    }
+
+    async fn read_positions(&self, topics: &TopicIds) -> MirrorResult<PositionsRead> {
+        let mirror = self.mirror;
+        let known = positions::stored(&mirror.state(), topics).into_keys().collect();
+        mirror
+            .settings
+            .selection
+            .read_positions(&mirror.brief(&mirror.source), known, topics)
+            .await
+            .at_source()
+    }
+
+    /// A forced promotion must know of these groups, or they would begin wherever their settings say.
+    async fn note_groups(&self, topics: &TopicIds, positions: &Positions) -> MirrorResult {
+        let note = |state: &State| {
+            Ok(positions::changes(
+                state,
+                &self.still_copied(state, topics),
+                positions,
+                |_, _, _, _| {},
+            ))
+        };
+        self.mirror.store.update(&note).await
+    }
+
+    fn still_copied(&self, state: &State, topics: &TopicIds) -> TopicIds {
+        let mut copied = self.mirror.copied_topics(state);
+        copied.retain(|name, id| topics.get(name) == Some(id));
+        copied
+    }
+
+    async fn publish(&self, mut passed: Pending, memory: &mut PositionMemory) -> MirrorResult {
+        let (settings, mut grade, mut undone) = (&self.mirror.settings, Grade::Safe, Judgement::default());
+        for (name, entry) in self.mirror.state().topics_of(&settings.name) {
+            if passed.barrier.has_bypassed(name, entry) {
+                grade = Grade::Provisional;
+                if matches!(entry.phase, Phase::Stopped { .. }) {
+                    let text = format!(
+                        "A forced promotion would put all groups back to where they were when {name} stopped, because its \
+                         copy may lack their output. Copy it anew, or name it in topics.exclude."
+                    );
+                    undone.add(Kind::Lag, Part::Groups, text);
+                }
+            }
+        }
+        passed.barrier.limit(&mut passed.positions);
+        positions::lift(
+            &mut passed.positions,
+            &self.floors(&memory.latest, &Starts::new()),
+        );
+        memory
+            .published
+            .retain(|group, _| !passed.positions.contains_key(group));
+        let delivery = Box::pin(self.deliver(passed.positions, &passed.topics, grade)).await?;
+        for Group { id, .. } in delivery.left_alone {
+            let text = format!(
+                "The group {id} is in use at the destination, so its positions no longer follow the source's."
+            );
+            undone.add(Kind::Excluded, Part::Groups, text);
+        }
+        memory.undone = undone;
+        let outcome = passed.unread.and(delivery.outcome);
+        if grade == Grade::Safe {
+            self.positions_ms.set(Some(passed.at_ms));
+            if passed.topics == memory.topics {
+                memory.published.extend(delivery.done);
+            }
+            if outcome.is_ok() {
+                self.allow_starts(&passed.starts);
+            }
+        }
+        outcome
+    }
+
+    async fn deliver(&self, wanted: Positions, topics: &TopicIds, grade: Grade) -> MirrorResult<Delivery> {
+        let (mirror, groups) = (self.mirror, Vec::from_iter(wanted.keys().cloned()));
+        let mut delivery = Delivery {
+            done: Positions::new(),
+            left_alone: Vec::new(),
+            outcome: Ok(()),
+        };
+        if groups.is_empty() {
+            return Ok(delivery);
+        }
+        let here = GroupsHere::read(&mirror.brief(&mirror.destination), &groups, topics).await;
+        delivery.outcome = here.read.check().at_destination();
+        for groups in Vec::from_iter(wanted).chunks(GROUPS_AT_ONCE) {
+            let wanted = Positions::from_iter(groups.iter().cloned());
+            let (commits, deadline) = self.store_commits(&wanted, &here, topics, grade).await?;
+            let mut failures = mirror
+                .destination
+                .commit(&Vec::from_iter(commits), deadline)
+                .await;
+            for (group, positions) in wanted {
+                match (
+                    failures.remove(&group),
+                    here.group(&group, &mirror.state(), topics),
+                ) {
+                    (Some(error), _) => delivery.outcome = delivery.outcome.and(Err(error)),
+                    (None, Some(here)) if grade == Grade::Floor || here.follows(&positions) => {
+                        delivery.done.insert(group, positions);
+                    }
+                    (None, Some(_)) => delivery.left_alone.push(group),
+                    (None, None) => {}
+                }
+            }
+        }
+        Ok(delivery)
+    }
+
+    /// Decides what is committed, and stores that first, so that a later copier knows the mirror's commits.
+    /// Returns them with the time until which they may be sent.
+    async fn store_commits(
+        &self,
+        wanted: &Positions,
+        here: &GroupsHere,
+        topics: &TopicIds,
+        grade: Grade,
+    ) -> MirrorResult<(Positions, Instant)> {
+        let decided = RefCell::new((Positions::new(), Instant::now()));
+        let note = |state: &State| {
+            let (copied, mut commits) = (self.still_copied(state, topics), Positions::new());
+            for (group, wanted) in wanted {
+                let mut chosen = match here.group(group, state, topics) {
+                    Some(here) if grade == Grade::Floor => here.to_lift(wanted),
+                    Some(here) => here.to_publish(wanted),
+                    None => continue,
+                };
+                chosen.retain(|name, _| copied.contains_key(&*name.topic));
+                commits.extend((!chosen.is_empty()).then(|| (group.clone(), chosen)));
+            }
+            let mut changes = positions::changes(state, &copied, wanted, |group, name, new, stored| {
+                if offset_in(&commits, group, name).is_some() {
+                    stored.previous = offset_in(&here.read.positions, group, name);
+                    stored.offset = Some(new.0);
+                }
+                if grade == Grade::Safe {
+                    stored.safe = Some(new.clone());
+                }
+            });
+            changes.extend(self.proof_of_ownership(state));
+            decided.replace((commits, Instant::now() + self.mirror.seconds(COMMIT_SECONDS)));
+            Ok(changes)
+        };
+        self.mirror.store.update(&note).await?;
+        Ok(decided.into_inner())
+    }
+
+    /// Forgets the groups that neither cluster has any more.
+    async fn forget_expired(&self, topics: &TopicIds, source: &PositionsRead) -> MirrorResult {
+        let mirror = self.mirror;
+        let lacks = |read: &PositionsRead, group: &Group| {
+            !read.positions.contains_key(group) && !read.failed.contains_key(group)
+        };
+        let mut gone = positions::stored(&mirror.state(), topics);
+        gone.retain(|group, _| lacks(source, group));
+        let groups = Vec::from_iter(gone.keys().cloned());
+        let here = positions::read(&mirror.brief(&mirror.destination), &groups, topics).await;
+        gone.retain(|group, _| lacks(&here, group));
+        let keys = gone.iter().flat_map(|(group, positions)| {
+            positions
+                .keys()
+                .map(|name| format!("{}/{}", topics[&*name.topic], group.id))
+        });
+        let keys = BTreeSet::from_iter(keys);
+        self.mirror
+            .store
+            .update(&|_| Ok(keys.iter().map(|key| Change::remove::<GroupEntry>(key)).collect()))
+            .await
+    }
+}
+
+/// Lag is no failure, and is reported by itself.
+fn explain_delay(Holdup { name, wait, .. }: Holdup) -> MirrorResult {
+    match wait {
+        Wait::Lag => Ok(()),
+        Wait::OpenTransaction { first_offset } => {
+            refuse!("They wait for the transaction that is open in {name} since offset {first_offset}.")
+        }
+        Wait::Unmatched | Wait::Obstacle(_) | Wait::Unreachable => {
+            refuse!("They wait for {name}, which is not being copied.")
+        }
+    }
+}
+
+impl Copier<'_> {
+    fn risen_starts(&self) -> Starts {
+        let mut starts = Starts::new();
+        for (name, it) in &*self.following.followers() {
+            if it.source_start() > it.allowed_start() {
+                let start = RisenStart {
+                    topic_id: it.copy_id().to_owned(),
+                    offset: it.source_start(),
+                    copied_end: it.copied().end,
+                };
+                starts.insert(name.clone(), start);
+            }
+        }
+        starts
+    }
+
+    /// The floors as they are once the `coming` starts are allowed.
+    fn floors(&self, at_source: &Positions, coming: &Starts) -> Positions {
+        let partitions = self.following.followers();
+        positions::floors(at_source, |name| {
+            let allowed = partitions.get(name)?.allowed_start();
+            Some(coming.get(name).map_or(allowed, |it| it.offset.max(allowed)))
+        })
+    }
+
+    fn allow_starts(&self, starts: &Starts) {
+        for (name, start) in starts {
+            self.following
+                .update(name, &start.topic_id, |it| it.allow_start(start.offset));
+        }
+    }
+}

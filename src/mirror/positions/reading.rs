@@ -1,0 +1,235 @@
+//! Lists groups and reads their positions. One that cannot be read holds up no other.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Group, GroupHere, GroupPositions, Positions, TopicIds, stored_at};
+use crate::check::some_of;
+use crate::completeness::{Judgement, Kind, Part};
+use crate::error::At;
+use crate::settings::Selection;
+use crate::{Mirror, MirrorResult};
+use kavka_cluster_client::admin::acls::ALL_ACLS;
+use kavka_cluster_client::admin::groups::{CommittedOffset, GroupOffsets, ListedGroup};
+use kavka_cluster_client::mirror_state::State;
+use kavka_cluster_client::{ByGroup, Cluster, ClusterError, ClusterResult, Route};
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
+use kavka_protocol::messages::DescribeClusterRequest;
+use kavka_security::acl::{AclFilter, AclOperation};
+
+/// A running copy asks so often whether groups may be hidden from it.
+pub(crate) const HIDDEN_GROUPS_SECONDS: u32 = 30;
+
+/// What could be read, and the errors of the other groups.
+pub(crate) struct PositionsRead {
+    pub positions: Positions,
+    pub failed: BTreeMap<Group, ClusterError>,
+    /// Why the list of groups may have lacked some.
+    pub unlisted: Option<ClusterError>,
+}
+
+impl PositionsRead {
+    pub fn errors(&self) -> impl Iterator<Item = ClusterError> {
+        let failed = self.failed.iter().map(|(group, error)| group.error(error));
+        self.unlisted.iter().cloned().chain(failed)
+    }
+
+    pub fn check(&self) -> ClusterResult<()> {
+        self.errors().next().map_or(Ok(()), Err)
+    }
+
+    pub fn whole(self) -> ClusterResult<Positions> {
+        self.check().map(|()| self.positions)
+    }
+}
+
+/// What the destination has of some groups.
+pub(crate) struct GroupsHere {
+    pub read: PositionsRead,
+    running: BTreeSet<String>,
+}
+
+impl GroupsHere {
+    /// Returns `None` for a group that could not be read.
+    pub fn group(&self, group: &Group, state: &State, topics: &TopicIds) -> Option<GroupHere> {
+        if self.read.failed.contains_key(group) {
+            return None;
+        }
+        let found = self.read.positions.get(group).cloned().unwrap_or_default();
+        let here = GroupHere::new(found, |name| stored_at(state, topics, group, name));
+        Some(if self.running.contains(&group.id) {
+            here.with_members()
+        } else {
+            here
+        })
+    }
+
+    pub async fn read(cluster: &Cluster, groups: &[Group], topics: &TopicIds) -> Self {
+        // If the list lacks a group with members, its coordinator still refuses to change its positions.
+        let (mut listed, _) = Box::pin(cluster.list_reachable_groups())
+            .await
+            .unwrap_or_default();
+        listed.retain(|it| !["empty", "dead"].contains(&it.state.to_lowercase().as_str()));
+        Self {
+            read: read(cluster, groups, topics).await,
+            running: listed.into_iter().map(|it| it.group_id).collect(),
+        }
+    }
+}
+
+/// Without Describe on the cluster, a list of groups silently lacks those that the user may not describe.
+pub(crate) async fn hidden_groups(cluster: &Cluster) -> ClusterResult<Judgement> {
+    let request = |_| DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
+    let sees_all = match Box::pin(cluster.call(Route::Any, request, Ok)).await {
+        Ok(it) if it.error_code == 0 && it.cluster_authorized_operations >= 0 => {
+            it.cluster_authorized_operations & (1 << AclOperation::Describe as i32) != 0
+        }
+        Err(error) if error.code().is_retriable() => return Err(error),
+        // Brokers before Kafka 2.8 lack that request, but DescribeAcls needs the same right.
+        _ => {
+            let filter = AclFilter {
+                resource_name: Some(GROUP_METADATA_TOPIC),
+                ..ALL_ACLS
+            };
+            match Box::pin(cluster.describe_acls(filter)).await {
+                Err(error) if error.code().is_retriable() => return Err(error),
+                Err(error) => error.code() == ErrorCode::SecurityDisabled,
+                Ok(_) => true,
+            }
+        }
+    };
+    let mut judgement = Judgement::default();
+    if !sees_all {
+        let text = "Some groups may be hidden from this user, and their positions are then not copied. With \
+                    Describe on the source's cluster, it would learn of all groups.";
+        judgement.add(Kind::MayBeHidden, Part::Groups, text);
+    }
+    Ok(judgement)
+}
+
+fn ids_of(groups: &[Group], is_wanted: fn(&&Group) -> bool) -> Vec<String> {
+    groups.iter().filter(is_wanted).map(|it| it.id.clone()).collect()
+}
+
+pub(crate) async fn read(cluster: &Cluster, groups: &[Group], topics: &TopicIds) -> PositionsRead {
+    let committed = Box::pin(cluster.offsets_of_groups(&ids_of(groups, |it| !it.is_share_group))).await;
+    with_share_groups(cluster, groups, topics, committed).await
+}
+
+/// Like [`read`], but a position that an open transaction may still change is an error.
+pub(crate) async fn read_stable(cluster: &Cluster, groups: &[Group], topics: &TopicIds) -> PositionsRead {
+    let committed =
+        Box::pin(cluster.stable_offsets_of_groups(&ids_of(groups, |it| !it.is_share_group))).await;
+    with_share_groups(cluster, groups, topics, committed).await
+}
+
+async fn with_share_groups(
+    cluster: &Cluster,
+    groups: &[Group],
+    topics: &TopicIds,
+    committed: ByGroup<GroupOffsets<CommittedOffset>>,
+) -> PositionsRead {
+    let mut read = PositionsRead {
+        positions: Positions::new(),
+        failed: BTreeMap::new(),
+        unlisted: None,
+    };
+    let mut add = |id, is_share_group, found: ClusterResult<GroupPositions>| match found {
+        Ok(found) if found.is_empty() => {}
+        Ok(found) => drop(read.positions.insert(Group { id, is_share_group }, found)),
+        Err(error) if error.code() == ErrorCode::GroupIdNotFound => {}
+        Err(error) => drop(read.failed.insert(Group { id, is_share_group }, error)),
+    };
+    for (id, offsets) in committed {
+        add(
+            id,
+            false,
+            offsets.and_then(|offsets| on_topics(offsets, topics, |it| Some((it.offset, it.metadata)))),
+        );
+    }
+    for (id, offsets) in Box::pin(cluster.share_offsets(&ids_of(groups, |it| it.is_share_group))).await {
+        add(
+            id,
+            true,
+            offsets
+                .and_then(|offsets| on_topics(offsets, topics, |it| Some((it.start_offset?, String::new())))),
+        );
+    }
+    read
+}
+
+fn on_topics<T>(
+    offsets: Vec<(TopicPartition, ClusterResult<T>)>,
+    topics: &TopicIds,
+    position: fn(T) -> Option<(i64, String)>,
+) -> ClusterResult<GroupPositions> {
+    let wanted = offsets
+        .into_iter()
+        .filter(|(name, _)| topics.contains_key(&*name.topic));
+    wanted
+        .filter_map(|(name, offset)| offset.map(|it| Some((name, position(it)?))).transpose())
+        .collect()
+}
+
+impl Selection {
+    /// The chosen groups of a cluster that can have positions.
+    pub(crate) async fn groups_of(&self, cluster: &Cluster) -> ClusterResult<Vec<ListedGroup>> {
+        let mut groups = Box::pin(cluster.list_groups()).await?;
+        groups.retain(|it| self.has_group(&it.group_id));
+        // Kafka Connect and schema registries use groups only to find each other.
+        groups.retain(|it| !["connect", "sr"].contains(&it.protocol_type.as_str()));
+        Ok(groups)
+    }
+
+    /// Reads the positions of all chosen groups. A list can lack those whose coordinator is moving, so the
+    /// `known` ones are asked for in any case.
+    pub(crate) async fn read_positions(
+        &self,
+        cluster: &Cluster,
+        mut known: BTreeSet<Group>,
+        topics: &TopicIds,
+    ) -> ClusterResult<PositionsRead> {
+        let listed = self.groups_of(cluster).await;
+        let metadata = cluster.metadata(Some(&[GROUP_METADATA_TOPIC])).await?;
+        let lacks_coordinator = metadata
+            .known_topics()
+            .any(|(_, it)| it.partitions.iter().any(|it| it.leader.is_none()));
+        let (listed, unlisted) = match listed {
+            Ok(listed) if lacks_coordinator => {
+                let text = "A coordinator is down, so not all groups can be listed.";
+                (
+                    listed,
+                    Some(ClusterError::api(ErrorCode::CoordinatorNotAvailable, text)),
+                )
+            }
+            Ok(listed) => (listed, None),
+            Err(error) => (Vec::new(), Some(error)),
+        };
+        let ids = BTreeSet::from_iter(listed.iter().map(|it| &it.group_id));
+        known.retain(|group| self.has_group(&group.id) && !ids.contains(&group.id));
+        known.extend(listed.iter().map(Group::from));
+        let read = Box::pin(read(cluster, &Vec::from_iter(known), topics)).await;
+        Ok(PositionsRead { unlisted, ..read })
+    }
+}
+
+impl Mirror {
+    /// Names the groups that read these topics, but that the mirror's file leaves out.
+    pub(crate) async fn unchosen_groups(&self, topics: &TopicIds) -> MirrorResult<Option<String>> {
+        let listed = Box::pin(self.source.list_groups()).await.at_source()?;
+        let groups = Vec::from_iter(
+            listed
+                .iter()
+                .filter(|it| !self.settings.has_group(&it.group_id))
+                .map(Group::from),
+        );
+        let found = read(&self.source, &groups, topics).await.positions;
+        Ok((!found.is_empty()).then(|| {
+            format!(
+                "The file leaves out groups that read these topics, so they get no positions: {}.",
+                some_of(found.into_keys().map(|it| it.id))
+            )
+        }))
+    }
+}

@@ -1,0 +1,164 @@
+//! Tests the pure rules on positions.
+
+use super::*;
+use kavka_cluster_client::mirror_state::Position;
+
+fn orders(index: i32) -> TopicPartition {
+    TopicPartition::new("orders", index)
+}
+
+/// The offsets of the partitions of `orders`, with -1 for none.
+fn offsets(all: &[i64]) -> GroupPositions {
+    let known = (0..).zip(all).filter(|(_, offset)| **offset >= 0);
+    known
+        .map(|(index, offset)| (orders(index), (*offset, String::new())))
+        .collect()
+}
+
+fn billing(all: &[i64]) -> Positions {
+    let group = Group {
+        id: "billing".to_owned(),
+        is_share_group: false,
+    };
+    [(group, offsets(all))].into()
+}
+
+/// A group for which the mirror has committed 40 and then 50 in each partition.
+fn here(found: &[i64]) -> GroupHere {
+    let stored = Position {
+        offset: Some(50),
+        previous: Some(40),
+        safe: None,
+    };
+    GroupHere::new(offsets(found), |_| Some(&stored))
+}
+
+fn barrier(ends: &[i64], epoch: i32) -> Barrier {
+    let ends = (0..)
+        .zip(ends)
+        .map(|(index, &offset)| (orders(index), LogEnd { offset, epoch }));
+    Barrier { ends: ends.collect() }
+}
+
+#[test]
+fn barrier_needs_the_records_their_markers_and_the_epoch() {
+    for (copied_end, decided_end, matched_epoch, expected) in [
+        (10, 10, Some(3), None),
+        (20, 10, Some(4), None),
+        (9, 9, Some(3), Some(Wait::Lag)),
+        (10, 10, Some(2), Some(Wait::Lag)),
+        (10, 10, None, Some(Wait::Unmatched)),
+        (20, 9, Some(3), Some(Wait::OpenTransaction { first_offset: 9 })),
+    ] {
+        let reached = Reached {
+            copied_end,
+            decided_end,
+            matched_epoch,
+            obstacle: None,
+        };
+        let holdup = barrier(&[10], 3).holdup(|_| Some(reached.clone()));
+        assert_eq!(holdup.map(|it| it.wait), expected, "{reached:?}");
+    }
+}
+
+#[test]
+fn holdup_names_the_gravest_cause_among_the_awaited() {
+    let holdup = barrier(&[1, 2, 4, 8], 0).holdup(|name| {
+        let obstacle = (name.partition == 1).then(|| "Offline.".to_owned());
+        (name.partition < 3).then(|| Reached {
+            obstacle,
+            ..Reached::default()
+        })
+    });
+    assert_eq!(
+        holdup,
+        Some(Holdup {
+            name: orders(1),
+            wait: Wait::Obstacle("Offline.".to_owned()),
+            offsets_left: 7
+        })
+    );
+}
+
+#[test]
+fn barrier_only_falls_and_no_position_lies_beyond_it() {
+    let (mut first, mut positions) = (barrier(&[10, 10], 1), billing(&[8, 8, 8]));
+    first.lower_to(&barrier(&[5, 20, 30], 2));
+    assert_eq!(first.ends, barrier(&[5, 10], 2).ends);
+    first.limit(&mut positions);
+    assert_eq!(positions, billing(&[5, 8]));
+}
+
+#[test]
+fn copier_only_fills_the_gaps_of_a_group_that_has_moved() {
+    let (wanted, gap) = (offsets(&[70, 70, 70]), offsets(&[-1, -1, 70]));
+    assert_eq!(here(&[50, 40]).to_publish(&wanted), wanted);
+    assert_eq!(here(&[60, 50]).to_publish(&wanted), gap);
+    assert_eq!(here(&[50, 50]).with_members().to_publish(&wanted), gap);
+    assert_eq!(here(&[70, 50]).to_publish(&wanted), wanted);
+}
+
+#[test]
+fn floor_never_passes_the_source_or_replaces_a_foreign_offset() {
+    let floors = floors(&billing(&[90, 20]), |_| Some(45));
+    assert_eq!(floors, billing(&[45, 20]));
+    let mut waiting = billing(&[10, 30]);
+    lift(&mut waiting, &floors);
+    assert_eq!(waiting, billing(&[45, 30]));
+    assert_eq!(
+        here(&[-1, 40, 50, 7]).to_lift(&offsets(&[45; 4])),
+        offsets(&[45, 45])
+    );
+    assert_eq!(here(&[40]).with_members().to_lift(&offsets(&[45])), offsets(&[]));
+}
+
+#[test]
+fn promotion_keeps_only_what_the_group_has_read_further_itself() {
+    let wanted = offsets(&[45, 45, 45, 45, 45, 0, 200]);
+    let settlement = here(&[60, 50, 30, 101, 45]).settle(&wanted, |_| Some(5..100));
+    assert_eq!(settlement.kept, [(orders(0), 60)]);
+    assert_eq!(settlement.commits, offsets(&[-1, 45, 45, 45, -1, 5, 100]));
+}
+
+#[test]
+fn absent_or_moved_group_loses_no_offset() {
+    let rest = offsets(&[50]);
+    assert_eq!(here(&[50, 50, 60]).leftovers(&rest), [orders(1)]);
+    assert!(here(&[50, 50]).loses_leftovers(&rest));
+    assert!(!here(&[50, 50]).loses_leftovers(&offsets(&[])));
+    assert!(!here(&[60, 50]).loses_leftovers(&rest));
+    assert!(!here(&[50, 50]).with_members().loses_leftovers(&rest));
+}
+
+#[test]
+fn log_start_waits_only_for_a_while() {
+    // Each step has the second, the source's start, the copy's end, and the start that is then overdue.
+    let plain = [
+        (0, 1, 9, None),
+        (5, 2, 9, None),
+        (10, 3, 9, Some(1)),
+        (20, 4, 9, Some(3)),
+    ];
+    let purged = [
+        (0, 1, 9, None),
+        (599, 2, 20, None),
+        (900, 2, 20, None),
+        (905, 2, 21, Some(1)),
+    ];
+    for (topic, steps) in [("orders", plain), ("app-count-repartition", purged)] {
+        let (mut held, name) = (HeldStarts::default(), TopicPartition::new(topic, 0));
+        for (second, offset, copied_end, expected) in steps {
+            let risen = RisenStart {
+                topic_id: String::new(),
+                offset,
+                copied_end,
+            };
+            let overdue = held.overdue(&[(name.clone(), risen)].into(), second);
+            assert_eq!(
+                overdue.get(&name).map(|it| it.offset),
+                expected,
+                "{topic} at {second}"
+            );
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The offsets of groups that move early, are odd or hidden, or wait for another topic.
+
+use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka::protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kavka::protocol::messages::{GroupId, OffsetCommitRequest, OffsetFetchRequest};
+
+use crate::backup::Folder;
+use crate::mirror::{commit, produce, run, wait_for};
+use crate::mirror_acls::{change, create_topics};
+use crate::support::client::Client;
+use crate::support::mirror::MirrorFile;
+use crate::support::node::{Node, wait_until};
+use crate::support::tool::RunningTool;
+use crate::support::topic;
+
+const OPEN_UNLESS_DENIED: [(&str, &str); 2] = [
+    ("authorizer.class.name", STANDARD_AUTHORIZER),
+    ("allow.everyone.if.no.acl.found", "true"),
+];
+
+fn offsets(node: &Node, group: &str) -> Vec<i64> {
+    let request = OffsetFetchRequest::default()
+        .with_group_id(GroupId(group.to_owned().into()))
+        .with_topics(None);
+    let topics = Client::connect(node.address()).call(7, &request).topics;
+    topics
+        .iter()
+        .flat_map(|it| &it.partitions)
+        .map(|it| it.committed_offset)
+        .collect()
+}
+
+fn await_offset(node: &Node, group: &str, offset: i64) {
+    wait_until(&format!("{group} is at {offset}"), || {
+        offsets(node, group) == [offset]
+    });
+}
+
+fn commit_with_metadata(node: &Node, group: &str, index: i32, length: usize) {
+    let partition = OffsetCommitRequestPartition::default()
+        .with_partition_index(index)
+        .with_committed_metadata(Some("m".repeat(length).into()));
+    let topic = OffsetCommitRequestTopic::default()
+        .with_name(topic::name("orders"))
+        .with_partitions(vec![partition]);
+    let request = OffsetCommitRequest::default()
+        .with_group_id(GroupId(group.to_owned().into()))
+        .with_topics(vec![topic]);
+    let mut client = Client::connect(node.address());
+    wait_until("the commit is taken", || {
+        client.call(8, &request).topics[0].partitions[0].error_code == 0
+    });
+}
+
+#[test]
+fn topic_that_waits_keeps_no_group_from_its_floor_and_no_log_from_its_start() {
+    let (old, new) = (Node::start(&OPEN_UNLESS_DENIED), Node::start(&[]));
+    create_topics(&old, "orders views");
+    produce(&old, "orders", "a b c d").unwrap();
+    produce(&old, "views", "a").unwrap();
+    commit(&old, "billing", 3);
+    change(&old, "add", "topic", "ANONYMOUS@views");
+    run(
+        &old,
+        "acls --add --deny-principal User:ANONYMOUS --operation Read --topic views",
+    );
+    let mut mirror = MirrorFile::new(&old, &new, "acls=none");
+    mirror.start("run");
+    wait_for(&new, "get-offsets --topic orders", "orders:0:4");
+    let cut = old.data().with_file_name("cut.json");
+    std::fs::write(
+        &cut,
+        r#"{"partitions":[{"topic":"orders","partition":0,"offset":2}]}"#,
+    )
+    .unwrap();
+    run(
+        &old,
+        &format!("delete-records --offset-json-file {}", cut.display()),
+    );
+    await_offset(&new, "billing", 0);
+    mirror.expect(
+        "verify --topics orders",
+        0,
+        &["billing would read orders-0 again"],
+    );
+    wait_for(&new, "get-offsets --topic orders --time earliest", "orders:0:2");
+    assert_eq!(offsets(&new, "billing"), [2]);
+}
+
+#[test]
+fn deleted_topic_and_running_group_hold_up_nothing_after_a_restart() {
+    let [old, new] = [(); 2].map(|()| Node::start(&[("group.initial.rebalance.delay.ms", "0")]));
+    create_topics(&old, "orders scratch");
+    produce(&old, "orders", "a b").unwrap();
+    commit(&old, "early", 2);
+    let mut mirror = MirrorFile::new(&old, &new, "");
+    mirror.start("run");
+    await_offset(&new, "early", 2);
+    run(&old, "topics --delete --topic scratch");
+    let _member = RunningTool::start(
+        new.address(),
+        "console-consumer --topic orders --group early",
+        b"",
+    );
+    wait_for(&new, "consumer-groups --list --state", "Stable");
+    mirror.wait_for("scratch is stopped");
+    commit(&old, "billing", 1);
+    await_offset(&new, "billing", 1);
+    mirror.kill();
+    commit(&old, "billing", 2);
+    mirror.start("run");
+    await_offset(&new, "billing", 2);
+    mirror.wait_for("early is in use at the destination");
+    mirror.expect("promote --topics orders --force", 0, &[]);
+    assert_eq!(offsets(&new, "billing"), [2]);
+}
+
+#[test]
+fn wide_odd_and_hidden_groups_hold_up_no_other() {
+    let old = Node::start(&OPEN_UNLESS_DENIED);
+    let new = Node::start(&[
+        OPEN_UNLESS_DENIED[0],
+        OPEN_UNLESS_DENIED[1],
+        ("message.max.bytes", "4000"),
+        ("offset.metadata.max.bytes", "1000"),
+    ]);
+    topic::create(&mut Client::connect(old.address()), "orders", 8, &[]);
+    commit(&old, "denied", 0);
+    (0..8).for_each(|index| commit_with_metadata(&old, "wide", index, 900));
+    commit_with_metadata(&old, "wordy", 0, 2000);
+    change(&new, "add", "group", "admin@denied");
+    change(&old, "add", "cluster", "admin@");
+    let (mut mirror, hidden) = (MirrorFile::new(&old, &new, "acls=none"), "groups may be hidden");
+    mirror.expect("check", 0, &[hidden]);
+    mirror.start("run");
+    mirror.wait_for(hidden);
+    let backup = Folder::new();
+    backup.expect(&old, "backup run --once", 0, &[hidden]);
+    await_offset(&new, "wordy", 0);
+    mirror.expect(
+        "promote --topics orders --force",
+        0,
+        &["group denied", "wordy has its offsets, but not their metadata"],
+    );
+    assert_eq!(offsets(&new, "wide"), [0; 8]);
+    backup.expect(&new, "restore --rename orders=restored --groups wide", 0, &[]);
+    assert_eq!(offsets(&new, "wide"), [0; 16]);
+}
