@@ -3,22 +3,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::{LocalBoxFuture, join_all};
+use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use crate::clusters::read_upstream;
-use crate::configs::{COPIED_KEYS, TOPICS_AT_ONCE, TopicConfigs};
+use crate::clusters::confirm_leaders;
+use crate::completeness::{Judgement, Kind, Part, Stage, TopicFate};
+use crate::configs::{COPIED_KEYS, TOPICS_AT_ONCE, TopicConfigs, Values, is_refusal};
 use crate::cut_over::reversal::{Relation, relation};
 use crate::error::{At, refuse};
+use crate::fitness::sizes_on_disk;
 use crate::positions::{self, Group, TopicIds};
 use crate::reading::session::fetch_alone;
 use crate::reading::{Place, offsets, partitions_of};
-use crate::{Mirror, MirrorResult, SIDE_BY_SIDE};
+use crate::survey::Survey;
+use crate::{Mirror, MirrorError, MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::mirror_state::{Phase, State};
-use kavka_cluster_client::{Metadata, Route};
+use kavka_cluster_client::{Cluster, Metadata, Route};
 use kavka_concepts::ConfigResource;
-use kavka_protocol::messages::{DescribeClusterRequest, DescribeLogDirsRequest};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::messages::DescribeClusterRequest;
 use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 use kavka_record::Batches;
 use kavka_shell::units::{bytes, counted, duration, listed};
@@ -28,12 +32,15 @@ const SET_ON_TOPIC: i8 = 1;
 /// The bit of Alter among a user's authorized operations.
 const MAY_ALTER: i32 = 1 << 7;
 const SAMPLE_BYTES: i32 = 1 << 20;
+/// Brokers that disagree on the leaders for so many seconds are not merely learning of an election.
+const DISAGREEMENT_SECONDS: u32 = 5;
 
 #[derive(Default)]
 pub(crate) struct Remarks {
     /// These make `check` fail.
     pub problems: Vec<String>,
     pub notes: Vec<String>,
+    pub judgement: Judgement,
 }
 
 /// Lists the first names, and counts the others.
@@ -56,20 +63,31 @@ struct Size {
     tombstones_ms: Option<i64>,
 }
 
+async fn topic_sizes(cluster: &Cluster, metadata: &Metadata) -> BTreeMap<String, u64> {
+    let mut sizes = BTreeMap::<String, u64>::new();
+    for (name, bytes) in sizes_on_disk(cluster, &metadata.brokers).await {
+        let size = sizes.entry(name.topic.to_string()).or_default();
+        *size = size.saturating_add(bytes);
+    }
+    sizes
+}
+
 impl Mirror {
     pub fn check(&self) -> LocalBoxFuture<'_, MirrorResult> {
         Box::pin(async move {
             let source_id = self.check_clusters().await?;
-            self.store.refresh().await?;
+            let survey = self.survey().await?;
             self.check_source_id(&self.state(), &source_id)?;
-            let ((source, copy), mut remarks) = (self.both_sides().await?, Remarks::default());
+            let (Survey { source, copy, .. }, mut remarks) = (&survey, Remarks::default());
             self.say(format!(
                 "The source {source_id} has {}, and the destination has {}.",
                 counted(source.brokers.len(), "broker"),
                 copy.brokers.len()
             ));
             self.check_rights(&mut remarks).await?;
-            let sizes = Box::pin(self.check_topics(&source, &copy, &mut remarks)).await?;
+            remarks.problems.extend(self.disagreement_on_leaders().await?);
+            remarks.judgement = Box::pin(self.judge_copy_so_far(&survey)).await?;
+            let mut sizes = Box::pin(self.check_topics(&survey, &mut remarks)).await?;
             let topics = TopicIds::from_iter(sizes.keys().map(|name| (name.clone(), String::new())));
             let groups = Vec::from_iter(
                 self.settings
@@ -98,32 +116,84 @@ impl Mirror {
                 counted(partitions, "partition"),
                 counted(read.positions.len(), "group")
             ));
-            Box::pin(self.guess_time(&source, &sizes, &mut remarks)).await;
+            let lack_of_room = Box::pin(self.measure(&survey, &mut sizes)).await;
+            Box::pin(self.guess_time(&sizes, &mut remarks)).await;
             let groups = BTreeSet::from_iter(read.positions.into_keys().map(|it| it.id));
             let topics = BTreeSet::from_iter(topics.into_keys());
             Box::pin(self.check_acls(&topics, &groups, &mut remarks)).await;
             Box::pin(self.check_schemas(&topics, &mut remarks)).await;
             remarks.notes.push("Passwords, quotas, the configs of groups, IAM policies and vendors' roles are not copied, nor is what the mirror's user may not see.".to_owned());
-            remarks
-                .notes
-                .iter()
-                .for_each(|note| self.say(format!("Note: {note}")));
-            remarks
-                .problems
-                .iter()
-                .for_each(|problem| self.say(format!("Problem: {problem}")));
-            if !remarks.problems.is_empty() {
-                refuse!(
-                    "The check has found {}.",
-                    counted(remarks.problems.len(), "problem")
-                );
-            }
+            self.conclude_check(&remarks, lack_of_room)
+        })
+    }
+
+    fn conclude_check(&self, remarks: &Remarks, lack_of_room: Option<String>) -> MirrorResult {
+        remarks
+            .notes
+            .iter()
+            .for_each(|note| self.say(format!("Note: {note}")));
+        remarks
+            .problems
+            .iter()
+            .for_each(|problem| self.say(format!("Problem: {problem}")));
+        self.warn_of_own_retention();
+        // The size is a guess, and tiering or a shorter retention may make room, so this fails nothing.
+        lack_of_room
+            .iter()
+            .for_each(|text| self.remark(format!("Warning: {text}")));
+        let verdict = self.conclude(&remarks.judgement);
+        if !remarks.problems.is_empty() {
+            refuse!(
+                "The check has found {}.",
+                counted(remarks.problems.len(), "problem")
+            );
+        }
+        if verdict.is_ok() && lack_of_room.is_none() {
             self.say(format!(
                 "Nothing stands in the way of {}.",
                 self.settings.command("run")
             ));
-            Ok(())
-        })
+        }
+        verdict
+    }
+
+    async fn judge_copy_so_far(&self, survey: &Survey) -> MirrorResult<Judgement> {
+        let (patterns, copied) = (
+            self.settings.selection.topic_patterns(),
+            self.copied_topics(&self.state()),
+        );
+        let mut judgement = self.judge_logs(survey, &|name| copied.contains_key(name)).await?;
+        judgement.merge(self.judge_choice(&survey.source, patterns).await?);
+        for (name, _) in self
+            .fates(survey, patterns)
+            .iter()
+            .filter(|(_, it)| **it == TopicFate::CopyDeleted)
+        {
+            // The copier begins it anew, unless another topic has taken its name.
+            let fate = survey
+                .copy
+                .topic(name)
+                .map_or(TopicFate::NotBegun, |_| TopicFate::CopyDeleted);
+            judgement.topic(name, &fate, Stage::Growing);
+        }
+        Ok(judgement)
+    }
+
+    async fn disagreement_on_leaders(&self) -> MirrorResult<Option<String>> {
+        let deadline = Instant::now() + self.seconds(DISAGREEMENT_SECONDS);
+        loop {
+            let source = self.source.metadata(None).await.at_source()?;
+            let error = match confirm_leaders(&self.source, &self.settings.selection, &source).await {
+                Err(MirrorError::Source(error)) if error.code() == ErrorCode::LeaderNotAvailable => error,
+                _ => return Ok(None),
+            };
+            if Instant::now() >= deadline {
+                return Ok(Some(format!(
+                    "At the source: {error} While that lasts, no group offsets are copied, and only --force promotes."
+                )));
+            }
+            sleep(self.settings.second).await;
+        }
     }
 
     async fn check_rights(&self, remarks: &mut Remarks) -> MirrorResult {
@@ -197,18 +267,19 @@ impl Mirror {
     /// Returns the topics that can be copied.
     async fn check_topics(
         &self,
-        source: &Metadata,
-        copy: &Metadata,
+        Survey {
+            source,
+            copy,
+            upstream,
+        }: &Survey,
         remarks: &mut Remarks,
     ) -> MirrorResult<BTreeMap<String, Size>> {
-        let mut upstream = State::default();
-        read_upstream(&self.source, source, &mut upstream).await?;
-        let names = self.names_to_copy(source, copy, &upstream, remarks);
-        let replicas = self
-            .settings
-            .replication_factor
-            .or(self.store.replication_factor())
-            .unwrap_or(copy.brokers.len().min(3) as i16);
+        let names = self.names_to_copy(source, copy, upstream, remarks);
+        if !names.is_empty() {
+            self.remark(format!("The chosen topics are {}.", names.join(", ")));
+        }
+        self.warn_of_weaker_durability(&names, source, copy).await?;
+        let replicas = self.replicas_of_new_copies(copy);
         remarks.notes.push(format!(
             "New topics get {}.",
             counted(replicas.max(0) as usize, "replica")
@@ -216,16 +287,21 @@ impl Mirror {
         let (mut sizes, mut ignored_keys) = (BTreeMap::new(), BTreeSet::new());
         for names in names.chunks(TOPICS_AT_ONCE) {
             let checks =
-                stream::iter(self.source_configs(names, &upstream).await?).map(async |(name, configs)| {
+                stream::iter(self.source_configs(names, upstream).await?).map(async |(name, configs)| {
                     let replicas = copy.topic(&name).is_err().then_some(replicas);
                     (
-                        async { self.check_topic(&name, source, &configs?, replicas).await }.await,
+                        async { self.check_topic(&name, source, configs?, replicas).await }.await,
                         name,
                     )
                 });
             for (size, name) in checks.buffered(SIDE_BY_SIDE).collect::<Vec<_>>().await {
                 match size {
-                    Ok(size) => drop(sizes.insert(name, size)),
+                    Ok((size, refusals)) => {
+                        sizes.insert(name, size);
+                        refusals
+                            .iter()
+                            .for_each(|it| remarks.judgement.add(Kind::Replaced, Part::Configs, it));
+                    }
                     Err(error) => remarks.problems.push(format!("{name}: {error}")),
                 }
             }
@@ -256,25 +332,34 @@ impl Mirror {
         Ok(sizes)
     }
 
-    /// Tries to read the topic, and whether it could be created with that many `replicas`.
+    /// Tries to read the topic, and whether it could be created with that many `replicas`. Also returns a
+    /// sentence for each config that the destination refuses.
     async fn check_topic(
         &self,
         name: &str,
         source: &Metadata,
-        configs: &TopicConfigs,
+        mut configs: TopicConfigs,
         replicas: Option<i16>,
-    ) -> MirrorResult<Size> {
+    ) -> MirrorResult<(Size, Vec<String>)> {
         let names = partitions_of(name, source.topic(name).at_source()?);
         let places = names
             .iter()
             .map(|name| Place::of(source, name))
             .collect::<Result<Vec<_>, _>>()
             .at_source()?;
+        let mut refusals = Vec::new();
         if let Some(replicas) = replicas {
-            self.destination
-                .try_creation(name, names.len(), replicas, &configs.values)
-                .await
-                .at_destination()?;
+            let attempt = async |values: &Values| {
+                self.destination
+                    .try_creation(name, names.len(), replicas, values)
+                    .await
+            };
+            let mut tried = attempt(&configs.values).await;
+            if tried.as_ref().is_err_and(is_refusal) {
+                refusals = self.fit_source_configs(name, &mut configs.values).await?;
+                tried = attempt(&configs.values).await;
+            }
+            tried.at_destination()?;
         }
         let starts = offsets(&self.source, &names, EARLIEST).await.at_source()?;
         let ends = offsets(&self.source, &names, LATEST).await.at_source()?;
@@ -290,7 +375,7 @@ impl Mirror {
             size.bytes = (read as f64 / end.saturating_sub(start).max(1) as f64 * size.offsets as f64) as u64;
             size.largest = Some((place, start));
         }
-        Ok(size)
+        Ok((size, refusals))
     }
 
     /// The bytes of one fetch, and the offset after them.
@@ -304,13 +389,24 @@ impl Mirror {
         }))
     }
 
-    async fn guess_time(&self, source: &Metadata, sizes: &BTreeMap<String, Size>, remarks: &mut Remarks) {
+    /// Improves the guessed sizes, and says so if what is still to be copied does not fit the destination.
+    async fn measure(&self, survey: &Survey, sizes: &mut BTreeMap<String, Size>) -> Option<String> {
         // Not every user may ask for the sizes on disk, and they leave out tiered records.
-        let on_disk = self.sizes_on_disk(source).await;
-        let total = sizes
-            .iter()
-            .map(|(name, it)| it.bytes.max(on_disk.get(name).copied().unwrap_or(0)))
-            .fold(0, u64::saturating_add);
+        let on_disk = topic_sizes(&self.source, &survey.source).await;
+        let (copied, mut rest) = (topic_sizes(&self.destination, &survey.copy).await, 0);
+        for (name, size) in sizes {
+            size.bytes = size.bytes.max(on_disk.get(name).copied().unwrap_or(0));
+            rest = size
+                .bytes
+                .saturating_sub(copied.get(name).copied().unwrap_or(0))
+                .saturating_add(rest);
+        }
+        let replicas = self.replicas_of_new_copies(&survey.copy).max(1) as u64;
+        self.destination.lack_of_room(rest.saturating_mul(replicas)).await
+    }
+
+    async fn guess_time(&self, sizes: &BTreeMap<String, Size>, remarks: &mut Remarks) {
+        let total = sizes.values().map(|it| it.bytes).fold(0, u64::saturating_add);
         let (began, mut read) = (Instant::now(), 0);
         if let Some((place, mut offset)) = sizes
             .values()
@@ -350,36 +446,5 @@ impl Mirror {
                 list.push(format!("{name} stops if its copy is behind for half of delete.retention.ms={ms}. Raise that at the source."));
             }
         }
-    }
-
-    async fn sizes_on_disk(&self, source: &Metadata) -> BTreeMap<String, u64> {
-        let request = |_| DescribeLogDirsRequest::default().with_topics(None);
-        let responses = join_all(
-            source
-                .brokers
-                .iter()
-                .map(|it| self.source.send_once(i16::MAX, Route::Node(it.id), request)),
-        )
-        .await;
-        let mut sizes = BTreeMap::<String, u64>::new();
-        for topic in responses
-            .into_iter()
-            .flatten()
-            .flat_map(|it| it.results)
-            .flat_map(|it| it.topics)
-        {
-            let replicas = source
-                .topic(&topic.name)
-                .ok()
-                .and_then(|it| it.partitions.first())
-                .map_or(1, |it| it.replicas.len().max(1));
-            let size = sizes.entry(topic.name.to_string()).or_default();
-            *size = topic
-                .partitions
-                .iter()
-                .map(|it| it.partition_size.max(0) as u64 / replicas as u64)
-                .fold(*size, u64::saturating_add);
-        }
-        sizes
     }
 }

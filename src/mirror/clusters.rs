@@ -10,9 +10,10 @@ use crate::settings::Selection;
 use crate::{Mirror, MirrorResult, Patterns, SIDE_BY_SIDE};
 use kavka_cluster_client::admin::copies::CopySupport;
 use kavka_cluster_client::mirror_state::{
-    Change, GroupEntry, PartitionEntry, STATE_TOPIC, State, TopicEntry, of_topic, read_changes,
+    Change, GroupEntry, PartitionEntry, RetentionEntry, STATE_TOPIC, State, TopicEntry, of_topic,
+    read_changes,
 };
-use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Route};
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Partition, Route};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 use kavka_protocol::messages::MetadataRequest;
@@ -34,7 +35,22 @@ pub(crate) fn removal_of_parts(state: &State, id: &str) -> Vec<Change> {
         .map(|(index, _)| Change::remove::<PartitionEntry>(&format!("{id}/{index}")));
     let groups = of_topic(&state.positions, id)
         .map(|(group, _)| Change::remove::<GroupEntry>(&format!("{id}/{group}")));
-    partitions.chain(groups).collect()
+    let retention = state
+        .retentions
+        .get(id)
+        .map(|_| Change::remove::<RetentionEntry>(id));
+    partitions.chain(groups).chain(retention).collect()
+}
+
+/// False if one of two brokers may have missed an election.
+///
+/// With some vendors, any broker serves any partition, and the leader in an answer only spreads the load.
+/// Kafka never has two leaders in one epoch. Without epochs, its former leader is still among the replicas.
+fn views_agree(one: &Partition, other: &Partition) -> bool {
+    let share_replicas = one.replicas.iter().any(|it| other.replicas.contains(it));
+    let had_no_election =
+        one.leader_epoch == other.leader_epoch && (one.leader_epoch >= 0 || !share_replicas);
+    one.leader == other.leader || (one.leader.is_some() && other.leader.is_some() && had_no_election)
 }
 
 /// Fails unless three brokers of the source know the leaders that `source` names. One that is cut off
@@ -48,13 +64,17 @@ pub(crate) async fn confirm_leaders(
         let topics = view
             .known_topics()
             .filter(|(name, _)| *name == GROUP_METADATA_TOPIC || selection.has_topic(name));
-        Vec::from_iter(topics.flat_map(|(_, topic)| topic.partitions.iter().map(|it| it.leader)))
+        Vec::from_iter(topics.flat_map(|(_, topic)| topic.partitions.iter().map(|it| (topic.id, it.clone()))))
     };
     let expected = leaders(source);
     // Asking all would cost a large cluster its whole metadata for each broker, every few seconds.
     let checks = stream::iter(fastrand::choose_multiple(&source.brokers, 3)).map(async |broker| {
         let view = cluster.only_at(broker.address.clone()).metadata(None).await?;
-        if leaders(&view) == expected {
+        let found = leaders(&view);
+        let mut pairs = found.iter().zip(&expected);
+        if found.len() == expected.len()
+            && pairs.all(|(one, other)| one.0 == other.0 && views_agree(&one.1, &other.1))
+        {
             return Ok(());
         }
         let text = format!("Broker {} knows other leaders than the rest.", broker.id);
@@ -143,7 +163,8 @@ impl Mirror {
         }
     }
 
-    /// Reads the state, and returns the mirror's topics that `patterns` match. Each pattern must match one.
+    /// Reads the state, and returns the mirror's topics that `patterns` match. Each pattern must match one,
+    /// or else a topic that is left out.
     pub(crate) async fn chosen_topics(
         &self,
         patterns: &Patterns,
@@ -167,7 +188,16 @@ impl Mirror {
             .topics_of(name)
             .filter(|(name, it)| it.id.is_some() && patterns.matches(name));
         let topics = BTreeMap::from_iter(topics.map(|(name, it)| (name.clone(), it.clone())));
-        match patterns.unmatched(&Vec::from_iter(topics.keys().map(String::as_str))) {
+        let left_out = self.reported_left_out();
+        if let Some((topic, reason)) = left_out
+            .iter()
+            .find(|(it, _)| topics.is_empty() && patterns.matches(it))
+        {
+            refuse!("{topic} is left out. {reason}");
+        }
+        let mut known = Vec::from_iter(topics.keys().chain(left_out.keys()).map(String::as_str));
+        known.sort_unstable();
+        match patterns.unmatched(&known) {
             None if !topics.is_empty() => Ok(topics),
             pattern => refuse!(
                 "No topic of the mirror {name} matches '{}'.",
@@ -194,5 +224,33 @@ impl Mirror {
             Ok(parts.chain([Change::remove::<TopicEntry>(name)]).collect())
         };
         self.store.update(&remove).await
+    }
+}
+
+#[cfg(test)]
+mod clusters_test {
+    use super::*;
+
+    #[test]
+    fn leaders_may_differ_by_broker_unless_there_was_an_election() {
+        let view = |leader, leader_epoch, replicas: &[i32]| Partition {
+            index: 0,
+            leader,
+            leader_epoch,
+            replicas: replicas.to_vec(),
+            isr: Vec::new(),
+            offline_replicas: Vec::new(),
+        };
+        assert!(views_agree(
+            &view(Some(1), 0, &[1, 2]),
+            &view(Some(2), 0, &[1, 2])
+        ));
+        assert!(views_agree(&view(Some(1), -1, &[1]), &view(Some(2), -1, &[2])));
+        assert!(!views_agree(&view(Some(1), 0, &[1]), &view(Some(2), 1, &[2])));
+        assert!(!views_agree(
+            &view(Some(1), -1, &[1, 2]),
+            &view(Some(2), -1, &[1, 2])
+        ));
+        assert!(!views_agree(&view(Some(1), 0, &[1]), &view(None, 0, &[1])));
     }
 }

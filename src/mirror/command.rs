@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::{Arg, Command, ValueHint};
 
-use crate::{Mirror, MirrorError, Patterns, Print, Promotion, Settings, metrics};
+use crate::{Mirror, MirrorError, OnLoss, Patterns, Print, Promotion, Settings, metrics};
 use kavka_cluster_client::Properties;
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_io::signals::StopSignals;
@@ -35,6 +35,13 @@ const EXAMPLE: &str = "FILE has the settings of two clients, and may choose topi
   destination.bootstrap.servers=localhost:9092
   topics=orders.*,payments
 docs/mirror.md goes from the check to the cut-over.";
+
+fn accept_loss_flag() -> Arg {
+    switch(
+        "accept-loss",
+        "Names what the copy lacks, but does not fail over it.",
+    )
+}
 
 fn flags(command: Command) -> Command {
     let file = Arg::new("file")
@@ -64,13 +71,16 @@ fn flags(command: Command) -> Command {
                 "check",
                 "Names what cannot be copied, and how long the copy may take.",
             )
-            .arg(reverse.clone()),
+            .args([accept_loss_flag(), reverse.clone()]),
             named(
                 "run",
                 "Copies until it is stopped. It goes on where it has left off.",
             ),
-            named("verify", "Compares the records and the positions of both sides.")
-                .args([topics.clone(), reverse.clone()]),
+            named("verify", "Compares the records and the positions of both sides.").args([
+                topics.clone(),
+                accept_loss_flag(),
+                reverse.clone(),
+            ]),
             named("promote", "Ends the copy of topics, and makes them writable.").args([
                 topics.clone().required(true),
                 switch(
@@ -83,6 +93,7 @@ fn flags(command: Command) -> Command {
                     "How long to wait for the source to come to rest. The default is 60.",
                 )
                 .conflicts_with("force"),
+                accept_loss_flag(),
                 reverse.clone(),
             ]),
             named(
@@ -91,7 +102,7 @@ fn flags(command: Command) -> Command {
             ),
             named(
                 "recopy",
-                "Lists what only the destination has of stopped topics, and copies them anew.",
+                "Lists what only the destination has of stopped or incomplete topics, and copies them anew.",
             )
             .args([
                 topics.required(true),
@@ -131,6 +142,9 @@ fn settings(call: &Call) -> ToolResult<Settings> {
     let name = path.file_stem().unwrap_or_default().to_string_lossy();
     let mut settings = Settings::new(&name, &Properties(files::read_properties(path)?))?;
     settings.accepted_gaps = accepted_gaps(call)?;
+    if flags.declares("accept-loss") && flags.has("accept-loss") {
+        settings.on_loss = OnLoss::Accept;
+    }
     for (name, side) in [
         ("source", &settings.source),
         ("destination", &settings.destination),

@@ -1,7 +1,7 @@
 //! Judges whether a copy has all that the user chose. Pure.
 //!
 //! `check`, `verify`, `promote`, a backup, a restore and the reports for `kavka status` all tell a
-//! `Judgement` what they have seen, and it alone decides what is a *loss*. A loss fails the command unless
+//! `Judgement` what they have seen, and it alone decides what is a loss. A loss fails the command unless
 //! the user accepts it. Every other finding is only named.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +19,7 @@ const NAMED_MAX: usize = 20;
 pub(crate) enum Part {
     Topics,
     Records,
+    Configs,
     Groups,
     Schemas,
     Acls,
@@ -37,6 +38,8 @@ pub(crate) enum Kind {
     /// The user did not choose it.
     Excluded,
     DeletedAtSource,
+    /// The destination refuses a config, so the copy has a value that deletes nothing.
+    Replaced,
     /// The source's lists leave out what the user may not describe, so there may be more.
     MayBeHidden,
 }
@@ -89,10 +92,7 @@ pub(crate) struct Judgement {
 }
 
 fn offsets_in(range: &Range<i64>) -> String {
-    match range.end - 1 {
-        last if last == range.start => format!("the offset {last}"),
-        last => format!("the offsets {} to {last}", range.start),
-    }
+    format!("the offsets {} to {}", range.start, range.end - 1)
 }
 
 /// The offsets that the source still has, and that lie before the start of the copy's log.
@@ -171,6 +171,19 @@ impl Judgement {
         }
     }
 
+    pub fn only(mut self, is_wanted: impl Fn(Kind) -> bool) -> Self {
+        self.findings.retain(|(kind, _), _| is_wanted(*kind));
+        self
+    }
+
+    pub fn without(mut self, named: &Self) -> Self {
+        self.findings.retain(|key, texts| {
+            texts.retain(|text| named.findings.get(key).is_none_or(|it| !it.contains(text)));
+            !texts.is_empty()
+        });
+        self
+    }
+
     pub fn is_complete(&self) -> bool {
         !self.findings.keys().any(|(kind, _)| kind.is_loss())
     }
@@ -191,7 +204,10 @@ impl Judgement {
         for (_, texts) in self.findings.iter().filter(|((kind, _), _)| is_wanted(*kind)) {
             lines.extend(texts.iter().take(NAMED_MAX).cloned());
             if texts.len() > NAMED_MAX {
-                lines.push(format!("The like holds for {} more.", texts.len() - NAMED_MAX));
+                lines.push(format!(
+                    "There are {} more findings of this kind.",
+                    texts.len() - NAMED_MAX
+                ));
             }
         }
         lines
@@ -305,6 +321,9 @@ mod completeness_test {
             judgement.add(Kind::Lag, Part::Records, index.to_string());
         }
         assert_eq!(judgement.losses().len(), 100);
-        assert_eq!(judgement.notes()[NAMED_MAX..], ["The like holds for 80 more."]);
+        assert_eq!(
+            judgement.notes()[NAMED_MAX..],
+            ["There are 80 more findings of this kind."]
+        );
     }
 }

@@ -2,27 +2,35 @@
 
 use std::collections::BTreeMap;
 
+use crate::completeness::{Judgement, Kind, Part};
+use crate::destination::{Destination, first_of};
 use crate::error::At;
 use crate::reading::about;
+use crate::retention::{self, BY_SIZE, BY_TIME, OFF, STALE_POLICY};
 use crate::{Mirror, MirrorError, MirrorResult};
-use kavka_cluster_client::admin::configs::ConfigChange;
-use kavka_cluster_client::mirror_state::{Change, State, TopicEntry};
-use kavka_cluster_client::{Cluster, ClusterResult};
+use kavka_cluster_client::mirror_state::{Change, Phase, State, TopicEntry};
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_concepts::ConfigResource;
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
+use kavka_protocol::ErrorCode;
 
+pub(crate) const POLICY: &str = "cleanup.policy";
+const TOMBSTONE_RETENTION: &str = "delete.retention.ms";
+const COMPACTION_LAG: &str = "min.compaction.lag.ms";
+/// This stands for "for ever" where -1 is not allowed. A cleaner can add it to a time without an overflow.
+const CENTURY_MS: &str = "3155760000000";
 /// Kafka 3.6 has replaced this by the next two.
 const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 const TIMESTAMP_BEFORE: &str = "message.timestamp.before.max.ms";
 const TIMESTAMP_AFTER: &str = "message.timestamp.after.max.ms";
 pub(crate) const COPIED_KEYS: [&str; 15] = [
-    "cleanup.policy",
+    POLICY,
     "compression.type",
-    "delete.retention.ms",
+    TOMBSTONE_RETENTION,
     "max.compaction.lag.ms",
     "message.timestamp.type",
     "min.cleanable.dirty.ratio",
-    "min.compaction.lag.ms",
+    COMPACTION_LAG,
     "retention.bytes",
     "retention.ms",
     "segment.bytes",
@@ -41,7 +49,7 @@ pub(crate) const TOPICS_AT_ONCE: usize = 500;
 pub(crate) type Values = BTreeMap<String, String>;
 
 pub(crate) struct TopicConfigs {
-    /// What the copy gets. The mark is not among them.
+    /// What the copy has after its promotion. The mark is not among them.
     pub values: Values,
     pub max_message_bytes: String,
     pub retention: Retention,
@@ -61,6 +69,94 @@ pub(crate) fn number(values: &Values, key: &str) -> Option<i64> {
 
 pub(crate) fn is_marked(values: &Values) -> bool {
     number(values, MARK_KEY) == Some(MARK.into())
+}
+
+pub(crate) fn is_compacted(values: &Values) -> bool {
+    Retention::of(values).tombstones_ms.is_some()
+}
+
+pub(crate) fn is_refusal(error: &ClusterError) -> bool {
+    matches!(
+        error.code(),
+        ErrorCode::InvalidConfig | ErrorCode::PolicyViolation
+    )
+}
+
+/// Replaces the spellings of other vendors by Kafka's.
+pub(crate) fn translate(values: &mut Values) {
+    // The destination's default would delete tombstones that the source keeps for ever.
+    if is_compacted(values) && retention::limit(values, TOMBSTONE_RETENTION).is_none() {
+        values.insert(TOMBSTONE_RETENTION.to_owned(), CENTURY_MS.to_owned());
+    }
+    if let Some(value) = values.get_mut("compression.type").filter(|it| *it == "none") {
+        *value = "uncompressed".to_owned();
+    }
+    // A vendor may show -1 for "none" where Kafka has no such value.
+    values.retain(|key, value| key.starts_with("retention.") || value != "-1");
+}
+
+/// What stands in for a refused value of `key`, if the destination's default could delete records.
+fn stand_ins(key: &str) -> Values {
+    let pairs = match key {
+        POLICY => vec![(POLICY, "delete"), (BY_TIME, OFF), (BY_SIZE, OFF)],
+        BY_TIME | BY_SIZE => vec![(key, OFF)],
+        TOMBSTONE_RETENTION | COMPACTION_LAG => vec![(key, CENTURY_MS)],
+        _ => Vec::new(),
+    };
+    pairs
+        .into_iter()
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect()
+}
+
+pub(crate) fn about_refusal(topic: &str, key: &str, error: &ClusterError) -> String {
+    let stand_ins = Vec::from_iter(stand_ins(key).iter().map(|(key, value)| format!("{key}={value}")));
+    match stand_ins.join(", ").as_str() {
+        "" => format!("{key} is left out for {topic}: {error}"),
+        list => format!("{topic} gets {list}, which deletes nothing, because its {key} is refused: {error}"),
+    }
+}
+
+/// Changes `values` so that `attempt` takes them, and says what it has changed.
+async fn fit(
+    topic: &str,
+    values: &mut Values,
+    attempt: impl AsyncFn(&Values) -> ClusterResult<()>,
+) -> ClusterResult<Vec<String>> {
+    let (mut taken, mut sentences) = (Values::new(), Vec::new());
+    match attempt(values).await {
+        Err(error) if is_refusal(&error) => attempt(&taken).await?,
+        tried => return tried.map(|()| sentences),
+    }
+    // Of two values that contradict each other, the one that decides about deletion comes first, and stays.
+    let (deleting, others): (Values, Values) = values
+        .clone()
+        .into_iter()
+        .partition(|(key, _)| !stand_ins(key).is_empty());
+    for (key, value) in deleting.into_iter().chain(others) {
+        taken.entry(key.clone()).or_insert(value);
+        match attempt(&taken).await {
+            Err(error) if is_refusal(&error) => {
+                sentences.push(about_refusal(topic, &key, &error));
+                taken.remove(&key);
+                taken.extend(stand_ins(&key));
+            }
+            tried => tried?,
+        }
+    }
+    *values = taken;
+    Ok(sentences)
+}
+
+impl Destination {
+    /// Drops or replaces the values with which `topic` could not be created, and returns a sentence for each.
+    pub async fn fit_configs(&self, topic: &str, values: &mut Values) -> MirrorResult<Vec<String>> {
+        let attempt = async |values: &Values| self.try_creation(topic, 1, 1, values).await;
+        fit(topic, values, attempt)
+            .await
+            .map_err(|error| about(topic, &error))
+            .at_destination()
+    }
 }
 
 impl Retention {
@@ -108,8 +204,7 @@ impl TopicConfigs {
                 bytes.clamp(SEGMENT_BYTES_MIN, i32::MAX.into()).to_string(),
             );
         }
-        // A vendor may show -1 for "none" where Kafka has no such value.
-        values.retain(|key, value| key.starts_with("retention.") || value != "-1");
+        translate(&mut values);
         values.extend(overrides.clone());
         Ok(Self {
             values,
@@ -150,7 +245,8 @@ impl Mirror {
     ) -> MirrorResult<BTreeMap<String, MirrorResult<TopicConfigs>>> {
         let described = describe(&self.source, names, &COPIED_KEYS).await.at_source()?;
         let topics = described.into_iter().map(|(name, values)| {
-            let configs = values.at_source().and_then(|values| {
+            let configs = values.at_source().and_then(|mut values| {
+                retention::unmask(&mut values, &name, upstream);
                 TopicConfigs::of(values, upstream.topics.get(&name), &self.settings.topic_configs)
             });
             (name, configs)
@@ -158,65 +254,113 @@ impl Mirror {
         Ok(topics.collect())
     }
 
-    /// It neither sets the mark, nor changes a topic that has none.
-    pub(crate) async fn apply_configs(&self, wanted: &BTreeMap<String, TopicConfigs>) -> MirrorResult {
+    /// Like `Destination::fit_configs`, but a mistake in the mirror's own file stays, and fails the creation.
+    pub(crate) async fn fit_source_configs(
+        &self,
+        topic: &str,
+        values: &mut Values,
+    ) -> MirrorResult<Vec<String>> {
+        let sentences = self.destination.fit_configs(topic, values).await?;
+        values.extend(self.settings.topic_configs.clone());
+        Ok(sentences)
+    }
+
+    /// What must be set on a marked copy that has the configs `found`.
+    pub(crate) fn changes_of_copy(&self, found: &Values, wanted: &Values) -> Values {
+        let mut changes = wanted.clone();
+        changes.extend(self.retention_while_marked());
+        changes.retain(|key, value| found.get(key) != Some(value));
+        changes
+    }
+
+    /// It neither sets the mark, nor changes a topic that has none. Returns the values that were refused.
+    pub(crate) async fn apply_configs(
+        &self,
+        mut wanted: BTreeMap<String, TopicConfigs>,
+        phase: &Phase,
+    ) -> MirrorResult<Judgement> {
+        let (own, mut judgement) = (&self.settings.topic_configs, Judgement::default());
         let names = Vec::from_iter(wanted.keys().map(String::as_str));
-        let keys = Vec::from_iter(
-            COPIED_KEYS
-                .into_iter()
-                .chain(self.settings.topic_configs.keys().map(String::as_str)),
-        );
-        let (mut changes, mut described) = (Vec::new(), Ok(()));
-        for (name, found) in describe(&self.destination, &names, &keys)
+        let keys = Vec::from_iter(COPIED_KEYS.into_iter().chain(own.keys().map(String::as_str)));
+        let (mut found, mut result) = (BTreeMap::new(), Ok(()));
+        for (name, values) in describe(&self.destination, &names, &keys)
             .await
             .at_destination()?
         {
-            match (found, wanted.get(&name)) {
-                (Ok(found), Some(configs)) if is_marked(&found) => {
-                    let differing = configs
-                        .values
-                        .iter()
-                        .filter(|(key, value)| found.get(*key) != Some(value));
-                    changes.extend(
-                        differing.map(|(key, value)| {
-                            (name.clone(), ConfigChange::Set(key.clone(), value.clone()))
-                        }),
-                    );
+            result = result.and(values.map(|it| drop(found.insert(name, it))).at_destination());
+        }
+        found.retain(|_, values| is_marked(values));
+        // The second round sets what stands in for refused values.
+        for _ in 0..2 {
+            self.store
+                .update(&|state| Ok(for_promotion(state, phase, &wanted, &found)))
+                .await?;
+            let changes = wanted.iter().filter_map(|(name, it)| {
+                Some((name.clone(), self.changes_of_copy(found.get(name)?, &it.values)))
+            });
+            let unset = self.destination.set_configs(&changes.collect()).await?;
+            result = result.and(first_of(unset.failures));
+            if unset.refused.is_empty() {
+                break;
+            }
+            for (name, key, error) in unset.refused {
+                if own.contains_key(&key) {
+                    result = Err(about(&name, &error)).at_destination();
+                } else if let Some(configs) = wanted.get_mut(&name) {
+                    judgement.add(Kind::Replaced, Part::Configs, about_refusal(&name, &key, &error));
+                    configs.values.remove(&key);
+                    configs.values.extend(stand_ins(&key));
                 }
-                (found, _) => described = described.and(found.map(drop)),
             }
         }
-        let note_limits = |state: &State| {
-            let changed = wanted.iter().filter_map(|(name, configs)| {
-                let entry = state
-                    .topics
-                    .get(name)
-                    .filter(|it| it.max_message_bytes != configs.max_message_bytes)?;
-                let max_message_bytes = configs.max_message_bytes.clone();
-                Some(Change::put(
-                    name,
-                    &TopicEntry {
-                        max_message_bytes,
-                        ..entry.clone()
-                    },
-                ))
-            });
-            Ok(changed.collect())
-        };
-        self.store.update(&note_limits).await?;
-        self.destination
-            .alter_topics(changes)
-            .await
-            .and(described.at_destination())
+        result.map(|()| judgement)
     }
 }
 
-/// Sets the mark, or what replaces it.
-pub(crate) fn set_limit(topic: &str, bytes: impl ToString) -> (String, ConfigChange) {
-    (
-        topic.to_owned(),
-        ConfigChange::Set(MARK_KEY.to_owned(), bytes.to_string()),
-    )
+/// Stores the configs that the copies get only at their promotion. It passes over a topic that has left
+/// `phase`, so that a slow copier does not undo what a promotion has stored.
+fn for_promotion(
+    state: &State,
+    phase: &Phase,
+    wanted: &BTreeMap<String, TopicConfigs>,
+    found: &BTreeMap<String, Values>,
+) -> Vec<Change> {
+    let mut changes = Vec::new();
+    for (name, configs) in wanted {
+        let Some(entry) = state.topics.get(name).filter(|it| it.phase == *phase) else {
+            continue;
+        };
+        if entry.max_message_bytes != configs.max_message_bytes {
+            let max_message_bytes = configs.max_message_bytes.clone();
+            changes.push(Change::put(
+                name,
+                &TopicEntry {
+                    max_message_bytes,
+                    ..entry.clone()
+                },
+            ));
+        }
+        let mut kept = retention::limits_in(&configs.values);
+        let has_compacted = found.get(name).is_some_and(is_compacted)
+            || retention::remembered(state, name).contains_key(STALE_POLICY);
+        if has_compacted && !is_compacted(&configs.values) {
+            kept.insert(STALE_POLICY.to_owned(), "compact".to_owned());
+        }
+        changes.extend(
+            entry
+                .id
+                .as_ref()
+                .and_then(|id| retention::remember(state, id, kept)),
+        );
+    }
+    changes
+}
+
+/// The configs that set or replace the mark, together with the retention in `values`.
+pub(crate) fn limits(max_message_bytes: impl ToString, values: &Values) -> Values {
+    let mut limits = retention::limits_in(values);
+    limits.insert(MARK_KEY.to_owned(), max_message_bytes.to_string());
+    limits
 }
 
 #[cfg(test)]
@@ -250,6 +394,46 @@ mod configs_test {
             (configs.values, configs.max_message_bytes),
             (values(&expected), "900".to_owned())
         );
+    }
+
+    #[test]
+    fn spellings_of_redpanda_keep_their_meaning() {
+        let shown = values(&[
+            ("compression.type", "none"),
+            (POLICY, "compact"),
+            (TOMBSTONE_RETENTION, "-1"),
+        ]);
+        assert_eq!(
+            TopicConfigs::of(shown, None, &Values::new()).unwrap().values,
+            values(&[
+                ("compression.type", "uncompressed"),
+                (POLICY, "compact"),
+                (TOMBSTONE_RETENTION, CENTURY_MS)
+            ])
+        );
+    }
+
+    #[tokio::test]
+    async fn refused_value_never_gives_way_to_a_default_that_deletes() {
+        let attempt = async |values: &Values| match values.values().any(|it| it == "odd") {
+            true => Err(ErrorCode::InvalidConfig.into()),
+            false => Ok(()),
+        };
+        for (given, expected) in [
+            ([("segment.ms", "odd"), (BY_TIME, "5")], vec![(BY_TIME, "5")]),
+            (
+                [(BY_SIZE, "5"), (BY_TIME, "odd")],
+                vec![(BY_SIZE, "5"), (BY_TIME, OFF)],
+            ),
+            (
+                [(POLICY, "odd"), (BY_TIME, "5")],
+                vec![(POLICY, "delete"), (BY_SIZE, OFF), (BY_TIME, OFF)],
+            ),
+        ] {
+            let mut given = values(&given);
+            assert_eq!(fit("a", &mut given, &attempt).await.unwrap().len(), 1);
+            assert_eq!(given, values(&expected));
+        }
     }
 
     #[test]

@@ -1,26 +1,48 @@
 //! The calls with which both a mirror and a restore write to kavka.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::configs::Values;
+use crate::configs::{Values, is_refusal};
 use crate::error::{At, refuse};
 use crate::reading::{Place, about};
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::admin::configs::ConfigChange;
 use kavka_cluster_client::admin::copies::CopySupport;
 use kavka_cluster_client::{
-    ByPartition, Cluster, ClusterResult, Metadata, Node, Route, check, text, topic_name,
+    ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Node, Route, check, text, topic_name,
 };
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kavka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kavka_shell::units::listed;
+
+/// A fail-over may take so many seconds.
+const FAIL_OVER_SECONDS: u32 = 30;
+
+/// Why a step has failed for some topics, by their names.
+pub(crate) type Failures = BTreeMap<String, MirrorError>;
+
+/// What has not succeeded of a change of configs.
+#[derive(Default)]
+pub(crate) struct Unset {
+    /// The topics and keys whose values the destination does not take.
+    pub refused: Vec<(String, String, ClusterError)>,
+    pub failures: Failures,
+}
+
+fn may_pass(error: &MirrorError) -> bool {
+    matches!(error, MirrorError::Source(it) | MirrorError::Destination(it) if it.code().is_retriable())
+}
+
+pub(crate) fn first_of(failures: Failures) -> MirrorResult {
+    failures.into_values().next().map_or(Ok(()), Err)
+}
 
 pub(crate) struct Destination {
     pub cluster: Cluster,
@@ -111,14 +133,16 @@ impl Destination {
                 Err(error) => drop(answers.insert(name.clone(), Err(error))),
             }
         }
-        for taken in join_all(
-            by_leader
-                .iter()
-                .map(|(leader, appends)| self.copy_append(*leader, appends)),
-        )
-        .await
-        {
-            answers.extend(taken?);
+        let calls = by_leader
+            .iter()
+            .map(|(leader, appends)| self.copy_append(*leader, appends));
+        for (taken, appends) in join_all(calls).await.into_iter().zip(by_leader.values()) {
+            match taken {
+                Err(MirrorError::Destination(error)) => {
+                    answers.extend(appends.iter().map(|(name, _)| (name.clone(), Err(error.clone()))))
+                }
+                taken => answers.extend(taken?),
+            }
         }
         Ok(answers)
     }
@@ -174,18 +198,65 @@ impl Destination {
         Ok(())
     }
 
+    /// Sets the configs of topics. A value that is refused holds up no other.
+    pub async fn set_configs(&self, wanted: &BTreeMap<String, Values>) -> MirrorResult<Unset> {
+        let attempt = async |is_wanted: &dyn Fn(&str, &str) -> bool| {
+            let mut changes = BTreeMap::<_, Vec<_>>::new();
+            for (name, values) in wanted {
+                for (key, value) in values.iter().filter(|(key, _)| is_wanted(name, key)) {
+                    let change = ConfigChange::Set(key.clone(), value.clone());
+                    changes
+                        .entry(ConfigResource::topic(name))
+                        .or_default()
+                        .push(change);
+                }
+            }
+            let results = Box::pin(self.cluster.alter_configs(&changes))
+                .await
+                .at_destination()?;
+            let errors = results
+                .into_iter()
+                .filter_map(|(topic, it)| Some((topic.name.to_string(), it.err()?)));
+            MirrorResult::Ok(errors.partition::<BTreeMap<_, _>, _>(|(_, error)| is_refusal(error)))
+        };
+        let ((odd, mut errors), mut unset) = (attempt(&|_, _| true).await?, Unset::default());
+        for key in BTreeSet::from_iter(odd.keys().flat_map(|name| wanted[name].keys())) {
+            let (refused, more) = attempt(&|name, other| other == key && odd.contains_key(name)).await?;
+            unset.refused.extend(
+                refused
+                    .into_iter()
+                    .map(|(name, error)| (name, key.clone(), error)),
+            );
+            errors.extend(more);
+        }
+        for (name, error) in errors {
+            let error = MirrorError::Destination(about(&name, &error));
+            unset.failures.insert(name, error);
+        }
+        Ok(unset)
+    }
+
     /// Repeats a step for as long as a fail-over may take.
     pub async fn persist<T>(&self, step: impl AsyncFn() -> MirrorResult<T>) -> MirrorResult<T> {
+        let whole = async || step().await.map(|done| (done, Failures::new()));
+        Ok(self.persist_by_topic(whole).await?.0)
+    }
+
+    /// Like `persist`, for a step that can fail for single topics. Returns the failures that remain.
+    pub async fn persist_by_topic<T>(
+        &self,
+        mut step: impl AsyncFnMut() -> MirrorResult<(T, Failures)>,
+    ) -> MirrorResult<(T, Failures)> {
         let began = Instant::now();
         loop {
-            match step().await {
-                Err(MirrorError::Source(error) | MirrorError::Destination(error))
-                    if error.code().is_retriable() && began.elapsed() < self.second * 30 =>
-                {
-                    sleep(self.second / 5).await;
-                }
-                result => return result,
+            let result = step().await;
+            let may_improve = result
+                .as_ref()
+                .map_or_else(may_pass, |(_, it)| it.values().any(may_pass));
+            if !may_improve || began.elapsed() >= self.second * FAIL_OVER_SECONDS {
+                return result;
             }
+            sleep(self.second / 5).await;
         }
     }
 }

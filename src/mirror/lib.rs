@@ -5,7 +5,10 @@
 //! backup/, restore/   those two commands
 //! command, settings   the command line and the mirror's file
 //! check, verify       what cannot be copied; what differs between the two sides
-//! recopy, comparison  gives up a stopped copy; compares two partitions record by record
+//! survey, fitness     look at the topics and log ends of both sides; at free space and durability
+//! completeness        decides for all commands whether something is missing (pure)
+//! retention           keeps a copy from deleting by a stale retention
+//! recopy, comparison/ gives up a stopped copy; compares two partitions record by record
 //! copier/             the process that copies
 //! cut_over/           makes topics writable, and turns a mirror round
 //! configs, positions/, acls/, schemas/  what is copied beside the records
@@ -41,6 +44,7 @@ mod copier;
 mod cut_over;
 mod destination;
 mod error;
+mod fitness;
 mod following;
 mod history;
 mod jobs;
@@ -50,9 +54,11 @@ mod positions;
 mod reading;
 mod recopy;
 pub mod restore;
+mod retention;
 mod schemas;
 mod settings;
 mod store;
+mod survey;
 mod verify;
 
 use std::cell::{Cell, Ref};

@@ -1,32 +1,43 @@
-//! `recopy` gives up a copy that cannot go on.
+//! `recopy` gives up a copy that cannot go on, or that lacks records.
 
 use futures_util::future::LocalBoxFuture;
 
-use crate::clusters::read_upstream;
+use crate::comparison::Extent;
+use crate::completeness::Kind;
 use crate::error::{At, refuse};
 use crate::reading::id_of;
+use crate::survey::Survey;
 use crate::{Mirror, MirrorResult, Patterns};
 use kavka_cluster_client::mirror_state::{Phase, State, TopicEntry};
 
 impl Mirror {
-    /// Lists what only the destination has of stopped or promoted topics. With `executes`, it then deletes
-    /// them there, so that the copier begins them anew.
+    /// Lists what only the destination has of stopped, incomplete or promoted topics. With `executes`, it
+    /// then deletes them there, so that the copier begins them anew.
     pub fn recopy<'a>(&'a self, patterns: &'a Patterns, executes: bool) -> LocalBoxFuture<'a, MirrorResult> {
         Box::pin(async move {
-            let mut topics = self.chosen_topics(patterns).await?;
-            // A promoted topic is in use, so no wide pattern may catch it.
-            topics.retain(|name, it| {
-                matches!(it.phase, Phase::Stopped { .. })
-                    || (it.phase != Phase::Copying && patterns.names(name))
-            });
+            let (chosen, mut topics) = (self.chosen_topics(patterns).await?, Vec::new());
+            self.check_is_own_source().await?;
+            let survey = self.survey().await?;
+            for (name, entry) in chosen {
+                let is_wanted = match entry.phase {
+                    Phase::Stopped { .. } => true,
+                    // The others may be in use, so no wide pattern may catch them.
+                    _ if !patterns.names(&name) => false,
+                    Phase::Copying => self.lacks_records(&survey, &name, &entry).await?,
+                    _ => true,
+                };
+                topics.extend(is_wanted.then_some((name, entry)));
+            }
             if topics.is_empty() {
                 refuse!(
-                    "None of these topics is stopped. A promoted one is copied anew only if --topics has its very name."
+                    "None of these topics is stopped. One that is promoted or lacks records is copied anew only if --topics has its exact name."
                 );
             }
-            self.check_is_own_source().await?;
-            let ((source, copy), mut upstream) = (self.both_sides().await?, Default::default());
-            read_upstream(&self.source, &source, &mut upstream).await?;
+            let Survey {
+                source,
+                copy,
+                upstream,
+            } = survey;
             for (name, entry) in &topics {
                 if source.topic(name).is_err() || !self.settings.has_topic(name) {
                     refuse!(
@@ -73,9 +84,22 @@ impl Mirror {
         })
     }
 
+    async fn lacks_records(&self, survey: &Survey, name: &str, entry: &TopicEntry) -> MirrorResult<bool> {
+        let mut judgement = self
+            .judge_logs(survey, &|it| it == name)
+            .await?
+            .only(|kind| kind == Kind::Missing);
+        if judgement.is_complete() {
+            for (partition, it) in self.compare_topic(name, entry, Extent::WholeLog).await? {
+                it.judge(&partition, &mut judgement);
+            }
+        }
+        Ok(!judgement.is_complete())
+    }
+
     async fn list_losses(&self, name: &str, entry: &TopicEntry, upstream: &State) -> MirrorResult {
         let mut lines = Vec::new();
-        for (partition, it) in self.compare_topic(name, entry, false).await? {
+        for (partition, it) in self.compare_topic(name, entry, Extent::WholeLog).await? {
             lines.extend(
                 (it.only_here.count > 0)
                     .then(|| format!("{partition}: only this side has the records at {}.", it.only_here)),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use regex::Regex;
 
+use crate::OnLoss;
 use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_cluster_client::{ClientSettings, Properties};
 use kavka_concepts::copy_append::MARK_KEY;
@@ -34,6 +35,7 @@ pub struct Settings {
     pub(crate) source: Side,
     pub(crate) destination: Side,
     pub(crate) is_reversed: bool,
+    pub on_loss: OnLoss,
     pub(crate) selection: Selection,
     /// In these compacted topics, offsets at a log's end that the source does not serve count as a gap.
     pub(crate) accepted_gaps: Patterns,
@@ -121,6 +123,10 @@ impl Patterns {
     /// True if the list has this very name.
     pub(crate) fn names(&self, name: &str) -> bool {
         self.names.contains(name)
+    }
+
+    pub(crate) fn exact_names(&self) -> impl Iterator<Item = &str> {
+        self.names.iter().map(String::as_str)
     }
 
     /// An entry that matches none of `names`, which are sorted.
@@ -287,6 +293,7 @@ impl Settings {
             source: Side::new(properties, "source")?,
             destination: Side::new(properties, "destination")?,
             is_reversed: false,
+            on_loss: OnLoss::Fail,
             selection: Selection::new(properties)?,
             accepted_gaps: Patterns::default(),
             acls,

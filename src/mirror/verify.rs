@@ -1,74 +1,92 @@
 //! `verify` tells how the records and the positions of the two sides differ.
 
 use futures_util::future::LocalBoxFuture;
+use tokio::time::{Instant, sleep};
 
-use crate::error::refuse;
-use crate::{Mirror, MirrorResult, OnLoss, Patterns};
-use kavka_cluster_client::mirror_state::Phase;
+use crate::check::some_of;
+use crate::comparison::Extent;
+use crate::completeness::{Judgement, Part, Stage, TopicFate};
+use crate::survey::Survey;
+use crate::{Mirror, MirrorResult, Patterns};
+use kavka_cluster_client::mirror_state::{Phase, TopicEntry};
 use kavka_shell::units::counted;
 
+/// A running copier begins a new topic within so many seconds.
+const BEGIN_SECONDS: u32 = 30;
+
 impl Mirror {
-    /// Fails if a topic differs or is stopped. Lag is no difference.
+    /// Fails if the copy differs from the source, or lacks something that is not merely on its way.
     pub fn verify<'a>(&'a self, patterns: &'a Patterns) -> LocalBoxFuture<'a, MirrorResult> {
         Box::pin(async move {
-            let (topics, mut bad) = (self.chosen_topics(patterns).await?, 0);
+            self.chosen_topics(patterns).await?;
             self.check_is_own_source().await?;
+            let survey = self.await_new_topics(patterns).await?;
+            let topics = self.chosen_topics(patterns).await?;
+            self.remark(format!(
+                "The chosen topics are {}.",
+                some_of(topics.keys().cloned())
+            ));
+            let mut judgement = Box::pin(self.judge(&survey, patterns)).await?;
             for (name, entry) in &topics {
-                let (mut equal, mut cleaned, mut lag, mut faults) = (0, 0, 0, Vec::new());
-                for (partition, it) in self.compare_topic(name, entry, true).await? {
-                    (equal, lag) = (equal + it.equal, it.lag.saturating_add(lag));
-                    cleaned = it
-                        .cleaned_here
-                        .count
-                        .saturating_add(it.cleaned_at_source.count)
-                        .saturating_add(cleaned);
-                    faults.extend((it.only_here.count > 0).then(|| {
-                        format!(
-                            "{partition}: the source has other records or none at {}.",
-                            it.only_here
-                        )
-                    }));
-                    faults.extend(
-                        (it.missing.count > 0)
-                            .then(|| format!("{partition}: the destination lacks {}.", it.missing)),
-                    );
+                let compared = self.verify_topic(name, entry, &mut judgement).await;
+                judgement.seen(Part::Records, name, compared);
+            }
+            for (name, fate) in self.fates(&survey, patterns) {
+                if let TopicFate::LeftOut(reason) = fate {
+                    self.say(format!("{name}: it is left out. {reason}"));
                 }
-                let mut line = format!("{name}: {} equal", counted(equal, "record"));
-                line.extend(
-                    (cleaned > 0)
-                        .then(|| format!(", {cleaned} removed by retention or compaction on one side only")),
-                );
-                match &entry.phase {
-                    Phase::Stopped { reason, .. } => faults.push(format!("It is stopped. {reason}")),
-                    Phase::Promoted { .. } => line.push_str(", up to its promotion"),
-                    _ => {}
-                }
-                line.extend((lag > 0).then(|| format!(", {lag} more at the source")));
-                self.say(line + ".");
-                faults.iter().for_each(|fault| self.say(format!("  {fault}")));
-                bad += usize::from(!faults.is_empty());
             }
-            let left_out = self
-                .state()
-                .reports
-                .get(&self.settings.name)
-                .map(|it| it.left_out.clone());
-            for (name, reason) in left_out
-                .iter()
-                .flatten()
-                .filter(|(name, _)| patterns.matches(name))
-            {
-                self.say(format!("{name}: it is left out. {reason}"));
-                bad += 1;
-            }
-            Box::pin(self.compare_positions(patterns))
-                .await?
-                .conclude(OnLoss::Fail, &self.print_remark)?;
-            if bad > 0 {
-                refuse!("The copy is not right for {}.", counted(bad, "topic"));
-            }
-            self.say("All that is copied is equal to the source.");
+            judgement.merge(Box::pin(self.compare_positions(patterns)).await?);
+            self.conclude(&judgement)?;
+            self.say(match judgement.is_complete() {
+                true => "All that is copied is equal to the source.",
+                false => "The copy is not complete, which --accept-loss accepts.",
+            });
             Ok(())
         })
+    }
+
+    /// A topic that was created a moment ago is only lag, unless no copier begins it.
+    async fn await_new_topics(&self, patterns: &Patterns) -> MirrorResult<Survey> {
+        let deadline = Instant::now() + self.seconds(BEGIN_SECONDS);
+        loop {
+            let survey = self.survey().await?;
+            let are_begun = self
+                .fates(&survey, patterns)
+                .values()
+                .all(|it| *it != TopicFate::NotBegun);
+            if are_begun || Instant::now() >= deadline {
+                return Ok(survey);
+            }
+            sleep(self.settings.second).await;
+        }
+    }
+
+    async fn verify_topic(&self, name: &str, entry: &TopicEntry, judgement: &mut Judgement) -> MirrorResult {
+        let (mut equal, mut cleaned, mut lag, mut faults) = (0, 0, 0, Vec::new());
+        for (partition, it) in self.compare_topic(name, entry, Extent::UpToPromotion).await? {
+            (equal, lag) = (equal + it.equal, it.lag.saturating_add(lag));
+            cleaned = it
+                .cleaned_here
+                .saturating_add(it.cleaned_at_source.count)
+                .saturating_add(cleaned);
+            faults.extend(it.judge(&partition, judgement));
+        }
+        let mut line = format!("{name}: {} equal", counted(equal, "record"));
+        line.extend(
+            (cleaned > 0).then(|| format!(", {cleaned} removed by retention or compaction on one side only")),
+        );
+        match &entry.phase {
+            Phase::Stopped { reason, .. } => {
+                judgement.topic(name, &TopicFate::Stopped(reason.clone()), Stage::Growing);
+                faults.push(format!("It is stopped. {reason}"));
+            }
+            Phase::Promoted { .. } => line.push_str(", up to its promotion"),
+            _ => {}
+        }
+        line.extend((lag > 0).then(|| format!(", {lag} more at the source")));
+        self.say(line + ".");
+        faults.iter().for_each(|fault| self.say(format!("  {fault}")));
+        Ok(())
     }
 }

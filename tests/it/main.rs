@@ -38,6 +38,7 @@ mod many_connections;
 mod metrics;
 mod mirror;
 mod mirror_acls;
+mod mirror_completeness;
 mod mirror_groups;
 mod mirror_schemas;
 mod mirror_status;

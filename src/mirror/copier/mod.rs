@@ -47,8 +47,9 @@ struct Copier<'a> {
     following: Following<Place>,
     needs_routes: Cell<bool>,
     positions_ms: Cell<Option<i64>>,
-    findings: RefCell<BTreeMap<Part, Judgement>>,
     jobs: Jobs<'a>,
+    /// What the jobs have last found the copy to lack.
+    findings: RefCell<BTreeMap<Part, Judgement>>,
     left_out: RefCell<BTreeMap<String, String>>,
     /// The topics of the source that are themselves copies of the destination's.
     copied_from_here: RefCell<BTreeSet<String>>,
@@ -59,6 +60,7 @@ impl Mirror {
     pub fn run(&self) -> LocalBoxFuture<'_, MirrorResult<Infallible>> {
         Box::pin(async move {
             self.take_over().await?;
+            self.warn_of_own_retention();
             let positions_ms = self
                 .state()
                 .reports
@@ -75,8 +77,8 @@ impl Mirror {
                     self.settings.bytes_per_second,
                 ),
                 positions_ms: Cell::new(positions_ms),
-                findings: RefCell::default(),
                 jobs: Jobs::new("mirror", self.settings.second, &self.print),
+                findings: RefCell::default(),
                 left_out: RefCell::default(),
                 copied_from_here: RefCell::default(),
             };
@@ -107,6 +109,11 @@ impl Mirror {
                 Ok(vec![Change::put(&self.settings.name, &report)])
             };
             self.store.update(&report).await?;
+            if let Err(error) = self.switch_all_retention_off().await {
+                self.remark(format!(
+                    "Warning: The retention of the copies may still be on. {error}"
+                ));
+            }
             sleep(self.seconds(10)).await;
         }
     }
@@ -183,6 +190,9 @@ impl Copier<'_> {
             }),
             jobs.repeat("copying the schemas", 5, async move || {
                 mirror.follow_schemas(&mut schemas).await
+            }),
+            jobs.repeat("comparing both sides", report::COMPARISON_SECONDS, async || {
+                self.compare_logs().await
             }),
             jobs.repeat("writing the state", 5, async move || {
                 self.report(&mut report).await

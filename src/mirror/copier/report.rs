@@ -8,13 +8,15 @@ use tokio::time::Instant;
 
 use super::Copier;
 use crate::MirrorResult;
-use crate::completeness::{Judgement, Part};
+use crate::completeness::{Judgement, Kind, Part};
 use crate::following::Goal;
-use kavka_cluster_client::mirror_state::{Change, Phase, Report, TopicReport};
+use crate::survey::Survey;
+use kavka_cluster_client::mirror_state::{Change, Phase, Report, State, TopicReport};
 use kavka_shell::units::{bytes, counted, duration};
 
 /// This keeps a report below a hundred kilobytes.
 const TOPICS_MAX: usize = 200;
+pub(super) const COMPARISON_SECONDS: u32 = 30;
 
 #[derive(Default)]
 pub(super) struct ReportMemory {
@@ -25,18 +27,48 @@ pub(super) struct ReportMemory {
 }
 
 impl Copier<'_> {
-    /// Replaces the findings about one part, and names those that are new.
+    /// Replaces the findings about `part`, and prints those that are new.
     pub(super) fn note_findings(&self, part: Part, judgement: Judgement) {
-        let notes = judgement.notes();
-        let told = self
-            .findings
-            .borrow_mut()
-            .insert(part, judgement)
-            .unwrap_or_default()
-            .notes();
-        for note in notes.iter().filter(|it| !told.contains(it)) {
-            self.mirror.remark(format!("Note: {note}"));
+        let mut findings = self.findings.borrow_mut();
+        let told = findings.remove(&part).unwrap_or_default().summary(|_| true);
+        for line in judgement.summary(|_| true).iter().filter(|it| !told.contains(it)) {
+            self.mirror.remark(format!("Note: {line}"));
         }
+        findings.insert(part, judgement);
+    }
+
+    /// Finds the copies that have lost their beginning, which no append would notice.
+    pub(super) async fn compare_logs(&self) -> MirrorResult {
+        let (mirror, copied) = (self.mirror, self.mirror.copied_topics(&self.mirror.state()));
+        // The source's own state matters only for promoted topics.
+        let ((source, copy), upstream) = (mirror.both_sides().await?, State::default());
+        let survey = Survey {
+            source,
+            copy,
+            upstream,
+        };
+        let judgement = mirror
+            .judge_logs(&survey, &|name| copied.contains_key(name))
+            .await?;
+        self.note_findings(
+            Part::Records,
+            judgement.only(|kind| matches!(kind, Kind::Missing | Kind::Excluded)),
+        );
+        Ok(())
+    }
+
+    /// Returns the failures and the notes of a report. A loss is a failure, so that alerts see it too.
+    fn failures_and_notes(&self) -> (BTreeMap<String, String>, Vec<String>) {
+        let (mut failures, mut all) = (self.jobs.failures.borrow().clone(), Judgement::default());
+        self.findings
+            .borrow()
+            .values()
+            .for_each(|it| all.merge(it.clone()));
+        if !all.is_complete() {
+            let sentences = [all.summary(Kind::is_loss), self.mirror.cures(&all)].concat();
+            failures.insert("keeping the copy complete".to_owned(), sentences.join(" "));
+        }
+        (failures, all.notes())
     }
 
     pub(super) async fn report(&self, memory: &mut ReportMemory) -> MirrorResult {
@@ -50,18 +82,14 @@ impl Copier<'_> {
         );
         topics.retain(|(_, it)| *it != TopicReport::default());
         topics.sort_by_key(|(_, it)| Reverse((it.is_near_retention, it.obstacle.is_some(), it.lag)));
+        let (failures, notes) = self.failures_and_notes();
         let report = Report {
             at_ms: mirror.clock.now_ms(),
             lag,
             checkpoint_ms: self.positions_ms.get(),
             topics: topics.into_iter().take(TOPICS_MAX).collect(),
-            notes: self
-                .findings
-                .borrow()
-                .values()
-                .flat_map(Judgement::notes)
-                .collect(),
-            failures: self.jobs.failures.borrow().clone(),
+            notes,
+            failures,
             left_out: self
                 .left_out
                 .borrow()

@@ -10,16 +10,21 @@ use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
 use super::Copier;
+use crate::check::some_of;
 use crate::clusters::read_upstream;
-use crate::configs::{self, TOPICS_AT_ONCE, TopicConfigs};
+use crate::completeness::{Judgement, Part};
+use crate::configs::{self, TOPICS_AT_ONCE, Values};
 use crate::cut_over::reversal::{Relation, relation};
 use crate::error::{At, refuse};
 use crate::reading::{about, id_of, may_be, partitions_of, some_offsets};
+use crate::retention;
+use crate::survey::is_reversed;
 use crate::{MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::admin::topics::{NewPartitions, NewTopic};
 use kavka_cluster_client::mirror_state::{Loss, Phase, State, TopicEntry};
 use kavka_cluster_client::{Metadata, Topic};
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
+use kavka_io::switches::{Rule, is_off};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::LATEST;
 
@@ -30,12 +35,21 @@ pub(super) struct TopicMemory {
     missing: BTreeSet<String>,
     /// When all configs were last copied.
     last_full_pass: Option<Instant>,
+    has_switched_retention_off: bool,
 }
 
 type LeftOut = BTreeMap<String, String>;
 
 impl Copier<'_> {
     pub(super) async fn follow_topics(&self, memory: &mut TopicMemory) -> MirrorResult {
+        if !memory.has_switched_retention_off {
+            self.mirror.switch_all_retention_off().await?;
+            memory.has_switched_retention_off = true;
+        }
+        self.look_at_topics(memory).await
+    }
+
+    async fn look_at_topics(&self, memory: &mut TopicMemory) -> MirrorResult {
         let mirror = self.mirror;
         // The state is taken first, so that the metadata is newer than what it is compared with.
         let known = Vec::from_iter(
@@ -51,6 +65,12 @@ impl Copier<'_> {
         let (mut left_out, upstream) = (LeftOut::new(), &memory.upstream);
         // No step waits for the success of another.
         let mut result = self.review(&known, &source, &copy, &mut memory.missing).await;
+        if upstream_read.is_ok() && !is_off(Rule::CopyAgainAfterDrill) {
+            result = result.and(
+                self.end_drills(&known, [&source, &copy], upstream, &mut left_out)
+                    .await,
+            );
+        }
         self.copied_from_here.take();
         let (mut new, mut returning) = (Vec::new(), Vec::new());
         for (name, original) in source
@@ -74,20 +94,9 @@ impl Copier<'_> {
                 Relation::Known => {}
             }
         }
-        for name in left_out.keys().filter(|name| copy.topic(name).is_err()) {
-            // Another mirror, which may be long gone, has had a topic of that name.
-            let entry = mirror
-                .state()
-                .topics
-                .get(name)
-                .filter(|it| it.id.is_some())
-                .cloned();
-            if let Some(entry) = entry {
-                result = result.and(mirror.forget_if_deleted(name, &entry).await);
-            }
-        }
+        result = result.and(self.free_names(&left_out, &copy).await);
         for names in new.chunks(TOPICS_AT_ONCE) {
-            result = result.and(Box::pin(self.begin(names, &source, upstream, &mut left_out)).await);
+            result = result.and(Box::pin(self.begin(names, [&source, &copy], upstream, &mut left_out)).await);
         }
         for names in returning.chunks(TOPICS_AT_ONCE) {
             result = result.and(Box::pin(mirror.take_back(names, &source, &copy, upstream)).await);
@@ -100,6 +109,55 @@ impl Copier<'_> {
         if is_full {
             result = result.and(Box::pin(self.watch_promoted(&known, &source, upstream)).await);
             memory.last_full_pass = result.is_ok().then(Instant::now);
+        }
+        result
+    }
+
+    async fn free_names(&self, left_out: &LeftOut, copy: &Metadata) -> MirrorResult {
+        let (mirror, mut result) = (self.mirror, Ok(()));
+        for name in left_out.keys().filter(|name| copy.topic(name).is_err()) {
+            // Another mirror, which may be long gone, has had a topic of that name.
+            let entry = mirror
+                .state()
+                .topics
+                .get(name)
+                .filter(|it| it.id.is_some())
+                .cloned();
+            if let Some(entry) = entry {
+                result = result.and(mirror.forget_if_deleted(name, &entry).await);
+            }
+        }
+        result
+    }
+
+    /// Forgets the promoted topics that were deleted here, as after a drill, so that they are copied anew.
+    async fn end_drills(
+        &self,
+        known: &[(String, TopicEntry)],
+        [source, copy]: [&Metadata; 2],
+        upstream: &State,
+        left_out: &mut LeftOut,
+    ) -> MirrorResult {
+        let (mirror, mut result) = (self.mirror, Ok(()));
+        for (name, entry) in known {
+            // An original that was deleted on purpose must not come back from its own copy.
+            let is_original = is_reversed(name, &mirror.state(), upstream)
+                && upstream
+                    .topics
+                    .get(name)
+                    .is_some_and(|it| !matches!(it.phase, Phase::Promoted { .. }));
+            match copy.topic(name) {
+                _ if is_original || source.topic(name).is_err() || !mirror.settings.has_topic(name) => {}
+                Ok(here) if may_be(here, &entry.id) => {}
+                Ok(_) => {
+                    let reason =
+                        "Its copy was deleted, and another topic has taken the name at the destination.";
+                    left_out.insert(name.clone(), reason.to_owned());
+                }
+                // `review` has seen to these.
+                Err(_) if matches!(entry.phase, Phase::Copying | Phase::Stopped { .. }) => {}
+                Err(_) => result = result.and(mirror.forget_if_deleted(name, entry).await),
+            }
         }
         result
     }
@@ -191,7 +249,7 @@ impl Copier<'_> {
     async fn begin(
         &self,
         names: &[&str],
-        source: &Metadata,
+        [source, copy]: [&Metadata; 2],
         upstream: &State,
         left_out: &mut LeftOut,
     ) -> MirrorResult {
@@ -219,8 +277,9 @@ impl Copier<'_> {
             }
         }
         mirror.replace_topics(&claims).await?;
-        let creations = stream::iter(&wanted)
-            .map(async |(name, original, configs)| (name, self.create(name, original, configs).await));
+        let creations = stream::iter(&wanted).map(async |(name, original, configs)| {
+            (name, self.create(name, original, configs.values.clone()).await)
+        });
         let mut created = BTreeMap::new();
         for (name, result) in creations
             .buffer_unordered(4 * SIDE_BY_SIDE)
@@ -233,35 +292,60 @@ impl Copier<'_> {
             }
         }
         mirror.destination.settle().await;
-        self.confirm(created, left_out).await
+        let mut begun = Vec::from_iter(created.keys().copied());
+        self.confirm(created, left_out).await?;
+        begun.retain(|name| !left_out.contains_key(*name));
+        if begun.is_empty() {
+            return Ok(());
+        }
+        mirror.remark(format!(
+            "The mirror begins to copy {}.",
+            some_of(begun.iter().map(|it| it.to_string()))
+        ));
+        mirror.warn_of_weaker_durability(&begun, source, copy).await
     }
 
-    /// Returns the claim under which the topic was created.
-    async fn create(&self, name: &str, original: &Topic, configs: &TopicConfigs) -> MirrorResult<TopicEntry> {
+    /// Returns the claim under which the topic was created, and the configs that the destination takes.
+    async fn create(
+        &self,
+        name: &str,
+        original: &Topic,
+        mut values: Values,
+    ) -> MirrorResult<(TopicEntry, Values)> {
         let mirror = self.mirror;
         let claim = mirror.state().topics.get(name).cloned();
         let Some(claim) = claim.filter(|it| it.mirror == mirror.settings.name && it.id.is_none()) else {
             refuse!("Another mirror has just begun to copy it.");
         };
-        let mut topic = NewTopic {
+        let marked = configs::limits(MARK, &mirror.retention_while_marked());
+        let topic = |values: &Values| NewTopic {
             name: name.to_owned(),
             partitions: Some(original.partitions.len() as i32),
             replication_factor: mirror
                 .settings
                 .replication_factor
                 .or(mirror.store.replication_factor()),
-            configs: configs.values.clone(),
+            configs: values.clone().into_iter().chain(marked.clone()).collect(),
             ..NewTopic::default()
         };
-        topic.configs.insert(MARK_KEY.to_owned(), MARK.to_string());
-        match mirror.destination.create_topic(&topic).await {
+        let mut created = mirror.destination.create_topic(&topic(&values)).await;
+        if created.as_ref().is_err_and(configs::is_refusal) {
+            // The next pass over the configs names what is refused.
+            mirror.fit_source_configs(name, &mut values).await?;
+            created = mirror.destination.create_topic(&topic(&values)).await;
+        }
+        match created {
             Err(error) if error.code() != ErrorCode::TopicAlreadyExists => Err(error).at_destination(),
-            _ => Ok(claim),
+            _ => Ok((claim, values)),
         }
     }
 
     /// Stores the ids of the claimed topics that have the mark.
-    async fn confirm(&self, claims: BTreeMap<&str, TopicEntry>, left_out: &mut LeftOut) -> MirrorResult {
+    async fn confirm(
+        &self,
+        claims: BTreeMap<&str, (TopicEntry, Values)>,
+        left_out: &mut LeftOut,
+    ) -> MirrorResult {
         let (mirror, names) = (self.mirror, Vec::from_iter(claims.keys().copied()));
         let copy = mirror.destination.metadata(Some(&names)).await.at_destination()?;
         let mut changes = Vec::new();
@@ -270,7 +354,7 @@ impl Copier<'_> {
             .at_destination()?
         {
             match (values, copy.topic(&name), claims.get(name.as_str())) {
-                (Ok(values), Ok(here), Some(claim)) if configs::is_marked(&values) => {
+                (Ok(values), Ok(here), Some((claim, _))) if configs::is_marked(&values) => {
                     changes.push((
                         name,
                         Some(claim.clone()),
@@ -289,6 +373,14 @@ impl Copier<'_> {
                 )),
             }
         }
+        let remember = |state: &State| {
+            let retentions = changes.iter().filter_map(|(name, _, entry)| {
+                let (_, values) = claims.get(name.as_str())?;
+                retention::remember(state, entry.id.as_ref()?, retention::limits_in(values))
+            });
+            Ok(retentions.collect())
+        };
+        mirror.store.update(&remember).await?;
         mirror.replace_topics(&changes).await
     }
 
@@ -311,6 +403,7 @@ impl Copier<'_> {
         names.retain(|name| {
             is_original(source, name) && (is_full || !self.retentions.borrow().contains_key(*name))
         });
+        let mut refusals = Judgement::default();
         for names in names.chunks(TOPICS_AT_ONCE) {
             let (described, mut wanted) = (mirror.source_configs(names, upstream).await?, BTreeMap::new());
             // The retention of a topic that was made anew must not delete the records of the old one.
@@ -328,12 +421,20 @@ impl Copier<'_> {
                     .topic(name)
                     .is_ok_and(|it| !it.id.is_nil() || self.is_matched(name, it))
             });
-            result = result.and(mirror.apply_configs(&wanted).await);
+            result = result.and(
+                mirror
+                    .apply_configs(wanted, &Phase::Copying)
+                    .await
+                    .map(|it| refusals.merge(it)),
+            );
             for (name, retention) in retentions {
                 if self.retentions.borrow_mut().insert(name, retention).is_none() {
                     self.needs_routes.set(true);
                 }
             }
+        }
+        if is_full {
+            self.note_findings(Part::Configs, refusals);
         }
         result
     }

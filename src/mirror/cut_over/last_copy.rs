@@ -4,16 +4,19 @@ use std::collections::BTreeMap;
 
 use super::promotion::{Logs, takes_no_copies};
 use super::rest::Standstill;
-use crate::clusters::read_upstream;
+use crate::comparison::Extent;
+use crate::completeness::Judgement;
 use crate::configs::TOPICS_AT_ONCE;
 use crate::copier::places;
 use crate::error::{At, refuse};
 use crate::matching::{LastCopied, Tail, end_of, match_tails};
 use crate::positions::TopicIds;
 use crate::reading::{Place, about, offsets};
-use crate::{Mirror, MirrorResult, OnLoss, history};
+use crate::retention::{STALE_POLICY, remembered};
+use crate::survey::Survey;
+use crate::{Mirror, MirrorResult, history};
 use kavka_cluster_client::Metadata;
-use kavka_cluster_client::mirror_state::State;
+use kavka_cluster_client::mirror_state::Phase;
 use kavka_concepts::copy_append::CopyAppend;
 use kavka_protocol::special_timestamps::EARLIEST;
 
@@ -24,11 +27,15 @@ impl Mirror {
         topics: &TopicIds,
         standstill: &Standstill,
         logs: &Logs,
-    ) -> MirrorResult {
-        let ((source, copy), mut upstream) = (self.both_sides().await?, State::default());
-        read_upstream(&self.source, &source, &mut upstream).await?;
+    ) -> MirrorResult<Judgement> {
+        let (survey, mut judgement) = (self.survey().await?, Judgement::default());
+        let Survey {
+            source,
+            copy,
+            upstream,
+        } = &survey;
         for names in Vec::from_iter(topics.keys().map(String::as_str)).chunks(TOPICS_AT_ONCE) {
-            let described = self.source_configs(names, &upstream).await?.into_iter();
+            let described = self.source_configs(names, upstream).await?.into_iter();
             let configs = described
                 .map(|(name, it)| Ok((name, it?)))
                 .collect::<MirrorResult<BTreeMap<_, _>>>()?;
@@ -49,7 +56,7 @@ impl Mirror {
                     );
                 }
                 if log.log_end > 0 {
-                    let (source, copy) = places(entry, name, &source, &copy)?;
+                    let (source, copy) = places(entry, name, source, copy)?;
                     let source_epoch = state
                         .partition(name)
                         .and_then(|it| history::source_epoch(it, end_of(log)));
@@ -68,15 +75,37 @@ impl Mirror {
                 .await
                 .into_values()
                 .collect::<MirrorResult>()?;
-            self.apply_configs(&configs).await?;
+            judgement.merge(self.apply_configs(configs, &Phase::Sealing).await?);
         }
-        self.settle_positions(topics, &standstill.positions, logs)
-            .await?
-            .conclude(OnLoss::Fail, &self.print_remark)?;
-        self.raise_starts(&copy, standstill).await?;
+        judgement.merge(Box::pin(self.judge_sealed(&survey, topics)).await?);
+        // The next step would move the groups past records that are missing.
+        self.fail_at_loss(&judgement)?;
+        judgement.merge(self.settle_positions(topics, &standstill.positions, logs).await?);
+        self.raise_starts(copy, standstill).await?;
         Box::pin(self.copy_last_acls(topics)).await?;
         Box::pin(self.copy_last_schemas(topics)).await?;
-        standstill.check_unchanged(&self.standstill(topics).await?)
+        standstill.check_unchanged(&self.standstill(topics).await?)?;
+        Ok(judgement)
+    }
+
+    /// The ends of a log do not show what a stale `cleanup.policy` has removed, so this reads such a topic.
+    async fn judge_sealed(&self, survey: &Survey, topics: &TopicIds) -> MirrorResult<Judgement> {
+        let mut judgement = self.judge_logs(survey, &|name| topics.contains_key(name)).await?;
+        for name in topics
+            .keys()
+            .filter(|name| remembered(&self.state(), name).contains_key(STALE_POLICY))
+        {
+            let Some(entry) = self.state().topics.get(name).cloned() else {
+                continue;
+            };
+            self.remark(format!(
+                "{name} was compacted here for longer than at the source, so its records are compared."
+            ));
+            for (partition, it) in self.compare_topic(name, &entry, Extent::WholeLog).await? {
+                it.judge(&partition, &mut judgement);
+            }
+        }
+        Ok(judgement)
     }
 
     async fn raise_starts(&self, copy: &Metadata, standstill: &Standstill) -> MirrorResult {

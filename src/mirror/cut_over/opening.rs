@@ -1,33 +1,86 @@
 //! The last step of a promotion: it removes the mark, and aborts the copied transactions that are open.
 
 use super::promotion::takes_no_copies;
-use crate::configs::set_limit;
-use crate::destination::Destination;
+use crate::configs::{about_refusal, limits};
+use crate::destination::{Destination, Failures, first_of};
 use crate::error::At;
 use crate::positions::TopicIds;
-use crate::reading::{Offsets, about, answer_for, offsets};
-use crate::{Mirror, MirrorResult};
-use kavka_cluster_client::Metadata;
+use crate::reading::{Offsets, about, answer_for, some_offsets};
+use crate::retention::remembered;
+use crate::{Mirror, MirrorError, MirrorResult};
+use kavka_cluster_client::admin::configs::ConfigChange;
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_cluster_client::admin::transactions::AbortMarker;
 use kavka_cluster_client::mirror_state::{Change, Phase, State, TopicEntry};
+use kavka_cluster_client::{ClusterResult, Metadata};
 use kavka_concepts::TopicPartition;
-use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
+use kavka_concepts::copy_append::{MARK_KEY, PRODUCER_ID_SHIFT};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::LATEST;
 
+/// Notes the error of a partition as the failure of its topic.
+pub(super) fn or_note<T>(
+    result: ClusterResult<T>,
+    name: &TopicPartition,
+    failures: &mut Failures,
+) -> Option<T> {
+    let note = |error| failures.insert(name.topic.to_string(), MirrorError::Destination(error));
+    result.map_err(note).ok()
+}
+
 impl Mirror {
-    pub(super) async fn open(&self, topics: &TopicIds) -> MirrorResult {
-        let (copy, names) = self.copies_of(topics).await?;
-        let limits = topics
-            .keys()
-            .filter_map(|name| Some(set_limit(name, &self.state().topics.get(name)?.max_message_bytes)));
-        self.destination.alter_topics(limits.collect()).await?;
+    /// Returns the topics that could not be opened. They hold up no other.
+    pub(super) async fn open(&self, mut topics: TopicIds) -> MirrorResult<Failures> {
+        let attempt = async || {
+            let failures = Box::pin(self.try_to_open(&topics)).await?;
+            topics.retain(|name, _| failures.contains_key(name));
+            Ok(((), failures))
+        };
+        Ok(self.destination.persist_by_topic(attempt).await?.1)
+    }
+
+    /// Replaces the mark, and switches retention on.
+    async fn unmark(&self, topics: impl Iterator<Item = &String>) -> MirrorResult<Failures> {
+        let wanted = topics.filter_map(|name| {
+            let state = self.state();
+            Some((
+                name.clone(),
+                limits(
+                    &state.topics.get(name)?.max_message_bytes,
+                    &remembered(&state, name),
+                ),
+            ))
+        });
+        let mut unset = self.destination.set_configs(&wanted.collect()).await?;
+        for (name, key, error) in unset.refused {
+            self.remark(format!("Warning: {}", about_refusal(&name, &key, &error)));
+            if key == MARK_KEY {
+                let removal = vec![(name.clone(), ConfigChange::Delete(key))];
+                let error = self.destination.alter_topics(removal).await.err();
+                unset.failures.extend(error.map(|error| (name, error)));
+            }
+        }
+        Ok(unset.failures)
+    }
+
+    async fn try_to_open(&self, topics: &TopicIds) -> MirrorResult<Failures> {
+        let (copy, mut names, mut failures) = self.copies_of(topics).await?;
+        let still_marked = self
+            .unmark(topics.keys().filter(|it| !failures.contains_key(*it)))
+            .await?;
+        failures.extend(still_marked);
+        names.retain(|name| !failures.contains_key(&*name.topic));
         let ends = Offsets::from_iter(names.into_iter().map(|name| {
             let end = self.state().copy_end(&name);
             (name, end)
         }));
-        self.destination.await_open(&copy, &ends, &self.print).await?;
+        failures.extend(self.destination.unopened(&copy, &ends, &self.print).await?);
+        let topics = &TopicIds::from_iter(
+            topics
+                .clone()
+                .into_iter()
+                .filter(|(it, _)| !failures.contains_key(it)),
+        );
         Box::pin(self.release_schemas(topics)).await?;
         let finish = |state: &State| {
             let changes = topics.keys().filter_map(|name| match state.topics.get(name)? {
@@ -45,29 +98,40 @@ impl Mirror {
             });
             Ok(changes.collect())
         };
-        self.store.update(&finish).await
+        self.store.update(&finish).await?;
+        Ok(failures)
     }
 }
 
 impl Destination {
     /// Fails until each leader has seen that the mark is gone, and no copied transaction is open.
     pub async fn await_open(&self, copy: &Metadata, copy_ends: &Offsets, say: &dyn Fn(&str)) -> MirrorResult {
-        let names = Vec::from_iter(copy_ends.keys().cloned());
+        first_of(self.unopened(copy, copy_ends, say).await?)
+    }
+
+    /// Like `await_open`, but returns the failure of each topic.
+    pub async fn unopened(
+        &self,
+        copy: &Metadata,
+        copy_ends: &Offsets,
+        say: &dyn Fn(&str),
+    ) -> MirrorResult<Failures> {
+        let (mut names, mut failures) = (Vec::from_iter(copy_ends.keys().cloned()), Failures::new());
         self.cluster.settle().await;
         for (name, answer) in self.take_tickets(copy, &names).await? {
-            match answer {
-                Err(error) if takes_no_copies(error.code()) => {}
-                Err(error) => return Err(about(name, &error)).at_destination(),
-                Ok(_) => {
-                    return Err(about(
-                        format_args!("The leader of {name} still has the mark"),
-                        &ErrorCode::RequestTimedOut.into(),
-                    ))
-                    .at_destination();
-                }
-            }
+            let unmarked = match answer {
+                Err(error) if takes_no_copies(error.code()) => Ok(()),
+                Err(error) => Err(about(&name, &error)),
+                Ok(_) => Err(about(
+                    format_args!("The leader of {name} still has the mark"),
+                    &ErrorCode::RequestTimedOut.into(),
+                )),
+            };
+            or_note(unmarked, &name, &mut failures);
         }
-        self.abort_copied_transactions(&names, copy_ends, say).await
+        names.retain(|name| !failures.contains_key(&*name.topic));
+        failures.extend(self.abort_copied_transactions(&names, copy_ends, say).await?);
+        Ok(failures)
     }
 
     /// No coordinator here knows of them, so they would hold up `read_committed` for ever.
@@ -76,24 +140,25 @@ impl Destination {
         names: &[TopicPartition],
         copy_ends: &Offsets,
         say: &dyn Fn(&str),
-    ) -> MirrorResult {
+    ) -> MirrorResult<Failures> {
+        let mut failures = Failures::new();
         let producers = self
             .cluster
             .describe_producers(names, None)
             .await
             .at_destination()?;
         for name in names {
-            for producer in answer_for(&producers, name).at_destination()? {
+            for producer in or_note(answer_for(&producers, name), name, &mut failures).unwrap_or_default() {
                 if producer.producer_id.0 >= PRODUCER_ID_SHIFT && producer.current_txn_start_offset >= 0 {
                     let marker = AbortMarker {
                         producer_id: producer.producer_id.0,
                         producer_epoch: producer.producer_epoch as i16,
                         coordinator_epoch: producer.coordinator_epoch.max(0),
                     };
-                    self.cluster
-                        .write_abort_marker(name, marker)
-                        .await
-                        .at_destination()?;
+                    let written = self.cluster.write_abort_marker(name, marker).await;
+                    if or_note(written, name, &mut failures).is_none() {
+                        break;
+                    }
                     say(&format!(
                         "Aborted the transaction that was open in {name} since offset {}.",
                         producer.current_txn_start_offset
@@ -108,16 +173,22 @@ impl Destination {
             .list_offsets(names.to_vec(), LATEST, level)
             .await
             .at_destination()?;
-        let ends = offsets(&self.cluster, names, LATEST).await.at_destination()?;
-        for name in names {
-            if answer_for(&stable, name).at_destination()? < copy_ends[name].min(ends[name]) {
+        let ends = some_offsets(&self.cluster, names, LATEST)
+            .await
+            .at_destination()?;
+        let check_decided = |name: &TopicPartition| {
+            if answer_for(&stable, name)? < copy_ends[name].min(answer_for(&ends, name)?) {
+                let timeout = ErrorCode::RequestTimedOut.into();
                 return Err(about(
                     format_args!("A transaction is still open in {name}"),
-                    &ErrorCode::RequestTimedOut.into(),
-                ))
-                .at_destination();
+                    &timeout,
+                ));
             }
+            Ok(())
+        };
+        for name in names {
+            or_note(check_decided(name), name, &mut failures);
         }
-        Ok(())
+        Ok(failures)
     }
 }

@@ -13,20 +13,22 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use tokio::time::sleep;
 
-use super::reversal::{Relation, relation};
+use super::opening::or_note;
 use crate::check::some_of;
-use crate::clusters::read_upstream;
+use crate::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate};
+use crate::destination::{Failures, first_of};
 use crate::error::{At, refuse};
 use crate::matching::end_of;
 use crate::positions::{COMMIT_SECONDS, TopicIds};
-use crate::reading::{answer_for, id_of, offsets, partitions_of};
-use crate::{Mirror, MirrorResult, OnLoss, Patterns};
+use crate::reading::{answer_for, id_of, partitions_of};
+use crate::retention::remember_starts;
+use crate::survey::spans;
+use crate::{Mirror, MirrorError, MirrorResult, Patterns};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::{Change, Phase, State, TopicEntry};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::CopyAnswer;
 use kavka_protocol::ErrorCode;
-use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 use kavka_shell::units::{counted, duration};
 
 pub struct Promotion {
@@ -77,7 +79,12 @@ impl Mirror {
     /// Succeeds only when producers can write.
     pub fn promote<'a>(&'a self, promotion: &'a Promotion) -> LocalBoxFuture<'a, MirrorResult> {
         Box::pin(async move {
-            let chosen = self.chosen_topics(&promotion.topics).await?;
+            let mut chosen = self.chosen_topics(&promotion.topics).await?;
+            self.remark(format!(
+                "The chosen topics are {}.",
+                some_of(chosen.keys().cloned())
+            ));
+            let mut failures = self.leave_out_absent(&mut chosen, promotion).await?;
             let with = |wanted: fn(&Phase) -> bool| {
                 TopicIds::from_iter(
                     chosen
@@ -87,41 +94,104 @@ impl Mirror {
                 )
             };
             let copied = with(|phase| !matches!(phase, Phase::Opening { .. } | Phase::Promoted { .. }));
-            let unfinished = with(|phase| !matches!(phase, Phase::Promoted { .. }));
+            let mut unfinished = with(|phase| !matches!(phase, Phase::Promoted { .. }));
+            let mut judgement = Judgement::default();
             match (copied.is_empty(), promotion.is_forced) {
                 (true, _) => {}
-                (false, true) => Box::pin(self.seal_by_force(&copied)).await?,
-                (false, false) => Box::pin(self.seal_as_planned(&copied, promotion)).await?,
+                (false, true) => failures.extend(Box::pin(self.seal_by_force(&copied)).await?),
+                (false, false) => judgement = Box::pin(self.seal_as_planned(&copied, promotion)).await?,
             }
-            let opened = self
-                .destination
-                .persist(async || Box::pin(self.open(&unfinished)).await)
-                .await;
-            opened.or_else(|error| {
-                refuse!("{error}\nThe promotion is not finished. Run this command again.")
-            })?;
-            if !promotion.is_forced {
-                Box::pin(self.check_nothing_left(&with(|_| true))).await?;
-            }
-            chosen
+            unfinished.retain(|name, _| !failures.contains_key(name));
+            unfinished
                 .keys()
-                .for_each(|name| self.say(format!("{name} is promoted.")));
-            self.say(format!(
-                "{} can be written to. Start the applications anew, with the destination's address.",
-                counted(chosen.len(), "topic")
-            ));
-            let others = self.copied_topics(&self.state());
-            if !others.is_empty() {
-                self.say(format!(
-                    "These topics are still read-only: {}.",
-                    some_of(others.into_keys())
-                ));
+                .for_each(|name| self.warn_of_withheld_retention(name));
+            failures.extend(self.open(unfinished).await.or_else(|error| {
+                refuse!("{error}\nThe promotion is not finished. Run this command again.")
+            })?);
+            if !promotion.is_forced && failures.is_empty() {
+                Box::pin(self.check_nothing_left(&promotion.topics, &judgement)).await?;
             }
-            Ok(())
+            chosen.retain(|name, _| !failures.contains_key(name));
+            self.tell_of_outcome(&chosen, &failures)
         })
     }
 
-    async fn seal_as_planned(&self, topics: &TopicIds, promotion: &Promotion) -> MirrorResult {
+    /// Takes the topics whose copy was deleted out of `chosen`. A topic without a copy is a loss, which the
+    /// user can accept. It is a failure too if the user has named it, or if nothing else can be promoted.
+    async fn leave_out_absent(
+        &self,
+        chosen: &mut BTreeMap<String, TopicEntry>,
+        promotion: &Promotion,
+    ) -> MirrorResult<Failures> {
+        let ids = chosen
+            .iter()
+            .filter_map(|(name, it)| Some((name.clone(), it.id.clone()?)));
+        let (.., mut absent) = self.copies_of(&ids.collect()).await?;
+        chosen.retain(|name, _| !absent.contains_key(name));
+        let mut judgement = Judgement::default();
+        absent
+            .keys()
+            .for_each(|name| judgement.topic(name, &TopicFate::CopyDeleted, Stage::Final));
+        for (name, reason) in self.reported_left_out() {
+            if promotion.topics.matches(&name) && !chosen.contains_key(&name) {
+                judgement.topic(&name, &TopicFate::LeftOut(reason.clone()), Stage::Final);
+                absent.insert(name, MirrorError::Refused(reason));
+            }
+        }
+        absent.retain(|name, _| promotion.topics.names(name) || chosen.is_empty());
+        if promotion.is_forced {
+            // Without the source, the copier's last report is all that is known.
+            if let Some(report) = self.state().reports.get(&self.settings.name) {
+                report
+                    .notes
+                    .iter()
+                    .for_each(|note| self.remark(format!("Note: {note}")));
+                for (job, cause) in &report.failures {
+                    judgement.add(
+                        Kind::Unseen,
+                        Part::Records,
+                        format!("The mirror last failed in {job}. {cause}"),
+                    );
+                }
+            }
+            judgement.conclude(OnLoss::Accept, &self.print_remark)?;
+        } else if let Some((name, error)) = absent.first_key_value() {
+            refuse!("{name} has no copy. {error}\nNothing was promoted.");
+        }
+        Ok(absent)
+    }
+
+    fn tell_of_outcome(&self, promoted: &BTreeMap<String, TopicEntry>, failures: &Failures) -> MirrorResult {
+        promoted
+            .keys()
+            .for_each(|name| self.say(format!("{name} is promoted.")));
+        if !promoted.is_empty() {
+            self.say(format!(
+                "{} can be written to. Start the applications anew, with the destination's address.",
+                counted(promoted.len(), "topic")
+            ));
+        }
+        let others = self.copied_topics(&self.state());
+        if !others.is_empty() {
+            self.say(format!(
+                "These topics are still read-only: {}.",
+                some_of(others.into_keys())
+            ));
+        }
+        for (name, error) in failures {
+            self.remark(format!("Problem: {name} could not be promoted. {error}"));
+        }
+        if !failures.is_empty() {
+            refuse!(
+                "The promotion is not finished for {}. Remove the cause, and run this command again.",
+                some_of(failures.keys().cloned())
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns the findings that it has named.
+    async fn seal_as_planned(&self, topics: &TopicIds, promotion: &Promotion) -> MirrorResult<Judgement> {
         let is_copying = |phase: &Phase| *phase == Phase::Copying;
         let give_back =
             |state: &State| advance(state, topics, &Phase::Copying, |phase| *phase == Phase::Sealing);
@@ -129,61 +199,56 @@ impl Mirror {
         self.store.update(&give_back).await?;
         let standstill = self.await_rest(topics, promotion.patience).await?;
         self.check_is_own_source().await?;
-        self.judge_uncopied_groups(topics)
-            .await?
-            .conclude(OnLoss::Fail, &self.print_remark)?;
-        self.check_none_forgotten(&promotion.topics).await?;
+        let mut judgement = Box::pin(self.judge(&self.survey().await?, &promotion.topics)).await?;
+        judgement.merge(self.judge_uncopied_groups(topics).await?);
+        self.fail_at_loss(&judgement)
+            .or_else(|error| refuse!("{error}\nNothing was promoted."))?;
         let seal = async {
             self.store
                 .update(&|state| advance(state, topics, &Phase::Sealing, is_copying))
                 .await?;
-            let logs = self.seal(topics).await?;
-            self.destination
+            let (logs, failures) = self.seal(topics).await?;
+            first_of(failures)?;
+            let last_findings = self
+                .destination
                 .persist(async || Box::pin(self.copy_the_rest(topics, &standstill, &logs)).await)
                 .await?;
+            judgement.merge(last_findings);
+            self.conclude(&judgement)?;
             self.record_ends(topics, &logs).await
         };
-        let Err(error) = seal.await else { return Ok(()) };
+        let Err(error) = seal.await else {
+            return Ok(judgement);
+        };
         match self.store.update(&give_back).await {
             Ok(()) => refuse!("{error}\nNothing was promoted, and the copy goes on."),
             Err(_) => refuse!("{error}\nThe promotion is not finished. Run this command again."),
         }
     }
 
-    /// A pattern may match a topic of the source that the mirror should have, but has not begun.
-    async fn check_none_forgotten(&self, patterns: &Patterns) -> MirrorResult {
-        let ((source, copy), mut upstream) = (self.both_sides().await?, State::default());
-        read_upstream(&self.source, &source, &mut upstream).await?;
-        for (name, original) in source
-            .known_topics()
-            .filter(|(name, it)| patterns.matches(name) && self.settings.has_topic(name) && !it.is_internal)
-        {
-            match relation(&self.settings, (name, original), &copy, &self.state(), &upstream) {
-                Relation::New | Relation::Returning => refuse!(
-                    "{name} is not copied yet. {} must be running.\nNothing was promoted.",
-                    self.settings.command("run")
-                ),
-                Relation::Taken(reason) => self.say(format!("Warning: {name} was not copied. {reason}")),
-                Relation::Known | Relation::CopiedFromHere => {}
-            }
-        }
-        Ok(())
-    }
-
-    async fn seal_by_force(&self, topics: &TopicIds) -> MirrorResult {
+    /// Returns the topics that could not be sealed. They hold up no other.
+    async fn seal_by_force(&self, topics: &TopicIds) -> MirrorResult<Failures> {
         let is_unfinished =
             |phase: &Phase| matches!(phase, Phase::Copying | Phase::Returning | Phase::Stopped { .. });
-        self.copies_of(topics).await?;
         self.tell_of_lag(topics);
         self.store
             .update(&|state| advance(state, topics, &Phase::Sealing, is_unfinished))
             .await?;
         let seal = async {
-            let logs = self.seal(topics).await?;
+            let (logs, failures) = self.seal(topics).await?;
+            let topics = &TopicIds::from_iter(
+                topics
+                    .clone()
+                    .into_iter()
+                    .filter(|(it, _)| !failures.contains_key(it)),
+            );
+            self.destination
+                .persist(async || Box::pin(self.withhold_stale_retention(topics)).await)
+                .await?;
             self.force_positions(topics, &logs)
                 .await?
                 .conclude(OnLoss::Accept, &self.print_remark)?;
-            self.record_ends(topics, &logs).await
+            self.record_ends(topics, &logs).await.map(|()| failures)
         };
         seal.await
             .or_else(|error| refuse!("{error}\nThe promotion is not finished. Run this command again."))
@@ -221,58 +286,56 @@ impl Mirror {
         }
     }
 
-    /// The destination's metadata, and the partitions of these topics in it.
-    pub(super) async fn copies_of(&self, topics: &TopicIds) -> MirrorResult<(Metadata, Vec<TopicPartition>)> {
-        let (copy, mut names) = (
-            self.destination.metadata(None).await.at_destination()?,
-            Vec::new(),
-        );
+    /// The destination's metadata, the partitions of these topics in it, and the topics that it lacks.
+    pub(super) async fn copies_of(
+        &self,
+        topics: &TopicIds,
+    ) -> MirrorResult<(Metadata, Vec<TopicPartition>, Failures)> {
+        let copy = self.destination.metadata(None).await.at_destination()?;
+        let (mut names, mut absent) = (Vec::new(), Failures::new());
         for (name, id) in topics {
             match copy.topic(name) {
                 Ok(here) if id_of(here).as_ref() == Some(id) => names.extend(partitions_of(name, here)),
-                _ => refuse!("The copy of {name} was deleted at the destination. Leave it out of --topics."),
+                _ => {
+                    let text = format!(
+                        "The copy of {name} was deleted at the destination. Leave it out of --topics."
+                    );
+                    absent.insert(name.clone(), MirrorError::Refused(text));
+                }
             }
         }
-        Ok((copy, names))
+        Ok((copy, names, absent))
     }
 
-    /// Returns once the copier can neither append nor commit any more.
-    async fn seal(&self, topics: &TopicIds) -> MirrorResult<Logs> {
+    /// Returns once the copier can neither append nor commit any more, except to the topics that have failed.
+    async fn seal(&self, topics: &TopicIds) -> MirrorResult<(Logs, Failures)> {
         sleep(self.seconds(COMMIT_SECONDS + 1)).await;
         let take = async || {
-            let (copy, names) = self.copies_of(topics).await?;
-            let (answers, mut logs, mut unmarked) = (
-                self.destination.take_tickets(&copy, &names).await?,
-                Logs::new(),
-                Vec::new(),
-            );
+            let (copy, names, mut failures) = self.copies_of(topics).await?;
+            let answers = self.destination.take_tickets(&copy, &names).await?;
+            let (mut logs, mut unmarked) = (Logs::new(), Vec::new());
             for name in names {
                 match answer_for(&answers, &name) {
                     // Somebody has removed the mark, or Apache Kafka leads. No copier appends there either.
                     Err(error) if takes_no_copies(error.code()) => unmarked.push(name),
-                    log => drop(logs.insert(name, log.at_destination()?)),
+                    log => logs.extend(or_note(log, &name, &mut failures).map(|log| (name, log))),
                 }
             }
-            let starts = offsets(&self.destination, &unmarked, EARLIEST)
-                .await
-                .at_destination()?;
-            for (name, log_end) in offsets(&self.destination, &unmarked, LATEST)
-                .await
-                .at_destination()?
-            {
-                let log = CopyAnswer {
+            for (name, span) in spans(&self.destination, &unmarked).await.at_destination()? {
+                let log = or_note(span, &name, &mut failures).map(|span| CopyAnswer {
                     leader_epoch: -1,
                     last_epoch: -1,
-                    log_start: starts[&name],
-                    log_end,
-                    decided_end: log_end,
+                    log_start: span.start,
+                    log_end: span.end,
+                    decided_end: span.end,
                     ..CopyAnswer::default()
-                };
-                logs.insert(name, log);
+                });
+                logs.extend(log.map(|log| (name, log)));
             }
-            Ok(logs)
+            logs.retain(|name, _| !failures.contains_key(&*name.topic));
+            Ok((logs, failures))
         };
-        self.destination.persist(take).await
+        self.destination.persist_by_topic(take).await
     }
 
     async fn record_ends(&self, topics: &TopicIds, logs: &Logs) -> MirrorResult {
@@ -281,6 +344,7 @@ impl Mirror {
         };
         let record = |state: &State| {
             let mut changes = advance(state, topics, &opening, |phase| *phase == Phase::Sealing)?;
+            changes.extend(remember_starts(state, topics, logs));
             for (name, log) in logs {
                 let mut entry = state.partition(name).cloned().unwrap_or_default();
                 entry.copy_end = Some(end_of(log));
@@ -295,35 +359,23 @@ impl Mirror {
         self.store.update(&record).await
     }
 
-    async fn check_nothing_left(&self, topics: &TopicIds) -> MirrorResult {
-        let read = async || {
-            let (source, mut upstream) = (self.source.metadata(None).await.at_source()?, State::default());
-            read_upstream(&self.source, &source, &mut upstream).await?;
-            let reversals = |state: &State, name: &str| state.topics.get(name).map(|it| it.reversals);
-            let left = source.known_topics().filter(|(name, _)| {
-                topics.contains_key(*name) && reversals(&upstream, name) <= reversals(&self.state(), name)
-            });
-            offsets(
-                &self.source,
-                &Vec::from_iter(left.flat_map(|(name, it)| partitions_of(name, it))),
-                LATEST,
-            )
-            .await
-            .at_source()
+    /// The source may have taken records at the last moment, or since an earlier run of this command.
+    async fn check_nothing_left(&self, patterns: &Patterns, named: &Judgement) -> MirrorResult {
+        let judge = async || {
+            self.check_is_own_source().await?;
+            self.judge(&self.survey().await?, patterns).await
         };
-        let ends = self.destination.persist(read).await.or_else(|error| {
+        let judgement = self.destination.persist(judge).await.or_else(|error| {
             refuse!("The topics are promoted, but the source could not be checked for late records. {error}")
         })?;
-        for (name, end) in ends {
-            let copy_end = self.state().copy_end(&name);
-            if end > copy_end {
-                refuse!(
-                    "The topics are promoted, but the source has the offsets {copy_end} to {} of {name}, which were NOT copied. Find their producer.",
-                    end - 1
-                );
-            }
-        }
-        Ok(())
+        let what = match judgement.clone().only(|kind| kind != Kind::Unseen).is_complete() {
+            true => "could not be checked for late records",
+            false => "has records that were NOT copied. If they are new, find their producer",
+        };
+        let verdict = judgement
+            .without(named)
+            .conclude(self.settings.on_loss, &self.print_remark);
+        verdict.or_else(|error| refuse!("The topics are promoted, but the source {what}. {error}"))
     }
 }
 

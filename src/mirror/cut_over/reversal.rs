@@ -7,13 +7,16 @@
 use std::collections::BTreeMap;
 
 use crate::clusters::removal_of_parts;
-use crate::configs::{self, COPIED_KEYS, Retention, Values, set_limit};
+use crate::configs::{self, COPIED_KEYS, Retention, Values, limits};
+use crate::destination::first_of;
 use crate::error::{At, refuse, stop};
 use crate::matching::{LastCopied, Tail, end_of, match_tails};
 use crate::reading::{Place, answer_for, id_of, partitions_of, some_offsets};
+use crate::retention;
 use crate::{Mirror, MirrorError, MirrorResult, Settings, history};
 use kavka_cluster_client::mirror_state::{
-    Change, CopyEnd, EpochStart, PartitionEntry, Phase, STATE_TOPIC, SourceEnd, State, TopicEntry,
+    Change, CopyEnd, EpochStart, PartitionEntry, Phase, RetentionEntry, STATE_TOPIC, SourceEnd, State,
+    TopicEntry,
 };
 use kavka_cluster_client::{ByPartition, Metadata, Topic};
 use kavka_concepts::TopicPartition;
@@ -115,7 +118,8 @@ impl Sides<'_> {
 }
 
 impl Mirror {
-    /// `names` must be `Relation::Returning`. One that has gone its own way is stopped, and stays writable.
+    /// `names` must be `Relation::Returning`. One that has gone its own way is stopped. It keeps the mark,
+    /// because `recopy` would delete whatever producers still wrote to it.
     pub(crate) async fn take_back(
         &self,
         names: &[&str],
@@ -135,40 +139,37 @@ impl Mirror {
         for (name, values) in described {
             result = result.and(values.map(|it| drop(configs.insert(name, it))).at_destination());
         }
+        for (name, values) in &mut configs {
+            retention::unmask(values, name, &self.state());
+        }
         let claims = self.claim_back(&sides, &configs).await?;
-        let partitions = |topic: &String| sides.partitions(topic);
-        // A topic that is still in use must not refuse its producers even for a moment.
-        let (destination, all) = (self.brief(&self.destination), claims.keys().flat_map(partitions));
-        let ends = some_offsets(&destination, &Vec::from_iter(all), LATEST).await;
-        let ends = ends.at_destination()?;
-        let check_ends = |topic| {
-            partitions(topic)
-                .iter()
-                .try_for_each(|name| sides.check_end(name, answer_for(&ends, name).at_destination()?))
-        };
-        let unchanged = || claims.keys().filter(|topic| check_ends(topic).is_ok());
-        self.destination
-            .alter_topics(unchanged().map(|topic| set_limit(topic, MARK)).collect())
-            .await?;
+        let marked = limits(MARK, &self.retention_while_marked());
+        let marks = claims.keys().map(|topic| (topic.clone(), marked.clone()));
+        result = result.and(first_of(
+            self.destination.set_configs(&marks.collect()).await?.failures,
+        ));
         self.destination.settle().await;
-        let logs = self
-            .destination
-            .take_tickets(copy, &Vec::from_iter(unchanged().flat_map(partitions)))
-            .await?;
-        let (mut changes, mut limits) = (self.adopt_positions(&claims, upstream).await?, Vec::new());
+        let all = Vec::from_iter(claims.keys().flat_map(|topic| sides.partitions(topic)));
+        let logs = self.destination.take_tickets(copy, &all).await?;
+        let (mut changes, mut unmarked) = (self.adopt_positions(&claims, upstream).await?, BTreeMap::new());
         for (topic, claim) in &claims {
-            let matched = async {
-                check_ends(topic)?;
-                self.match_marked(topic, &sides, &logs, Retention::of(&configs[topic]))
-                    .await
-            };
-            let phase = match matched.await {
+            let phase = match self
+                .match_marked(topic, &sides, &logs, Retention::of(&configs[topic]))
+                .await
+            {
                 Ok(entries) => {
                     changes.extend(entries);
                     Phase::Copying
                 }
-                Err(MirrorError::Stop(reason)) => {
-                    limits.push(set_limit(topic, &claim.max_message_bytes));
+                Err(MirrorError::Stop(mut reason)) => {
+                    // The mark would keep the coordinator from ending such a transaction.
+                    let is_open = |name: &TopicPartition| {
+                        answer_for(&logs, name).is_ok_and(|it| !it.open_transactions.is_empty())
+                    };
+                    if sides.partitions(topic).iter().any(is_open) {
+                        unmarked.insert(topic.clone(), limits(&claim.max_message_bytes, &configs[topic]));
+                        reason += " It stays writable so that its transactions can end. Keep producers away from it.";
+                    }
                     Phase::Stopped {
                         reason,
                         is_source_gone: false,
@@ -187,7 +188,7 @@ impl Mirror {
                 },
             ));
         }
-        self.destination.alter_topics(limits).await?;
+        first_of(self.destination.set_configs(&unmarked).await?.failures)?;
         self.store_if_claimed(&claims, changes).await.and(result)
     }
 
@@ -234,6 +235,10 @@ impl Mirror {
                     refuse!("Another process is changing {name}.");
                 };
                 changes.extend(claim.id.iter().flat_map(|id| removal_of_parts(state, id)));
+                let retention = RetentionEntry {
+                    configs: retention::limits_in(&configs[name]),
+                };
+                changes.extend(claim.id.iter().map(|id| Change::put(id, &retention)));
                 changes.push(Change::put(name, claim));
             }
             Ok(changes)
@@ -255,6 +260,11 @@ impl Mirror {
         let Phase::Promoted { at_ms } = sides.upstream.topics[topic].phase else {
             refuse!("{topic} is no longer promoted at the source.");
         };
+        // The caller must know of each open transaction before the topic is stopped.
+        names
+            .iter()
+            .try_for_each(|name| answer_for(logs, name).map(drop))
+            .at_destination()?;
         let source_ends = some_offsets(&self.brief(&self.source), &names, LATEST)
             .await
             .at_source()?;

@@ -24,9 +24,9 @@ const EMPTY_FETCHES_MAX: u32 = 3;
 pub(crate) struct Content {
     pub record: Record,
     pub is_marker: bool,
-    is_transactional: bool,
+    pub is_transactional: bool,
     /// The id without its shifts, and the epoch.
-    producer: (i64, i16),
+    pub producer: (i64, i16),
 }
 
 pub(crate) struct RecordWalk<'a> {

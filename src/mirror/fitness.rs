@@ -1,0 +1,205 @@
+//! Finds out beforehand whether the destination has room for a copy, and keeps it as safely as the source.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+
+use crate::check::some_of;
+use crate::configs::{describe, number};
+use crate::destination::Destination;
+use crate::error::At;
+use crate::{Mirror, MirrorResult};
+use kavka_cluster_client::admin::log_dirs::LogDir;
+use kavka_cluster_client::{Cluster, Metadata, Node};
+use kavka_concepts::{ConfigResource, ConfigResourceType, TopicPartition};
+use kavka_shell::units::bytes;
+
+pub(crate) const MIN_ISR: &str = "min.insync.replicas";
+
+/// What is not known is not compared.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Durability {
+    pub replicas: Option<i64>,
+    pub min_isr: Option<i64>,
+}
+
+impl Durability {
+    /// A leader never demands more replicas than its partition has.
+    fn effective_min_isr(self) -> Option<i64> {
+        Some(self.min_isr?.min(self.replicas.unwrap_or(i64::MAX)))
+    }
+}
+
+/// Takes each topic with its durability at the source and in the copy, and says what becomes weaker.
+pub(crate) fn weaker_durability(
+    topics: impl IntoIterator<Item = (String, Durability, Durability)>,
+) -> Vec<String> {
+    let mut drops = BTreeMap::<_, Vec<_>>::new();
+    for (name, source, copy) in topics {
+        for (key, before, after) in [
+            ("The replication factor", source.replicas, copy.replicas),
+            (MIN_ISR, source.effective_min_isr(), copy.effective_min_isr()),
+        ] {
+            if let Some((before, after)) = before.zip(after).filter(|(before, after)| after < before) {
+                drops.entry((key, before, after)).or_default().push(name.clone());
+            }
+        }
+    }
+    let sentences = drops.into_iter().map(|((key, before, after), names)| {
+        let names = some_of(names);
+        format!("{key} drops from {before} to {after}, so acks=all promises less for {names}.")
+    });
+    sentences.collect()
+}
+
+/// A broker that does not answer at once has `None`.
+async fn log_dirs(cluster: &Cluster, brokers: &[Node]) -> Vec<Option<Vec<LogDir>>> {
+    let ask = async |broker: &Node| {
+        let only_there = cluster.only_at(broker.address.clone());
+        only_there.describe_log_dirs(broker.id).await.ok()
+    };
+    join_all(brokers.iter().map(ask)).await
+}
+
+/// The bytes of each partition's largest replica, as far as the brokers tell. Tiered records do not count.
+pub(crate) async fn sizes_on_disk(cluster: &Cluster, brokers: &[Node]) -> BTreeMap<TopicPartition, u64> {
+    let mut sizes = BTreeMap::<_, u64>::new();
+    let dirs = log_dirs(cluster, brokers).await.into_iter().flatten().flatten();
+    for replica in dirs.flat_map(|it| it.replicas) {
+        let size = sizes.entry(replica.partition).or_default();
+        *size = (*size).max(replica.size_bytes.max(0) as u64);
+    }
+    sizes
+}
+
+/// Says so if the disks are known to have less than `needed` bytes free.
+fn lack_of_room(needed: u64, dirs: &[LogDir]) -> Option<String> {
+    let mut usable = dirs.iter().filter(|it| it.error.is_none() && !it.is_cordoned);
+    let free = usable.try_fold(0, |sum: u64, it| Some(sum.saturating_add(it.usable_bytes?)))?;
+    (needed > free && !dirs.is_empty()).then(|| {
+        format!(
+            "The copy does not fit: it needs about {} with all replicas, and the destination's disks have {} \
+             free. A full disk stops the other topics on it too.",
+            bytes(needed),
+            bytes(free)
+        )
+    })
+}
+
+impl Destination {
+    /// `needed` counts the bytes of all replicas.
+    pub async fn lack_of_room(&self, needed: u64) -> Option<String> {
+        let mut dirs = Vec::new();
+        for of_broker in log_dirs(self, &self.nodes().await.ok()?).await {
+            dirs.extend(of_broker?);
+        }
+        lack_of_room(needed, &dirs)
+    }
+
+    pub async fn default_min_isr(&self) -> Option<i64> {
+        let id = self.nodes().await.ok()?.first()?.id.to_string();
+        let broker = [ConfigResource::new(ConfigResourceType::Broker, id.as_str())];
+        let described = self.describe_configs(&broker, Some(&[MIN_ISR])).await.ok()?;
+        let mut entries = described.into_values().flatten().flatten();
+        entries
+            .find(|it| it.name.as_str() == MIN_ISR)?
+            .value?
+            .parse()
+            .ok()
+    }
+}
+
+impl Mirror {
+    pub(crate) fn replicas_of_new_copies(&self, copy: &Metadata) -> i16 {
+        let chosen = self
+            .settings
+            .replication_factor
+            .or(self.store.replication_factor());
+        chosen.unwrap_or(copy.brokers.len().min(3) as i16)
+    }
+
+    pub(crate) async fn warn_of_weaker_durability(
+        &self,
+        names: &[&str],
+        source: &Metadata,
+        copy: &Metadata,
+    ) -> MirrorResult {
+        let read = async |cluster: &Cluster, metadata: &Metadata| {
+            let existing = Vec::from_iter(names.iter().copied().filter(|it| metadata.topic(it).is_ok()));
+            describe(cluster, &existing, &[MIN_ISR]).await.map(|described| {
+                BTreeMap::from_iter(described.into_iter().map(|(name, values)| {
+                    let first = metadata.topic(&name).ok().and_then(|it| it.partitions.first());
+                    let replicas = first.map(|it| it.replicas.len() as i64);
+                    let min_isr = values.ok().and_then(|it| number(&it, MIN_ISR));
+                    (name, Durability { replicas, min_isr })
+                }))
+            })
+        };
+        let originals = read(&self.source, source).await.at_source()?;
+        let copies = read(&self.destination, copy).await.at_destination()?;
+        let new = Durability {
+            replicas: Some(self.replicas_of_new_copies(copy).into()).filter(|count| *count > 0),
+            min_isr: number(&self.settings.topic_configs, MIN_ISR)
+                .or(self.destination.default_min_isr().await),
+        };
+        let topics = originals.into_iter().map(|(name, original)| {
+            let copy = copies.get(&name).copied().unwrap_or(new);
+            (name, original, copy)
+        });
+        for text in weaker_durability(topics) {
+            self.remark(format!(
+                "Warning: {text} The mirror's file can set replication.factor and topic.config.{MIN_ISR}."
+            ));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod fitness_test {
+    use super::*;
+
+    #[test]
+    fn only_a_known_drop_of_durability_is_named() {
+        let with = |replicas, min_isr| Durability {
+            replicas: Some(replicas),
+            min_isr,
+        };
+        let topics = [
+            ("lower", with(3, Some(2)), with(3, Some(1))),
+            ("single", with(3, Some(2)), with(1, Some(2))),
+            ("stronger", with(1, Some(2)), with(3, Some(1))),
+            ("unknown", with(3, Some(2)), with(3, None)),
+        ];
+        assert_eq!(
+            weaker_durability(topics.map(|(name, source, copy)| (name.to_owned(), source, copy))),
+            [
+                "The replication factor drops from 3 to 1, so acks=all promises less for single.",
+                "min.insync.replicas drops from 2 to 1, so acks=all promises less for lower, single."
+            ]
+        );
+    }
+
+    #[test]
+    fn copy_must_fit_the_disks_that_take_new_replicas() {
+        let dir = |usable_bytes| LogDir {
+            path: String::new(),
+            error: None,
+            total_bytes: None,
+            usable_bytes,
+            is_cordoned: false,
+            replicas: Vec::new(),
+        };
+        let dirs = [
+            dir(Some(40)),
+            dir(Some(40)),
+            LogDir {
+                is_cordoned: true,
+                ..dir(Some(40))
+            },
+        ];
+        assert_eq!(lack_of_room(80, &dirs), None);
+        assert!(lack_of_room(81, &dirs).unwrap().contains("does not fit"));
+        assert_eq!(lack_of_room(81, &[dir(None)]), None);
+    }
+}

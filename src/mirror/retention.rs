@@ -1,0 +1,231 @@
+//! Keeps retention switched off on a marked copy, and remembers the source's for the promotion.
+//!
+//! A copied retention goes stale while the copier is down, and would then delete what the source still has.
+//! So a copy shrinks only by following the source's log start, or by a limit that the mirror's file sets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::configs::{self, POLICY, Values, is_marked, number};
+use crate::error::At;
+use crate::fitness::sizes_on_disk;
+use crate::positions::TopicIds;
+use crate::reading::{answer_for, partitions_of, some_offsets};
+use crate::{Mirror, MirrorResult};
+use kavka_cluster_client::mirror_state::{Change, Phase, RetentionEntry, State};
+use kavka_concepts::TopicPartition;
+use kavka_concepts::copy_append::{CopyAnswer, MARK_KEY};
+
+pub(crate) const BY_TIME: &str = "retention.ms";
+pub(crate) const BY_SIZE: &str = "retention.bytes";
+pub(crate) const KEYS: [&str; 2] = [BY_TIME, BY_SIZE];
+pub(crate) const OFF: &str = "-1";
+/// An entry has this key once the copy was found to compact although its source no longer did.
+pub(crate) const STALE_POLICY: &str = "stale.cleanup.policy";
+
+/// Under this key, an entry keeps a limit that a forced promotion leaves off.
+fn withheld(key: &str) -> String {
+    format!("withheld.{key}")
+}
+
+/// Under this key, an entry keeps the log start that a partition had at its promotion, unless that was 0.
+fn start_key(name: &TopicPartition) -> String {
+    format!("log.start.{}", name.partition)
+}
+
+/// What a topic deletes after its promotion is no loss, so later commands judge it by these log starts.
+pub(crate) fn remember_starts(
+    state: &State,
+    topics: &TopicIds,
+    logs: &BTreeMap<TopicPartition, CopyAnswer>,
+) -> Vec<Change> {
+    let mut entries = BTreeMap::new();
+    for (name, log) in logs.iter().filter(|(_, log)| log.log_start > 0) {
+        let entry = entries
+            .entry(&*name.topic)
+            .or_insert_with(|| remembered(state, &name.topic));
+        entry.insert(start_key(name), log.log_start.to_string());
+    }
+    let changes = entries
+        .into_iter()
+        .filter_map(|(name, it)| remember(state, topics.get(name)?, it));
+    changes.collect()
+}
+
+pub(crate) fn start_at_promotion(state: &State, name: &TopicPartition) -> Option<i64> {
+    let id = state.topics.get(&*name.topic)?.id.as_ref()?;
+    number(&state.retentions.get(id)?.configs, &start_key(name))
+}
+
+pub(crate) fn limit(values: &Values, key: &str) -> Option<i64> {
+    number(values, key).filter(|limit| *limit >= 0)
+}
+
+pub(crate) fn limits_in(values: &Values) -> Values {
+    let limits = values.iter().filter(|(key, _)| KEYS.contains(&key.as_str()));
+    limits.map(|(key, value)| (key.clone(), value.clone())).collect()
+}
+
+pub(crate) fn remembered(state: &State, topic: &str) -> Values {
+    let entry = state
+        .topics
+        .get(topic)
+        .and_then(|it| state.retentions.get(it.id.as_ref()?));
+    entry.map(|it| it.configs.clone()).unwrap_or_default()
+}
+
+/// There is no change if the state has these `configs` already. `id` is that of the copy.
+pub(crate) fn remember(state: &State, id: &str, configs: Values) -> Option<Change> {
+    let entry = RetentionEntry { configs };
+    (state.retentions.get(id) != Some(&entry)).then(|| Change::put(id, &entry))
+}
+
+/// Puts the true retention into the configs of a marked copy. `state` is that of its own cluster.
+pub(crate) fn unmask(values: &mut Values, topic: &str, state: &State) {
+    if is_marked(values) {
+        for (key, value) in limits_in(&remembered(state, topic)) {
+            if limit(values, &key).is_none() {
+                values.insert(key, value);
+            }
+        }
+    }
+}
+
+impl Mirror {
+    /// The retention that a copy has until its promotion.
+    pub(crate) fn retention_while_marked(&self) -> Values {
+        let mut values = Values::from(KEYS.map(|key| (key.to_owned(), OFF.to_owned())));
+        values.extend(limits_in(&self.settings.topic_configs));
+        values
+    }
+
+    pub(crate) fn warn_of_own_retention(&self) {
+        for (key, value) in limits_in(&self.settings.topic_configs) {
+            self.remark(format!(
+                "Warning: topic.config.{key}={value} cannot keep records longer than the source does. Until \
+                 its promotion, a copy deletes whatever its source has deleted."
+            ));
+        }
+    }
+
+    /// The copies that kavka 0.2.0 has made have retention switched on, and their source may be gone.
+    pub(crate) async fn switch_all_retention_off(&self) -> MirrorResult {
+        let topics = TopicIds::from_iter(
+            self.state()
+                .topics_of(&self.settings.name)
+                .filter(|(_, it)| matches!(it.phase, Phase::Copying | Phase::Stopped { .. }))
+                .filter_map(|(name, it)| Some((name.clone(), it.id.clone()?))),
+        );
+        self.switch_retention_off(&topics).await.map(drop)
+    }
+
+    /// Returns the configs that the topics had. It passes over a topic that it may not describe or change.
+    async fn switch_retention_off(&self, topics: &TopicIds) -> MirrorResult<BTreeMap<String, Values>> {
+        let names = Vec::from_iter(topics.keys().map(String::as_str));
+        let described =
+            configs::describe(&self.destination, &names, &[BY_TIME, BY_SIZE, POLICY, MARK_KEY]).await;
+        let described = described.at_destination()?.into_iter();
+        let found = BTreeMap::from_iter(described.filter_map(|(name, it)| Some((name, it.ok()?))));
+        let note = |state: &State| {
+            let changes = found.iter().filter_map(|(name, values)| {
+                let mut configs = remembered(state, name);
+                for (key, value) in limits_in(values) {
+                    // Whoever has removed the mark may have chosen another retention too.
+                    if !configs.contains_key(&key) || (!is_marked(values) && value != OFF) {
+                        configs.insert(key, value);
+                    }
+                }
+                remember(state, topics.get(name)?, configs)
+            });
+            Ok(changes.collect())
+        };
+        self.store.update(&note).await?;
+        let marked = found.iter().filter(|(_, values)| is_marked(values));
+        let changes =
+            marked.map(|(name, values)| (name.clone(), self.changes_of_copy(values, &Values::new())));
+        self.destination.set_configs(&changes.collect()).await?;
+        Ok(found)
+    }
+
+    /// A forced promotion cannot ask the source, so it leaves off each limit that could delete at once.
+    pub(crate) async fn withhold_stale_retention(&self, topics: &TopicIds) -> MirrorResult {
+        let found = self.switch_retention_off(topics).await?;
+        let deletes = |name: &&String| {
+            let policy = found.get(*name).and_then(|it| it.get(POLICY));
+            policy.is_none_or(|it| it.contains("delete"))
+        };
+        let reached = self
+            .reached_limits(topics.keys().filter(deletes).collect())
+            .await?;
+        let withhold = |state: &State| {
+            let changes = topics.iter().filter_map(|(name, id)| {
+                let mut configs = remembered(state, name);
+                for key in KEYS
+                    .into_iter()
+                    .filter(|key| reached.contains(&(name.clone(), *key)))
+                {
+                    let former = configs.insert(key.to_owned(), OFF.to_owned());
+                    configs.extend(former.filter(|it| it != OFF).map(|it| (withheld(key), it)));
+                }
+                configs.extend(limits_in(&self.settings.topic_configs));
+                remember(state, id, configs)
+            });
+            Ok(changes.collect())
+        };
+        self.store.update(&withhold).await
+    }
+
+    /// The topics and keys whose remembered limit is reached, or may be because a broker does not tell.
+    async fn reached_limits(&self, topics: Vec<&String>) -> MirrorResult<BTreeSet<(String, &'static str)>> {
+        let (cluster, own) = (self.brief(&self.destination), &self.settings.topic_configs);
+        let copy = cluster.metadata(None).await.at_destination()?;
+        let with_limit = |key: &str| {
+            let mut partitions = BTreeMap::<_, Vec<_>>::new();
+            for name in topics.iter().filter(|_| !own.contains_key(key)) {
+                if let (Some(limit), Ok(topic)) =
+                    (limit(&remembered(&self.state(), name), key), copy.topic(name))
+                {
+                    partitions
+                        .entry(limit)
+                        .or_default()
+                        .extend(partitions_of(name, topic));
+                }
+            }
+            partitions
+        };
+        let (by_time, by_size, mut reached) = (with_limit(BY_TIME), with_limit(BY_SIZE), BTreeSet::new());
+        let all = Vec::from_iter(by_time.values().flatten().cloned());
+        let first = some_offsets(&cluster, &all, 0).await.at_destination()?;
+        for (ms, names) in by_time {
+            let oldest_ms = self.clock.now_ms().saturating_sub(ms).max(0);
+            let first_kept = some_offsets(&cluster, &names, oldest_ms).await.at_destination()?;
+            for name in names {
+                if !answer_for(&first, &name).is_ok_and(|it| answer_for(&first_kept, &name) == Ok(it)) {
+                    reached.insert((name.topic.to_string(), BY_TIME));
+                }
+            }
+        }
+        let sizes = match by_size.is_empty() || own.contains_key("remote.storage.enable") {
+            true => BTreeMap::new(),
+            false => sizes_on_disk(&cluster, &copy.brokers).await,
+        };
+        for (bytes, names) in by_size {
+            let large = names
+                .iter()
+                .filter(|it| sizes.get(it).is_none_or(|size| *size >= bytes as u64));
+            reached.extend(large.map(|it| (it.topic.to_string(), BY_SIZE)));
+        }
+        Ok(reached)
+    }
+
+    pub(crate) fn warn_of_withheld_retention(&self, name: &str) {
+        let configs = remembered(&self.state(), name);
+        for key in KEYS {
+            if let Some(value) = configs.get(&withheld(key)) {
+                self.remark(format!(
+                    "Warning: {name} keeps {key}=-1, because the source's last known value could delete records \
+                     at once. This puts it back: kavka configs --alter --topic {name} --add-config {key}={value}"
+                ));
+            }
+        }
+    }
+}

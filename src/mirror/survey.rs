@@ -1,0 +1,289 @@
+//! Looks at the topics and at both ends of their logs on the two sides, and tells a `Judgement` of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use crate::check::some_of;
+use crate::clusters::read_upstream;
+use crate::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate, lacking_beginning};
+use crate::cut_over::reversal::{Relation, relation};
+use crate::error::At;
+use crate::reading::{Offsets, answer_for, may_be, offsets, partitions_of, some_offsets};
+use crate::retention::{self, BY_SIZE, BY_TIME};
+use crate::settings::is_reserved;
+use crate::{Mirror, MirrorResult, Patterns};
+use kavka_cluster_client::mirror_state::{Phase, State};
+use kavka_cluster_client::{ByPartition, Cluster, ClusterResult, Metadata};
+use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
+use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
+
+/// The two clusters as one look has found them.
+pub(crate) struct Survey {
+    pub source: Metadata,
+    pub copy: Metadata,
+    /// The source's own state.
+    pub upstream: State,
+}
+
+/// The start and the end of each log.
+pub(crate) async fn spans(
+    cluster: &Cluster,
+    names: &[TopicPartition],
+) -> ClusterResult<ByPartition<Range<i64>>> {
+    let starts = some_offsets(cluster, names, EARLIEST).await?;
+    let ends = some_offsets(cluster, names, LATEST).await?;
+    let span = |name| Ok(answer_for(&starts, name)?..answer_for(&ends, name)?);
+    Ok(names.iter().map(|name| (name.clone(), span(name))).collect())
+}
+
+impl Mirror {
+    pub(crate) async fn survey(&self) -> MirrorResult<Survey> {
+        let ((source, copy), mut upstream) = (self.both_sides().await?, State::default());
+        // A topic that the copier has just begun must not pass for somebody else's.
+        self.store.refresh().await?;
+        read_upstream(&self.source, &source, &mut upstream).await?;
+        Ok(Survey {
+            source,
+            copy,
+            upstream,
+        })
+    }
+
+    /// Why the copier could not begin some of the topics that the file chooses, by its last report.
+    pub(crate) fn reported_left_out(&self) -> BTreeMap<String, String> {
+        let state = self.state();
+        let report = state.reports.get(&self.settings.name);
+        let mut left_out = report.map(|it| it.left_out.clone()).unwrap_or_default();
+        left_out.retain(|name, _| self.settings.has_topic(name));
+        left_out
+    }
+
+    /// What has become of the source's chosen topics, apart from those that are being copied or are promoted.
+    pub(crate) fn fates(&self, survey: &Survey, patterns: &Patterns) -> BTreeMap<String, TopicFate> {
+        let (state, mut left_out) = (self.state(), self.reported_left_out());
+        let chosen = survey
+            .source
+            .known_topics()
+            .filter(|(name, it)| patterns.matches(name) && self.settings.has_topic(name) && !it.is_internal);
+        let fates = chosen.filter_map(|(name, original)| {
+            let fate = match relation(
+                &self.settings,
+                (name, original),
+                &survey.copy,
+                &state,
+                &survey.upstream,
+            ) {
+                Relation::New | Relation::Returning => left_out
+                    .remove(name)
+                    .map_or(TopicFate::NotBegun, TopicFate::LeftOut),
+                Relation::Taken(reason) => TopicFate::LeftOut(reason),
+                Relation::CopiedFromHere => return None,
+                Relation::Known => {
+                    let entry = state.topics.get(name)?;
+                    match &entry.phase {
+                        _ if !survey.copy.topic(name).is_ok_and(|it| may_be(it, &entry.id)) => {
+                            TopicFate::CopyDeleted
+                        }
+                        Phase::Stopped { reason, .. } => TopicFate::Stopped(reason.clone()),
+                        _ if may_be(original, &entry.source_id)
+                            || is_reversed(name, &state, &survey.upstream) =>
+                        {
+                            return None;
+                        }
+                        _ => TopicFate::Stopped(
+                            "The topic was deleted and made anew at the source.".to_owned(),
+                        ),
+                    }
+                }
+            };
+            Some((name.to_owned(), fate))
+        });
+        fates.collect()
+    }
+
+    /// Judges the topics that `patterns` match, and their logs. One that is not begun counts as missing.
+    pub(crate) async fn judge(&self, survey: &Survey, patterns: &Patterns) -> MirrorResult<Judgement> {
+        let mut judgement = self.judge_logs(survey, &|name| patterns.matches(name)).await?;
+        for (name, fate) in self.fates(survey, patterns) {
+            judgement.topic(&name, &fate, Stage::Final);
+        }
+        judgement.merge(self.judge_choice(&survey.source, patterns).await?);
+        Ok(judgement)
+    }
+
+    /// Names the topics that the file does not choose, and those that it chooses but the source does not show.
+    pub(crate) async fn judge_choice(
+        &self,
+        source: &Metadata,
+        patterns: &Patterns,
+    ) -> MirrorResult<Judgement> {
+        let (mut judgement, settings) = (Judgement::default(), &self.settings);
+        let excluded = source.known_topics().filter(|(name, it)| {
+            patterns.matches(name) && !settings.has_topic(name) && !it.is_internal && !is_reserved(name)
+        });
+        let excluded = some_of(excluded.map(|(name, _)| name.to_owned()));
+        if !excluded.is_empty() {
+            let text = format!("The mirror's file does not choose these topics: {excluded}.");
+            judgement.add(Kind::Excluded, Part::Topics, text);
+        }
+        let mut absent = BTreeSet::from_iter(source.topics.keys().cloned());
+        absent.extend(
+            self.state()
+                .topics_of(&settings.name)
+                .map(|(name, _)| name.clone()),
+        );
+        absent.extend(
+            settings
+                .selection
+                .topic_patterns()
+                .exact_names()
+                .map(str::to_owned),
+        );
+        absent
+            .retain(|name| patterns.matches(name) && settings.has_topic(name) && source.topic(name).is_err());
+        if absent.is_empty() {
+            return Ok(judgement);
+        }
+        // Only a request by name tells a topic that is hidden from one that is deleted.
+        let names = Vec::from_iter(absent.iter().map(String::as_str));
+        let by_name = self.source.metadata(Some(&names)).await.at_source()?;
+        for name in names {
+            match by_name.topic(name) {
+                Err(error) if error.code() == ErrorCode::UnknownTopicOrPartition => {
+                    judgement.topic(name, &TopicFate::Unlisted, Stage::Final)
+                }
+                Ok(_) => judgement.topic(name, &TopicFate::NotBegun, Stage::Final),
+                found => drop(judgement.seen(Part::Topics, name, found.at_source())),
+            }
+        }
+        Ok(judgement)
+    }
+
+    /// The source's partitions of the topics that exist on both sides, and are neither stopped nor reversed.
+    fn comparable(&self, survey: &Survey, is_wanted: &dyn Fn(&str) -> bool) -> Vec<TopicPartition> {
+        let (state, mut names) = (self.state(), Vec::new());
+        for (name, entry) in state
+            .topics_of(&self.settings.name)
+            .filter(|(name, _)| is_wanted(name))
+        {
+            if let (Ok(original), Ok(here)) = (survey.source.topic(name), survey.copy.topic(name))
+                && may_be(original, &entry.source_id)
+                && entry.id.is_some()
+                && may_be(here, &entry.id)
+                && !matches!(entry.phase, Phase::Stopped { .. } | Phase::Returning)
+                && !is_reversed(name, &state, &survey.upstream)
+            {
+                names.extend(partitions_of(name, original));
+            }
+        }
+        names
+    }
+
+    /// The offsets below which the retention in the mirror's file may have deleted, if it sets one.
+    async fn expired_by_own_retention(&self, names: &[TopicPartition]) -> MirrorResult<Offsets> {
+        let own = &self.settings.topic_configs;
+        if retention::limit(own, BY_SIZE).is_some() {
+            return Ok(names.iter().map(|name| (name.clone(), i64::MAX)).collect());
+        }
+        let Some(ms) = retention::limit(own, BY_TIME) else {
+            return Ok(Offsets::new());
+        };
+        let oldest_ms = self.clock.now_ms().saturating_sub(ms).max(0);
+        let mut first_kept = offsets(&self.source, names, oldest_ms).await.at_source()?;
+        first_kept
+            .values_mut()
+            .filter(|it| **it < 0)
+            .for_each(|it| *it = i64::MAX);
+        Ok(first_kept)
+    }
+
+    pub(crate) async fn judge_logs(
+        &self,
+        survey: &Survey,
+        is_wanted: &dyn Fn(&str) -> bool,
+    ) -> MirrorResult<Judgement> {
+        let (names, mut judgement) = (self.comparable(survey, is_wanted), Judgement::default());
+        let created = Vec::from_iter(
+            names
+                .iter()
+                .filter(|it| survey.copy.partition(it).is_ok())
+                .cloned(),
+        );
+        let mut copies = spans(&self.destination, &created).await.at_destination()?;
+        let originals = spans(&self.source, &names).await.at_source()?;
+        let expired_to = self.expired_by_own_retention(&names).await?;
+        let state = self.state();
+        for (name, source) in originals {
+            let copy = copies.remove(&name).unwrap_or(Ok(0..0)).at_destination();
+            let both = source.at_source().and_then(|source| Ok((source, copy?)));
+            let Some((mut source, mut copy)) = judgement.seen(Part::Records, &name.to_string(), both) else {
+                continue;
+            };
+            let (topic, entry) = (state.topics.get(&*name.topic), state.partition(&name));
+            if let Some(entry) = entry.filter(|it| (0..it.skipped_to).contains(&source.start)) {
+                // A new leader can show offsets again that the former one had deleted.
+                source.start = entry.skipped_to;
+            }
+            let mut excuse =
+                |text: &str| judgement.add(Kind::Excluded, Part::Records, format!("{} {text}", name.topic));
+            let mut stage = Stage::Growing;
+            if topic.is_some_and(|it| matches!(it.phase, Phase::Opening { .. } | Phase::Promoted { .. })) {
+                let start = retention::start_at_promotion(&state, &name).unwrap_or(0);
+                if copy.start > start.max(source.start) {
+                    excuse("is promoted, and begins at a later offset than its source.");
+                }
+                (stage, copy) = (Stage::Final, start..state.copy_end(&name).min(copy.end));
+            }
+            if lacking_beginning(&source, &copy).is_some() && expired_to.get(&name) >= Some(&copy.start) {
+                excuse("keeps fewer records than its source, by the retention in the mirror's file.");
+                copy.start = source.start;
+            }
+            judgement.log(&name, source, copy, stage);
+            if let Some(loss) = topic
+                .and_then(|it| it.loss.as_ref())
+                .filter(|_| stage == Stage::Growing)
+            {
+                judgement.add(Kind::DeletedAtSource, Part::Records, loss.text.as_str());
+            }
+        }
+        Ok(judgement)
+    }
+
+    /// How the user gets what is missing.
+    pub(crate) fn cures(&self, judgement: &Judgement) -> Vec<String> {
+        let (run, recopy) = (self.settings.command("run"), self.settings.command("recopy"));
+        let cures = [
+            (
+                Part::Topics,
+                format!("A topic is begun only while {run} is running."),
+            ),
+            (
+                Part::Records,
+                format!("{recopy} copies a topic anew if --topics has its exact name."),
+            ),
+        ];
+        let needed = cures.into_iter().filter(|(part, _)| judgement.has_loss_of(*part));
+        needed.map(|(_, cure)| cure).collect()
+    }
+
+    /// Names all findings, and fails at a loss that the user has not accepted.
+    pub(crate) fn conclude(&self, judgement: &Judgement) -> MirrorResult {
+        let verdict = judgement.conclude(self.settings.on_loss, &self.print_remark);
+        verdict.inspect_err(|_| self.cures(judgement).iter().for_each(|cure| self.remark(cure)))
+    }
+
+    /// Concludes only if that fails, so that a command can end before its next step.
+    pub(crate) fn fail_at_loss(&self, judgement: &Judgement) -> MirrorResult {
+        if judgement.is_complete() || self.settings.on_loss == OnLoss::Accept {
+            return Ok(());
+        }
+        self.conclude(judgement)
+    }
+}
+
+/// True if the source has since become a copy of the destination's topic.
+pub(crate) fn is_reversed(name: &str, state: &State, upstream: &State) -> bool {
+    let reversals = |state: &State| state.topics.get(name).map(|it| it.reversals);
+    reversals(upstream) > reversals(state)
+}

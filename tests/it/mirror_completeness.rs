@@ -1,0 +1,200 @@
+//! The commands of `kavka mirror` succeed only if nothing is missing, whatever the operator has done.
+
+use std::fs;
+
+use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka::record::{BatchBuilder, BatchOptions};
+
+use crate::copy_append::Copier;
+use crate::mirror::{produce, run, values, wait_for};
+use crate::support::client::Client;
+use crate::support::mirror::MirrorFile;
+use crate::support::node::{Node, wait_until};
+use crate::support::topic;
+
+/// Creates a topic with four records of different keys, which are an hour old.
+fn fill(node: &Node, name: &str, configs: &[(&str, &str)]) {
+    let (mut client, mut batch) = (
+        Client::connect(node.address()),
+        BatchBuilder::new(BatchOptions::default()),
+    );
+    topic::create(&mut client, name, 1, configs);
+    for letter in [b"a", b"b", b"c", b"d"] {
+        batch.append(topic::now_ms() - 3_600_000, Some(letter), Some(letter), &[]);
+    }
+    topic::produce(&mut client, name, 0, batch.build().unwrap()).unwrap();
+}
+
+fn configure(node: &Node, name: &str, config: &str) {
+    run(
+        node,
+        &format!("configs --alter --topic {name} --add-config {config}"),
+    );
+}
+
+fn wait_for_config(node: &Node, name: &str, config: &str) {
+    wait_for(
+        node,
+        &format!("topics --describe --topic {name}"),
+        &format!(",{config}"),
+    );
+}
+
+/// The copy of owners passes over the offsets 5 and 6. Compaction can explain only the second.
+fn copy_with_gap(old: &Node, new: &Node) {
+    let now_ms = topic::now_ms();
+    let record = |base_offset, key: &[u8]| {
+        let mut batch = BatchBuilder::new(BatchOptions {
+            base_offset,
+            ..BatchOptions::default()
+        });
+        batch.append(now_ms, Some(key), Some(key), &[]);
+        batch.build().unwrap()
+    };
+    for key in [b"e", b"f", b"g", b"g"] {
+        topic::produce(&mut Client::connect(old.address()), "owners", 0, record(0, key)).unwrap();
+    }
+    let mut copier = Copier::new(new.address(), "owners");
+    copier.take_ticket().unwrap();
+    copier.copy(&[record(4, b"e"), record(7, b"g")]).unwrap();
+}
+
+#[test]
+fn copy_that_lacks_records_is_promoted_only_on_request() {
+    let [old, new] = [(); 2].map(|()| Node::start(&[]));
+    fill(&old, "orders", &[("retention.ms", "77000000")]);
+    fill(&old, "other", &[]);
+    fill(&old, "owners", &[("cleanup.policy", "compact")]);
+    let chosen = [
+        "topics are orders, other, owners.",
+        "retention.ms=-1 cannot keep records longer",
+    ];
+    MirrorFile::new(&old, &new, "topic.config.retention.ms=-1").expect("check", 0, &chosen);
+    let mut mirror = MirrorFile::new(&old, &new, "");
+    mirror.start("run");
+    wait_for(
+        &new,
+        "get-offsets --topic o.*",
+        "orders:0:4\nother:0:4\nowners:0:4",
+    );
+    mirror.kill();
+
+    let cut = new.data().with_file_name("cut.json");
+    let partitions =
+        ["orders", "other"].map(|it| serde_json::json!({ "topic": it, "partition": 0, "offset": 3 }));
+    fs::write(&cut, serde_json::json!({ "partitions": partitions }).to_string()).unwrap();
+    run(
+        &new,
+        &format!("delete-records --offset-json-file {}", cut.display()),
+    );
+    copy_with_gap(&old, &new);
+    let lack = "orders-0 lacks the offsets 0 to 2";
+    mirror.expect(
+        "verify",
+        1,
+        &[lack, "lacks 1 offset from 5 to 5", "--accept-loss"],
+    );
+    mirror.expect("verify --accept-loss", 0, &[lack]);
+    mirror.expect("check", 1, &[lack]);
+
+    mirror.expect("recopy --topics other --execute", 0, &["other is deleted"]);
+    mirror.start("run");
+    mirror.expect("promote --topics orders", 1, &[lack, "Nothing was promoted"]);
+    wait_for(&new, "status --output text", "orders-0");
+    assert_eq!(values(&new, "other"), "a b c d");
+    mirror.expect("recopy --topics other", 1, &["None of these"]);
+    mirror.kill();
+
+    wait_for_config(&new, "orders", "retention.ms=-1");
+    configure(&old, "orders", "retention.ms=88000000");
+    configure(&old, "owners", "cleanup.policy=delete");
+    mirror.expect(
+        "promote --topics o.* --accept-loss",
+        0,
+        &[lack, "lacks 2 offsets from 5 to 6"],
+    );
+    wait_for_config(&new, "orders", "retention.ms=88000000");
+    fill(&old, "overlooked", &[]);
+    mirror.expect("promote --topics o.*", 1, &[lack, "overlooked is not copied yet"]);
+}
+
+#[test]
+fn forced_promotion_passes_odd_topics_and_a_drill_leaves_a_copy() {
+    let old = Node::start(&[("log.initial.task.delay.ms", "3600000")]);
+    let new = Node::start(&[
+        ("authorizer.class.name", STANDARD_AUTHORIZER),
+        ("allow.everyone.if.no.acl.found", "true"),
+    ]);
+    fill(
+        &old,
+        "aged",
+        &[("retention.ms", "60000"), ("retention.bytes", "9000")],
+    );
+    fill(
+        &old,
+        "big",
+        &[("retention.ms", "77000000"), ("retention.bytes", "10")],
+    );
+    fill(&old, "deleted", &[]);
+    fill(&old, "denied", &[]);
+    let mut mirror = MirrorFile::new(&old, &new, "");
+    mirror.start("run");
+    wait_for(
+        &new,
+        "get-offsets --topic [a-d].*",
+        "aged:0:4\nbig:0:4\ndeleted:0:4\ndenied:0:4",
+    );
+    mirror.kill();
+    run(&new, "topics --delete --topic deleted");
+    run(
+        &new,
+        "acls --add --topic denied --allow-principal User:ANONYMOUS --operation Read",
+    );
+    let phrases = [
+        "2 topics can be written to",
+        "The copy of deleted was deleted",
+        "denied could not be promoted",
+        "aged keeps retention.ms=-1",
+        "big keeps retention.bytes=-1",
+    ];
+    mirror.expect("promote --force --topics .*", 1, &phrases);
+    for (name, by_time, by_size) in [("aged", -1, 9000), ("big", 77_000_000, -1)] {
+        wait_for_config(&new, name, &format!("retention.ms={by_time}"));
+        wait_for_config(&new, name, &format!("retention.bytes={by_size}"));
+        assert_eq!(produce(&new, name, "drill"), Ok(4));
+    }
+
+    run(&new, "topics --delete --topic big");
+    mirror.expect(
+        "promote --force --topics big",
+        1,
+        &["The copy of big was deleted"],
+    );
+    mirror.expect("verify --topics big", 1, &["The copy of big was deleted"]);
+    mirror.start("run");
+    wait_for(&new, "get-offsets --topic big", "big:0:4");
+
+    produce(&old, "aged", "uncopied").unwrap();
+    mirror.expect("verify --topics aged", 1, &["beyond the end of the copy"]);
+    mirror.kill();
+    mirror.start("reverse");
+    wait_for(&old, "status --output text", "has stopped the topic aged");
+    wait_until("the old side is read-only", || {
+        produce(&old, "aged", "late") == Err(44)
+    });
+}
+
+#[test]
+fn copy_of_a_copy_gets_the_true_retention() {
+    let [first, second, third] = [(); 3].map(|()| Node::start(&[]));
+    fill(&first, "orders", &[("retention.ms", "77000000")]);
+    let [_, last] = [(&first, &second), (&second, &third)].map(|(from, to)| {
+        let mut mirror = MirrorFile::new(from, to, "");
+        mirror.start("run");
+        wait_for(to, "get-offsets --topic orders", "orders:0:4");
+        assert!(run(to, "topics --describe --topic orders").contains("retention.ms=-1"));
+        mirror
+    });
+    last.expect("promote --force --topics orders", 0, &[]);
+    wait_for_config(&third, "orders", "retention.ms=77000000");
+}
