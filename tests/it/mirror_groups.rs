@@ -131,13 +131,16 @@ fn wide_odd_and_hidden_groups_hold_up_no_other() {
     (0..8).for_each(|index| commit_with_metadata(&old, "wide", index, 900));
     commit_with_metadata(&old, "wordy", 0, 2000);
     change(&new, "add", "group", "admin@denied");
+    commit(&old, "secret", 0);
+    let backup = Folder::new();
+    backup.expect(&old, "backup run --once", 0, &[]);
+    change(&old, "add", "group", "admin@secret");
     change(&old, "add", "cluster", "admin@");
     let (mut mirror, hidden) = (MirrorFile::new(&old, &new, "acls=none"), "groups may be hidden");
     mirror.expect("check", 0, &[hidden]);
     mirror.start("run");
     mirror.wait_for(hidden);
-    let backup = Folder::new();
-    backup.expect(&old, "backup run --once", 0, &[hidden]);
+    Folder::new().expect(&old, "backup run --once", 0, &[hidden]);
     await_offset(&new, "wordy", 0);
     mirror.expect(
         "promote --topics orders --force",
@@ -145,6 +148,14 @@ fn wide_odd_and_hidden_groups_hold_up_no_other() {
         &["group denied", "wordy has its offsets, but not their metadata"],
     );
     assert_eq!(offsets(&new, "wide"), [0; 8]);
-    backup.expect(&new, "restore --rename orders=restored --groups wide", 0, &[]);
+    commit(&old, "later", 0);
+    backup.expect(&old, "backup run --once", 1, &["older or missing: secret."]);
+    backup.expect(
+        &new,
+        "restore --rename orders=restored --groups wide,later",
+        0,
+        &[],
+    );
     assert_eq!(offsets(&new, "wide"), [0; 16]);
+    assert_eq!(offsets(&new, "later"), [0; 8]);
 }

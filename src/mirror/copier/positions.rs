@@ -183,10 +183,9 @@ impl Copier<'_> {
             }
             Some(pending) if pending.barrier_read.elapsed() >= mirror.seconds(OVERDUE_SECONDS) => {
                 let later = self.read_barrier(&memory.caught_up).await?;
-                // A topic may have been deleted before its copy began.
-                pending.barrier.ends.retain(|name, _| {
-                    later.ends.contains_key(name) || mirror.state().topics.contains_key(&*name.topic)
-                });
+                pending
+                    .barrier
+                    .forget_vanished(&later, |topic| mirror.state().topics.contains_key(topic));
                 pending.barrier.lower_to(&later);
                 pending.barrier_read = Instant::now();
                 memory.publication_outcome = self.holdup(&pending.barrier).map_or(Ok(()), explain_delay);

@@ -111,6 +111,16 @@ impl Barrier {
         }
     }
 
+    /// A topic may be deleted before its copy begins, or be copied anew with fewer partitions.
+    pub fn forget_vanished(&mut self, later: &Self, has_copy: impl Fn(&str) -> bool) {
+        self.ends.retain(
+            |name, _| match later.ends.get(&TopicPartition::new(name.topic.clone(), 0)) {
+                None | Some(&LogEnd::UNREACHABLE) => has_copy(&name.topic),
+                Some(_) => later.ends.contains_key(name),
+            },
+        );
+    }
+
     /// A position beyond its log's end would skip the records that are written there later.
     pub fn limit(&self, positions: &mut Positions) {
         for positions in positions.values_mut() {

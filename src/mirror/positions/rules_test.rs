@@ -90,6 +90,17 @@ fn barrier_only_falls_and_no_position_lies_beyond_it() {
 }
 
 #[test]
+fn barrier_forgets_only_partitions_that_no_copy_will_have() {
+    let mut first = barrier(&[10, 10], 1);
+    first.forget_vanished(&Barrier::default(), |_| true);
+    assert_eq!(first.ends.len(), 2);
+    first.forget_vanished(&barrier(&[3], 0), |_| true);
+    assert_eq!(first.ends.len(), 1);
+    first.forget_vanished(&Barrier::default(), |_| false);
+    assert!(first.ends.is_empty());
+}
+
+#[test]
 fn copier_only_fills_the_gaps_of_a_group_that_has_moved() {
     let (wanted, gap) = (offsets(&[70, 70, 70]), offsets(&[-1, -1, 70]));
     assert_eq!(here(&[50, 40]).to_publish(&wanted), wanted);

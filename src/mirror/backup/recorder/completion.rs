@@ -13,7 +13,9 @@ use crate::check::some_of;
 use crate::clusters::confirm_leaders;
 use crate::configs;
 use crate::error::{At, refuse};
-use crate::positions::{Barrier, Group, Holdup, LogEnd, Positions, Reached, TopicIds, Wait, hidden_groups};
+use crate::positions::{
+    Barrier, Group, HIDDEN_GROUPS_SECONDS, Holdup, LogEnd, Positions, Reached, TopicIds, Wait, hidden_groups,
+};
 use crate::reading::{Offsets, answer_for, may_be, offsets, partitions_of};
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Metadata;
@@ -32,7 +34,7 @@ const LOOK_AGAIN_SECONDS: u32 = 10;
 
 /// The positions at one time.
 #[derive(Default)]
-pub(super) struct Reading {
+struct Reading {
     /// The generation of each topic, and the source's log starts before the positions were read.
     topics: BTreeMap<String, (u64, Vec<i64>)>,
     positions: Positions,
@@ -40,6 +42,13 @@ pub(super) struct Reading {
     unread: BTreeSet<String>,
     /// A failure that may pass. The other groups get their positions, but the backup is not complete.
     outage: Option<MirrorError>,
+}
+
+#[derive(Default)]
+pub(super) struct CompletionMemory {
+    /// The reading that was published last.
+    published: Reading,
+    next_rights_check: Option<Instant>,
 }
 
 /// Without any position, a restored group would begin wherever its settings say.
@@ -137,16 +146,18 @@ impl Recorder<'_> {
         Ok(())
     }
 
-    /// `published` is the reading before this one.
-    pub(super) async fn complete(&self, published: &mut Reading) -> MirrorResult {
+    pub(super) async fn complete(&self, memory: &mut CompletionMemory) -> MirrorResult {
         self.await_survey().await;
-        self.look_for_hidden_groups().await?;
+        if memory.next_rights_check <= Some(Instant::now()) {
+            self.look_for_hidden_groups().await?;
+            memory.next_rights_check = Some(Instant::now() + self.backup.seconds(HIDDEN_GROUPS_SECONDS));
+        }
         self.ledger.borrow_mut().holdup = None;
         let (at_ms, renewals) = (self.now_ms(), self.ledger.borrow().renewals);
         let mut reading = Box::pin(self.read_positions()).await?;
         let mut barrier = Box::pin(self.decided_ends(&reading)).await?;
         let latest = Box::pin(self.await_barrier(&reading, &mut barrier)).await;
-        let ledger = &mut *self.ledger.borrow_mut();
+        let (ledger, published) = (&mut *self.ledger.borrow_mut(), &mut memory.published);
         if ledger.renewals != renewals {
             return Ok(());
         }
