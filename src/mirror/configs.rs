@@ -118,7 +118,7 @@ pub(crate) fn about_refusal(topic: &str, key: &str, error: &ClusterError) -> Str
 }
 
 /// Changes `values` so that `attempt` takes them, and says what it has changed.
-async fn fit(
+pub(crate) async fn fit(
     topic: &str,
     values: &mut Values,
     attempt: impl AsyncFn(&Values) -> ClusterResult<()>,

@@ -19,7 +19,7 @@ use crate::support::tool::RunningTool;
 use crate::support::topic;
 
 /// A directory for a backup, and the process that keeps writing to it.
-pub struct Folder(TempDir, pub Option<Child>);
+pub struct Folder(pub TempDir, pub Option<Child>);
 
 impl Folder {
     pub fn new() -> Self {
@@ -65,7 +65,7 @@ impl Folder {
     }
 
     /// Appends to `orders` and takes a backup, which must add one object with records. Returns that.
-    fn add(&self, node: &Node, values: &str) -> PathBuf {
+    pub fn add(&self, node: &Node, values: &str) -> PathBuf {
         let before = self.files();
         produce(node, "orders", values).unwrap();
         self.expect(node, "backup run --once", 0, &["It is complete"]);
@@ -97,7 +97,7 @@ impl Folder {
         files
     }
 
-    fn times(&self) -> Vec<String> {
+    pub fn times(&self) -> Vec<String> {
         let listed = self.expect(None, "backup list", 0, &[]);
         let words = listed.lines().filter_map(|line| line.split(' ').next());
         words
@@ -123,7 +123,7 @@ fn assert_has(text: &str, phrases: &[&str]) {
     }
 }
 
-fn node_with_orders(configs: &[(&str, &str)]) -> (Node, Folder) {
+pub fn node_with_orders(configs: &[(&str, &str)]) -> (Node, Folder) {
     let node = Node::start(&[("auto.create.topics.enable", "false")]);
     topic::create(&mut Client::connect(node.address()), "orders", 1, configs);
     (node, Folder::new())

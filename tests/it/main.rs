@@ -8,6 +8,7 @@ mod addresses;
 mod allocations;
 mod backup;
 mod backup_acls;
+mod backup_losses;
 mod backup_schemas;
 mod backup_status;
 mod bad_input;

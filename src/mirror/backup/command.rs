@@ -1,5 +1,6 @@
 //! The command line of `kavka backup`, and the flags that `kavka restore` shares with it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,9 +9,9 @@ use tokio::runtime::Handle;
 
 use super::{Backup, Recording};
 use crate::command::{accept_gaps_flag, accepted_gaps, await_signal, keep_freed_memory, printer};
-use crate::{Patterns, Selection};
+use crate::{OnLoss, Patterns, Selection};
 use kavka_cluster_client::{ClientSettings, Cluster, Properties};
-use kavka_io::clock::SystemClock;
+use kavka_io::clock::{Clock, SystemClock};
 use kavka_registry::client::RegistryClient;
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{file, switch, value};
@@ -88,8 +89,23 @@ pub fn cluster_flags() -> impl Iterator<Item = Arg> {
         .chain(broker_flags())
 }
 
-fn flags(command: Command) -> Command {
-    let run = Command::new("run")
+pub fn loss_flag() -> Arg {
+    switch(
+        "accept-loss",
+        "Succeeds although something is missing, and names it.",
+    )
+}
+
+pub fn on_loss(call: &Call) -> OnLoss {
+    if call.flags.has("accept-loss") {
+        OnLoss::Accept
+    } else {
+        OnLoss::Fail
+    }
+}
+
+fn run_flags() -> Command {
+    Command::new("run")
         .about("Copies until it is stopped. It goes on where it has left off.")
         .args(store_flags("to"))
         .args([
@@ -98,6 +114,10 @@ fn flags(command: Command) -> Command {
                 "keep",
                 "DURATION",
                 "Deletes what only older times need, as in 30d. Without it, nothing is deleted.",
+            ),
+            switch(
+                "force-expiry",
+                "Lets times expire although the cluster has vanished or the clock has jumped.",
             ),
             value(
                 "interval",
@@ -116,7 +136,11 @@ fn flags(command: Command) -> Command {
                 "HOST:PORT",
                 "Serves a page for Prometheus, without a login.",
             ),
-        ]);
+            loss_flag(),
+        ])
+}
+
+fn flags(command: Command) -> Command {
     let reading = |name, about: &'static str, at| {
         Command::new(name)
             .about(about)
@@ -127,7 +151,7 @@ fn flags(command: Command) -> Command {
         .after_help(EXAMPLE)
         .subcommand_required(true)
         .subcommands([
-            run.args(cluster_flags()),
+            run_flags().args(cluster_flags()),
             reading(
                 "list",
                 "Shows the times that can be restored.",
@@ -138,7 +162,8 @@ fn flags(command: Command) -> Command {
                 "verify",
                 "Reads and checks the whole backup, without a cluster.",
                 "Checks only what a restore of this time needs.",
-            ),
+            )
+            .arg(loss_flag()),
             Command::new("forget")
                 .about(
                     "Makes `kavka status` stop watching a backup that no longer runs. It deletes no object.",
@@ -167,6 +192,41 @@ fn url(call: &Call, flag: &str) -> ToolResult<String> {
     )
 }
 
+/// Names the keys of `--store-config` that have no effect on the store at `url`.
+fn unused_keys(url: &str, properties: &BTreeMap<String, String>) -> Vec<String> {
+    const PREFIX_KEY: &str = "remote.log.storage.manager.impl.prefix";
+    const WITHOUT_EFFECT: [&str; 4] = [
+        ".bucket.name",
+        ".container.name",
+        ".api.call.timeout",
+        ".md5.plugin.enabled",
+    ];
+    let used: &[&str] = match url.split_once("://") {
+        Some(("s3", _)) => &["storage.s3.", "storage.aws."],
+        Some(("gs", _)) => &["storage.gcs."],
+        Some(("az", _)) => &["storage.azure."],
+        _ => &[],
+    };
+    let prefix = properties.get(PREFIX_KEY).map_or("rsm.config.", |it| it.trim());
+    let is_used = |name: &str| {
+        let key = name.strip_prefix(prefix).unwrap_or(name);
+        let is_of_store =
+            used.iter().any(|it| key.starts_with(it)) && !WITHOUT_EFFECT.iter().any(|it| key.ends_with(it));
+        is_of_store || name == PREFIX_KEY || name.starts_with(kavka_config::providers::KEY)
+    };
+    let unused = properties.iter().filter(|(name, _)| !is_used(name));
+    // The rest of a secret that has slipped onto a line of its own must not be printed.
+    let named = unused.map(|(name, value)| match value.trim_matches('=') {
+        "" => "a line without a value".to_owned(),
+        _ => format!("{name:.100}"),
+    });
+    named.collect()
+}
+
+fn remark(text: &str) {
+    printer(std::io::stderr, false)(text);
+}
+
 pub fn open(call: &Call, writes: bool) -> ToolResult<Backup> {
     keep_freed_memory();
     let url = url(call, if writes { "to" } else { "from" })?;
@@ -174,9 +234,17 @@ pub fn open(call: &Call, writes: bool) -> ToolResult<Backup> {
         .flags
         .last_path("store-config")
         .map(files::read_properties)
-        .transpose()?;
-    let (bucket, prefix) =
-        kavka_buckets::open_backup(&url, &properties.unwrap_or_default(), writes, &Handle::current())?;
+        .transpose()?
+        .unwrap_or_default();
+    let unused = unused_keys(&url, &properties);
+    if !unused.is_empty() {
+        remark(&format!(
+            "Warning: These keys of --store-config are not used: {}. It takes the storage.* keys for the kind of \
+             store that the URL names, such as storage.s3.endpoint.url.",
+            unused.join(", ")
+        ));
+    }
+    let (bucket, prefix) = kavka_buckets::open_backup(&url, &properties, writes, &Handle::current())?;
     Ok(Backup {
         url,
         bucket,
@@ -192,7 +260,16 @@ pub fn time_of(call: &Call) -> ToolResult<Option<i64>> {
     let parse = |text| {
         time::parse_ms(text).ok_or_else(|| ToolError::Usage(format!("--at is not a time. {}", time::ADVICE)))
     };
-    call.flags.text("at")?.map(parse).transpose()
+    let at_ms = call.flags.text("at")?.map(parse).transpose()?;
+    match at_ms {
+        Some(at_ms) if at_ms > SystemClock::new().now_ms() => remark(&format!(
+            "Warning: --at {} lies in the future, so it undoes nothing. A time without a zone is UTC.",
+            time::iso(at_ms)
+        )),
+        Some(at_ms) => remark(&format!("--at is taken as {}, in UTC.", time::iso(at_ms))),
+        None => {}
+    }
+    Ok(at_ms)
 }
 
 pub fn selection(call: &Call) -> ToolResult<Selection> {
@@ -262,6 +339,8 @@ async fn record(call: &Call) -> ToolResult {
         is_single: flags.has("once"),
         interval,
         keep,
+        forces_expiry: flags.has("force-expiry"),
+        on_loss: on_loss(call),
         max_age: max_age.unwrap_or(default_age),
         bytes_per_second,
         metrics_listener: flags.text("metrics-listener")?.map(str::to_owned),
@@ -282,9 +361,26 @@ async fn run(call: &Call) -> ToolResult {
                 )
                 .await?,
         ),
-        Some("verify") => open(call, false)?.verify(time_of(call)?).await?,
+        Some("verify") => open(call, false)?.verify(time_of(call)?, on_loss(call)).await?,
         Some("forget") => super::recorder::forget(call, &url(call, "to")?).await?,
         _ => record(call).await?,
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod command_test {
+    use super::*;
+
+    #[test]
+    fn unused_keys_of_the_store_are_named_but_no_secret() {
+        let lines = "AWS_REGION=a c2VjcmV0== config.providers=file rsm.config.storage.s3.region=a \
+                     storage.gcs.endpoint.url=a storage.s3.bucket.name=a storage.s3.endpoint.url=a";
+        let pairs = lines.split(' ').filter_map(|line| line.split_once('='));
+        let properties = pairs.map(|(key, value)| (key.into(), value.into())).collect();
+        assert_eq!(
+            unused_keys("s3://bucket", &properties).join(", "),
+            "AWS_REGION, a line without a value, storage.gcs.endpoint.url, storage.s3.bucket.name"
+        );
+    }
 }

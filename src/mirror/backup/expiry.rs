@@ -40,10 +40,16 @@ impl Needs {
 impl Backup {
     pub(super) async fn delete_expired(&self) -> MirrorResult {
         let (oldest, numbers) = self.oldest_checkpoint().await?;
+        let (mut last_number, mut refusal) = (oldest.number, Ok(()));
         // A writer notices by the lack of its last checkpoint that its next has expired too. So they go in
         // order.
         for number in numbers.into_iter().take_while(|number| *number < oldest.number) {
-            self.delete(&[checkpoint_key(number)]).await?;
+            refusal = self.delete_unless_locked(&[checkpoint_key(number)]).await;
+            if refusal.is_err() {
+                // A lock that lasts longer than `--keep` has released the objects that are older than this.
+                last_number = number.saturating_sub(1);
+                break;
+            }
         }
         let needs = self.needs_of(&oldest).await?;
         for folder in [TOPICS, CLUSTER] {
@@ -51,7 +57,7 @@ impl Backup {
                 // They are sorted, because a directory syncs once for neighbours.
                 let mut keys = BTreeSet::new();
                 self.visit_keys(folder, &mut |key| {
-                    if Key::parse(key).is_some_and(|it| it.number <= oldest.number && !needs.has(&it)) {
+                    if Key::parse(key).is_some_and(|it| it.number <= last_number && !needs.has(&it)) {
                         keys.insert(key.to_owned());
                     }
                     keys.len() < KEYS_IN_MEMORY
@@ -59,7 +65,7 @@ impl Backup {
                 .await?;
                 let keys = Vec::from_iter(keys);
                 for keys in keys.chunks(DELETIONS_AT_ONCE) {
-                    self.delete(keys).await?;
+                    self.delete_unless_locked(keys).await?;
                 }
                 if keys.len() < KEYS_IN_MEMORY {
                     break;
@@ -70,8 +76,14 @@ impl Backup {
             Some(folder) => {
                 refuse!("Nothing expires in {folder}, which is damaged. `kavka backup verify` says more.")
             }
-            None => Ok(()),
+            None => refusal,
         }
+    }
+
+    async fn delete_unless_locked(&self, keys: &[String]) -> MirrorResult {
+        self.delete(keys).await.or_else(|error| {
+            refuse!("If the store locks its objects, make --keep longer than the lock. {error}")
+        })
     }
 
     /// It also returns all numbers. The oldest is genuine if it still counts after it was read.

@@ -37,7 +37,7 @@ pub struct Label {
     pub cluster_id: String,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     pub number: u64,
     /// It has no record that was written after this time.
@@ -52,9 +52,24 @@ pub struct Checkpoint {
     pub(crate) catalog: Object,
     pub(crate) acls: Option<Object>,
     pub(crate) schemas: Option<Object>,
+    /// True while nothing expires, because the cluster has vanished.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) holds_last_copy: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) clock_jump: Option<ClockJump>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The last unusual gap between two checkpoints.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ClockJump {
+    /// When it ended.
+    pub at_ms: i64,
+    pub gap_ms: i64,
+    /// The sum of this gap and the recent ones before it.
+    pub uncounted_ms: i64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Object {
     pub key: String,
     pub bytes: usize,
@@ -72,6 +87,31 @@ pub struct Key<'a> {
 pub struct Catalog {
     pub topics: BTreeMap<String, CatalogEntry>,
     pub endings: Vec<Ending>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub peaks: BTreeMap<String, Peak>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub lacks: Lacks,
+}
+
+/// The last checkpoint before a topic lost most of its records at once, as by a mistyped retention.
+#[derive(PartialEq, Serialize, Deserialize)]
+pub struct Peak {
+    pub checkpoint: u64,
+    pub at_ms: i64,
+    pub offsets: i64,
+}
+
+/// What the backup could not get, in sentences for the user.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Lacks {
+    pub topics: BTreeMap<String, String>,
+    pub records: Option<String>,
+    pub groups: Option<String>,
+    pub hidden_groups: Option<String>,
+    pub schemas: Option<String>,
+    pub newer_schemas: Option<String>,
+    pub newer_acls: Option<String>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -89,6 +129,12 @@ pub struct Ending {
     pub checkpoint: u64,
     pub at_ms: i64,
     pub reason: String,
+    /// The topic's id, if the cluster has lost nothing and the topic is only no longer chosen.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub unchosen_id: Option<String>,
+    /// True if the whole cluster has vanished with it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_last_copy: bool,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -99,6 +145,9 @@ pub struct Manifest {
     pub folder: String,
     pub begun_ms: i64,
     pub replicas: i16,
+    /// The `min.insync.replicas` that was in force, even if it was the brokers' default.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub min_isr: Option<i64>,
     pub configs: Values,
     pub partitions: Vec<Partition>,
     pub groups: BTreeMap<String, GroupEntry>,
@@ -163,6 +212,10 @@ struct Envelope<'a> {
 #[derive(Deserialize)]
 struct Version {
     version: u32,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 pub fn sha256(bytes: &[u8]) -> String {

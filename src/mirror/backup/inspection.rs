@@ -8,12 +8,14 @@ use tokio::time::Instant;
 
 use super::Backup;
 use super::acls::Acls;
+use super::findings::Wanted;
 use super::format::{Catalog, Checkpoint, Ending, Object, Piece, checkpoint_key};
 use super::schemas::Schemas;
 use super::walk::Walk;
-use crate::MirrorResult;
 use crate::check::some_of;
+use crate::completeness::{Judgement, Kind, OnLoss, Part, Stage};
 use crate::error::refuse;
+use crate::{MirrorResult, SIDE_BY_SIDE};
 use kavka_shell::table::aligned;
 use kavka_shell::time::iso;
 use kavka_shell::units::{bytes, counted};
@@ -96,7 +98,7 @@ impl Backup {
                 self.say(format!(
                     "The topics at {} are: {}.",
                     iso(last.at_ms),
-                    some_of(catalog.topics.into_keys())
+                    some_of(catalog.topics.keys().cloned())
                 ));
             }
             let endings = catalog
@@ -104,13 +106,33 @@ impl Backup {
                 .iter()
                 .filter(|it| it.checkpoint >= timeline.newest.oldest);
             endings.rev().take(count).for_each(|it| self.say(it.advice()));
+            let judgement = Judgement::of_checkpoint(&last, &catalog, &Wanted::ALL);
+            judgement.conclude(OnLoss::Accept, &self.print_remark)?;
+            if let Some(warning) = timeline.newest.last_copy_warning() {
+                self.remark(format!("Warning: {warning}"));
+            }
             Ok(shown)
         })
     }
 
+    /// Judges what a restore of all topics would get.
+    async fn judge(&self, checkpoint: &Checkpoint) -> MirrorResult<Judgement> {
+        let catalog: Catalog = self.read_document(&checkpoint.catalog).await?;
+        let mut judgement = Judgement::of_checkpoint(checkpoint, &catalog, &Wanted::ALL);
+        let reads = stream::iter(&catalog.topics).map(|(name, it)| self.read_manifest(name, it.restorable()));
+        let mut reads = reads.buffer_unordered(SIDE_BY_SIDE);
+        while let Some(manifest) = reads.try_next().await? {
+            judgement.manifest(&manifest, Stage::Final);
+        }
+        if let Some(warning) = checkpoint.last_copy_warning() {
+            judgement.add(Kind::DeletedAtSource, Part::Topics, warning);
+        }
+        Ok(judgement)
+    }
+
     /// Reads all that a restore of that time would read. Without a time it does so for each, but reads an
-    /// object only once.
-    pub fn verify(&self, at_ms: Option<i64>) -> LocalBoxFuture<'_, MirrorResult> {
+    /// object only once. The last of the times must also be complete.
+    pub fn verify(&self, at_ms: Option<i64>, on_loss: OnLoss) -> LocalBoxFuture<'_, MirrorResult> {
         Box::pin(async move {
             let timeline = self.timeline().await?;
             let last = self.checkpoint_at(&timeline, at_ms).await?;
@@ -125,7 +147,8 @@ impl Backup {
                 faults: Cell::new(0),
                 last_line: Cell::new(Instant::now()),
             };
-            let mut count = 0;
+            // It is judged first, because it may expire during a long verification.
+            let (judged, mut count) = (self.judge(&last).await, 0);
             for number in numbers {
                 if number > expected && !self.has_expired(number - 1).await? {
                     run.fault(&format!(
@@ -147,13 +170,21 @@ impl Backup {
             }
             match (run.faults.get(), count) {
                 (0, 0) => refuse!("Nothing was verified. Try again."),
-                (0, _) => self.say(format!(
-                    "The backup is whole: {} and {} were checked.",
-                    counted(count, "time"),
-                    bytes(run.bytes.get())
-                )),
+                (0, _) => {}
                 (faults, _) => refuse!("The backup has {}.", counted(faults, "fault")),
             }
+            let judgement = judged?;
+            self.say(format!(
+                "The backup is {}: {} and {} were checked.",
+                if judgement.is_complete() {
+                    "whole"
+                } else {
+                    "undamaged, but not complete"
+                },
+                counted(count, "time"),
+                bytes(run.bytes.get())
+            ));
+            judgement.conclude(on_loss, &self.print_remark)?;
             Ok(())
         })
     }

@@ -4,6 +4,8 @@
 //! command         the command line
 //! recorder/       the process that writes a backup
 //! inspection      lists and verifies
+//! findings        what a checkpoint lacks (pure)
+//! keeping         which times may expire (pure)
 //! expiry          deletes what no kept time needs
 //! acls, schemas/  read those from a cluster, and put them back
 //! timeline        finds the checkpoint of a time
@@ -23,10 +25,12 @@
 pub(crate) mod acls;
 pub(crate) mod command;
 mod expiry;
+pub(crate) mod findings;
 pub(crate) mod format;
 #[cfg(test)]
 mod fuzz_test;
 mod inspection;
+mod keeping;
 mod objects;
 mod recorder;
 pub(crate) mod runs;
@@ -43,6 +47,7 @@ pub use format::Checkpoint;
 pub use recorder::Recording;
 
 use crate::Print;
+use crate::check::some_of;
 use kavka_buckets::Bucket;
 use kavka_io::clock::Clock;
 
@@ -67,6 +72,16 @@ impl Backup {
 
     pub(crate) fn remark(&self, line: impl AsRef<str>) {
         (self.print_remark)(line.as_ref());
+    }
+
+    /// `kind` is "topics" or "groups".
+    pub(crate) fn tell_of_choice(&self, kind: &str, chosen: &[&str], others: &[&str]) {
+        for (names, verdict) in [(chosen, "chosen"), (others, "not chosen")] {
+            if !names.is_empty() {
+                let names = some_of(names.iter().map(|it| it.to_string()));
+                self.remark(format!("These {kind} are {verdict}: {names}."));
+            }
+        }
     }
 
     pub(crate) fn seconds(&self, count: u32) -> Duration {

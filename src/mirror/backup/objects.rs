@@ -141,9 +141,13 @@ impl Backup {
         self.check_mounted().await.map(|()| object)
     }
 
+    pub(super) fn is_directory(&self) -> bool {
+        self.url.starts_with('/')
+    }
+
     /// An object that lands below an empty mount point is gone when the volume is back.
     async fn check_mounted(&self) -> MirrorResult {
-        if !self.url.starts_with('/') {
+        if !self.is_directory() {
             return Ok(());
         }
         match self.get(LABEL_KEY, CHECKPOINT_BYTES_MAX, None).await {
@@ -155,12 +159,25 @@ impl Backup {
     }
 
     pub(super) async fn replace(&self, key: &str, bytes: &Bytes) -> MirrorResult {
+        let is_directory = self.is_directory();
         let (bucket, path) = (&self.bucket, &(self.prefix.clone() + key));
         let attempt = || -> BoxFuture<'_, _> {
             Box::pin(async move {
-                let mut upload = bucket.create(path, bytes.len() as u64).await?;
-                upload.write(bytes.clone()).await?;
-                upload.finish().await
+                let upload = async {
+                    let mut upload = bucket.create(path, bytes.len() as u64).await?;
+                    upload.write(bytes.clone()).await?;
+                    upload.finish().await
+                };
+                let result = upload.await;
+                // A locked bucket lets nobody replace the object of an attempt whose answer was lost. But a
+                // file that can be read may not be on its disk yet.
+                if result.is_err()
+                    && !is_directory
+                    && bucket.get(path, None, bytes.len()).await.as_ref() == Ok(bytes)
+                {
+                    return Ok(());
+                }
+                result
             })
         };
         Ok(self.call(bytes.len(), &attempt).await?)

@@ -82,7 +82,8 @@ pub fn read_edited(mut input: &[u8]) -> String {
         .unwrap();
     let listed = runtime.block_on(backup.list(None, 10));
     let first_ms = listed.as_ref().map_or(0, |times| times[0].at_ms);
-    let verdicts = [Some(first_ms), None].map(|at_ms| runtime.block_on(backup.verify(at_ms)));
+    let verdicts =
+        [Some(first_ms), None].map(|at_ms| runtime.block_on(backup.verify(at_ms, crate::OnLoss::Fail)));
     format!("{}\n{:?}\n{verdicts:?}", said.take().join("\n"), listed.err())
 }
 

@@ -40,7 +40,7 @@ impl Backup {
 
     /// Passes over damaged checkpoints with a warning, and takes those and the result off the end of
     /// `numbers`.
-    pub(super) async fn last_readable(&self, numbers: &mut &[u64]) -> MirrorResult<Option<Checkpoint>> {
+    pub(crate) async fn last_readable(&self, numbers: &mut &[u64]) -> MirrorResult<Option<Checkpoint>> {
         while let Some(number) = numbers.split_off_last() {
             match Box::pin(self.read_checkpoint(*number)).await {
                 Err(error) if error.is_loss() => {

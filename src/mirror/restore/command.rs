@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use clap::Command;
 
 use super::Restoration;
-use crate::backup::command::{cluster_flags, connect, open, selection, store_flags, time_of};
+use crate::backup::command::{
+    cluster_flags, connect, loss_flag, on_loss, open, selection, store_flags, time_of,
+};
 use crate::command::await_signal;
 use kavka_shell::flags::{switch, value};
 use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult};
@@ -58,6 +60,7 @@ fn flags(command: Command) -> Command {
             "skip-damaged",
             "Leaves a gap for each damaged or missing object, and names it.",
         ),
+        loss_flag(),
     ];
     command
         .after_help(EXAMPLE)
@@ -93,6 +96,7 @@ async fn run(call: &Call) -> ToolResult {
         applies_retention: flags.has("apply-retention"),
         skips_damaged: flags.has("skip-damaged"),
         takes_partial_copies: flags.has("partial-copy"),
+        on_loss: on_loss(call),
         is_dry_run: flags.has("dry-run"),
     };
     tokio::select! {

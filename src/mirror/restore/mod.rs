@@ -2,9 +2,12 @@
 //!
 //! ```text
 //! command   the command line
-//! plan      chooses the checkpoint and the topics, and finds what is in the way
+//! time      chooses the checkpoint
+//! plan      chooses the topics, and finds what is in the way
+//! fitting   replaces the configs that the cluster refuses
 //! topics    claims and creates the topics, and in the end makes them writable
 //! records   appends the records
+//! positions commits the positions of the groups
 //! ```
 //!
 //! A topic has the mirror's mark until it is whole, and the mirrors' state says which manifest it gets. Each
@@ -12,12 +15,15 @@
 //! batches, each at an expected end.
 
 pub(crate) mod command;
+mod fitting;
 mod plan;
+mod positions;
 mod records;
+mod time;
 mod topics;
 
-use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::LocalBoxFuture;
 
@@ -25,15 +31,19 @@ use crate::backup::Backup;
 use crate::backup::acls::AclPlan;
 use crate::backup::format::{Checkpoint, Manifest};
 use crate::backup::schemas::SchemaPlan;
+use crate::check::some_of;
+use crate::completeness::{Judgement, OnLoss};
 use crate::destination::Destination;
 use crate::error::refuse;
 use crate::store::Store;
-use crate::{MirrorResult, Selection};
+use crate::{MirrorError, MirrorResult, Selection};
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::mirror_state::{RestoreEntry, RestorePhase};
 use kavka_concepts::TopicPartition;
 use kavka_registry::client::RegistryClient;
+use kavka_shell::time::iso;
 use kavka_shell::units::counted;
+use positions::Shortfalls;
 
 pub struct Restoration {
     pub destination: Cluster,
@@ -50,6 +60,7 @@ pub struct Restoration {
     pub applies_retention: bool,
     pub skips_damaged: bool,
     pub takes_partial_copies: bool,
+    pub on_loss: OnLoss,
     pub is_dry_run: bool,
 }
 
@@ -68,6 +79,10 @@ struct Restore<'a> {
     destination: Destination,
     store: Store,
     skipped_offsets: Cell<i64>,
+    judgement: RefCell<Judgement>,
+    /// The topics that this run cannot finish. Those that lack records stay read-only.
+    unfinished: RefCell<BTreeSet<String>>,
+    shortfalls: RefCell<Shortfalls>,
 }
 
 impl Target {
@@ -92,6 +107,9 @@ impl Backup {
             let restore = Restore {
                 backup: self,
                 skipped_offsets: Cell::new(0),
+                judgement: RefCell::default(),
+                unfinished: RefCell::default(),
+                shortfalls: RefCell::default(),
                 settings,
                 store: Store::new(cluster.clone(), self.clock.clone()),
                 destination: Destination {
@@ -102,26 +120,36 @@ impl Backup {
             let (checkpoint, mut targets) = Box::pin(restore.plan()).await?;
             let schemas = Box::pin(SchemaPlan::new(self, &checkpoint, settings, &targets)).await?;
             let acls = Box::pin(AclPlan::new(self, &checkpoint, settings, &targets)).await?;
+            if settings.skips_damaged {
+                restore.check_not_expired(&checkpoint).await?;
+            }
             if settings.is_dry_run {
                 self.say("Nothing was changed.");
-                return Ok(checkpoint);
+                return restore.conclude(&checkpoint).map(|()| checkpoint);
             }
-            let count = targets.len();
-            targets.retain(|it| it.entry.phase != RestorePhase::Done);
             let steps = async {
                 // No topic must lie open before its ACLs are there.
                 Box::pin(acls.apply(settings)).await?;
                 Box::pin(schemas.apply(settings)).await?;
                 Box::pin(restore.create(&mut targets)).await?;
                 Box::pin(restore.copy(&checkpoint, &targets)).await?;
+                restore.drop_unfinished(&mut targets);
+                Box::pin(restore.avoid_shortfalls(&checkpoint, &mut targets)).await?;
                 Box::pin(restore.open(&targets)).await
             };
             steps.await.or_else(|error| {
                 refuse!("{error}\nThe restore is not finished. It goes on when it is run again.")
             })?;
+            restore.drop_unfinished(&mut targets);
+            let verdict = restore.conclude(&checkpoint);
             self.say(format!(
-                "Restored {}. The applications can be started.",
-                counted(count, "topic")
+                "Restored {}.{}",
+                counted(targets.len(), "topic"),
+                if verdict.is_ok() {
+                    " The applications can be started."
+                } else {
+                    ""
+                }
             ));
             if let skipped @ 1.. = restore.skipped_offsets.get() {
                 self.say(format!(
@@ -129,7 +157,83 @@ impl Backup {
                     counted(skipped as usize, "offset")
                 ));
             }
-            Ok(checkpoint)
+            verdict.map(|()| checkpoint)
         })
     }
+}
+
+impl Restore<'_> {
+    /// Lets the other topics go on without this one. An error that may pass, such as an outage of the
+    /// cluster, is no fault of one topic, and ends the run.
+    fn set_aside(&self, name: &str, error: MirrorError) -> MirrorResult {
+        match error {
+            MirrorError::Destination(ref cause) if cause.code().is_retriable() => return Err(error),
+            MirrorError::Fatal(_) => return Err(error),
+            MirrorError::Stop(damage) => {
+                self.backup.say(damage);
+                self.backup.remark(format!(
+                    "Problem: The backup of {name} is damaged. `kavka backup verify` names all that is lost, and \
+                     --skip-damaged restores the rest."
+                ));
+            }
+            error => self
+                .backup
+                .remark(format!("Problem: {name} cannot be restored. {error}")),
+        }
+        self.unfinished.borrow_mut().insert(name.to_owned());
+        Ok(())
+    }
+
+    /// Sets aside a topic that has got no record.
+    fn leave_out(&self, target: &Target, error: MirrorError) -> MirrorResult {
+        self.note_shortfall(target, target.manifest.starts().into_iter().enumerate());
+        self.set_aside(&target.name, error)
+    }
+
+    /// Notes that the partitions with these indexes lack records from these offsets on.
+    fn note_shortfall(&self, Target { manifest, .. }: &Target, offsets: impl Iterator<Item = (usize, i64)>) {
+        let mut shortfalls = self.shortfalls.borrow_mut();
+        for (index, offset) in offsets.filter(|(index, offset)| *offset < manifest.partitions[*index].end) {
+            let shortfall = shortfalls.entry(manifest.topic.clone()).or_default();
+            shortfall.folder.clone_from(&manifest.folder);
+            let first = shortfall.offsets.entry(index).or_insert(offset);
+            *first = offset.min(*first);
+        }
+    }
+
+    fn drop_unfinished(&self, targets: &mut Vec<Target>) {
+        targets.retain(|it| !self.unfinished.borrow().contains(&it.name));
+    }
+
+    /// What has expired looks like damage, and must not be skipped. This also fails if the store is down.
+    async fn check_not_expired(&self, checkpoint: &Checkpoint) -> MirrorResult {
+        if self.backup.has_expired(checkpoint.number).await? {
+            refuse!("{}", expiry_advice(checkpoint.at_ms));
+        }
+        Ok(())
+    }
+
+    fn conclude(&self, checkpoint: &Checkpoint) -> MirrorResult {
+        let verdict = self
+            .judgement
+            .borrow()
+            .conclude(self.settings.on_loss, &self.backup.print_remark);
+        let unfinished = self.unfinished.take();
+        if !unfinished.is_empty() {
+            refuse!(
+                "The restore of these topics is not finished: {}. It goes on when it is run again with \
+                 --at {}, and --exclude-topics leaves them out.",
+                some_of(unfinished),
+                iso(checkpoint.at_ms)
+            );
+        }
+        verdict
+    }
+}
+
+fn expiry_advice(at_ms: i64) -> String {
+    format!(
+        "The time {} has expired meanwhile. Delete the half restored topics, and choose a later one.",
+        iso(at_ms)
+    )
 }

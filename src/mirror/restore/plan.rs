@@ -1,30 +1,26 @@
-//! Chooses the checkpoint and the topics of a restore, prints them, and finds what is in the way. It writes
-//! nothing.
+//! Chooses the topics of a restore, prints them, and finds what is in the way. It writes nothing.
 
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use tokio::time::{Instant, sleep};
 
 use super::{Restore, Target};
+use crate::backup::findings::Wanted;
 use crate::backup::format::{Catalog, Checkpoint, Object};
-use crate::backup::timeline::Timeline;
 use crate::check::some_of;
-use crate::clusters::cluster_id;
-use crate::configs::{self, COPIED_KEYS, Values};
+use crate::completeness::{Judgement, Kind, Part, Stage};
+use crate::configs;
 use crate::error::{At, refuse};
-use crate::reading::{about, may_be};
+use crate::fitness::{Durability, MIN_ISR, weaker_durability};
+use crate::reading::may_be;
 use crate::settings::is_reserved;
-use crate::{MirrorResult, SIDE_BY_SIDE};
+use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::{RestoreEntry, RestorePhase};
 use kavka_concepts::copy_append::MARK_KEY;
-use kavka_protocol::ErrorCode;
 use kavka_shell::table::aligned;
 use kavka_shell::time::iso;
 use kavka_shell::units::bytes;
-
-const DELETION_WAIT_SECONDS: u32 = 5;
 
 impl Restore<'_> {
     pub(super) async fn plan(&self) -> MirrorResult<(Checkpoint, Vec<Target>)> {
@@ -39,23 +35,19 @@ impl Restore<'_> {
                 "At {time}, the backup has no topic that matches '{pattern}'. `kavka backup list` shows what it has."
             );
         }
+        let (chosen, others): (Vec<_>, Vec<_>) =
+            names.into_iter().partition(|it| selection.matches_topic(it));
+        self.backup.tell_of_choice("topics", &chosen, &others);
         catalog.topics.retain(|name, _| selection.matches_topic(name));
         if self.settings.takes_partial_copies {
             catalog.topics.values_mut().for_each(|it| it.previous = None);
         }
         self.check_names(&catalog)?;
         catalog.check_size()?;
-        // A broker that is down just now counts too.
-        let brokers = self
-            .destination
-            .registrations_with_fenced()
-            .await
-            .at_destination()?
-            .nodes
-            .len();
-        let targets = stream::iter(&catalog.topics)
-            .map(|(name, it)| self.target(name, it.restorable(), checkpoint.at_ms, brokers));
-        let mut targets: Vec<_> = targets.buffered(SIDE_BY_SIDE).try_collect().await?;
+        let mut targets = self.read_targets(&checkpoint, &catalog).await?;
+        self.choose_groups(&mut targets);
+        self.apply_settings(&mut targets).await?;
+        self.judge(&checkpoint, &catalog, &targets);
         self.print(&checkpoint, &targets);
         for (name, _) in catalog.topics.iter().filter(|(_, it)| it.previous.is_some()) {
             self.backup.say(format!(
@@ -64,117 +56,140 @@ impl Restore<'_> {
         }
         self.find_begun(&mut targets, &here).await?;
         self.check_no_members(&targets).await?;
-        let new = stream::iter(targets.iter_mut().filter(|it| here.topic(&it.name).is_err()));
-        new.map(|it| self.fit_configs(it))
-            .buffer_unordered(SIDE_BY_SIDE)
-            .try_collect::<()>()
-            .await?;
+        let unfinished = targets
+            .iter_mut()
+            .filter(|it| it.entry.phase != RestorePhase::Done);
+        let fits = stream::iter(unfinished).map(async |target| match self.fit_configs(target, &here).await {
+            Err(error) => self.leave_out(target, error),
+            Ok(()) => Ok(()),
+        });
+        fits.buffer_unordered(SIDE_BY_SIDE).try_collect::<()>().await?;
+        self.drop_unfinished(&mut targets);
+        if targets.is_empty() {
+            self.conclude(&checkpoint)?;
+            refuse!("No topic can be restored.");
+        }
+        let new = targets.iter().filter(|it| here.topic(&it.name).is_err());
+        let sizes = new.flat_map(|it| {
+            it.manifest
+                .sizes()
+                .map(|size| size.saturating_mul(it.manifest.replicas.max(1) as u64))
+        });
+        if let Some(text) = self
+            .destination
+            .lack_of_room(sizes.fold(0, u64::saturating_add))
+            .await
+        {
+            self.backup.remark(format!("Warning: {text}"));
+        }
         Ok((checkpoint, targets))
+    }
+
+    /// Leaves out each topic whose manifest cannot be read.
+    async fn read_targets(&self, checkpoint: &Checkpoint, catalog: &Catalog) -> MirrorResult<Vec<Target>> {
+        let reads = stream::iter(&catalog.topics)
+            .map(async |(name, it)| (name, self.target(name, it.restorable(), checkpoint.at_ms).await));
+        let (mut reads, mut targets) = (reads.buffered(SIDE_BY_SIDE), Vec::new());
+        while let Some((name, read)) = reads.next().await {
+            let Err(error) = read.map(|target| targets.push(target)) else {
+                continue;
+            };
+            self.check_not_expired(checkpoint).await?;
+            self.shortfalls.borrow_mut().entry(name.clone()).or_default();
+            match error.is_loss() {
+                true if self.settings.skips_damaged => self.backup.say(format!(
+                    "Warning: {error} The topic is skipped, but another time may have it."
+                )),
+                true => self.set_aside(self.new_name(name), MirrorError::Stop(error.to_string()))?,
+                false => self.set_aside(self.new_name(name), error)?,
+            }
+        }
+        Ok(targets)
+    }
+
+    fn choose_groups(&self, targets: &mut [Target]) {
+        let is_chosen = |id: &str| self.settings.has_groups && self.settings.selection.has_group(id);
+        let ids = BTreeSet::from_iter(
+            targets
+                .iter()
+                .flat_map(|it| it.manifest.groups.keys().map(String::as_str)),
+        );
+        let (chosen, others): (Vec<_>, Vec<_>) = ids.into_iter().partition(|id| is_chosen(id));
+        self.backup.tell_of_choice("groups", &chosen, &others);
+        for target in targets {
+            target.manifest.groups.retain(|id, _| is_chosen(id));
+        }
+    }
+
+    /// Gives each target its replicas and configs, and says where those promise less than the source's did.
+    async fn apply_settings(&self, targets: &mut [Target]) -> MirrorResult {
+        // A broker that is down just now counts too.
+        let brokers = self
+            .destination
+            .registrations_with_fenced()
+            .await
+            .at_destination()?
+            .nodes
+            .len();
+        let (default_min_isr, mut changes) = (self.destination.default_min_isr().await, Vec::new());
+        for Target { name, manifest, .. } in targets {
+            let source = Durability {
+                replicas: Some(manifest.replicas.into()),
+                min_isr: configs::number(&manifest.configs, MIN_ISR).or(manifest.min_isr),
+            };
+            manifest.replicas = self
+                .settings
+                .replication_factor
+                .unwrap_or(manifest.replicas.min(brokers as i16));
+            configs::translate(&mut manifest.configs);
+            manifest.configs.extend(self.settings.configs.clone());
+            if configs::is_marked(&manifest.configs) {
+                refuse!("That value of {MARK_KEY} would keep {name} read-only.");
+            }
+            let copy = Durability {
+                replicas: Some(manifest.replicas.into()),
+                min_isr: configs::number(&manifest.configs, MIN_ISR).or(default_min_isr),
+            };
+            changes.push((name.clone(), source, copy));
+        }
+        for text in weaker_durability(changes) {
+            self.backup.remark(format!(
+                "Warning: {text} --replication-factor and --config change that."
+            ));
+        }
+        Ok(())
+    }
+
+    fn judge(&self, checkpoint: &Checkpoint, catalog: &Catalog, targets: &[Target]) {
+        let (settings, mut judgement) = (self.settings, self.judgement.borrow_mut());
+        let wanted = Wanted {
+            topics: &|name| settings.selection.matches_topic(name),
+            has_groups: settings.has_groups,
+            has_schemas: settings.registry.is_some(),
+        };
+        judgement.merge(Judgement::of_checkpoint(checkpoint, catalog, &wanted));
+        let stage = if settings.takes_partial_copies {
+            Stage::Growing
+        } else {
+            Stage::Final
+        };
+        targets
+            .iter()
+            .for_each(|it| judgement.manifest(&it.manifest, stage));
+        let trimmed = targets
+            .iter()
+            .filter(|it| it.manifest.partitions.iter().any(|it| it.start > 0));
+        let names = some_of(trimmed.map(|it| it.manifest.topic.clone()));
+        if !names.is_empty() && checkpoint.number > checkpoint.oldest {
+            let text = format!(
+                "The cluster had deleted the oldest records of {names}. An earlier --at may have them."
+            );
+            judgement.add(Kind::DeletedAtSource, Part::Records, text);
+        }
     }
 
     fn new_name<'n>(&'n self, name: &'n str) -> &'n str {
         self.settings.renames.get(name).map_or(name, String::as_str)
-    }
-
-    /// Without `--at`, it goes on with a restore that has begun, or takes the last time of a deleted topic.
-    async fn choose_checkpoint(&self, here: &Metadata) -> MirrorResult<(Checkpoint, Catalog)> {
-        let (backup, settings) = (self.backup, self.settings);
-        let is_target = |name: &String| {
-            settings.renames.values().any(|it| it == name)
-                || (settings.selection.matches_topic(name) && !settings.renames.contains_key(name))
-        };
-        let begun_ms = self.store.state().restores.iter().find_map(|(name, it)| {
-            let is_unfinished =
-                it.phase != RestorePhase::Done && here.topic(name).is_ok_and(|found| may_be(found, &it.id));
-            (is_unfinished && it.backup == backup.url && is_target(name)).then_some(it.at_ms)
-        });
-        let at_ms = settings.at_ms.or(begun_ms);
-        let timeline = match at_ms {
-            Some(_) => backup.timeline().await?,
-            None => Box::pin(self.await_deletions(here)).await?,
-        };
-        let mut checkpoint = backup.checkpoint_at(&timeline, at_ms).await?;
-        let mut catalog: Catalog = backup.read_document(&checkpoint.catalog).await?;
-        let mut endings = std::mem::take(&mut catalog.endings);
-        endings.retain(|it| {
-            settings.selection.matches_topic(&it.topic) && it.checkpoint >= timeline.newest.oldest
-        });
-        let times = BTreeSet::from_iter(endings.iter().map(|it| it.at_ms));
-        if at_ms.is_none()
-            && times.len() == 1
-            && !catalog
-                .topics
-                .keys()
-                .any(|name| settings.selection.matches_topic(name))
-        {
-            checkpoint = backup.checkpoint_at(&timeline, times.first().copied()).await?;
-            catalog = backup.read_document(&checkpoint.catalog).await?;
-        }
-        let named = endings.iter().find(|it| {
-            it.checkpoint < checkpoint.number && settings.selection.topic_patterns().names(&it.topic)
-        });
-        // A producer may have created the topic again at once, and that is hardly the one that is wanted.
-        let doubted = named.filter(|_| at_ms.is_none()).map(|it| &it.topic);
-        let told = endings
-            .iter()
-            .rev()
-            .filter(|it| it.checkpoint < checkpoint.number || doubted.is_some());
-        told.take(20).for_each(|it| backup.say(it.advice()));
-        if let Some(name) = doubted {
-            refuse!(
-                "The newest time, {}, lacks records that {name} once had. Choose a time with --at.",
-                iso(checkpoint.at_ms)
-            );
-        }
-        Ok((checkpoint, catalog))
-    }
-
-    /// A running backup gives a deleted topic a last checkpoint, which takes it about a second. A restore
-    /// that came before that would lack the records of up to one interval.
-    async fn await_deletions(&self, here: &Metadata) -> MirrorResult<Timeline> {
-        let (backup, began) = (self.backup, Instant::now());
-        let own_id = Some(cluster_id(&self.destination).await.at_destination()?);
-        loop {
-            let timeline = backup.timeline().await?;
-            if timeline.cluster_id != own_id {
-                return Ok(timeline);
-            }
-            let unseen = self.unseen_deletions(&timeline.newest, here).await?;
-            if unseen.is_empty() {
-                return Ok(timeline);
-            }
-            if began.elapsed() >= backup.seconds(DELETION_WAIT_SECONDS) {
-                backup.say(format!(
-                    "Warning: The backup has not seen the deletion of {}, so it lacks any records after {}. If it is running, it may still store them.",
-                    some_of(unseen),
-                    iso(timeline.newest.at_ms)
-                ));
-                return Ok(timeline);
-            }
-            sleep(backup.second).await;
-        }
-    }
-
-    /// The chosen topics that the cluster no longer has, although `newest` is not their last checkpoint.
-    async fn unseen_deletions(&self, newest: &Checkpoint, here: &Metadata) -> MirrorResult<Vec<String>> {
-        let Catalog { mut topics, endings } = self.backup.read_document(&newest.catalog).await?;
-        topics.retain(|name, _| self.settings.selection.matches_topic(name));
-        for ending in endings.iter().filter(|it| it.checkpoint == newest.number) {
-            topics.remove(&ending.topic);
-        }
-        let mut unseen = Vec::new();
-        for (name, entry) in topics {
-            let is_gone = match here.topic(&name) {
-                // A client may have created it again, and then only another name can take the old one.
-                Ok(found) if self.settings.renames.contains_key(&name) => !may_be(
-                    found,
-                    &self.backup.read_manifest(&name, entry.restorable()).await?.id,
-                ),
-                found => found.is_err(),
-            };
-            unseen.extend(is_gone.then_some(name));
-        }
-        Ok(unseen)
     }
 
     fn check_names(&self, catalog: &Catalog) -> MirrorResult {
@@ -199,18 +214,8 @@ impl Restore<'_> {
         Ok(())
     }
 
-    async fn target(&self, name: &str, object: &Object, at_ms: i64, brokers: usize) -> MirrorResult<Target> {
-        let (settings, mut manifest) = (self.settings, self.backup.read_manifest(name, object).await?);
-        manifest
-            .groups
-            .retain(|group, _| settings.has_groups && settings.selection.has_group(group));
-        manifest.replicas = settings
-            .replication_factor
-            .unwrap_or(manifest.replicas.min(brokers as i16));
-        manifest.configs.extend(settings.configs.clone());
-        if configs::is_marked(&manifest.configs) {
-            refuse!("That value of {MARK_KEY} would keep {name} read-only.");
-        }
+    async fn target(&self, name: &str, object: &Object, at_ms: i64) -> MirrorResult<Target> {
+        let manifest = self.backup.read_manifest(name, object).await?;
         let entry = RestoreEntry {
             backup: self.backup.url.clone(),
             at_ms,
@@ -346,38 +351,6 @@ impl Restore<'_> {
                 some_of(groups.into_iter().map(|it| it.group_id))
             );
         }
-        Ok(())
-    }
-
-    /// Leaves out the configs that this cluster refuses, such as a vendor's or those of tiered storage.
-    async fn fit_configs(&self, Target { name, manifest, .. }: &mut Target) -> MirrorResult {
-        let attempt = async |configs: &Values| {
-            let tried = self
-                .destination
-                .try_creation(name, manifest.partitions.len(), manifest.replicas, configs)
-                .await;
-            tried.map_err(|error| about(&*name, &error))
-        };
-        match attempt(&manifest.configs).await {
-            Err(error) if error.code() == ErrorCode::InvalidConfig => {}
-            tried => return tried.at_destination(),
-        }
-        let is_needed = |(key, _): &(String, String)| {
-            COPIED_KEYS.contains(&key.as_str()) || self.settings.configs.contains_key(key)
-        };
-        let (mut taken, others): (Values, Values) = manifest.configs.clone().into_iter().partition(is_needed);
-        attempt(&taken).await.at_destination()?;
-        for (key, value) in others {
-            taken.insert(key.clone(), value);
-            match attempt(&taken).await {
-                Err(error) if error.code() == ErrorCode::InvalidConfig => {
-                    self.backup.say(format!("Warning: {key} is left out for {error}"));
-                    taken.remove(&key);
-                }
-                tried => tried.at_destination()?,
-            }
-        }
-        manifest.configs = taken;
         Ok(())
     }
 }

@@ -12,14 +12,12 @@ use crate::backup::Checkpoint;
 use crate::backup::format::{Piece, Span};
 use crate::backup::walk::{Step, Walk};
 use crate::batches::Copies;
-use crate::check::some_of;
 use crate::error::{At, refuse};
 use crate::reading::{Place, answer_for};
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Metadata;
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
 use kavka_protocol::ErrorCode;
-use kavka_shell::time::iso;
 use kavka_shell::units::bytes;
 
 /// Each holds about four objects in memory.
@@ -34,12 +32,13 @@ struct Filling<'a> {
     /// The end of each log, as far as that is known.
     ends: Vec<Cell<i64>>,
     bytes: Cell<u64>,
+    knows_earlier_gaps: Cell<bool>,
     /// When it began to fail.
     failing_since: Cell<Option<Instant>>,
 }
 
 impl Restore<'_> {
-    /// A topic with damage holds up no other.
+    /// A topic that fails holds up no other.
     pub(super) async fn copy(&self, checkpoint: &Checkpoint, targets: &[Target]) -> MirrorResult {
         let fillings = Vec::from_iter(targets.iter().filter(|it| it.is_copying()).map(|target| Filling {
             restore: self,
@@ -47,24 +46,22 @@ impl Restore<'_> {
             target,
             ends: target.manifest.starts().into_iter().map(Cell::new).collect(),
             bytes: Cell::new(0),
+            knows_earlier_gaps: Cell::new(false),
             failing_since: Cell::new(None),
         }));
         let mut results = stream::iter(&fillings)
-            .map(async |it| (&it.target.name, it.run().await))
+            .map(async |it| (it, it.run().await))
             .buffer_unordered(TOPICS_AT_ONCE);
-        let (mut damaged, mut next_line) = (Vec::new(), Instant::now() + self.backup.seconds(2));
+        let mut next_line = Instant::now() + self.backup.seconds(2);
         loop {
             match tokio::time::timeout_at(next_line, results.next()).await {
-                Ok(Some((name, Err(MirrorError::Stop(damage))))) => {
-                    self.backup.say(damage);
-                    damaged.push(name.clone());
+                Ok(Some((filling, Err(error)))) => {
+                    self.check_not_expired(checkpoint).await?;
+                    self.note_shortfall(filling.target, filling.ends.iter().map(Cell::get).enumerate());
+                    self.set_aside(&filling.target.name, error)?;
                 }
-                Ok(Some((_, result))) => result?,
-                Ok(None) if damaged.is_empty() => return Ok(()),
-                Ok(None) => refuse!(
-                    "The backup of these topics is damaged: {}. `kavka backup verify` names all that is lost. --skip-damaged restores the rest, and --exclude-topics the other topics.",
-                    some_of(damaged)
-                ),
+                Ok(Some((_, Ok(())))) => {}
+                Ok(None) => return Ok(()),
                 Err(_) => {
                     self.tell_of_progress(&fillings);
                     next_line = Instant::now() + self.backup.seconds(5);
@@ -128,6 +125,9 @@ impl Filling<'_> {
             }));
         }
         self.append(&here, &gaps, self.fillers(&gaps, &logs)?).await?;
+        if self.restore.settings.skips_damaged && !self.knows_earlier_gaps.get() {
+            self.find_earlier_gaps().await?;
+        }
         let mut walk = Walk::new(
             self.restore.backup,
             manifest,
@@ -155,6 +155,31 @@ impl Filling<'_> {
         Ok(())
     }
 
+    /// An earlier run may have skipped objects before it died, and only reading them again tells which.
+    async fn find_earlier_gaps(&self) -> MirrorResult {
+        let (backup, manifest) = (self.restore.backup, &self.target.manifest);
+        let mut walk = Walk::new(backup, manifest, manifest.starts());
+        let is_passed = |span: &Span| {
+            span.start.max(manifest.partitions[span.partition].start) < self.ends[span.partition].get()
+        };
+        while let Some(step) = walk
+            .next(&mut |piece: &Piece| piece.spans.iter().any(is_passed))
+            .await?
+        {
+            if let Err(damage) = step.copies {
+                backup.say(format!("Warning: {damage} An earlier run may have skipped them."));
+                self.note_gaps(&step.spans);
+            }
+        }
+        self.knows_earlier_gaps.set(true);
+        Ok(())
+    }
+
+    fn note_gaps(&self, spans: &[Span]) {
+        self.restore
+            .note_shortfall(self.target, spans.iter().map(|it| (it.partition, it.start)));
+    }
+
     async fn logs(&self, here: &Metadata) -> MirrorResult<Vec<CopyAnswer>> {
         let names = Vec::from_iter(self.target.partitions());
         let answers = self.restore.destination.take_tickets(here, &names).await?;
@@ -165,16 +190,12 @@ impl Filling<'_> {
     }
 
     async fn skip(&self, here: &Metadata, spans: &[Span], damage: String) -> MirrorResult<Vec<Copies>> {
-        let backup = self.restore.backup;
-        if backup.has_expired(self.checkpoint.number).await? {
-            refuse!(
-                "The time {} has expired meanwhile. Delete the half restored topics, and choose a later one.",
-                iso(self.checkpoint.at_ms)
-            );
-        } else if !self.restore.settings.skips_damaged {
+        if !self.restore.settings.skips_damaged {
             return Err(MirrorError::Stop(damage));
         }
-        backup.say(format!(
+        self.restore.check_not_expired(self.checkpoint).await?;
+        self.note_gaps(spans);
+        self.restore.backup.say(format!(
             "Warning: {damage} They are skipped, and transactions that were open there are aborted."
         ));
         self.fillers(spans, &self.logs(here).await?)

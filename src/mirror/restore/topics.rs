@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{Restore, Target};
+use crate::completeness::OnLoss;
 use crate::configs::{self, Retention, TOPICS_AT_ONCE};
 use crate::error::{At, refuse};
-use crate::positions::Positions;
 use crate::reading::{Offsets, Place, about, id_of, may_be, offsets};
-use crate::{MirrorResult, SIDE_BY_SIDE};
+use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::admin::configs::ConfigChange;
 use kavka_cluster_client::admin::topics::NewTopic;
@@ -22,13 +22,32 @@ use kavka_protocol::special_timestamps::LATEST;
 
 const RETENTION_KEYS: [&str; 2] = ["retention.ms", "retention.bytes"];
 
+/// Takes a step for all topics at once. If the cluster refuses that, it halves them until it has found those
+/// that are refused, and returns them.
+async fn refusals_in<'t>(
+    targets: &[&'t Target],
+    step: impl AsyncFn(&[&Target]) -> MirrorResult,
+) -> MirrorResult<Vec<(&'t Target, MirrorError)>> {
+    let (mut refusals, mut waiting) = (Vec::new(), vec![targets]);
+    while let Some(some) = waiting.pop().filter(|it| !it.is_empty()) {
+        match step(some).await {
+            Err(MirrorError::Destination(error)) if !error.code().is_retriable() => match some {
+                [one] => refusals.push((*one, MirrorError::Destination(error))),
+                _ => waiting.extend(some.chunks(some.len().div_ceil(2))),
+            },
+            result => result?,
+        }
+    }
+    Ok(refusals)
+}
+
 impl Restore<'_> {
-    pub(super) async fn create(&self, targets: &mut [Target]) -> MirrorResult {
+    pub(super) async fn create(&self, all: &mut Vec<Target>) -> MirrorResult {
         // These are the entries on which the plan rests.
         let planned = self.store.state().restores.clone();
         self.store.create_if_absent(None).await?;
         for targets in
-            Vec::from_iter(targets.iter_mut().filter(|it| it.entry.id.is_none())).chunks_mut(TOPICS_AT_ONCE)
+            Vec::from_iter(all.iter_mut().filter(|it| it.entry.id.is_none())).chunks_mut(TOPICS_AT_ONCE)
         {
             let claim = |state: &State| {
                 let changes =
@@ -44,19 +63,34 @@ impl Restore<'_> {
             };
             self.store.update(&claim).await?;
             stream::iter(&*targets)
-                .map(|it| self.create_topic(it))
+                .map(async |it| {
+                    self.create_topic(it)
+                        .await
+                        .or_else(|error| self.leave_out(it, error))
+                })
                 .buffer_unordered(4 * SIDE_BY_SIDE)
                 .try_collect::<()>()
                 .await?;
             self.destination.settle().await;
-            let here = self
-                .destination
-                .persist(async || self.confirm(targets).await)
-                .await?;
-            targets
-                .iter_mut()
-                .for_each(|it| it.entry.id = here.topic(&it.name).ok().and_then(id_of));
+            let created = targets
+                .iter()
+                .filter(|it| !self.unfinished.borrow().contains(&it.name));
+            let created = Vec::from_iter(created.map(|it| &**it));
+            let confirm =
+                async |some: &[&Target]| self.destination.persist(async || self.confirm(some).await).await;
+            for (target, error) in refusals_in(&created, confirm).await? {
+                self.leave_out(target, error)?;
+            }
+            for Target { name, entry, .. } in targets.iter_mut().map(|it| &mut **it) {
+                let state = self.store.state();
+                let confirmed = state
+                    .restores
+                    .get(name)
+                    .filter(|it| it.manifest == entry.manifest);
+                entry.id = confirmed.and_then(|it| it.id.clone());
+            }
         }
+        self.drop_unfinished(all);
         Ok(())
     }
 
@@ -91,7 +125,7 @@ impl Restore<'_> {
     }
 
     /// Stores the ids of the claimed topics, if they have the mark, no records and no other owner.
-    async fn confirm(&self, targets: &[&mut Target]) -> MirrorResult<Metadata> {
+    async fn confirm(&self, targets: &[&Target]) -> MirrorResult {
         let names = Vec::from_iter(targets.iter().map(|it| it.name.as_str()));
         let here = self.destination.metadata(Some(&names)).await.at_destination()?;
         let partitions = Vec::from_iter(targets.iter().flat_map(|it| it.partitions()));
@@ -127,8 +161,7 @@ impl Restore<'_> {
             );
             changes.collect()
         };
-        self.store.update(&confirm).await?;
-        Ok(here)
+        self.store.update(&confirm).await
     }
 
     /// The metadata of these very topics.
@@ -149,7 +182,7 @@ impl Restore<'_> {
     }
 
     /// It fails if another restore of these topics is further.
-    async fn advance(&self, targets: &[&Target], phase: RestorePhase) -> MirrorResult {
+    pub(super) async fn advance(&self, targets: &[&Target], phase: RestorePhase) -> MirrorResult {
         let advance = |state: &State| {
             let changes = targets
                 .iter()
@@ -168,33 +201,51 @@ impl Restore<'_> {
         self.store.update(&advance).await
     }
 
-    /// No topic becomes writable before all have their positions.
+    /// No topic becomes writable before all groups were given their positions. If one could not take them,
+    /// the topics stay in the phase `Opening`, so that the next run tries again.
     pub(super) async fn open(&self, targets: &[Target]) -> MirrorResult {
-        let (destination, all) = (&self.destination, Vec::from_iter(targets));
         let copied = Vec::from_iter(targets.iter().filter(|it| it.is_copying()));
-        let mut positions = Positions::new();
-        for (group, more) in copied.iter().flat_map(|it| it.manifest.positions(&it.name)) {
-            positions.entry(group).or_default().extend(more);
-        }
-        Box::pin(destination.persist(async || self.raise_starts(&copied).await)).await?;
-        let fence = async || self.advance(&copied, RestorePhase::Copying).await;
-        let failures = Box::pin(destination.commit_all(positions, fence)).await?;
-        failures.into_values().try_for_each(Err)?;
+        Box::pin(
+            self.destination
+                .persist(async || self.raise_starts(&copied).await),
+        )
+        .await?;
+        let has_all_groups = Box::pin(self.commit_positions(targets)).await?;
+        let mut all = Vec::from_iter(targets.iter().filter(|it| it.entry.phase != RestorePhase::Done));
         self.advance(&all, RestorePhase::Opening).await?;
-        let checks =
-            stream::iter(targets).map(|it| destination.persist(async move || self.last_configs(it).await));
-        let changes = checks.buffered(SIDE_BY_SIDE).try_concat().await?;
+        let checks = stream::iter(&all).map(|it| {
+            self.destination
+                .persist(async move || self.last_configs(it).await)
+        });
+        let changes: Vec<_> = checks.buffered(SIDE_BY_SIDE).try_collect().await?;
+        let changes = BTreeMap::from_iter(all.iter().map(|it| it.name.clone()).zip(changes));
+        let unmark = async |some: &[&Target]| {
+            let changes = Vec::from_iter(some.iter().flat_map(|it| changes[&it.name].clone()));
+            self.unmark(some, changes).await
+        };
+        for (target, error) in refusals_in(&all, unmark).await? {
+            self.set_aside(&target.name, error)?;
+        }
+        let needs_no_retry = has_all_groups || self.settings.on_loss == OnLoss::Accept;
+        all.retain(|it| {
+            !self.unfinished.borrow().contains(&it.name) && (needs_no_retry || it.manifest.groups.is_empty())
+        });
+        self.advance(&all, RestorePhase::Done).await
+    }
+
+    async fn unmark(&self, targets: &[&Target], changes: Vec<(String, ConfigChange)>) -> MirrorResult {
         let ends = Offsets::from_iter(targets.iter().flat_map(|it| {
             it.partitions()
                 .zip(it.manifest.partitions.iter().map(|it| it.end))
         }));
         let unmark = async || {
-            let here = self.locate(&all).await?;
-            destination.alter_topics(changes.clone()).await?;
-            destination.await_open(&here, &ends, &self.backup.print).await
+            let here = self.locate(targets).await?;
+            self.destination.alter_topics(changes.clone()).await?;
+            self.destination
+                .await_open(&here, &ends, &self.backup.print)
+                .await
         };
-        Box::pin(destination.persist(unmark)).await?;
-        self.advance(&all, RestorePhase::Done).await
+        Box::pin(self.destination.persist(unmark)).await
     }
 
     /// This also proves that each log still ends where its manifest does.

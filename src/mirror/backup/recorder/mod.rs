@@ -5,6 +5,8 @@
 //! intake       puts what `following/` has fetched into the ledger
 //! completion   reads the positions, and publishes them when all that was written before is fetched
 //! writing      uploads objects and checkpoints, and is the only job that adds to the store
+//! losses       notes what the cluster has lost, and what a restore has brought back
+//! verdict      says what the backup lacks
 //! report       tells the cluster and Prometheus how old the backup is
 //! ledger       what all those share: how far each partition is, and the records that wait (pure)
 //! ```
@@ -12,8 +14,10 @@
 mod completion;
 mod intake;
 mod ledger;
+mod losses;
 mod report;
 mod topics;
+mod verdict;
 mod writing;
 
 use std::cell::{Cell, RefCell};
@@ -25,13 +29,17 @@ use tokio::time::{Instant, sleep};
 
 use super::Backup;
 use super::format::{self, Checkpoint, LABEL_KEY, Label};
+use super::keeping::Keeping;
 use crate::clusters::cluster_id;
+use crate::completeness::OnLoss;
 use crate::error::{At, refuse};
 use crate::following::Following;
 use crate::jobs::Jobs;
+use crate::reading::may_be;
 use crate::{MirrorError, MirrorResult, Patterns, Selection};
 use kavka_buckets::StoreError;
 use kavka_cluster_client::Cluster;
+use kavka_cluster_client::mirror_state::{RestorePhase, State};
 use kavka_registry::client::RegistryClient;
 use ledger::Ledger;
 pub(super) use report::forget;
@@ -55,6 +63,9 @@ pub struct Recording {
     /// The time between two checkpoints.
     pub interval: Duration,
     pub keep: Option<Duration>,
+    /// Times expire although the cluster has vanished, the clock has jumped or a restore needs them.
+    pub forces_expiry: bool,
+    pub on_loss: OnLoss,
     /// From this age on, `kavka status` and the alerts name the backup.
     pub max_age: Duration,
     pub bytes_per_second: Option<u64>,
@@ -74,6 +85,9 @@ struct Recorder<'a> {
     reporter: report::Reporter,
     ledger: RefCell<Ledger>,
     newest: RefCell<Option<Checkpoint>>,
+    /// What the newest checkpoint lacks, and why times do not expire.
+    notes: RefCell<Vec<String>>,
+    keeping: Keeping,
     /// The next checkpoint lets those below this number expire.
     oldest: Cell<u64>,
     uploaded_bytes: Cell<u64>,
@@ -110,6 +124,8 @@ impl Backup {
                 ledger: RefCell::new(Ledger::new(settings.object_bytes)),
                 reporter: Default::default(),
                 newest: RefCell::default(),
+                notes: RefCell::default(),
+                keeping: Keeping::new(settings.keep, settings.max_age, settings.interval),
                 oldest: Cell::new(1),
                 uploaded_bytes: Cell::new(0),
                 needs_survey: Cell::new(true),
@@ -153,6 +169,7 @@ impl Recorder<'_> {
             Box::pin(self.keep_routing()),
             Box::pin(async { match self.following.run(self).await {} }),
             Box::pin(self.keep_reporting()),
+            Box::pin(self.tell_of_groups()),
         ];
         match self.settings.is_single {
             true => self.jobs.note(EXPIRING, Box::pin(self.choose_oldest()).await),
@@ -173,6 +190,15 @@ impl Recorder<'_> {
         }
         Box::pin(self.report_end(&result)).await;
         result
+    }
+
+    /// It tries once, and like the other jobs it never ends.
+    async fn tell_of_groups(&self) -> MirrorError {
+        let groups = self.brief.list_groups().await.unwrap_or_default();
+        let ids = groups.iter().map(|it| it.group_id.as_str());
+        let (chosen, others): (Vec<_>, Vec<_>) = ids.partition(|id| self.settings.selection.has_group(id));
+        self.backup.tell_of_choice("groups", &chosen, &others);
+        std::future::pending().await
     }
 
     /// Fails unless the store takes writes, can fence a second process, and has no other cluster's backup.
@@ -204,28 +230,39 @@ impl Recorder<'_> {
 
     /// A restore of the oldest time that is kept needs the checkpoint before that time.
     async fn choose_oldest(&self) -> MirrorResult {
-        let Some(keep) = self.settings.keep else {
+        let Some(mut newest) = self.newest.borrow().clone() else {
             return Ok(());
         };
+        if self.settings.forces_expiry {
+            (newest.holds_last_copy, newest.clock_jump) = (false, None);
+        }
+        let Some(mut since_ms) = self.keeping.since_ms(&newest, self.now_ms()) else {
+            return Ok(());
+        };
+        if !self.settings.forces_expiry
+            && let Some((at_ms, name)) = self.oldest_restore().await.filter(|it| it.0 < since_ms)
+        {
+            self.backup.remark(format!(
+                "Note: No more times expire until {name} is restored or deleted."
+            ));
+            since_ms = at_ms;
+        }
         let mut numbers = self.backup.checkpoint_numbers().await?;
-        let Some(Checkpoint {
-            number: newest,
-            complete_ms: Some(complete_ms),
-            ..
-        }) = *self.newest.borrow()
-        else {
-            return Ok(());
-        };
-        numbers.retain(|number| (self.oldest.get()..=newest).contains(number));
-        // Nothing more expires while the backup cannot become complete.
-        let since_ms = self
-            .now_ms()
-            .min(complete_ms)
-            .saturating_sub(keep.as_millis().try_into().unwrap_or(i64::MAX));
+        numbers.retain(|number| (self.oldest.get()..=newest.number).contains(number));
         if let Some(oldest) = self.backup.search(&numbers, since_ms).await? {
             self.oldest.set(oldest.number);
         }
         Ok(())
+    }
+
+    /// The time and a topic of the oldest unfinished restore into the source, if the user may see that.
+    async fn oldest_restore(&self) -> Option<(i64, String)> {
+        let mut restores = State::read(&self.brief).await.ok()?.restores;
+        restores.retain(|_, it| it.phase == RestorePhase::Copying && it.backup == self.backup.url);
+        let names = Vec::from_iter(restores.keys().map(String::as_str));
+        let here = self.brief.metadata(Some(&names)).await.ok()?;
+        restores.retain(|name, it| here.topic(name).is_ok_and(|found| may_be(found, &it.id)));
+        restores.into_iter().map(|(name, it)| (it.at_ms, name)).min()
     }
 
     /// It lists the whole store, so it does its work only thirty times within `keep`.

@@ -63,7 +63,7 @@ impl Recorder<'_> {
             topics: newest.as_ref().map_or(0, |it| it.topic_count),
             max_age_ms: self.settings.max_age.as_millis().try_into().unwrap_or(i64::MAX),
             holdup: ledger.holdup.clone(),
-            notes: self.hidden_groups.borrow().clone(),
+            notes: self.notes.borrow().clone(),
             failures: self.jobs.failures.borrow().clone(),
             loss: ledger.loss.clone().map(|(at_ms, text)| Loss { at_ms, text }),
         }
@@ -133,12 +133,15 @@ impl Recorder<'_> {
             let mut report = report.clone();
             if let Some(old) = state.backups.get(url) {
                 report.loss = report.loss.or(old.loss.clone());
-                // A restart must not make a backup young that never becomes complete.
-                if old.complete_ms.is_none() {
-                    report.first_ms = report.first_ms.min(old.first_ms);
-                    self.reporter.first_ms.set(Some(report.first_ms));
+                // A restart must not make a backup young that never becomes complete. In one that is
+                // complete, the time tells for how long the cluster has kept its disks.
+                if old.complete_ms.is_none() || report.complete_ms.is_some() {
+                    report.first_ms = report.at_ms.min(old.first_ms);
                 }
+            } else if report.complete_ms.is_some() && !self.settings.is_single {
+                report.first_ms = report.at_ms;
             }
+            self.reporter.first_ms.set(Some(report.first_ms));
             let is_newest = [None, lost].contains(&higher(state));
             Ok(Vec::from_iter(is_newest.then(|| Change::put(url, &report))))
         };

@@ -1,6 +1,6 @@
 //! Keeps the ledger in step with the cluster's topics, their leaders and their configs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
 
@@ -9,8 +9,10 @@ use super::{CHOOSING, Recorder};
 use crate::clusters::{cluster_id, read_upstream};
 use crate::configs::{self, COPIED_KEYS, Retention, TOPICS_AT_ONCE, TopicConfigs, Values};
 use crate::error::{At, refuse};
+use crate::fitness::MIN_ISR;
 use crate::reading::{Place, about, id_of, may_be};
-use crate::{MirrorError, MirrorResult};
+use crate::settings::is_reserved;
+use crate::{MirrorError, MirrorResult, retention};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::{RestorePhase, State};
 use kavka_concepts::copy_append::MARK_KEY;
@@ -58,12 +60,8 @@ impl Recorder<'_> {
         // No step waits for the success of another.
         let mut result = Box::pin(self.end_generations(&metadata)).await;
         let mut names = Vec::from_iter(self.chosen(&metadata).map(|(name, _)| name));
-        if memory.last_full_pass.is_none()
-            && let Some(pattern) = self.settings.selection.topic_patterns().unmatched(&names)
-        {
-            self.backup.say(format!(
-                "Warning: No topic that this user can see matches '{pattern}'."
-            ));
+        if memory.last_full_pass.is_none() {
+            self.tell_of_choice(&names, &metadata);
         }
         let is_empty = names.is_empty() && !self.settings.selection.begins_with_all();
         let error = is_empty.then(|| MirrorError::Refused("--topics matches nothing.".to_owned()));
@@ -90,6 +88,18 @@ impl Recorder<'_> {
         }
         memory.last_survey = result.is_ok().then(Instant::now);
         result
+    }
+
+    fn tell_of_choice(&self, chosen: &[&str], metadata: &Metadata) {
+        let (backup, selection) = (self.backup, &self.settings.selection);
+        if let Some(pattern) = selection.topic_patterns().unmatched(chosen) {
+            backup.say(format!(
+                "Warning: No topic that this user can see matches '{pattern}'."
+            ));
+        }
+        let names = metadata.known_topics().map(|(name, _)| name);
+        let others = Vec::from_iter(names.filter(|name| !is_reserved(name) && !selection.has_topic(name)));
+        backup.tell_of_choice("topics", chosen, &others);
     }
 
     fn follow_leaders(&self, metadata: &Metadata) {
@@ -197,8 +207,14 @@ impl Recorder<'_> {
     async fn read_configs(&self, names: &[&str], before: &Metadata, state: &mut State) -> MirrorResult {
         let resources = Vec::from_iter(names.iter().copied().map(ConfigResource::topic));
         let described = self.brief.describe_configs(&resources, None).await.at_source()?;
+        let mut min_isrs = BTreeMap::new();
         let all = Vec::from_iter(described.into_iter().map(|(topic, entries)| {
             let values = entries.map(|entries| {
+                let min_isr = entries.iter().find(|it| it.name.as_str() == MIN_ISR);
+                min_isrs.insert(
+                    topic.name.to_string(),
+                    min_isr.and_then(|it| it.value.as_ref()?.parse().ok()),
+                );
                 // A throttle names brokers, and belongs to a move that will long be over.
                 let kept = entries.iter().filter(|it| {
                     let is_own = it.config_source == ConfigSource::TopicConfig as i8
@@ -225,7 +241,8 @@ impl Recorder<'_> {
                 !it.partitions.is_empty() && before.topic(&name).is_ok_and(|old| old.id == it.id)
             });
             if let Some(found) = found {
-                self.apply_configs(name, found, values, state);
+                let min_isr = min_isrs.remove(&name).flatten();
+                self.apply_configs(name, found, values, min_isr, state);
             }
         }
         self.follow_leaders(&after);
@@ -236,7 +253,8 @@ impl Recorder<'_> {
         &self,
         name: String,
         found: &kavka_cluster_client::Topic,
-        values: MirrorResult<Values>,
+        mut values: MirrorResult<Values>,
+        min_isr: Option<i64>,
         state: &State,
     ) {
         let mut ledger = self.ledger.borrow_mut();
@@ -251,6 +269,9 @@ impl Recorder<'_> {
             return;
         }
         ledger.being_restored.remove(&name);
+        if let Ok(values) = &mut values {
+            retention::unmask(values, &name, state);
+        }
         match values.and_then(|values| TopicConfigs::of(values, state.topics.get(&name), &Values::new())) {
             Err(error) => drop(ledger.left_out.insert(name, error.to_string())),
             Ok(mut configs) => {
@@ -258,6 +279,7 @@ impl Recorder<'_> {
                     Topic::new(name, id_of(found), fastrand::u64(..), self.now_ms())
                 });
                 if topic.end.is_none() && may_be(found, &topic.manifest.id) {
+                    topic.manifest.min_isr = min_isr;
                     // Until it has caught up, its gaps may be from the time of the former configs.
                     let former = topic.retention.unwrap_or(Retention::of(&topic.manifest.configs));
                     if !self.has_completed.get() && topic.manifest.first_bytes.is_some() {

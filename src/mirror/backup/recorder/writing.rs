@@ -9,11 +9,13 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::ledger::{Cause, Topic};
-use super::{CHOOSING, COMPLETING, READING_GROUPS, Recorder};
+use super::ledger::Topic;
+use super::losses::Losses;
+use super::verdict::{READING_ACLS, READING_SCHEMAS, READING_SUBJECTS};
+use super::{COMPLETING, READING_GROUPS, Recorder};
 use crate::backup::acls::read_acls;
 use crate::backup::format::{
-    self, CLUSTER, Catalog, CatalogEntry, Checkpoint, Ending, Manifest, Object, PIECES_IN_A_LIST, Piece,
+    self, CLUSTER, Catalog, CatalogEntry, Checkpoint, Manifest, Object, PIECES_IN_A_LIST, Piece,
     checkpoint_key, encode, joined,
 };
 use crate::backup::schemas::SchemaReader;
@@ -25,9 +27,6 @@ use kavka_shell::time::iso;
 use kavka_shell::units::{bytes, counted};
 
 const OBJECTS_AT_ONCE: usize = 16;
-const READING_ACLS: &str = "reading the ACLs";
-const READING_SCHEMAS: &str = "reading the schemas";
-const READING_SUBJECTS: &str = "reading all subjects";
 
 pub(super) struct Writer<'a> {
     recorder: &'a Recorder<'a>,
@@ -39,6 +38,7 @@ pub(super) struct Writer<'a> {
     /// By the generation's folder.
     pieces: BTreeMap<String, Vec<Piece>>,
     schemas: SchemaReader,
+    losses: Losses,
 }
 
 impl<'a> Writer<'a> {
@@ -52,6 +52,7 @@ impl<'a> Writer<'a> {
             ids: BTreeMap::new(),
             pieces: BTreeMap::new(),
             schemas: SchemaReader::default(),
+            losses: Losses::default(),
         };
         let Some(number) = backup.checkpoint_numbers().await?.pop() else {
             return Ok(writer);
@@ -80,6 +81,9 @@ impl<'a> Writer<'a> {
             .buffered(OBJECTS_AT_ONCE);
         while let Some(manifest) = manifests.next().await {
             let mut manifest = manifest?;
+            self.losses
+                .offset_counts
+                .insert(manifest.folder.clone(), manifest.offset_count());
             self.ids.insert(manifest.topic.clone(), manifest.id.clone());
             self.pieces
                 .insert(manifest.folder.clone(), std::mem::take(&mut manifest.pieces));
@@ -107,7 +111,7 @@ impl<'a> Writer<'a> {
         let (recorder, settings, mut last) = (self.recorder, self.recorder.settings, Instant::now());
         let mut last_line = (Instant::now(), 0);
         loop {
-            let is_done = settings.is_single && recorder.has_completed.get();
+            let is_done = settings.is_single && recorder.has_completed.get() && !self.has_unchosen_topic();
             let is_last = is_done || recorder.is_stopping.get() || recorder.has_lost_patience();
             let is_wanted =
                 recorder.ledger.borrow().wants_checkpoint && last.elapsed() >= recorder.backup.second;
@@ -135,24 +139,27 @@ impl<'a> Writer<'a> {
         }
     }
 
+    /// Such a topic is no longer fetched, so the complete time cannot rise until after its last checkpoint.
+    fn has_unchosen_topic(&self) -> bool {
+        let ledger = self.recorder.ledger.borrow();
+        ledger
+            .topics
+            .keys()
+            .any(|name| !self.recorder.settings.selection.has_topic(name))
+    }
+
     fn verdict(&self, is_done: bool) -> MirrorResult {
-        let failures = self.recorder.jobs.failures.borrow();
-        let readings = [READING_SCHEMAS, READING_SUBJECTS, READING_ACLS, READING_GROUPS];
-        match readings.into_iter().find_map(|job| failures.get(job)) {
-            _ if self.recorder.is_source_replaced.get() => {
-                refuse!("Another cluster now answers at the source's address.")
-            }
-            _ if !self.recorder.settings.is_single => Ok(()),
-            _ if !is_done => refuse!(
+        if self.recorder.is_source_replaced.get() {
+            refuse!("Another cluster now answers at the source's address.");
+        } else if !self.recorder.settings.is_single {
+            return Ok(());
+        } else if !is_done {
+            refuse!(
                 "The backup is not complete, and its next start goes on from here. {}",
                 self.holdup().unwrap_or_default()
-            ),
-            _ if failures.contains_key(CHOOSING) => refuse!("No topic was backed up."),
-            Some(failure) => {
-                refuse!("The backup has the records, but not all that goes with them. {failure}")
-            }
-            None => Ok(()),
+            );
         }
+        self.recorder.judge_single_run()
     }
 
     fn holdup(&self) -> Option<String> {
@@ -275,47 +282,14 @@ impl<'a> Writer<'a> {
         ))
     }
 
-    /// Returns the manifests without their pieces, and what to tell of the generations that end with them.
-    fn take_snapshot(&mut self, at_ms: i64, oldest: u64) -> (Vec<Manifest>, Vec<String>) {
-        let (mut ledger, mut lines, endings) = (
-            self.recorder.ledger.borrow_mut(),
-            Vec::new(),
-            &mut self.catalog.endings,
-        );
+    /// Returns the manifests without their pieces.
+    fn take_snapshot(&self) -> Vec<Manifest> {
+        let mut ledger = self.recorder.ledger.borrow_mut();
         let manifests = Vec::from_iter(ledger.topics.values().map(|it| it.manifest.clone()));
-        // A process that was killed just then has left an ending that is now found again.
-        endings.retain(|it| {
-            it.checkpoint >= oldest
-                && ledger
-                    .topics
-                    .get(&it.topic)
-                    .is_none_or(|topic| topic.manifest.folder != it.folder)
-        });
-        for Topic { manifest, end, .. } in ledger.topics.values() {
-            match end.clone() {
-                Some((Cause::Gone | Cause::Diverged, reason)) => {
-                    let ending = Ending {
-                        topic: manifest.topic.clone(),
-                        folder: manifest.folder.clone(),
-                        checkpoint: self.number,
-                        at_ms,
-                        reason: format!(
-                            "{reason} It had {} in {}.",
-                            counted(manifest.offset_count() as usize, "offset"),
-                            counted(manifest.partitions.len(), "partition")
-                        ),
-                    };
-                    lines.push(ending.advice());
-                    endings.push(ending);
-                }
-                Some((_, reason)) => lines.push(format!("{reason} It is copied anew.")),
-                None => {}
-            }
-        }
         ledger.wants_checkpoint = false;
         ledger.close_drafts(0);
         ledger.note_checkpoint(self.recorder.now_ms(), || fastrand::u64(..));
-        (manifests, lines)
+        manifests
     }
 
     async fn write_topics(&mut self, manifests: Vec<Manifest>) -> MirrorResult {
@@ -389,46 +363,80 @@ impl<'a> Writer<'a> {
         at_ms
     }
 
+    /// The schemas are read after the records, which may need the newest.
+    async fn write_schemas_and_acls(&mut self, checkpoint: &mut Checkpoint) -> MirrorResult {
+        let (recorder, schemas) = (self.recorder, self.read_schemas().await);
+        if let Err(error) = &schemas {
+            checkpoint
+                .holdup
+                .get_or_insert(format!("The schemas are older. {:.1000}", error.to_string()));
+        }
+        let acls = read_acls(
+            &recorder.brief,
+            &recorder.settings.selection,
+            checkpoint.acls.is_some(),
+        );
+        let acls = recorder.unless_stopping(Box::pin(acls)).await;
+        checkpoint.acls = self
+            .write_beside(READING_ACLS, acls, checkpoint.acls.as_ref())
+            .await?;
+        checkpoint.schemas = self
+            .write_beside(READING_SCHEMAS, schemas, checkpoint.schemas.as_ref())
+            .await?;
+        Ok(())
+    }
+
+    /// Writes all that the next checkpoint needs. Returns it, and what to tell of the generations that end.
+    async fn prepare(&mut self, last: Option<&Checkpoint>) -> MirrorResult<(Checkpoint, Vec<String>)> {
+        let (recorder, guards_expiry) = (self.recorder, !self.recorder.settings.forces_expiry);
+        // After a failure the endings stay, and the next checkpoint tries again.
+        let undoing = self.losses.forget_undone(recorder, &mut self.catalog.endings);
+        let _ = recorder.unless_stopping(Box::pin(undoing)).await;
+        let at_ms = self.time_after(last);
+        let mut checkpoint = Checkpoint {
+            number: self.number,
+            at_ms,
+            holdup: self.holdup(),
+            oldest: recorder.oldest.get(),
+            clock_jump: last
+                .filter(|_| guards_expiry)
+                .and_then(|it| recorder.keeping.jump_after(it, at_ms)),
+            ..last.cloned().unwrap_or_default()
+        };
+        if !self.has_unchosen_topic() {
+            checkpoint.complete_ms = recorder.ledger.borrow().complete_ms;
+        }
+        let lines = recorder.note_endings(&mut self.catalog.endings, self.number, at_ms);
+        let (extent, manifests) = (recorder.extent_of_loss(&self.catalog), self.take_snapshot());
+        let has_records = manifests
+            .iter()
+            .any(|it| it.partitions.iter().any(|it| it.end > 0));
+        self.losses
+            .note_peaks(&mut self.catalog, &manifests, last, checkpoint.oldest);
+        self.write_topics(manifests).await?;
+        let endings = &mut self.catalog.endings;
+        let has_new_disks = recorder
+            .mark_last_copies(endings, extent, checkpoint.complete_ms)
+            .await;
+        checkpoint.holds_last_copy =
+            guards_expiry && endings.iter().any(|it| it.is_last_copy || !has_records);
+        // The last time of a vanished cluster must not get the schemas and ACLs of the empty one.
+        if !has_new_disks || last.is_none() {
+            self.write_schemas_and_acls(&mut checkpoint).await?;
+            self.catalog.lacks = recorder.lacks(&checkpoint, std::mem::take(&mut self.catalog.lacks));
+        }
+        checkpoint.topic_count = self.ids.len();
+        checkpoint.catalog = self
+            .share(CLUSTER, encode(&self.catalog)?, last.map(|it| &it.catalog))
+            .await?;
+        Ok((checkpoint, lines))
+    }
+
     /// It prints a line if something has changed, or if it `is_told`.
     async fn write_checkpoint(&mut self, is_told: bool) -> MirrorResult {
         let (recorder, last) = (self.recorder, self.recorder.newest.borrow().clone());
         let (backup, last) = (recorder.backup, last.as_ref());
-        let at_ms = self.time_after(last);
-        let (complete_ms, holdup, oldest) = (
-            recorder.ledger.borrow().complete_ms,
-            self.holdup(),
-            recorder.oldest.get(),
-        );
-        let (manifests, lines) = self.take_snapshot(at_ms, oldest);
-        self.write_topics(manifests).await?;
-        // The schemas are read after the records, which may need the newest.
-        let schemas = self.read_schemas().await;
-        let acls = read_acls(
-            &recorder.brief,
-            &recorder.settings.selection,
-            last.is_some_and(|it| it.acls.is_some()),
-        );
-        let acls = recorder.unless_stopping(Box::pin(acls)).await;
-        let checkpoint = Checkpoint {
-            number: self.number,
-            at_ms,
-            complete_ms,
-            holdup: holdup.or(schemas
-                .as_ref()
-                .err()
-                .map(|error| format!("The schemas are older. {:.1000}", error.to_string()))),
-            oldest,
-            topic_count: self.ids.len(),
-            catalog: self
-                .share(CLUSTER, encode(&self.catalog)?, last.map(|it| &it.catalog))
-                .await?,
-            acls: self
-                .write_beside(READING_ACLS, acls, last.and_then(|it| it.acls.as_ref()))
-                .await?,
-            schemas: self
-                .write_beside(READING_SCHEMAS, schemas, last.and_then(|it| it.schemas.as_ref()))
-                .await?,
-        };
+        let (checkpoint, lines) = self.prepare(last).await?;
         if !self.insist(async || self.commit(&checkpoint, last).await).await? {
             return Err(MirrorError::Fatal(format!(
                 "Another process writes to {}, or the store has lost the last checkpoint. So this one ends.",
@@ -440,11 +448,12 @@ impl<'a> Writer<'a> {
             backup.say(format!(
                 "Stored {} at {}. {}",
                 counted(checkpoint.topic_count, "topic"),
-                iso(at_ms),
+                iso(checkpoint.at_ms),
                 checkpoint.completeness()
             ));
         }
         lines.iter().for_each(|line| backup.say(line));
+        recorder.note_findings(&checkpoint, &self.catalog);
         recorder.newest.replace(Some(checkpoint));
         self.number += 1;
         Ok(())
@@ -464,7 +473,11 @@ impl<'a> Writer<'a> {
             Err(MirrorError::Store(StoreError::Missing(_))) => Ok(false),
             read => read.map(|found| found == *expected),
         };
-        let is_own = backup.create_new(&key, &content).await? || has(checkpoint).await?;
+        let is_own = match backup.create_new(&key, &content).await {
+            // A locked bucket may refuse the repetition of a write whose answer was lost.
+            Err(_) if !backup.is_directory() && has(checkpoint).await? => true,
+            created => created? || has(checkpoint).await?,
+        };
         Ok(match last {
             Some(last) => is_own && has(last).await?,
             None => is_own && backup.checkpoint_numbers().await? == [self.number],

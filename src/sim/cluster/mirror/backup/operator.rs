@@ -13,7 +13,7 @@ use crate::isolation::{note, now_ms};
 use kavka_cluster_client::Cluster;
 use kavka_mirror::backup::Backup;
 use kavka_mirror::restore::Restoration;
-use kavka_mirror::{MirrorError, MirrorResult};
+use kavka_mirror::{MirrorError, MirrorResult, OnLoss};
 use kavka_remote::store::StoreError;
 
 /// What the operator wants restored.
@@ -92,7 +92,7 @@ impl Sites {
                 listed.iter().all(is_genuine) && kept.all(|it| listed.contains(&(it.number, it.wall_ms()))),
                 "the list is wrong: {listed:?}"
             );
-            backup.verify(at_ms).await
+            backup.verify(at_ms, OnLoss::Accept).await
         });
         match &output.result {
             None | Some(Ok(()) | Err(MirrorError::Store(StoreError::Unavailable(_)))) => {}
@@ -134,6 +134,8 @@ impl Sites {
                 applies_retention: false,
                 skips_damaged: skipped.is_some(),
                 takes_partial_copies: false,
+                // The times during a first copy are restored too.
+                on_loss: OnLoss::Accept,
                 is_dry_run: false,
             };
             let taken = backup.restore(&restoration).await?;
@@ -232,8 +234,11 @@ impl Sites {
             store.0.lock().objects.insert(key.clone(), garble(&bytes));
         }
         let at_ms = Some(wish.time.wall_ms());
-        let [of_all, of_one] = [None, at_ms]
-            .map(|at_ms| self.run_on_backup(0, async move |backup, _| backup.verify(at_ms).await));
+        let [of_all, of_one] = [None, at_ms].map(|at_ms| {
+            self.run_on_backup(0, async move |backup, _| {
+                backup.verify(at_ms, OnLoss::Accept).await
+            })
+        });
         assert!(
             of_all.fails_with(&key[PREFIX.len()..]),
             "the damage is not found: {of_all:?}"

@@ -17,7 +17,7 @@ use crate::isolation::{note, now_ms};
 use kavka_cluster_client::{ClientSettings, Cluster, Properties};
 use kavka_io::sim_network::HostId;
 use kavka_mirror::backup::{Backup, Recording};
-use kavka_mirror::{MirrorError, MirrorResult, Selection};
+use kavka_mirror::{MirrorError, MirrorResult, OnLoss, Selection};
 
 /// A recorder that will be paused for longer than this is taken for dead, and gets a successor.
 const GIVEN_UP_MS: i64 = 300;
@@ -117,6 +117,9 @@ impl Sites {
                 is_single,
                 interval: all.interval,
                 keep: keep_ms.map(|ms| Duration::from_millis(ms as u64)),
+                // The judge wants each time to expire, also after a power loss or an abandoned restore.
+                forces_expiry: true,
+                on_loss: OnLoss::Fail,
                 max_age: SECOND * 600,
                 bytes_per_second,
                 metrics_listener: None,

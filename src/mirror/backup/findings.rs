@@ -1,0 +1,133 @@
+//! Tells the judgement of completeness what one checkpoint lacks. Pure.
+
+use super::format::{Catalog, Checkpoint, Manifest};
+use crate::completeness::{Judgement, Kind, Part, Stage, TopicFate};
+use kavka_shell::time::iso;
+
+/// What the user wants of a checkpoint.
+pub(crate) struct Wanted<'a> {
+    pub topics: &'a dyn Fn(&str) -> bool,
+    pub has_groups: bool,
+    pub has_schemas: bool,
+}
+
+impl Wanted<'_> {
+    pub const ALL: Wanted<'static> = Wanted {
+        topics: &|_| true,
+        has_groups: true,
+        has_schemas: true,
+    };
+}
+
+impl Judgement {
+    pub(crate) fn of_checkpoint(checkpoint: &Checkpoint, catalog: &Catalog, wanted: &Wanted<'_>) -> Self {
+        let (mut judgement, lacks) = (Self::default(), &catalog.lacks);
+        let holdup = checkpoint.holdup.as_deref().unwrap_or_default();
+        match checkpoint.complete_ms {
+            None => {
+                let text = format!(
+                    "Up to {}, the backup was never complete. {holdup}",
+                    iso(checkpoint.at_ms)
+                );
+                judgement.add(Kind::Missing, Part::Records, text.trim_end());
+            }
+            Some(at_ms) if !holdup.is_empty() => {
+                let text = format!("What was written after {} may be missing. {holdup}", iso(at_ms));
+                judgement.add(Kind::Lag, Part::Records, text);
+            }
+            Some(_) => {}
+        }
+        for (name, reason) in lacks.topics.iter().filter(|(name, _)| (wanted.topics)(name)) {
+            judgement.topic(name, &TopicFate::LeftOut(reason.clone()), Stage::Final);
+        }
+        for (kind, part, text, is_wanted) in [
+            (Kind::DeletedAtSource, Part::Records, &lacks.records, true),
+            (Kind::Unseen, Part::Groups, &lacks.groups, wanted.has_groups),
+            (
+                Kind::MayBeHidden,
+                Part::Groups,
+                &lacks.hidden_groups,
+                wanted.has_groups,
+            ),
+            (Kind::Unseen, Part::Schemas, &lacks.schemas, wanted.has_schemas),
+            (Kind::Lag, Part::Schemas, &lacks.newer_schemas, true),
+            (Kind::Lag, Part::Acls, &lacks.newer_acls, true),
+        ] {
+            if let Some(text) = text.as_ref().filter(|_| is_wanted) {
+                judgement.add(kind, part, text);
+            }
+        }
+        for (name, peak) in catalog.peaks.iter().filter(|(name, _)| (wanted.topics)(name)) {
+            let text = format!(
+                "Retention or a deletion has removed most records of {name} at once. `kavka restore --topics \
+                 {name} --at {}` brings back the {} offsets that it had.",
+                iso(peak.at_ms),
+                peak.offsets
+            );
+            judgement.add(Kind::DeletedAtSource, Part::Records, text);
+        }
+        judgement
+    }
+
+    /// A topic that has once been complete only lags, as when it has just got a new partition.
+    pub(crate) fn manifest(&mut self, manifest: &Manifest, stage: Stage) {
+        if !manifest.has_caught_up() {
+            let kind = manifest.first_bytes.map_or(stage.shortfall(), |_| Kind::Lag);
+            let text = format!("The backup had only a part of {} by then.", manifest.topic);
+            self.add(kind, Part::Records, text);
+        }
+    }
+}
+
+#[cfg(test)]
+mod findings_test {
+    use super::*;
+    use crate::backup::format::Partition;
+
+    #[test]
+    fn lag_is_no_loss_once_the_backup_has_been_complete() {
+        let mut checkpoint = Checkpoint {
+            holdup: Some("a-0 waits.".to_owned()),
+            ..Checkpoint::default()
+        };
+        let judge = |it: &Checkpoint| Judgement::of_checkpoint(it, &Catalog::default(), &Wanted::ALL);
+        assert!(!judge(&checkpoint).is_complete());
+        checkpoint.complete_ms = Some(1);
+        let mut judgement = judge(&checkpoint);
+        assert!(judgement.is_complete() && judgement.notes()[0].contains("a-0 waits."));
+        let first_copy = Manifest {
+            partitions: vec![Partition::default()],
+            ..Manifest::default()
+        };
+        judgement.manifest(&first_copy, Stage::Final);
+        assert!(!judgement.is_complete());
+    }
+
+    #[test]
+    fn only_what_is_wanted_can_be_missing() {
+        let checkpoint = Checkpoint {
+            complete_ms: Some(1),
+            ..Checkpoint::default()
+        };
+        let mut catalog = Catalog::default();
+        catalog
+            .lacks
+            .topics
+            .insert("a".to_owned(), "It is denied.".to_owned());
+        catalog.lacks.groups = Some("A group is denied.".to_owned());
+        let losses = |wanted: &Wanted<'_>| {
+            Judgement::of_checkpoint(&checkpoint, &catalog, wanted)
+                .losses()
+                .len()
+        };
+        assert_eq!(losses(&Wanted::ALL), 2);
+        assert_eq!(
+            losses(&Wanted {
+                topics: &|name| name == "b",
+                has_groups: false,
+                has_schemas: true
+            }),
+            0
+        );
+    }
+}

@@ -1,0 +1,137 @@
+//! Decides which times may expire. Pure.
+//!
+//! One clock cannot tell whether it has jumped or whether no backup has run for long. So an unusual gap
+//! between two checkpoints does not count as age. Once `--keep` has passed after the gap, the times before it
+//! are too old in either case.
+
+use std::time::Duration;
+
+use super::format::{Checkpoint, ClockJump};
+use kavka_shell::time::iso;
+
+const JUMP_MIN: Duration = Duration::from_secs(60);
+/// A gap that repeats is the schedule of a cron job, if it is at most a month.
+const SCHEDULE_MS_MAX: i64 = 32 * 24 * 3_600_000;
+pub(super) const WAY_ON: &str = "`kavka backup run --force-expiry` lets them expire.";
+
+pub(super) struct Keeping {
+    keep_ms: Option<i64>,
+    usual_gap_ms_max: i64,
+}
+
+fn ms(duration: Duration) -> i64 {
+    duration.as_millis().try_into().unwrap_or(i64::MAX)
+}
+
+impl Keeping {
+    /// With `--keep 30d`, a gap of over three days is unusual. With `--keep 2d --max-age 26h` it is one of
+    /// over 26 hours, and with `--keep 1h` one of over an hour.
+    pub fn new(keep: Option<Duration>, max_age: Duration, interval: Duration) -> Self {
+        let usual = keep.map_or(max_age, |keep| max_age.clamp(keep / 10, keep));
+        Self {
+            keep_ms: keep.map(ms),
+            usual_gap_ms_max: ms(usual.max(2 * interval).max(JUMP_MIN)),
+        }
+    }
+
+    /// The jump that still keeps the times before it.
+    fn recent_jump(&self, newest: &Checkpoint) -> Option<ClockJump> {
+        let passed_ms = |jump: &ClockJump| newest.complete_ms.unwrap_or(0).saturating_sub(jump.at_ms);
+        newest
+            .clock_jump
+            .filter(|jump| self.keep_ms.is_some_and(|keep_ms| passed_ms(jump) < keep_ms))
+    }
+
+    /// What the checkpoint that follows `last` at `at_ms` must remember.
+    pub fn jump_after(&self, last: &Checkpoint, at_ms: i64) -> Option<ClockJump> {
+        let gap_ms = at_ms.saturating_sub(last.at_ms);
+        let repeats = |jump: ClockJump| jump.gap_ms.abs_diff(gap_ms) <= gap_ms.unsigned_abs() / 4;
+        if gap_ms <= self.usual_gap_ms_max
+            || (gap_ms <= SCHEDULE_MS_MAX && last.clock_jump.is_some_and(repeats))
+        {
+            return last.clock_jump;
+        }
+        let earlier_ms = self.recent_jump(last).map_or(0, |it| it.uncounted_ms);
+        Some(ClockJump {
+            at_ms,
+            gap_ms,
+            uncounted_ms: gap_ms.saturating_add(earlier_ms),
+        })
+    }
+
+    /// The oldest moment that must stay restorable, or `None` if nothing more may expire.
+    pub fn since_ms(&self, newest: &Checkpoint, now_ms: i64) -> Option<i64> {
+        let keep_ms = self.keep_ms.filter(|_| !newest.holds_last_copy)?;
+        let uncounted_ms = self.recent_jump(newest).map_or(0, |it| it.uncounted_ms.max(0));
+        Some(
+            now_ms
+                .min(newest.complete_ms?)
+                .saturating_sub(keep_ms)
+                .saturating_sub(uncounted_ms),
+        )
+    }
+
+    /// Says why times are kept for longer than the user has asked.
+    pub fn explain(&self, newest: &Checkpoint) -> Option<String> {
+        newest
+            .last_copy_warning()
+            .or(self.recent_jump(newest).map(|jump| {
+            format!(
+                "No checkpoint lies between {} and {}. The clock may have jumped, so that gap does not count \
+                 towards --keep, and older times stay. {WAY_ON}",
+                iso(jump.at_ms.saturating_sub(jump.gap_ms)),
+                iso(jump.at_ms)
+            )
+        }))
+    }
+}
+
+impl Checkpoint {
+    pub(super) fn last_copy_warning(&self) -> Option<String> {
+        self.holds_last_copy.then(|| {
+            format!(
+                "The cluster has lost all its topics, or records of them all, so this backup may have the only \
+                 copy. Its times stay until those topics are restored. {WAY_ON}"
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod keeping_test {
+    use super::*;
+
+    const DAY_MS: i64 = 24 * 3_600_000;
+
+    /// The first day that `--once --keep 30d` keeps after runs on these days, and whether it warns.
+    fn kept_after(days: impl IntoIterator<Item = i64>) -> (i64, bool) {
+        let hour = Duration::from_secs(3600);
+        let keeping = Keeping::new(Some(30 * 24 * hour), 26 * hour, JUMP_MIN);
+        let mut newest = Checkpoint::default();
+        for at_ms in days.into_iter().map(|day| day * DAY_MS) {
+            newest.clock_jump = keeping.jump_after(&newest, at_ms);
+            (newest.at_ms, newest.complete_ms) = (at_ms, Some(at_ms));
+        }
+        let since_ms = keeping.since_ms(&newest, newest.at_ms).unwrap();
+        (since_ms / DAY_MS, keeping.explain(&newest).is_some())
+    }
+
+    #[test]
+    fn jumps_do_not_count_as_age() {
+        assert_eq!(kept_after((0..=40).chain([400, 400, 401])), (11, true));
+        assert_eq!(kept_after((0..=40).chain([400, 760, 760])), (10, true));
+        assert_eq!(kept_after((0..=40).chain([50])), (10, true));
+    }
+
+    #[test]
+    fn expiry_goes_on_by_itself_when_keep_has_passed_after_a_jump() {
+        assert_eq!(kept_after((0..=40).chain(400..430)), (39, true));
+        assert_eq!(kept_after((0..=40).chain(400..=430)), (400, false));
+    }
+
+    #[test]
+    fn daily_and_weekly_schedules_are_no_jumps() {
+        assert_eq!(kept_after(0..=70), (40, false));
+        assert_eq!(kept_after((0..=70).step_by(7)), (40, false));
+    }
+}

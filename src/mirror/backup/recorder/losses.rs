@@ -1,0 +1,195 @@
+//! Notes in the catalog what the cluster has lost, and forgets it when a restore has brought it back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Recorder;
+use super::ledger::{Cause, Topic};
+use crate::MirrorResult;
+use crate::backup::format::{Catalog, Checkpoint, Ending, Manifest, Peak};
+use crate::error::At;
+use kavka_cluster_client::mirror_state::{RestorePhase, State};
+use kavka_shell::units::counted;
+
+#[derive(Default)]
+pub(super) struct Losses {
+    /// How many offsets each generation had in the last checkpoint, by its folder.
+    pub offset_counts: BTreeMap<String, i64>,
+    /// The folders of the generations of which it is known whether they undo an ending.
+    examined: BTreeSet<String>,
+}
+
+/// How much the cluster has lost since the backup was last complete.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Extent {
+    NotEverything,
+    /// Its only topic was deleted, or each topic has lost records. That happens to living clusters too.
+    MaybeEverything,
+    Everything,
+}
+
+impl Losses {
+    /// Remembers the time before a topic lost over half of its offsets from one checkpoint to the next.
+    pub fn note_peaks(
+        &mut self,
+        catalog: &mut Catalog,
+        manifests: &[Manifest],
+        last: Option<&Checkpoint>,
+        oldest: u64,
+    ) {
+        let counts = std::mem::take(&mut self.offset_counts);
+        let mut peaks = std::mem::take(&mut catalog.peaks);
+        for manifest in manifests {
+            let (count, before) = (manifest.offset_count(), counts.get(&manifest.folder));
+            let latest = last.zip(before).map(|(last, offsets)| Peak {
+                checkpoint: last.number,
+                at_ms: last.at_ms,
+                offsets: *offsets,
+            });
+            let known = peaks.remove(&manifest.topic).filter(|_| before.is_some());
+            let peak = known
+                .into_iter()
+                .chain(latest.filter(|it| count < it.offsets - count))
+                .filter(|it| it.checkpoint >= oldest)
+                .max_by_key(|it| it.offsets);
+            catalog.peaks.extend(peak.map(|it| (manifest.topic.clone(), it)));
+            self.offset_counts.insert(manifest.folder.clone(), count);
+        }
+    }
+
+    /// Removes each ending whose records the topic's present generation has too.
+    pub async fn forget_undone(
+        &mut self,
+        recorder: &Recorder<'_>,
+        endings: &mut Vec<Ending>,
+    ) -> MirrorResult {
+        let (mut folders, mut new_ids) = (BTreeSet::new(), BTreeMap::new());
+        for ending in endings.iter() {
+            if let Some(Topic { manifest, .. }) = recorder.ledger.borrow().topics.get(&ending.topic)
+                && manifest.first_bytes.is_some()
+                && manifest.folder != ending.folder
+            {
+                if !self.examined.contains(&manifest.folder) && manifest.id.is_some() {
+                    new_ids.insert(ending.topic.clone(), manifest.id.clone());
+                }
+                folders.insert(manifest.folder.clone());
+            }
+        }
+        endings.retain(|it| new_ids.get(&it.topic) != Some(&it.unchosen_id));
+        if !new_ids.is_empty() {
+            let mut restores = State::read(&recorder.brief).await.at_source()?.restores;
+            restores.retain(|name, it| it.phase > RestorePhase::Copying && new_ids.get(name) == Some(&it.id));
+            let restored = endings.iter().filter(|it| restores.contains_key(&it.topic));
+            for number in BTreeSet::from_iter(restored.map(|it| it.checkpoint)) {
+                let checkpoint = recorder.backup.read_checkpoint(number).await?;
+                let then: Catalog = recorder.backup.read_document(&checkpoint.catalog).await?;
+                let is_back = |name: &String| {
+                    let both = then.topics.get(name).zip(restores.get(name));
+                    both.is_some_and(|(entry, restore)| {
+                        entry
+                            .restorable()
+                            .parts()
+                            .is_ok_and(|key| key.sha256 == restore.manifest)
+                    })
+                };
+                endings.retain(|it| it.checkpoint != number || !is_back(&it.topic));
+            }
+        }
+        self.examined = folders;
+        Ok(())
+    }
+}
+
+impl Recorder<'_> {
+    /// Adds the generations that end with this checkpoint, and returns what to tell of them.
+    pub(super) fn note_endings(&self, endings: &mut Vec<Ending>, checkpoint: u64, at_ms: i64) -> Vec<String> {
+        let (ledger, mut lines) = (self.ledger.borrow(), Vec::new());
+        // A process that was killed just then has left an ending that is now found again.
+        endings.retain(|it| {
+            it.checkpoint >= self.oldest.get()
+                && ledger
+                    .topics
+                    .get(&it.topic)
+                    .is_none_or(|topic| topic.manifest.folder != it.folder)
+        });
+        for Topic { manifest, end, .. } in ledger.topics.values() {
+            match end {
+                Some((Cause::Gone | Cause::Diverged, reason)) => {
+                    let ending = Ending {
+                        topic: manifest.topic.clone(),
+                        folder: manifest.folder.clone(),
+                        checkpoint,
+                        at_ms,
+                        reason: format!(
+                            "{reason} It had {} in {}.",
+                            counted(manifest.offset_count() as usize, "offset"),
+                            counted(manifest.partitions.len(), "partition")
+                        ),
+                        unchosen_id: manifest
+                            .id
+                            .clone()
+                            .filter(|_| !self.settings.selection.has_topic(&manifest.topic)),
+                        is_last_copy: false,
+                    };
+                    lines.push(ending.advice());
+                    endings.push(ending);
+                }
+                Some((_, reason)) => lines.push(format!("{reason} It is copied anew.")),
+                None => {}
+            }
+        }
+        lines
+    }
+
+    /// `catalog` has the topics of the last checkpoint. Clients may have filled an empty cluster with new
+    /// topics already, so only one that had records before shows that the cluster has survived.
+    pub(super) fn extent_of_loss(&self, catalog: &Catalog) -> Extent {
+        let (ledger, mut deleted, mut diverged) = (self.ledger.borrow(), 0, 0);
+        let recent = catalog
+            .endings
+            .iter()
+            .filter(|it| Some(it.at_ms) > ledger.complete_ms);
+        let recent = BTreeSet::from_iter(recent.map(|it| &it.topic));
+        for (name, Topic { manifest, end, .. }) in &ledger.topics {
+            let is_old = catalog.topics.get(name).is_some_and(|entry| {
+                manifest.first_bytes.is_some() || entry.previous.is_some() || ledger.complete_ms.is_none()
+            });
+            match end {
+                _ if manifest.offset_count() == 0 || !self.settings.selection.has_topic(name) => {}
+                Some((Cause::Gone, _)) => deleted += 1,
+                Some((Cause::Diverged, _)) => diverged += 1,
+                _ if is_old && !recent.contains(name) => return Extent::NotEverything,
+                _ => {}
+            }
+        }
+        match (deleted, diverged) {
+            (0, 0) => Extent::NotEverything,
+            (1.., _) if recent.len() > 1 => Extent::Everything,
+            _ => Extent::MaybeEverything,
+        }
+    }
+
+    /// Marks the endings since `complete_ms` if the cluster has vanished. Returns true if its disks may be
+    /// gone too, because it has no report of this backup from before that time.
+    pub(super) async fn mark_last_copies(
+        &self,
+        endings: &mut [Ending],
+        extent: Extent,
+        complete_ms: Option<i64>,
+    ) -> bool {
+        let has_kept_report = async {
+            let state = State::read(&self.brief).await.at_source()?;
+            Ok(state
+                .backups
+                .get(&self.backup.url)
+                .is_some_and(|it| Some(it.first_ms) <= complete_ms))
+        };
+        let has_new_disks = extent != Extent::NotEverything
+            && self.unless_stopping(Box::pin(has_kept_report)).await != Ok(true);
+        let has_vanished = has_new_disks || extent == Extent::Everything;
+        for ending in endings {
+            ending.is_last_copy |= has_vanished && Some(ending.at_ms) > complete_ms;
+            ending.is_last_copy &= !self.settings.forces_expiry;
+        }
+        has_new_disks
+    }
+}

@@ -1,0 +1,99 @@
+//! Says what a running backup lacks, and whether a single one has succeeded.
+
+use std::collections::BTreeSet;
+
+use super::{CHOOSING, READING_GROUPS, Recorder};
+use crate::MirrorResult;
+use crate::backup::findings::Wanted;
+use crate::backup::format::{Catalog, Checkpoint, Lacks};
+use crate::completeness::{Judgement, Kind, Part};
+use crate::error::refuse;
+
+pub(super) const READING_ACLS: &str = "reading the ACLs";
+pub(super) const READING_SCHEMAS: &str = "reading the schemas";
+pub(super) const READING_SUBJECTS: &str = "reading all subjects";
+
+impl Recorder<'_> {
+    fn failure_in(&self, job: &str) -> Option<String> {
+        let failures = self.jobs.failures.borrow();
+        Some(format!(
+            "The backup has failed in {job}. {:.1000}",
+            failures.get(job)?
+        ))
+    }
+
+    /// What the checkpoint lacks that has these schemas and ACLs. `before` is what the last one lacked.
+    pub(super) fn lacks(&self, checkpoint: &Checkpoint, before: Lacks) -> Lacks {
+        let ledger = self.ledger.borrow();
+        let mut lacks = Lacks {
+            topics: ledger.left_out.clone(),
+            records: ledger.loss.clone().map(|(_, text)| text),
+            groups: self.failure_in(READING_GROUPS),
+            hidden_groups: self.hidden_groups.borrow().first().cloned(),
+            schemas: self.failure_in(READING_SUBJECTS),
+            newer_schemas: self.failure_in(READING_SCHEMAS),
+            newer_acls: self.failure_in(READING_ACLS),
+        };
+        // A process that has just started may not have met these obstacles yet.
+        if !self.has_completed.get() {
+            lacks.topics.extend(before.topics);
+            lacks.groups = lacks.groups.or(before.groups);
+            lacks.hidden_groups = lacks.hidden_groups.or(before.hidden_groups);
+        }
+        lacks.topics.retain(|name, _| !ledger.topics.contains_key(name));
+        if checkpoint.schemas.is_none() {
+            lacks.schemas = lacks.newer_schemas.take();
+        } else if self.settings.registry.is_none() {
+            let text = "The schemas are from an earlier run, because the backup now lacks --schema-registry.";
+            lacks.newer_schemas = Some(text.to_owned());
+        }
+        if checkpoint.acls.is_none() {
+            let text = "The backup has no ACLs, because its user lacks Describe on the cluster.";
+            lacks.newer_acls.get_or_insert(text.to_owned());
+        }
+        lacks
+    }
+
+    /// Keeps the findings for `kavka status`, and prints the new ones.
+    pub(super) fn note_findings(&self, checkpoint: &Checkpoint, catalog: &Catalog) {
+        // The line of each checkpoint and the report both tell already how far the backup lags.
+        let caught_up = Checkpoint {
+            complete_ms: Some(checkpoint.at_ms),
+            ..Checkpoint::default()
+        };
+        let mut notes = Judgement::of_checkpoint(&caught_up, catalog, &Wanted::ALL).summary(|_| true);
+        notes.extend(self.keeping.explain(checkpoint));
+        let mut told = BTreeSet::from_iter(self.notes.replace(notes.clone()));
+        told.extend(
+            catalog
+                .lacks
+                .hidden_groups
+                .iter()
+                .chain(&catalog.lacks.records)
+                .cloned(),
+        );
+        for note in notes.iter().filter(|it| !told.contains(*it)) {
+            self.backup.remark(format!("Note: {note}"));
+        }
+    }
+
+    /// A single backup that has all records has no later chance to get the rest.
+    pub(super) fn judge_single_run(&self) -> MirrorResult {
+        if self.failure_in(CHOOSING).is_some() {
+            refuse!("No topic was backed up.");
+        }
+        let mut judgement = Judgement::default();
+        for (job, part) in [
+            (READING_GROUPS, Part::Groups),
+            (READING_SCHEMAS, Part::Schemas),
+            (READING_SUBJECTS, Part::Schemas),
+            (READING_ACLS, Part::Acls),
+        ] {
+            if let Some(failure) = self.jobs.failures.borrow().get(job) {
+                let text = format!("The backup has the records, but not all that goes with them. {failure}");
+                judgement.add(Kind::Unseen, part, text);
+            }
+        }
+        judgement.conclude(self.settings.on_loss, &self.backup.print_remark)
+    }
+}

@@ -1,0 +1,222 @@
+//! Gives the groups their positions, which never run ahead of output that the restore lacks.
+//!
+//! Any topic may be the output of any group. So where records are lacking, the groups get the positions of
+//! the last checkpoint before those records. The metadata of such a position shows that it was set back. If
+//! no application has replaced it, a later run that brings the records moves it forward.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::{Restore, Target};
+use crate::backup::format::{Catalog, Checkpoint, Manifest};
+use crate::check::some_of;
+use crate::completeness::{Kind, OnLoss, Part};
+use crate::error::At;
+use crate::positions::{self, Positions, TopicIds};
+use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
+use kavka_cluster_client::mirror_state::RestorePhase;
+use kavka_shell::time::iso;
+
+const SET_BACK: &str = "SetBackByRestore";
+
+/// Where the restore of one topic begins to lack records. The default stands for an unknown manifest.
+#[derive(Clone, Default)]
+pub(super) struct Shortfall {
+    pub folder: String,
+    /// The first lacking offset of each partition that lacks any.
+    pub offsets: BTreeMap<usize, i64>,
+}
+
+/// By the topic's name in the backup.
+pub(super) type Shortfalls = BTreeMap<String, Shortfall>;
+
+impl Shortfall {
+    fn affects(&self, then: &Manifest) -> bool {
+        self.offsets
+            .iter()
+            .any(|(index, offset)| then.partitions.get(*index).is_some_and(|it| it.end > *offset))
+    }
+}
+
+fn positions_of<'t>(targets: impl IntoIterator<Item = &'t Target>) -> Positions {
+    let mut positions = Positions::new();
+    for (group, more) in targets.into_iter().flat_map(|it| it.manifest.positions(&it.name)) {
+        positions.entry(group).or_default().extend(more);
+    }
+    positions
+}
+
+/// A group without a position in `then` goes to the log's start.
+fn set_back(manifest: &mut Manifest, then: Option<&Manifest>) {
+    for (id, entry) in &mut manifest.groups {
+        for (index, position) in &mut entry.positions {
+            let earlier = then.and_then(|it| {
+                let (offset, _) = it.groups.get(id)?.positions.get(index)?;
+                Some(it.partitions[*index as usize].end.min(*offset))
+            });
+            if earlier.unwrap_or(0) < position.0 {
+                *position = (earlier.unwrap_or(0), SET_BACK.to_owned());
+            }
+        }
+    }
+}
+
+fn unless_lost<T>(read: MirrorResult<T>) -> MirrorResult<Option<T>> {
+    match read {
+        Err(error) if error.is_loss() => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+impl Restore<'_> {
+    /// The manifest that `catalog` has for this very generation of a topic.
+    async fn manifest_in(
+        &self,
+        catalog: &Catalog,
+        topic: &str,
+        folder: &str,
+    ) -> MirrorResult<Option<Manifest>> {
+        let object = catalog.topics.get(topic).map(|it| &it.manifest);
+        match object.filter(|it| it.parts().is_ok_and(|key| key.folder == folder)) {
+            Some(object) => unless_lost(self.backup.read_manifest(topic, object).await),
+            None => Ok(None),
+        }
+    }
+
+    /// The last time at which the backup was complete without any of the lacking records.
+    async fn time_before(
+        &self,
+        taken: &Checkpoint,
+        shortfalls: &Shortfalls,
+    ) -> MirrorResult<Option<(i64, Catalog)>> {
+        let (backup, mut found) = (self.backup, None);
+        let all = backup.timeline().await?.numbers;
+        let mut numbers = &all[..all.partition_point(|it| *it < taken.number)];
+        while !numbers.is_empty() {
+            let (mut lower, upper) = numbers.split_at(numbers.len().div_ceil(2));
+            numbers = upper;
+            let Some(checkpoint) = backup.last_readable(&mut lower).await? else {
+                continue;
+            };
+            let catalog: Catalog =
+                unless_lost(backup.read_document(&checkpoint.catalog).await)?.unwrap_or_default();
+            let reads =
+                stream::iter(shortfalls).map(|(topic, it)| self.manifest_in(&catalog, topic, &it.folder));
+            let manifests: Vec<_> = reads.buffered(SIDE_BY_SIDE).try_collect().await?;
+            if shortfalls
+                .values()
+                .zip(&manifests)
+                .any(|(it, then)| then.as_ref().is_some_and(|then| it.affects(then)))
+            {
+                numbers = lower;
+            } else if manifests
+                .iter()
+                .all(|it| it.as_ref().is_some_and(|it| it.first_bytes.is_some()))
+            {
+                found = Some((checkpoint.at_ms, catalog));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Sets back the positions on each target, if another topic lacks records.
+    pub(super) async fn avoid_shortfalls(&self, taken: &Checkpoint, targets: &mut [Target]) -> MirrorResult {
+        let shortfalls = self.shortfalls.borrow().clone();
+        let affected = Vec::from_iter(targets.iter_mut().filter(|it| {
+            it.entry.phase != RestorePhase::Done
+                && !it.manifest.groups.is_empty()
+                && shortfalls.keys().any(|topic| *topic != it.manifest.topic)
+        }));
+        if affected.is_empty() || self.settings.on_loss == OnLoss::Accept {
+            return Ok(());
+        }
+        let found = self.time_before(taken, &shortfalls).await?;
+        self.backup.remark(format!(
+            "Warning: The restore lacks records of {}, which may be the output of a group. So the groups on the \
+             other topics begin {}, and process records again. To give them their last positions, run the restore \
+             again before they start, with the cause repaired or with --accept-loss.",
+            some_of(shortfalls.into_keys()),
+            found.as_ref().map_or("at the log start".to_owned(), |it| format!("where they were at {}", iso(it.0)))
+        ));
+        let (_, catalog) = &found.unwrap_or_default();
+        let steps = stream::iter(affected).map(|Target { manifest, .. }| async move {
+            let then = self
+                .manifest_in(catalog, &manifest.topic, &manifest.folder)
+                .await?;
+            set_back(manifest, then.as_ref());
+            MirrorResult::Ok(())
+        });
+        steps.buffer_unordered(SIDE_BY_SIDE).try_collect().await
+    }
+
+    /// The positions that an earlier run has set back or could not commit, on topics that are writable.
+    async fn outstanding_positions(&self, targets: &[Target]) -> MirrorResult<Positions> {
+        let may_advance = self.settings.on_loss == OnLoss::Accept
+            || (self.shortfalls.borrow().is_empty() && targets.iter().any(Target::is_copying));
+        let open = || targets.iter().filter(|it| !it.is_copying());
+        let unfinished = BTreeSet::from_iter(
+            open()
+                .filter(|it| it.entry.phase == RestorePhase::Opening)
+                .map(|it| it.name.as_str()),
+        );
+        let mut wanted =
+            positions_of(open().filter(|it| may_advance || unfinished.contains(it.name.as_str())));
+        let groups = Vec::from_iter(wanted.keys().cloned());
+        let topics = TopicIds::from_iter(open().map(|it| (it.name.clone(), String::new())));
+        let found = positions::read(&self.destination, &groups, &topics).await;
+        for (group, error) in found.failed {
+            if error.code().is_retriable() {
+                return Err(error).at_destination();
+            }
+            let text = format!("The positions of the group {} cannot be read: {error}", group.id);
+            self.judgement.borrow_mut().add(Kind::Unseen, Part::Groups, text);
+            wanted.remove(&group);
+        }
+        wanted.retain(|group, positions| {
+            positions.retain(
+                |name, _| match found.positions.get(group).and_then(|it| it.get(name)) {
+                    Some((_, metadata)) => may_advance && metadata == SET_BACK,
+                    None => unfinished.contains(&*name.topic),
+                },
+            );
+            !positions.is_empty()
+        });
+        Ok(wanted)
+    }
+
+    /// A group that fails holds up no other. Returns true if none has.
+    pub(super) async fn commit_positions(&self, targets: &[Target]) -> MirrorResult<bool> {
+        let copied = Vec::from_iter(targets.iter().filter(|it| it.is_copying()));
+        let losses_before = self.judgement.borrow().losses().len();
+        let mut positions = self
+            .destination
+            .persist(async || self.outstanding_positions(targets).await)
+            .await?;
+        if !positions.is_empty() {
+            let ids = some_of(positions.keys().map(|it| it.id.clone()));
+            self.backup.remark(format!(
+                "These groups get the positions that an earlier run has left out: {ids}."
+            ));
+        }
+        for (group, more) in positions_of(copied.iter().copied()) {
+            positions.entry(group).or_default().extend(more);
+        }
+        // A process that was paused must not commit after another has finished the restore.
+        let fence = async || self.advance(&copied, RestorePhase::Copying).await;
+        for (group, error) in self.destination.commit_all(positions, fence).await? {
+            // Nobody means to accept the loss of what an outage only delays.
+            if matches!(&error, MirrorError::Destination(cause) if cause.code().is_retriable()) {
+                let read = targets
+                    .iter()
+                    .filter(|it| it.manifest.groups.contains_key(&group.id));
+                self.unfinished
+                    .borrow_mut()
+                    .extend(read.map(|it| it.name.clone()));
+            }
+            let text = format!("A group lacks positions. {error}");
+            self.judgement.borrow_mut().add(Kind::Missing, Part::Groups, text);
+        }
+        Ok(self.judgement.borrow().losses().len() == losses_before)
+    }
+}

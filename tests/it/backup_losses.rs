@@ -1,0 +1,295 @@
+//! What `kavka backup` and `kavka restore` do and say when something is lost, odd or not as it was meant.
+
+use std::fs;
+
+use rustls::crypto::aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256;
+use serde_json::{Value, json};
+
+use crate::backup::{Folder, node_with_orders};
+use crate::mirror::{commit, produce, run, values, wait_for};
+use crate::mirror_acls::create_topics;
+use crate::support::node::{Node, kavka_command, wait_until};
+use crate::support::topic;
+
+const ONCE: &str = "backup run --once";
+const EXPIRING: &str = "backup run --once --keep 1s";
+
+fn position(node: &Node, group: &str, topic: &str) -> i64 {
+    let described = run(node, &format!("consumer-groups --describe --group {group}"));
+    let mut rows = described
+        .lines()
+        .map(|line| Vec::from_iter(line.split_whitespace()));
+    rows.find(|row| row.get(1) == Some(&topic)).expect(&described)[3]
+        .parse()
+        .unwrap()
+}
+
+fn sha256(document: &Value) -> String {
+    let hasher = TLS13_AES_128_GCM_SHA256.tls13().unwrap().common.hash_provider;
+    let hash = hasher.hash(document.to_string().as_bytes());
+    String::from_iter(hash.as_ref().iter().map(|byte| format!("{byte:02x}")))
+}
+
+fn edit_checkpoints(backup: &Folder, edit: impl Fn(&mut Value)) {
+    for entry in backup.0.path().join("checkpoints").read_dir().unwrap() {
+        let path = entry.unwrap().path();
+        let mut document: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+        edit(&mut document["content"]);
+        document["sha256"] = sha256(&document["content"]).into();
+        fs::write(path, document.to_string()).unwrap();
+    }
+}
+
+/// Stores an edited copy of the object, and lets `reference` lead to that.
+fn edit_object(backup: &Folder, reference: &mut Value, edit: impl Fn(&mut Value)) {
+    let (root, key) = (backup.0.path(), reference["key"].as_str().unwrap());
+    let mut document: Value = serde_json::from_slice(&fs::read(root.join(key)).unwrap()).unwrap();
+    edit(&mut document);
+    let key = format!("{}-{}.json", key.split_once('-').unwrap().0, sha256(&document));
+    fs::write(root.join(&key), document.to_string()).unwrap();
+    *reference = json!({ "key": key, "bytes": document.to_string().len() });
+}
+
+fn edit_manifest_of_orders(backup: &Folder, edit: impl Fn(&mut Value)) {
+    let in_catalog = |it: &mut Value| edit_object(backup, &mut it["topics"]["orders"]["manifest"], &edit);
+    edit_checkpoints(backup, |it| edit_object(backup, &mut it["catalog"], in_catalog));
+}
+
+#[test]
+fn restore_names_what_the_cluster_cannot_give_a_topic() {
+    let (source, node, backup) = (
+        Node::start(&[("min.insync.replicas", "2")]),
+        Node::start(&[]),
+        Folder::new(),
+    );
+    create_topics(&source, "orders");
+    let object = backup.add(&source, "a");
+    edit_manifest_of_orders(&backup, |it| {
+        it["replicas"] = json!(3);
+        it["configs"]["compression.type"] = json!("none");
+        it["configs"]["cleanup.policy"] = json!("archive");
+    });
+    // The run that goes on must not put back the retention either.
+    fs::rename(&object, object.with_extension("away")).unwrap();
+    backup.expect(&node, "restore", 1, &["min.insync.replicas drops from 2 to 1"]);
+    fs::rename(object.with_extension("away"), &object).unwrap();
+    backup.expect(&node, "restore", 0, &["cleanup.policy is refused"]);
+    let described = run(&node, "topics --describe --topic orders");
+    assert!(
+        described.contains("=uncompressed") && described.contains(",retention.ms=-1"),
+        "{described}"
+    );
+
+    edit_manifest_of_orders(&backup, |it| {
+        it["pieces"][0]["spans"][0]["bytes"] = json!(1u64 << 60)
+    });
+    backup.expect(
+        &node,
+        "restore --rename orders=large --dry-run",
+        0,
+        &["does not fit"],
+    );
+}
+
+#[test]
+fn last_copy_of_a_vanished_cluster_expires_only_on_request() {
+    let (lost, backup) = node_with_orders(&[]);
+    let records = backup.add(&lost, "a b");
+    let id = run(&lost, "cluster cluster-id");
+    let mut empty = lost;
+    empty.kill();
+    fs::remove_dir_all(empty.data()).unwrap();
+    let mut format = kavka_command(&[]);
+    format.args([
+        "format",
+        "--standalone",
+        &format!("--cluster-id={}", id.split_whitespace().last().unwrap()),
+        "-c",
+    ]);
+    let formatted = format.arg(empty.properties_path()).output().unwrap();
+    assert!(formatted.status.success(), "{formatted:?}");
+    empty.start_again();
+    create_topics(&empty, "orders");
+    produce(&empty, "orders", "new").unwrap();
+    backup.expect(&empty, EXPIRING, 0, &["the only copy", "--force-expiry"]);
+    let (times, since_ms) = (backup.times(), topic::now_ms());
+    backup.expect(
+        &empty,
+        "restore --rename orders=old",
+        1,
+        &["Choose a time", "--accept-loss"],
+    );
+    wait_until("--keep has passed", || topic::now_ms() > since_ms + 1000);
+    for _ in 0..2 {
+        backup.expect(&empty, EXPIRING, 0, &["the only copy"]);
+    }
+    assert!(records.exists() && backup.times().starts_with(&times));
+    backup.expect(&empty, &format!("{EXPIRING} --force-expiry"), 0, &[]);
+    assert!(!records.exists());
+}
+
+#[test]
+fn clock_that_has_jumped_expires_nothing() {
+    let (node, backup) = node_with_orders(&[]);
+    backup.add(&node, "a");
+    backup.add(&node, "b");
+    edit_checkpoints(&backup, |it| {
+        for field in ["at_ms", "complete_ms"] {
+            it[field] = json!(it[field].as_i64().unwrap() - 365 * 24 * 3_600_000);
+        }
+    });
+    let times = backup.times();
+    for _ in 0..2 {
+        backup.expect(
+            &node,
+            "backup run --once --keep 30d",
+            0,
+            &["may have jumped", "--force-expiry"],
+        );
+    }
+    assert!(backup.times().starts_with(&times));
+}
+
+#[test]
+fn backup_that_was_never_complete_passes_only_on_request() {
+    let (node, backup) = node_with_orders(&[]);
+    backup.add(&node, "a");
+    edit_checkpoints(&backup, |it| it["complete_ms"] = Value::Null);
+    backup.expect(None, "backup list", 0, &["never complete"]);
+    for (node, line) in [
+        (None, "backup verify"),
+        (Some(&node), "restore --rename orders=old"),
+    ] {
+        backup.expect(node, line, 1, &["never complete", "--accept-loss"]);
+        backup.expect(node, &format!("{line} --accept-loss"), 0, &["never complete"]);
+    }
+}
+
+#[test]
+fn restore_knows_which_time_has_the_records() {
+    let node = Node::start(&[
+        ("log.initial.task.delay.ms", "0"),
+        ("log.retention.check.interval.ms", "50"),
+    ]);
+    let (backup, plan) = (
+        Folder::new(),
+        "restore --topics orders --rename orders=old --dry-run",
+    );
+    create_topics(&node, "orders");
+    create_topics(&node, "other");
+    backup.add(&node, "a b");
+    run(&node, "topics --delete --topic orders");
+    backup.expect(&node, ONCE, 0, &["orders was deleted"]);
+    backup.expect(&node, "restore --topics orders", 0, &[]);
+    backup.add(&node, "c");
+    let fullest = backup.times().pop().unwrap();
+    backup.expect(&node, plan, 0, &[&fullest]);
+    backup.expect(
+        &node,
+        &format!("{plan} --at 2200-01-01"),
+        0,
+        &["lies in the future"],
+    );
+
+    run(
+        &node,
+        "configs --alter --topic orders --add-config retention.ms=7",
+    );
+    wait_for(&node, "get-offsets --topic orders --time earliest", "orders:0:3");
+    let printed = backup.expect(&node, ONCE, 0, &[]);
+    backup.expect(
+        &node,
+        plan,
+        0,
+        &[&format!("--at {fullest}` brings back the 3 offsets")],
+    );
+
+    let claim = printed
+        .lines()
+        .find_map(|line| line.split_once("complete as of "))
+        .unwrap()
+        .1;
+    backup.expect(
+        &node,
+        &format!("{ONCE} --topics other"),
+        0,
+        &["not chosen: orders"],
+    );
+    backup.expect(&node, plan, 0, &[claim, "orders is no longer chosen"]);
+}
+
+#[test]
+fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
+    let (source, backup) = node_with_orders(&[]);
+    create_topics(&source, "output");
+    backup.add(&source, "a b c");
+    commit(&source, "shop", 1);
+    backup.expect(&source, ONCE, 0, &[]);
+    let before = backup.files();
+    produce(&source, "output", "B C").unwrap();
+    commit(&source, "shop", 3);
+    backup.expect(&source, ONCE, 0, &[]);
+    let new = &backup.files() - &before;
+    let object = new
+        .iter()
+        .find(|it| it.extension().unwrap() == "records")
+        .unwrap();
+    let (node, away) = (Node::start(&[]), object.with_extension("away"));
+    fs::rename(object, &away).unwrap();
+
+    backup.expect(&node, "restore", 1, &["not finished: output", "--skip-damaged"]);
+    assert_eq!(
+        [produce(&node, "orders", "d"), produce(&node, "output", "D")],
+        [Ok(3), Err(44)]
+    );
+    assert_eq!(position(&node, "shop", "orders"), 1);
+    let skipping = "restore --rename orders=in --rename output=out --skip-damaged";
+    for (flag, expected) in [("", 1), ("", 1), (" --accept-loss", 3)] {
+        backup.expect(&node, &format!("{skipping}{flag}"), 0, &[]);
+        assert_eq!(position(&node, "shop", "in"), expected);
+    }
+    fs::rename(&away, object).unwrap();
+    backup.expect(&node, "restore", 0, &["Restored 2 topics"]);
+    assert_eq!(
+        (position(&node, "shop", "orders"), &*values(&node, "output")),
+        (3, "B C")
+    );
+
+    fs::remove_dir_all(object.parent().unwrap()).unwrap();
+    let line = "restore --rename orders=alone --rename output=lost";
+    backup.expect(&node, line, 1, &["all offsets of output", "Restored 1 topic"]);
+    assert_eq!(position(&node, "shop", "alone"), 0);
+}
+
+#[test]
+fn denied_topic_or_group_holds_up_no_other() {
+    let (source, backup) = node_with_orders(&[]);
+    create_topics(&source, "other");
+    produce(&source, "orders", "a b").unwrap();
+    commit(&source, "shop", 1);
+    commit(&source, "audit", 2);
+    backup.expect(&source, ONCE, 0, &["groups are chosen"]);
+    let node = Node::start(&[
+        (
+            "authorizer.class.name",
+            kavka::config::authorizer_config::STANDARD_AUTHORIZER,
+        ),
+        ("allow.everyone.if.no.acl.found", "true"),
+    ]);
+    let acls = "--force --topic other --group audit --deny-principal User:ANONYMOUS";
+    run(&node, &format!("acls --add {acls}"));
+    backup.expect(
+        &node,
+        "restore",
+        1,
+        &["other cannot be restored", "the group audit"],
+    );
+    assert_eq!(
+        (produce(&node, "orders", "c"), position(&node, "shop", "orders")),
+        (Ok(2), 1)
+    );
+    commit(&node, "shop", 3);
+    run(&node, &format!("acls --remove {acls}"));
+    backup.expect(&node, "restore", 0, &["Restored 2 topics"]);
+    assert_eq!(["shop", "audit"].map(|it| position(&node, it, "orders")), [3, 2]);
+}
