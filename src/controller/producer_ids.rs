@@ -14,7 +14,11 @@ impl ControllerState {
     ) -> Result<ControllerResult<AllocateProducerIdsResponse>, ApiError> {
         self.check_broker_epoch(request.broker_id.0, request.broker_epoch)?;
         // The image says -1 before the first block.
-        let first = self.image().producer_ids.next_producer_id.max(0);
+        let image = self.image();
+        let first = image
+            .producer_ids
+            .next_producer_id
+            .max(image.lowest_new_producer_id());
         let next_producer_id = first
             .checked_add(i64::from(PRODUCER_ID_BLOCK_SIZE))
             .ok_or(ErrorCode::UnknownServerError)?;

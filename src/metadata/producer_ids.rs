@@ -1,7 +1,29 @@
 //! The next block of producer ids. Pure.
 
-use super::image::ReplayError;
+use std::ops::Range;
+
+use super::image::{MetadataImage, ReplayError};
 use kavka_protocol::records::metadata::ProducerIdsRecord;
+
+/// A mirror or a restore creates this topic before it copies anything.
+const MIRROR_STATE_TOPIC: &str = "_kavka_mirrors";
+/// No cluster gets here by counting from 0, and the ids in copied batches are higher still.
+const DISTANT_IDS: Range<i64> = 1 << 40..1 << 47;
+
+impl MetadataImage {
+    /// The lowest producer id that this cluster should give out from now on.
+    ///
+    /// A producer of another cluster may keep running, and write to the copy of its topic here. If a new
+    /// producer had the same id, the records of one would be dropped as duplicates of the other's. So a
+    /// cluster that takes copies moves its ids to a random place. A topic's id provides that place, because
+    /// it differs even if a lost cluster is made anew under its old cluster id.
+    pub fn lowest_new_producer_id(&self) -> i64 {
+        self.topics.by_name(MIRROR_STATE_TOPIC).map_or(0, |topic| {
+            let random = topic.id.as_u128() as i64;
+            DISTANT_IDS.start + random.rem_euclid(DISTANT_IDS.end - DISTANT_IDS.start)
+        })
+    }
+}
 
 /// Where the next block of producer ids starts; -1 before the first block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -41,6 +41,11 @@ impl ProducerIdBlock {
 /// Requests a block and returns `None` if the request failed.
 pub trait ProducerIdAllocator: Send + Sync + 'static {
     fn allocate(&self) -> Pin<Box<dyn Future<Output = Option<ProducerIdBlock>> + Send>>;
+
+    /// Producers of another cluster may be using the ids below this one.
+    fn lowest_new_id(&self) -> i64 {
+        0
+    }
 }
 
 #[derive(Default)]
@@ -51,9 +56,22 @@ struct Blocks {
     is_in_flight: bool,
     /// No request is sent before this monotonic time.
     backoff_until_ms: i64,
+    dropped_below: i64,
 }
 
 impl Blocks {
+    /// Drops the blocks below `lowest`, but only once, because an older controller gives out low ones again.
+    fn drop_below(&mut self, lowest: i64) {
+        if lowest > self.dropped_below {
+            self.current.take_if(|(block, _)| block.first < lowest);
+            self.next.take_if(|block| block.first < lowest);
+            // A block that is on its way may still be a low one.
+            if !self.is_in_flight {
+                self.dropped_below = lowest;
+            }
+        }
+    }
+
     fn take(&mut self) -> Option<i64> {
         if self.current.is_none_or(|(block, next_id)| next_id >= block.end()) {
             let block = self.next.take()?;
@@ -135,6 +153,7 @@ impl ProducerIdManager {
     /// request for a block is in flight.
     fn take_or_request(self: &Arc<Self>) -> (Option<i64>, bool) {
         let mut state = self.state.lock();
+        state.drop_below(self.allocator.lowest_new_id());
         let id = state.take();
         if state.needs_block() && !state.is_in_flight && self.clock.monotonic_ms() >= state.backoff_until_ms {
             state.is_in_flight = true;
@@ -176,6 +195,10 @@ pub struct ControllerProducerIdAllocator {
 }
 
 impl ProducerIdAllocator for ControllerProducerIdAllocator {
+    fn lowest_new_id(&self) -> i64 {
+        self.metadata.load().lowest_new_producer_id()
+    }
+
     fn allocate(&self) -> Pin<Box<dyn Future<Output = Option<ProducerIdBlock>> + Send>> {
         let controller = self.controller.clone();
         let broker_epoch = self

@@ -154,3 +154,13 @@ async fn many_at_once_share_one_request() {
     assert_eq!(ids, (0..50).collect::<Vec<_>>());
     assert_eq!(fixture.requests(), 1);
 }
+
+#[test]
+fn low_blocks_are_dropped_only_once() {
+    let mut blocks = Blocks::default();
+    for (first, lowest, expected) in [(0, 0, Some(0)), (10, 500, None), (20, 500, Some(20))] {
+        assert!(blocks.add(ProducerIdBlock { first, length: 10 }));
+        blocks.drop_below(lowest);
+        assert_eq!(blocks.take(), expected);
+    }
+}
