@@ -1,16 +1,44 @@
 //! Warns of a change of configs after which retention may delete records that the cluster still needs.
+//! It also warns of one that removes the mark of a mirror.
 //!
 //! Such a change is accepted, as in Kafka. The console shows the same warnings.
 
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use kavka_cluster_client::internal_retention::{CONFIG_KEYS, GUARDED, is_guarded, what_expires};
+use kavka_concepts::copy_append::{MARK, MARK_KEY};
 use kavka_concepts::{ConfigResource, ConfigResourceType};
 use kavka_config::describe::ConfigSource;
 use kavka_protocol::ErrorCode;
 
-/// Returns a warning for each topic that may expire after these changes of a topic or of brokers.
 pub async fn warnings(cluster: &Cluster, resource: &ConfigResource, changes: &[ConfigChange]) -> Vec<String> {
+    let mut warnings = expiries(cluster, resource, changes).await;
+    if removes_mark(cluster, resource, changes).await {
+        warnings.push(format!(
+            "{MARK_KEY}={MARK} marks {} as a read-only topic of a mirror or an unfinished restore. Without \
+             the mark, producers can write to it and nothing more is copied, so it may lack records and \
+             group offsets. Set it back, and use `kavka mirror promote` or run the restore again.",
+            resource.name
+        ));
+    }
+    warnings
+}
+
+async fn removes_mark(cluster: &Cluster, resource: &ConfigResource, changes: &[ConfigChange]) -> bool {
+    let is_mark = |value: &str| value.trim().parse::<i32>() == Ok(MARK);
+    let changes_limit = changes.iter().any(|change| {
+        matches!(change, ConfigChange::Delete(key) if key == MARK_KEY)
+            || matches!(change, ConfigChange::Set(key, value) if key == MARK_KEY && !is_mark(value))
+    });
+    if resource.resource_type != ConfigResourceType::Topic || !changes_limit {
+        return false;
+    }
+    let entries = cluster.configs_of(resource).await.unwrap_or_default();
+    entry_of(MARK_KEY, &entries).is_some_and(|entry| entry.value.as_deref().is_some_and(is_mark))
+}
+
+/// Returns a warning for each topic that may expire after these changes of a topic or of brokers.
+async fn expiries(cluster: &Cluster, resource: &ConfigResource, changes: &[ConfigChange]) -> Vec<String> {
     let is_of_topic = resource.resource_type == ConfigResourceType::Topic;
     let source = match resource.resource_type {
         ConfigResourceType::Topic if is_guarded(&resource.name) => ConfigSource::TopicConfig,
