@@ -22,6 +22,8 @@ pub struct FetchParams {
     /// True if a client's quota may replace the result by an empty response. The read then does not count its
     /// bytes as sent: `ReplicaManager::record_sent` does, once the response is certain.
     pub may_be_withheld: bool,
+    /// True for a consumer that may be unable to pass the fillers of a mirrored or restored log.
+    pub hides_fillers: bool,
     /// The consumer's `client.rack`.
     pub rack: Option<Arc<str>>,
 }

@@ -301,6 +301,7 @@ pub fn consumer(max_wait_ms: u64, min_bytes: usize) -> FetchParams {
         isolation: FetchIsolation::HighWatermark,
         allow_follower: false,
         may_be_withheld: false,
+        hides_fillers: false,
         rack: None,
     }
 }

@@ -9,7 +9,7 @@ use kavka::protocol::ErrorCode;
 use kavka::protocol::messages::fetch_response::PartitionData;
 use kavka::protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use kavka::protocol::messages::{ProducerId, WriteTxnMarkersRequest};
-use kavka::record::{BatchBuilder, BatchOptions, empty_batch};
+use kavka::record::{BatchBuilder, BatchOptions, Batches, NO_TIMESTAMP, empty_batch};
 use kavka::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 use kavka_cluster_client::admin::copies::CopySupport;
 use kavka_cluster_client::{ClientSettings, Properties};
@@ -19,10 +19,12 @@ use kavka_concepts::copy_append::{CopyAnswer, CopyAppend, MARK_KEY, PRODUCER_ID_
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, wait_until};
-use crate::support::topic;
+use crate::support::{tool, topic};
 use crate::{acls, configs};
 
 pub const MARKED: (&str, &str) = (MARK_KEY, "27");
+/// The highest version of KafkaJS and kafka-go.
+const OLD_FETCH: i16 = 11;
 const FAR: i64 = 10_000_000_000_000;
 
 /// Writes partition 0 of a topic at one broker, and keeps the ticket and the end of the last answer.
@@ -117,6 +119,24 @@ fn start(overrides: &[(&str, &str)]) -> (Node, Client, Copier) {
 fn fetch_committed(client: &mut Client, offset: i64) -> PartitionData {
     let request = topic::fetch_request("orders", 0, offset, 0).with_isolation_level(1);
     client.call(topic::FETCH, &request).responses[0].partitions[0].clone()
+}
+
+fn filler(offset: i64) -> Bytes {
+    empty_batch(at(offset), offset, NO_TIMESTAMP).unwrap()
+}
+
+/// The base offsets of the whole batches in one answer.
+fn served_batches(client: &mut Client, version: i16, offset: i64, max_bytes: i32) -> Vec<i64> {
+    let request = topic::fetch_request("orders", 0, offset, 0).with_max_bytes(max_bytes);
+    let response = client.call(version, &request);
+    let records = response.responses[0].partitions[0]
+        .records
+        .clone()
+        .unwrap_or_default();
+    Batches::new(&records)
+        .map_while(Result::ok)
+        .map(|it| it.0.base_offset)
+        .collect()
 }
 
 fn abort(client: &mut Client, producer_id: i64) -> ErrorCode {
@@ -341,7 +361,13 @@ fn tiered_copy_is_read_across_its_wide_gaps() {
         ("kavka.log.scrub.interval.ms", "100"),
     ]);
     copier
-        .copy(&[0, MIDDLE, MIDDLE + 9, FAR].map(|offset| record(at(offset))))
+        .copy(&[
+            record(at(0)),
+            record(at(MIDDLE)),
+            record(at(MIDDLE + 9)),
+            filler(MIDDLE + 10),
+            record(at(FAR)),
+        ])
         .unwrap();
     // This leaves nothing of the first segment but its gap.
     copier.next.log_start = 3_000_000_000;
@@ -359,7 +385,7 @@ fn tiered_copy_is_read_across_its_wide_gaps() {
     for (offset, next) in [
         (MIDDLE - 1, MIDDLE),
         (MIDDLE + 1, MIDDLE + 9),
-        (MIDDLE + 10, FAR),
+        (MIDDLE + 11, FAR),
         (FAR - 1, FAR),
     ] {
         wait_until(&format!("a fetch at {offset} gets {next}"), || {
@@ -367,6 +393,66 @@ fn tiered_copy_is_read_across_its_wide_gaps() {
             records.is_some_and(|records| records.starts_with(&next.to_be_bytes()))
         });
     }
+    for (offset, expected) in [(MIDDLE + 9, MIDDLE + 9), (MIDDLE + 10, FAR)] {
+        wait_until("an old consumer gets no filler", || {
+            served_batches(&mut client, OLD_FETCH, offset, 1 << 20) == [expected]
+        });
+    }
     let report = format!("{:?}", copier.runtime.block_on(copier.cluster.node_report()));
     assert!(report.contains("troubles: []"), "{report}");
+}
+
+#[test]
+fn old_consumers_get_no_fillers_also_after_a_promotion_and_a_restart() {
+    let (mut node, mut client, mut copier) = start(&[("log.cleanup.policy", "compact")]);
+    let emptied = empty_batch(at(6), 6, topic::now_ms()).unwrap();
+    copier
+        .copy(&[filler(0), filler(3), record(at(5)), emptied])
+        .unwrap();
+    copier
+        .copy(&[filler(7), filler(8), record(at(9)), filler(10), filler(19)])
+        .unwrap();
+    let check = |client: &mut Client| {
+        assert_eq!(served_batches(client, OLD_FETCH, 5, 1 << 20), [5, 6, 9]);
+        for max_bytes in [1, 100, 1000] {
+            assert_eq!(served_batches(client, OLD_FETCH, 0, max_bytes), [5]);
+        }
+        assert!(served_batches(client, OLD_FETCH, 10, 1 << 20).is_empty());
+        assert_eq!(served_batches(client, topic::FETCH, 9, 1 << 20), [9, 10, 19]);
+    };
+    check(&mut client);
+
+    for is_marked in [true, false] {
+        let line = "configs --alter --topic orders --delete-config max.message.bytes";
+        let printed = tool::run(node.address(), line);
+        assert_eq!(printed.stderr.contains("marks orders"), is_marked, "{printed:?}");
+    }
+    node.terminate();
+    node.start_again();
+    let mut client = Client::connect(node.address());
+    wait_until("the broker leads", || {
+        fetch_committed(&mut client, 20).high_watermark == 20
+    });
+    check(&mut client);
+}
+
+#[test]
+fn clusters_that_take_copies_give_out_distant_producer_ids() {
+    let ids = [(); 2].map(|()| {
+        let node = Node::start(&[]);
+        let mut client = Client::connect(node.address());
+        assert_eq!(topic::Producer::initialize(&mut client).id, 0);
+        topic::create(
+            &mut client,
+            kavka_cluster_client::mirror_state::STATE_TOPIC,
+            1,
+            &[],
+        );
+        topic::Producer::initialize(&mut client).id
+    });
+    assert!(
+        ids.iter().all(|id| (1 << 40..PRODUCER_ID_SHIFT).contains(id)),
+        "{ids:?}"
+    );
+    assert_ne!(ids[0], ids[1]);
 }

@@ -50,6 +50,9 @@ use kavka_replica::{
 use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 const READ_COMMITTED: i8 = 1;
+/// KafkaJS and kafka-go, which cannot pass the fillers of a copy, ask with older versions. Mirrors and
+/// backups ask with newer ones, and need the fillers to reach the end of a log that ends in a gap.
+const FIRST_VERSION_WITH_FILLERS: i16 = 12;
 const FIRST_VERSION_WITH_CURRENT_LEADER: i16 = 16;
 
 pub async fn handle(
@@ -296,6 +299,7 @@ fn params(context: &RequestContext, fields: &FetchFields) -> FetchParams {
         allow_follower: context.api_version >= 11 || is_debugging_consumer,
         // A quota may replace a consumer's response by an empty one, whose records must not count as sent.
         may_be_withheld: is_consumer && !context.broker.quotas.is_empty(),
+        hides_fillers: is_consumer && context.api_version < FIRST_VERSION_WITH_FILLERS,
         rack: fields.rack.clone().filter(|rack| can_reach_rack(context, rack)),
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! This file creates, appends to, truncates and removes a segment. `indexes` maintains its indexes, `read`
 //! and `times` find batches by offset and by time, and `damage` checks them.
+//! `fillers` hides the empty batches of a mirror from consumers that cannot pass them.
 //!
 //! Invariants:
 //! - `size` grows only after the bytes are written, and readers look at nothing beyond it.
@@ -10,6 +11,7 @@
 
 pub(super) mod batch_scanner;
 pub(super) mod damage;
+pub(super) mod fillers;
 mod index_file;
 mod indexes;
 mod offset_index;
@@ -29,6 +31,7 @@ use parking_lot::Mutex;
 
 use self::batch_scanner::{PlacedBatch, ScanError};
 use self::damage::DamagedRange;
+use self::fillers::Fillers;
 use self::indexes::IndexState;
 use self::offset_index::OffsetIndex;
 use self::read::LastAppend;
@@ -96,6 +99,7 @@ pub struct LogSegment {
     size: AtomicU64,
     /// Where the last append began, since that is what most fetches ask for. See `read`.
     last_append: LastAppend,
+    pub(crate) fillers: Fillers,
     index_interval_bytes: usize,
     roll_jitter_ms: i64,
     state: Mutex<SegmentState>,
@@ -116,6 +120,7 @@ impl LogSegment {
             txn_index: TransactionIndex::new(handle(FileKind::TransactionIndex), base_offset, has_txn_index),
             size: AtomicU64::new(0),
             last_append: LastAppend::default(),
+            fillers: Fillers::default(),
             index_interval_bytes: config.index_interval_bytes.max(0) as usize,
             roll_jitter_ms: config.random_segment_jitter(files.context.random()),
             state: Mutex::new(SegmentState {
@@ -161,8 +166,9 @@ impl LogSegment {
         config: &LogConfig,
         has_txn_index: bool,
     ) -> io::Result<Arc<Self>> {
-        let segment = Self::new(files, base_offset, config, has_txn_index);
+        let mut segment = Self::new(files, base_offset, config, has_txn_index);
         segment.size.store(segment.log.file_len()?, Ordering::Release);
+        segment.fillers = Fillers::of_existing_file(segment.size());
         Ok(Arc::new(segment))
     }
 
@@ -224,6 +230,7 @@ impl LogSegment {
                 position,
             };
             position = batch.end();
+            self.fillers.note(&batch);
             // The size comes first, so that no reader finds an index entry that points beyond it.
             self.size.store(position, Ordering::Release);
             self.index_batch(&batch, &mut max_timestamp)?;

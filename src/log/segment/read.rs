@@ -129,6 +129,7 @@ impl LogSegment {
         let Some(first) = self.translate_offset(start_offset)? else {
             return Ok(None);
         };
+        self.fillers.note(&first);
         let first_size = first.header.size_in_bytes();
         let max_bytes = max_bytes.max(if min_one_message { first_size } else { 0 });
         let end = max_position.min(self.undamaged_bytes_around(start_offset)?.end);

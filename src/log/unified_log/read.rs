@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use crate::segment::batch_scanner::ScanError;
 use crate::segment::damage::DamagedRange;
+use crate::segment::fillers::FILLER_SKIPS_MAX;
 use crate::segment::transaction_index::{AbortedTxn, collect_aborted};
 use crate::segment::{LogSegment, floor_segment};
 use crate::{AbortedTransaction, FetchDataInfo, FetchIsolation, LogError, LogOffsetMetadata, UnifiedLog};
@@ -27,6 +28,42 @@ impl UnifiedLog {
         max_bytes: usize,
         isolation: FetchIsolation,
         min_one_message: bool,
+    ) -> Result<FetchDataInfo, LogError> {
+        self.read_and_edit(start_offset, max_bytes, isolation, min_one_message, |_, _| {})
+    }
+
+    /// Like `read`, but as if the log had gaps in place of its fillers. So there may be several ranges.
+    pub fn read_without_fillers(
+        &self,
+        mut start_offset: i64,
+        max_bytes: usize,
+        isolation: FetchIsolation,
+        min_one_message: bool,
+    ) -> Result<FetchDataInfo, LogError> {
+        let may_have_gaps = || self.is_marked() || self.config().is_compacted();
+        for _ in 0..FILLER_SKIPS_MAX {
+            let mut behind_fillers = None;
+            let hide = |segment: &LogSegment, info: &mut FetchDataInfo| {
+                behind_fillers = segment.fillers.hide(&mut info.slices, may_have_gaps);
+            };
+            let info = self.read_and_edit(start_offset, max_bytes, isolation, min_one_message, hide)?;
+            match behind_fillers {
+                Some(offset) => start_offset = offset,
+                None => return Ok(info),
+            }
+        }
+        self.read(start_offset, max_bytes, isolation, min_one_message)
+    }
+
+    /// If a segment has the offset, `edit` gets it with the result, while no truncation can run.
+    #[inline]
+    fn read_and_edit(
+        &self,
+        start_offset: i64,
+        max_bytes: usize,
+        isolation: FetchIsolation,
+        min_one_message: bool,
+        edit: impl FnOnce(&LogSegment, &mut FetchDataInfo),
     ) -> Result<FetchDataInfo, LogError> {
         self.log_dir().check_online()?;
         // This lock keeps truncations out.
@@ -64,6 +101,7 @@ impl UnifiedLog {
                     let aborted = self.aborted_transactions(&segments[index..], &info);
                     info.aborted_transactions = Some(self.after_read(segment, aborted)?);
                 }
+                edit(segment, &mut info);
                 return Ok(info);
             }
         }

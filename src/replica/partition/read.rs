@@ -96,12 +96,11 @@ impl Partition {
         if preferred.is_some() || data.diverging_epoch.is_some() {
             return Ok(PartitionRead::urgent(data));
         }
-        let found = log.read(
-            request.fetch_offset,
-            limits.max_bytes,
-            params.isolation,
-            limits.min_one_batch,
-        );
+        let (offset, isolation) = (request.fetch_offset, params.isolation);
+        let found = match params.hides_fillers {
+            true => log.read_without_fillers(offset, limits.max_bytes, isolation, limits.min_one_batch),
+            false => log.read(offset, limits.max_bytes, isolation, limits.min_one_batch),
+        };
         if let Some(read) = self.fetch_damaged(log, params, request.fetch_offset, &found, limits, waker) {
             return Ok(read);
         }

@@ -13,7 +13,7 @@ use super::read::{PartitionRead, ReadLimits, offsets_of};
 use crate::tiering::RemoteFetch;
 use crate::waiting::purgatory::WaitList;
 use crate::{FetchIsolation, FetchParams, OffsetResult, OffsetSpec, ReplicaError};
-use kavka_log::{FetchDataInfo, LocalBeginning, LogError, UnifiedLog};
+use kavka_log::{FILLER_SKIPS_MAX, FetchDataInfo, LocalBeginning, LogError, UnifiedLog, hide_fillers};
 use kavka_metadata::PartitionRegistration;
 use kavka_telemetry::warn;
 
@@ -50,8 +50,18 @@ impl Partition {
         }
         let own_waker = Waker::from(self.waiters.clone());
         let waker = waker.unwrap_or(&own_waker);
-        let fetched = tiering.fetch((self.id.key(), log), offset, params.isolation, limits, waker);
-        Some(self.read_of_remote(log, params, fetched))
+        let read_at = |offset| {
+            let fetched = tiering.fetch((self.id.key(), log), offset, params.isolation, limits, waker);
+            self.read_of_remote(log, params, fetched)
+        };
+        let (mut read, mut skips) = (read_at(offset), 0..FILLER_SKIPS_MAX);
+        while params.hides_fillers
+            && skips.next().is_some()
+            && let Some(behind_fillers) = hide_fillers(&mut read.data.records)
+        {
+            read = read_at(behind_fillers);
+        }
+        Some(read)
     }
 
     /// Answers a fetch from remote storage if damage spoils `found`, which the disk has given for `offset`.
