@@ -1,9 +1,13 @@
 //! The reasons why a request to another node got no response.
 
 use std::io;
+use std::time::Duration;
 
 use super::Address;
 use kavka_protocol::{ApiError, ErrorCode};
+
+/// Amazon MSK counts the logins of each second.
+const LOGIN_PAUSE: Duration = Duration::from_secs(1);
 
 /// An error code inside a response is not a `ClientError`: the caller reads it from the response.
 #[derive(Debug, thiserror::Error)]
@@ -53,8 +57,17 @@ pub enum LoginFailure {
     Refused,
     /// This says nothing about the credentials.
     ConnectionBroke,
+    /// The node takes only so many logins a second, as Amazon MSK does. It may take this one after a pause.
+    TooFrequent,
     /// For example, the listener does not offer the mechanism.
     Other,
+}
+
+impl PeerError {
+    /// How long to wait before the next login, if the node has refused this one only for coming too soon.
+    pub fn login_pause(&self) -> Option<Duration> {
+        (self.login == Some(LoginFailure::TooFrequent)).then_some(LOGIN_PAUSE)
+    }
 }
 
 impl From<ClientError> for PeerError {

@@ -242,9 +242,8 @@ impl Peer {
         Box::pin(async move {
             let began = Instant::now();
             let expiring = self.connection.take_if(|connection| connection.needs_renewal());
-            let connection = tokio::time::timeout(timeout, self.take_connection()).await;
             Ok(OpenCall {
-                connection: connection.unwrap_or(Err(ClientError::TimedOut.into()))?,
+                connection: self.take_connection_within(timeout).await?,
                 _expiring: expiring,
                 began,
                 timeout,
@@ -252,7 +251,8 @@ impl Peer {
         })
     }
 
-    /// Connects and logs in now, unless there is a connection that can carry a request.
+    /// Connects and logs in now, unless there is a connection that can carry a request. It makes only one
+    /// attempt, even if the node limits the rate of logins.
     #[doc(hidden)]
     pub async fn open(&mut self, timeout: Duration) -> Result<(), PeerError> {
         let connection = tokio::time::timeout(timeout, self.take_connection()).await;
@@ -263,10 +263,8 @@ impl Peer {
     /// Makes a new connection on which several requests may be in flight.
     #[doc(hidden)]
     pub async fn into_pipeline(mut self, timeout: Duration) -> Result<Pipeline, PeerError> {
-        let connection = tokio::time::timeout(timeout, Box::pin(self.connect())).await;
-        connection
-            .unwrap_or(Err(ClientError::TimedOut.into()))
-            .map(Pipeline::new)
+        self.connection = None;
+        Ok(Pipeline::new(*self.take_connection_within(timeout).await?))
     }
 
     /// Returns what the node said that it serves when the present connection was made.
@@ -291,6 +289,20 @@ impl Peer {
             None => std::future::pending().await,
         }
         self.connection = None;
+    }
+
+    /// Like `take_connection`, but it waits and logs in again while the node limits the rate of logins.
+    async fn take_connection_within(&mut self, timeout: Duration) -> Result<Box<Connection>, PeerError> {
+        let (began, mut time_left) = (Instant::now(), timeout);
+        loop {
+            let taken = tokio::time::timeout(time_left, self.take_connection()).await;
+            let taken = taken.unwrap_or(Err(ClientError::TimedOut.into()));
+            match taken.as_ref().err().and_then(PeerError::login_pause) {
+                Some(pause) if began.elapsed() + pause < timeout => tokio::time::sleep(pause).await,
+                _ => return taken,
+            }
+            time_left = timeout.saturating_sub(began.elapsed());
+        }
     }
 
     /// Moves the present connection out if it is usable, and otherwise makes a new one.

@@ -17,6 +17,8 @@ use kavka_telemetry::{log_limiter::LogLimiter, warn};
 const ANY_VERSION: i16 = i16::MAX;
 /// A connection is replaced after this part of its session.
 const RENEWAL_PERCENT: u32 = 80;
+/// Amazon MSK says this with the error code of a wrong login.
+const TOO_MANY_LOGINS: &str = "Too many connects";
 /// Callers retry a failed login many times a second, and most of them do so quietly.
 static WARNINGS: LogLimiter = LogLimiter::new(1, 10_000);
 
@@ -50,14 +52,15 @@ pub(super) async fn log_in(
                 mechanism: client.mechanism_name.clone(),
                 reason: cause.to_string(),
             };
-            if WARNINGS.admits_now() {
-                warn!("{error}");
-            }
             let failure = match cause {
+                LoginError::Refused(reason) if reason.contains(TOO_MANY_LOGINS) => LoginFailure::TooFrequent,
                 LoginError::Refused(_) => LoginFailure::Refused,
                 LoginError::Request(ClientError::Disconnected { .. }) => LoginFailure::ConnectionBroke,
                 _ => LoginFailure::Other,
             };
+            if failure != LoginFailure::TooFrequent && WARNINGS.admits_now() {
+                warn!("{error}");
+            }
             PeerError {
                 error,
                 login: Some(failure),

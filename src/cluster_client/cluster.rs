@@ -16,6 +16,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::coordinators::{coordinators_in, find_request};
 use super::delays::SilenceWatch;
@@ -36,6 +37,7 @@ const SLOW_CONTACT: Duration = Duration::from_secs(2);
 /// The first contact repeats a refused login once, after this pause, because a user who was just created may
 /// be unknown for a moment. More attempts could lock an account.
 const SECOND_LOGIN_DELAY: Duration = Duration::from_millis(200);
+const IDLE_PEER_POLL: Duration = Duration::from_millis(20);
 /// Older brokers may give outdated leader epochs during a reassignment (KAFKA-9212).
 const FIRST_METADATA_VERSION_WITH_TRUE_EPOCHS: i16 = 9;
 /// Makes DescribeCluster list the controllers.
@@ -463,10 +465,27 @@ impl Cluster {
 
     async fn connect_to(&self, address: Address) -> ClusterResult<Peer> {
         let _watch = self.watch_silence(&address, None);
-        let mut peer = self.peer_at(address);
-        match peer.open(self.settings.request_timeout).await {
-            Ok(()) => Ok(peer),
-            Err(error) => Err(self.note_failure(peer.address(), error)),
+        let (began, timeout) = (Instant::now(), self.settings.request_timeout);
+        loop {
+            let mut peer = self.peer_at(address.clone());
+            let Err(error) = peer.open(timeout.saturating_sub(began.elapsed())).await else {
+                return Ok(peer);
+            };
+            match error.login_pause() {
+                Some(pause) if began.elapsed() + pause < timeout => {
+                    self.await_idle_peer(&address, pause).await
+                }
+                _ => return Err(self.note_failure(&address, error)),
+            }
+        }
+    }
+
+    /// Waits out the `pause` before the next login, unless another call gives its connection back earlier.
+    async fn await_idle_peer(&self, address: &Address, pause: Duration) {
+        self.nodes.lock().are_logins_limited = true;
+        let began = Instant::now();
+        while began.elapsed() < pause && !self.nodes.lock().has_idle(address) {
+            tokio::time::sleep(IDLE_PEER_POLL).await;
         }
     }
 
@@ -487,7 +506,7 @@ impl Cluster {
     /// Words the error for the user. After a retriable one, it also forgets what it knew of that address.
     fn note_failure(&self, address: &Address, failure: PeerError) -> ClusterError {
         let mut nodes = self.nodes.lock();
-        if failure.error.is_retriable() {
+        if failure.error.is_retriable() && failure.login_pause().is_none() {
             nodes.forget(address);
         }
         match self.wording {

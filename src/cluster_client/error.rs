@@ -180,7 +180,9 @@ impl From<ErrorCode> for ClusterError {
 impl From<PeerError> for ClusterError {
     fn from(PeerError { error, login }: PeerError) -> Self {
         match login {
-            Some(LoginFailure::ConnectionBroke) => Self::Unanswered(error.to_string()),
+            Some(LoginFailure::ConnectionBroke | LoginFailure::TooFrequent) => {
+                Self::Unanswered(error.to_string())
+            }
             Some(failure) => Self::Login(error.to_string(), failure),
             None => error.into(),
         }
@@ -207,7 +209,7 @@ mod error_test {
     use super::*;
 
     #[test]
-    fn login_is_repeated_only_if_its_connection_broke() {
+    fn login_is_repeated_only_if_its_credentials_were_not_judged() {
         let is_repeated = |failure| {
             let error = ClientError::Login {
                 address: kavka_client::Address::new("host", 1),
@@ -218,6 +220,7 @@ mod error_test {
             ClusterError::from(PeerError { error, login }).is_misrouted()
         };
         assert!(is_repeated(LoginFailure::ConnectionBroke));
+        assert!(is_repeated(LoginFailure::TooFrequent));
         assert!(!is_repeated(LoginFailure::Refused));
         assert!(!is_repeated(LoginFailure::Other));
     }

@@ -7,6 +7,8 @@ use kavka_client::{Address, Peer};
 use kavka_collections::stable_sort::StableSort;
 
 const IDLE_PEERS_OF_A_NODE_MAX: usize = 8;
+/// A node that limits the rate of logins makes a closed connection expensive to replace.
+const IDLE_PEERS_WITH_LIMITED_LOGINS_MAX: usize = 64;
 /// `close_spare_connections` leaves this many for each node.
 const IDLE_PEERS_AFTER_BURST_MAX: usize = 2;
 /// When this many coordinators are cached, all are forgotten, which bounds the memory of the cache.
@@ -22,6 +24,7 @@ pub(super) struct Nodes {
     /// The nodes whose metadata listed no brokers, the latest one last. They are asked after all others.
     demoted: Vec<Address>,
     pub(super) has_had_contact: bool,
+    pub(super) are_logins_limited: bool,
     coordinators: HashMap<(CoordinatorKind, String), Node>,
     idle: HashMap<Address, Vec<Peer>>,
 }
@@ -86,9 +89,17 @@ impl Nodes {
         self.idle.get_mut(address)?.pop()
     }
 
+    pub(super) fn has_idle(&self, address: &Address) -> bool {
+        self.idle.get(address).is_some_and(|idle| !idle.is_empty())
+    }
+
     pub(super) fn keep_idle(&mut self, peer: Peer) {
+        let idle_max = match self.are_logins_limited {
+            true => IDLE_PEERS_WITH_LIMITED_LOGINS_MAX,
+            false => IDLE_PEERS_OF_A_NODE_MAX,
+        };
         let idle = self.idle.entry(peer.address().clone()).or_default();
-        if idle.len() < IDLE_PEERS_OF_A_NODE_MAX {
+        if idle.len() < idle_max {
             idle.push(peer);
         }
     }

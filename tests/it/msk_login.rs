@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::process::Command;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -23,6 +24,9 @@ sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginMo
 sasl.login.callback.handler.class=software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler
 sasl.client.callback.handler.class=software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler";
 
+/// Counts the logins with the key `GOODBUSY`, of which the first two come too soon.
+static BUSY_LOGINS: AtomicUsize = AtomicUsize::new(0);
+
 /// Admits only the key `GOOD` in the region `eu-west-1`.
 fn judge(message: &[u8]) -> SaslAuthenticateResponse {
     let response = SaslAuthenticateResponse::default();
@@ -32,6 +36,11 @@ fn judge(message: &[u8]) -> SaslAuthenticateResponse {
             .with_error_message(Some("Access denied".into()));
     };
     let url = String::from_utf8(URL_SAFE_NO_PAD.decode(message.token).unwrap()).unwrap();
+    if url.contains("Credential=GOODBUSY") && BUSY_LOGINS.fetch_add(1, Ordering::Relaxed) < 2 {
+        return response
+            .with_error_code(ErrorCode::SaslAuthenticationFailed.code())
+            .with_error_message(Some("[0]: Too many connects".into()));
+    }
     match url.starts_with("https://kafka.eu-west-1.amazonaws.com/?") && url.contains("Credential=GOOD") {
         true => response,
         false => response.with_auth_bytes(r#"{"status":"invalid_token"}"#.into()),
@@ -140,6 +149,12 @@ fn both_mechanisms_log_in() {
     for login in [IAM, OAUTH] {
         assert_eq!(list_topics(login, "GOOD"), "orders\n");
     }
+}
+
+#[test]
+fn login_that_comes_too_soon_is_repeated() {
+    assert_eq!(list_topics(IAM, "GOODBUSY"), "orders\n");
+    assert!(BUSY_LOGINS.load(Ordering::Relaxed) > 2);
 }
 
 #[test]
