@@ -83,6 +83,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     Ok(Client {
         address: Address::fixed(store),
         attributes: Attributes::new(),
+        needs_checksums: None,
         secrets,
         credentials_file: None,
     })

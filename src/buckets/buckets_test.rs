@@ -35,6 +35,13 @@ async fn serve(stream: TcpStream, heads: Heads) -> Option<()> {
         "GET" if head.contains("prefix=empty") => (200, "<R></R>".to_owned()),
         "HEAD" if head.contains("/new/") => (404, String::new()),
         "PUT" if head.contains("/old") && head.contains("if-none-match: *") => (412, String::new()),
+        "PUT" if head.contains("/locked") && !head.contains("x-amz-checksum-") => {
+            let message = "Object Lock needs Content-MD5, says ASIA0123456789ABCDEF";
+            (
+                400,
+                format!("<Error><Code>InvalidRequest</Code><Message>{message}</Message></Error>"),
+            )
+        }
         "PUT" if head.contains("/new/conflict") => (409, String::new()),
         "GET" => (403, format!("<Error><Code>Refused</Code>{head}</Error>")),
         "POST" if head.contains("SlowDown?uploadId") => (
@@ -111,6 +118,7 @@ async fn mock(
         environment: variables.into_iter().flatten().collect(),
         properties: |_| None,
         build,
+        needs_checksums: Arc::default(),
     };
     (cloud::Cloud::new(recipe, Handle::current()).unwrap(), heads)
 }
@@ -319,4 +327,32 @@ fn loggers_of_tiered_storage_govern_the_buckets() {
         kavka_telemetry::target!(),
         "kavka::remote::store::buckets::buckets_test"
     );
+}
+
+#[tokio::test]
+async fn checksums_are_sent_once_a_locked_bucket_has_demanded_them() {
+    let (bucket, heads) = mock(s3::build, S3_ENDPOINT, &S3_KEYS).await;
+    assert_eq!(bucket.create_new("open", "a".into()).await, Ok(true));
+    assert!(!heads.lock()[0].contains("x-amz-checksum-"));
+    let error = bucket
+        .create_new("locked", "a".into())
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.contains("(Object Lock needs Content-MD5, says [hidden])"),
+        "{error}"
+    );
+    assert_eq!(bucket.create_new("locked", "a".into()).await, Ok(true));
+
+    let keys = [&S3_KEYS[..], &[("storage.aws.checksum.check.enabled", "false")]].concat();
+    let (bucket, _) = mock(s3::build, S3_ENDPOINT, &keys).await;
+    for _ in 0..2 {
+        let error = bucket
+            .create_new("locked", "a".into())
+            .await
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains("checksum.check.enabled must be true"), "{error}");
+    }
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use object_store::{Attributes, BackoffConfig, ClientConfigKey, RetryConfig};
@@ -23,6 +25,9 @@ pub(super) struct Recipe {
     /// Returns a system property of the JVM's options.
     pub(super) properties: fn(&str) -> Option<String>,
     pub(super) build: fn(&Recipe) -> Result<Client, ConfigError>,
+    /// True once S3 has refused a write for its lack of a checksum, as a bucket with Object Lock does. Writes
+    /// have none before that, because some other stores that speak S3 refuse them.
+    pub(super) needs_checksums: Arc<AtomicBool>,
 }
 
 pub(super) struct Client {
@@ -31,6 +36,8 @@ pub(super) struct Client {
     pub(super) attributes: Attributes,
     pub(super) secrets: Secrets,
     pub(super) credentials_file: Option<CredentialsFile>,
+    /// The recipe's flag, if this client sends no checksums and a new one would once that is set.
+    pub(super) needs_checksums: Option<Arc<AtomicBool>>,
 }
 
 impl Environment for Recipe {

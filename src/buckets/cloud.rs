@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -42,13 +43,29 @@ impl Client {
     }
 
     pub(super) fn unavailable(&self, error: &object_store::Error) -> StoreError {
-        let hint = match error.to_string().contains("/latest/api/token") {
-            true => {
+        let text = error.to_string();
+        let lacks_checksum = has_code(error, "MissingContentMD5")
+            || (has_code(error, "InvalidRequest") && text.to_ascii_lowercase().contains("content-md5"));
+        let hint = match &self.needs_checksums {
+            Some(needs_checksums) if lacks_checksum => {
+                needs_checksums.store(true, Ordering::Relaxed);
+                "the bucket demands checksums, which the next attempt sends: "
+            }
+            None if lacks_checksum => {
+                "the bucket demands checksums, so storage.aws.checksum.check.enabled must be true: "
+            }
+            _ if text.contains("/latest/api/token") => {
                 "the instance's metadata service gave no token; from a container it needs a hop limit of 2: "
             }
-            false => "",
+            _ => "",
         };
         StoreError::Unavailable(format!("{hint}{}", self.secrets.describe(error)))
+    }
+
+    fn lacks_checksums(&self) -> bool {
+        self.needs_checksums
+            .as_ref()
+            .is_some_and(|it| it.load(Ordering::Relaxed))
     }
 }
 
@@ -73,9 +90,30 @@ impl Cloud {
         })
     }
 
+    /// Returns the client, after building it anew if the bucket has demanded checksums.
+    async fn client(&self) -> Arc<Client> {
+        let client = self.client_with_latest_credentials().await;
+        if !client.lacks_checksums() {
+            return client;
+        }
+        let recipe = self.recipe.clone();
+        let rebuilt = blocking(move || {
+            (recipe.build)(&recipe).map_err(|error| StoreError::Unavailable(error.to_string()))
+        });
+        match rebuilt.await {
+            // While the file of the credentials is gone, a new client would fall back on other ones.
+            Ok(rebuilt) if rebuilt.credentials_file.is_some() || client.credentials_file.is_none() => {
+                let rebuilt = Arc::new(rebuilt);
+                self.current.lock().0 = rebuilt.clone();
+                rebuilt
+            }
+            _ => client,
+        }
+    }
+
     /// Returns the client, after building it anew if the file of its credentials has changed. A file that is
     /// gone or half written leaves the former credentials in use.
-    async fn client(&self) -> Arc<Client> {
+    async fn client_with_latest_credentials(&self) -> Arc<Client> {
         let (client, file) = {
             let (client, looked) = &mut *self.current.lock();
             match &client.credentials_file {

@@ -69,6 +69,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     Ok(Client {
         address: Address::fixed(Arc::new(store)),
         attributes: Attributes::new(),
+        needs_checksums: None,
         secrets,
         credentials_file,
     })

@@ -90,6 +90,7 @@ pub fn open(settings: &StoreSettings, runtime: &Handle) -> Result<Arc<dyn Bucket
         environment: kavka_security::aws::environment::variables(),
         properties: system_property,
         build,
+        needs_checksums: Arc::default(),
     };
     Ok(Arc::new(cloud::Cloud::new(recipe, runtime.clone())?))
 }

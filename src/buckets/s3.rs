@@ -3,6 +3,7 @@
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::{Attribute, Attributes, ClientConfigKey};
@@ -66,7 +67,9 @@ fn build_with(
     if keys.flag("storage.aws.certificate.check.enabled")? == Some(false) {
         builder = builder.with_config(Key::Client(ClientConfigKey::AllowInvalidCertificates), "true");
     }
-    if keys.flag("storage.aws.checksum.check.enabled")? == Some(true) {
+    let wants_checksums = keys.flag("storage.aws.checksum.check.enabled")?;
+    let has_checksums = wants_checksums.unwrap_or(recipe.needs_checksums.load(Ordering::Relaxed));
+    if has_checksums {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
     let mut attributes = Attributes::new();
@@ -89,6 +92,8 @@ fn build_with(
         attributes,
         secrets,
         credentials_file,
+        needs_checksums: (wants_checksums.is_none() && !has_checksums)
+            .then(|| recipe.needs_checksums.clone()),
     })
 }
 

@@ -6,6 +6,8 @@
 use std::error::Error;
 
 const TEXT_CHARS_MAX: usize = 600;
+/// The id of an AWS key has this length, and all other credentials are longer.
+const TOKEN_CHARS_MIN: usize = 20;
 const HIDDEN: &str = "[hidden]";
 
 #[derive(Default)]
@@ -36,19 +38,33 @@ impl Secrets {
         for secret in &self.0 {
             text = text.replace(secret, HIDDEN);
         }
-        // The store's answer is XML or JSON. It is cut off, and only the error code of the XML is kept. So
-        // `403: <Error><Code>AccessDenied</Code>...` becomes `403: AccessDenied`.
-        let code = text
-            .split_once("<Code>")
-            .and_then(|(_, rest)| rest.split_once('<'));
+        // The store's answer is XML or JSON. It is cut off, and only the code and the message of the XML are
+        // kept. So `403: <Error><Code>AccessDenied</Code><Message>No.<...` becomes `403: AccessDenied (No.)`.
+        let element = |tag: &str| Some(text.split_once(tag)?.1.split_once('<')?.0);
         let before_answer = text.split(['<', '{']).next().unwrap_or_default();
-        let words = before_answer.split_whitespace().chain(code.map(|(code, _)| code));
-        let cleaned = words.map(clean_word).collect::<Vec<_>>().join(" ");
-        cleaned
-            .chars()
-            .filter(|letter| !letter.is_control())
-            .take(TEXT_CHARS_MAX)
-            .collect()
+        let cleaned = line_of(before_answer.split_whitespace().chain(element("<Code>")));
+        let message = element("<Message>").unwrap_or_default().replace("&quot;", "\"");
+        match line_of(message.split_whitespace().map(unless_token)) {
+            message if message.is_empty() => cleaned,
+            message => format!("{cleaned} ({message})"),
+        }
+    }
+}
+
+fn line_of<'a>(words: impl Iterator<Item = &'a str>) -> String {
+    let line = words.map(clean_word).collect::<Vec<_>>().join(" ");
+    line.chars()
+        .filter(|letter| !letter.is_control())
+        .take(TEXT_CHARS_MAX)
+        .collect()
+}
+
+/// A message may quote a header with credentials that were fetched later, and so are not known here.
+fn unless_token(word: &str) -> &str {
+    let mut runs = word.split(|letter: char| !letter.is_ascii_alphanumeric() && !"+/%".contains(letter));
+    match word.contains('=') || runs.any(|run| run.len() >= TOKEN_CHARS_MIN) {
+        true => HIDDEN,
+        false => word,
     }
 }
 
