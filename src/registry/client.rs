@@ -230,6 +230,16 @@ impl RegistryClient {
         }))
     }
 
+    /// The token replaces the login.
+    pub fn with_bearer_token(mut self, token: &str) -> Self {
+        if let WayToRegistry::Remote { instances, .. } = &mut self.0 {
+            for (_, remote) in instances {
+                remote.authorization = Some(format!("Bearer {token}"));
+            }
+        }
+        self
+    }
+
     pub(super) fn in_process(registry: Arc<Registry>, runtime: Handle, caller: Caller) -> Self {
         Self(WayToRegistry::InProcess(registry, runtime, caller))
     }

@@ -24,8 +24,19 @@ const COPIED_FIELDS: [&str; 7] = [
     "defaultRuleSet",
     "overrideRuleSet",
 ];
+const SUBJECTS_MAX: usize = 1_000_000;
+/// Apicurio ends its list of subjects at this length.
+const DEFAULT_LIMIT: usize = 1000;
+/// Any other limit on that length is taken to be a multiple of this.
+const ROUND_LIMIT: usize = 10;
 
 pub type SubjectConfig = BTreeMap<String, Value>;
+
+pub struct SubjectList {
+    pub names: BTreeSet<String>,
+    /// True if the registry cannot page, and the length of its list looks like a limit.
+    pub may_be_cut: bool,
+}
 
 /// Parts `:.eu:orders` into `:.eu:` and `orders`. The first part is empty in the default context.
 pub fn context_and_name(subject: &str) -> (&str, &str) {
@@ -55,10 +66,38 @@ impl RegistryClient {
         }
     }
 
-    pub async fn all_subjects(&self) -> RegistryCallResult<BTreeSet<String>> {
-        self.find("/subjects?deleted=true")
-            .await?
-            .ok_or(RegistryCallError::Foreign(404))
+    /// A registry may end its list at a limit without any sign, so this asks on until nothing new comes.
+    pub async fn all_subjects(&self) -> RegistryCallResult<SubjectList> {
+        const TARGET: &str = "/subjects?deleted=true";
+        let first = self.find::<Vec<String>>(TARGET).await?;
+        let mut page = first.ok_or(RegistryCallError::Foreign(404))?;
+        let (mut names, mut offset) = (BTreeSet::new(), 0);
+        let may_be_cut = loop {
+            if page.is_empty() || offset > SUBJECTS_MAX {
+                // A registry may apply its limit first, and the offset to what is left.
+                break !page.is_empty() || offset == DEFAULT_LIMIT;
+            }
+            let (known, is_round) = (names.len(), page.len().is_multiple_of(ROUND_LIMIT));
+            offset += page.len();
+            names.extend(page);
+            if names.len() == known {
+                break is_round;
+            }
+            page = match self.find(&format!("{TARGET}&offset={offset}")).await {
+                Ok(Some(page)) => page,
+                Ok(None)
+                | Err(
+                    RegistryCallError::Refused {
+                        status: 400 | 422, ..
+                    }
+                    | RegistryCallError::Foreign(400 | 422),
+                ) => {
+                    break is_round;
+                }
+                Err(error) => return Err(error),
+            };
+        };
+        Ok(SubjectList { names, may_be_cut })
     }
 
     /// The number of each version, and whether it is live.

@@ -8,9 +8,10 @@ use kavka_registry::client::{RegistryCallError, RegistryClient};
 
 pub const URL: &str = "schema.registry.url";
 pub const DEFAULT_URL: &str = "http://localhost:8081";
-/// In a serializer's properties, `LOGIN` may have this prefix, and the registry's `ssl.` keys must have it.
+/// In a serializer's properties, `LOGIN` and `TOKEN` may have this prefix, and `ssl.` keys must have it.
 const PREFIX: &str = "schema.registry.";
 const LOGIN: &str = "basic.auth.user.info";
+const TOKEN: &str = "bearer.auth.token";
 /// Error codes of the registry's API.
 const SUBJECT_SOFTLY_DELETED: u32 = 40404;
 const VERSION_SOFTLY_DELETED: u32 = 40406;
@@ -19,7 +20,10 @@ const VERSION_SOFTLY_DELETED: u32 = 40406;
 pub fn url_of(flag: Option<&str>, properties: &Properties) -> Option<String> {
     let property = properties.text(URL).filter(|url| !url.is_empty());
     // A config provider may have left the URL empty. The login beside it is not meant for another registry.
-    let has_login = properties.0.keys().any(|key| key.ends_with(LOGIN));
+    let has_login = properties
+        .0
+        .keys()
+        .any(|key| key.ends_with(LOGIN) || key.ends_with(TOKEN));
     let may_use_variable = properties.text(URL).is_none() || !has_login;
     let variable = std::env::var("SCHEMA_REGISTRY_URL")
         .ok()
@@ -34,11 +38,12 @@ pub fn client_of(url: &str, properties: &Properties) -> ToolResult<RegistryClien
         Some((key.to_owned(), text.clone()))
     });
     let login = property(&format!("{PREFIX}{LOGIN}")).or(property(LOGIN));
-    Ok(RegistryClient::remote(
-        url,
-        &BTreeMap::from_iter(ssl_keys),
-        login,
-    )?)
+    let token = property(&format!("{PREFIX}{TOKEN}")).or(property(TOKEN));
+    let client = RegistryClient::remote(url, &BTreeMap::from_iter(ssl_keys), login)?;
+    Ok(match (login, token) {
+        (None, Some(token)) => client.with_bearer_token(token),
+        _ => client,
+    })
 }
 
 impl From<RegistryCallError> for ToolError {
@@ -51,7 +56,7 @@ impl From<RegistryCallError> for ToolError {
             ),
             RegistryCallError::Refused { status: 401, .. } => format!(
                 "The schema registry needs a valid login, as {LOGIN}=USER:PASSWORD in the file of \
-                 --command-config. It says: {error}"
+                 --command-config, or a {TOKEN} there. It says: {error}"
             ),
             RegistryCallError::Refused {
                 code: SUBJECT_SOFTLY_DELETED | VERSION_SOFTLY_DELETED,
