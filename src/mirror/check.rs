@@ -280,10 +280,10 @@ impl Mirror {
         }
         self.warn_of_weaker_durability(&names, source, copy).await?;
         let replicas = self.replicas_of_new_copies(copy);
-        remarks.notes.push(format!(
-            "New topics get {}.",
-            counted(replicas.max(0) as usize, "replica")
-        ));
+        remarks.notes.push(match usize::try_from(replicas) {
+            Ok(count) => format!("New topics get {}.", counted(count, "replica")),
+            Err(_) => "New topics get the destination's default.replication.factor.".to_owned(),
+        });
         let (mut sizes, mut ignored_keys) = (BTreeMap::new(), BTreeSet::new());
         for names in names.chunks(TOPICS_AT_ONCE) {
             let checks =

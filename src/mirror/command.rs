@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use clap::{Arg, Command, ValueHint};
 
+use crate::settings::mistakes;
 use crate::{Mirror, MirrorError, OnLoss, Patterns, Print, Promotion, Settings, metrics};
 use kavka_cluster_client::Properties;
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_io::signals::StopSignals;
 use kavka_shell::escapes::with_escapes;
 use kavka_shell::flags::{switch, value};
-use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, client_keys, files, time};
+use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, files, time};
 
 pub const TOOLS: &[Tool] = &[
     Tool {
@@ -76,11 +77,11 @@ fn flags(command: Command) -> Command {
                 "run",
                 "Copies until it is stopped. It goes on where it has left off.",
             ),
-            named("verify", "Compares the records and the positions of both sides.").args([
-                topics.clone(),
-                accept_loss_flag(),
-                reverse.clone(),
-            ]),
+            named(
+                "verify",
+                "Compares the records, positions, schemas and ACLs of both sides.",
+            )
+            .args([topics.clone(), accept_loss_flag(), reverse.clone()]),
             named("promote", "Ends the copy of topics, and makes them writable.").args([
                 topics.clone().required(true),
                 switch(
@@ -123,11 +124,14 @@ pub(crate) fn accept_gaps_flag() -> Arg {
     )
 }
 
-pub(crate) fn accepted_gaps(call: &Call) -> ToolResult<Patterns> {
-    Ok(Patterns::new(
-        "--accept-gaps",
-        &call.flags.texts("accept-gaps").join(","),
-    )?)
+/// Reads a flag that takes patterns, and warns of those that are probably not meant as they are read.
+pub(crate) fn patterns(call: &Call, flag: &str) -> ToolResult<Patterns> {
+    let key = format!("--{flag}");
+    let patterns = Patterns::new(&key, &call.flags.texts(flag).join(","))?;
+    for warning in patterns.warnings(&key) {
+        call.out.warn(&warning);
+    }
+    Ok(patterns)
 }
 
 impl From<MirrorError> for ToolError {
@@ -141,21 +145,28 @@ fn settings(call: &Call) -> ToolResult<Settings> {
     let (flags, path) = (&call.flags, Path::new(call.flags.required("file")?));
     let name = path.file_stem().unwrap_or_default().to_string_lossy();
     let mut settings = Settings::new(&name, &Properties(files::read_properties(path)?))?;
-    settings.accepted_gaps = accepted_gaps(call)?;
+    settings.accepted_gaps = patterns(call, "accept-gaps")?;
     if flags.declares("accept-loss") && flags.has("accept-loss") {
         settings.on_loss = OnLoss::Accept;
     }
-    for (name, side) in [
-        ("source", &settings.source),
-        ("destination", &settings.destination),
-    ] {
-        for mistake in client_keys::mistakes(&side.properties) {
-            call.out
-                .note(&format!("Warning: In the settings of the {name}: {mistake}"));
-        }
+    // A file in Latin-1 is no text for `read_text`, but its keys are still ASCII.
+    let lossy = |_| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
+    // A pipe can be read only once.
+    let text = path
+        .is_file()
+        .then(|| files::read_text(&path.to_string_lossy()).unwrap_or_else(lossy));
+    for warning in mistakes::of_lines(&text.unwrap_or_default())
+        .into_iter()
+        .chain(settings.warnings())
+    {
+        call.out.warn(&warning);
     }
     if flags.subcommand() != Some("reverse") && !(flags.declares("reverse") && flags.has("reverse")) {
         return Ok(settings);
+    }
+    if settings.replication_factor.is_some() || !settings.topic_configs.is_empty() {
+        call.out
+            .warn("On the way back, the mirror uses neither replication.factor nor topic.config.*.");
     }
     let settings = settings.reversed();
     let [source, destination] =
@@ -186,8 +197,8 @@ async fn run(call: &Call) -> ToolResult {
     let (print, print_remark) = (printer(stdout, is_lasting), printer(stderr, is_lasting));
     let mirror = Mirror::new(settings(call)?, Arc::new(SystemClock::new()), print, print_remark);
     let topics = || match flags.texts("topics") {
-        [] => Patterns::new("--topics", ".*"),
-        lists => Patterns::new("--topics", &lists.join(",")),
+        [] => Patterns::new("--topics", ".*").map_err(ToolError::from),
+        _ => patterns(call, "topics"),
     };
     match flags.subcommand() {
         Some("check") => mirror.check().await?,

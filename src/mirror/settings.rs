@@ -1,5 +1,7 @@
 //! Reads the properties of a mirror.
 
+pub(crate) mod mistakes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -14,18 +16,6 @@ use kavka_config::providers::{self, ConfigProviders};
 use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
 use kavka_shell::units::parse_bytes;
 
-const KEYS: [&str; 9] = [
-    "name",
-    "topics",
-    "topics.exclude",
-    "groups",
-    "groups.exclude",
-    "acls",
-    "replication.factor",
-    "bytes.per.second",
-    "metrics.listener",
-];
-const PREFIXES: [&str; 4] = ["source.", "destination.", "topic.config.", providers::KEY];
 /// The topics that brokers and their vendors keep for themselves begin like this.
 const INTERNAL_PREFIXES: [&str; 4] = ["__", "_confluent-", "_confluent_", "_redpanda."];
 
@@ -51,6 +41,8 @@ pub struct Settings {
 
 #[derive(Clone)]
 pub(crate) struct Side {
+    /// What its keys begin with in the file, also on the way back.
+    pub prefix: &'static str,
     pub client: ClientSettings,
     /// They are without their prefix, and may hold secrets.
     pub properties: Properties,
@@ -61,6 +53,8 @@ pub(crate) enum AclChoice {
     None,
     /// Those that open nothing but the mirrored topics and their groups.
     Mirrored,
+    /// The file does not say. This is like `Mirrored`, but records do not wait if no ACL can be copied.
+    Unstated,
     All,
 }
 
@@ -101,19 +95,28 @@ impl Patterns {
             let expression = text.replace(r"\d", "[0-9]").replace(r"\w", "[0-9A-Za-z_]");
             match Regex::new(&format!("^(?s:{expression})$")) {
                 Ok(regex) => Ok((text.to_owned(), regex)),
-                Err(_) => Err(ConfigError::invalid(
-                    key,
-                    text,
-                    "expected a name or a regular expression, such as orders.* or .*",
-                )),
+                Err(_) => {
+                    let meant = mistakes::respelled(text).unwrap_or_else(|| ".*".to_owned());
+                    let expected =
+                        format!("expected a name or a regular expression, such as orders.* or {meant}");
+                    Err(ConfigError::invalid(key, text, expected))
+                }
             }
         };
         let (names, expressions): (Vec<_>, Vec<_>) =
-            texts.partition(|text| text.chars().all(|it| it.is_alphanumeric() || "._-".contains(it)));
+            texts.partition(|text| text.chars().all(mistakes::is_name_letter));
         Ok(Self {
             names: names.into_iter().map(str::to_owned).collect(),
             expressions: expressions.into_iter().map(compile).collect::<Result<_, _>>()?,
         })
+    }
+
+    /// Names the entries that are probably not meant as they are read. `key` is the setting or the flag.
+    pub(crate) fn warnings(&self, key: &str) -> Vec<String> {
+        self.expressions
+            .iter()
+            .filter_map(|(text, _)| mistakes::of_pattern(key, text))
+            .collect()
     }
 
     pub(crate) fn matches(&self, name: &str) -> bool {
@@ -209,7 +212,7 @@ fn below(properties: &Properties, prefix: &str) -> BTreeMap<String, String> {
 }
 
 impl Side {
-    fn new(all: &Properties, side: &str) -> Result<Self, ConfigError> {
+    fn new(all: &Properties, side: &'static str) -> Result<Self, ConfigError> {
         // The providers may be declared once for the file, or for each side.
         let mut given = all.0.clone();
         given.retain(|key, _| key.starts_with(providers::KEY));
@@ -225,34 +228,17 @@ impl Side {
         let mut client = ClientSettings::new(&properties)
             .map_err(|error| ConfigError::rule(format!("In the settings of the {side}: {error}")))?;
         client.first_contact_timeout = client.call_timeout / 3;
-        Ok(Self { client, properties })
+        Ok(Self {
+            prefix: side,
+            client,
+            properties,
+        })
     }
-}
-
-fn check_key(key: &str) -> Result<(), ConfigError> {
-    if KEYS.contains(&key) || PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
-        return Ok(());
-    }
-    let similar = KEYS.iter().find(|known| strsim::levenshtein(known, key) <= 2);
-    let advice = match similar {
-        Some(known) => format!("Is {known} meant?"),
-        None => "A client's setting needs source. or destination. in front, and a value of several lines a \\ at each line's end.".to_owned(),
-    };
-    // The rest of a password or of a key that has slipped onto a line of its own must not be printed.
-    let looks_like_key = key.contains('.') && key.chars().all(|it| it.is_ascii_lowercase() || it == '.');
-    let key = if similar.is_some() || looks_like_key {
-        key
-    } else {
-        "One line of the file"
-    };
-    Err(ConfigError::rule(format!(
-        "{key} is no setting of a mirror. {advice}"
-    )))
 }
 
 impl Settings {
     pub fn new(default_name: &str, properties: &Properties) -> Result<Self, ConfigError> {
-        properties.0.keys().try_for_each(|key| check_key(key))?;
+        mistakes::check_keys(properties)?;
         let name = properties.text("name").unwrap_or(default_name);
         if name.is_empty() || name.contains(|letter: char| letter == '/' || letter.is_control()) {
             return Err(ConfigError::invalid(
@@ -262,7 +248,8 @@ impl Settings {
             ));
         }
         let acls = match properties.text("acls").map(str::to_ascii_lowercase).as_deref() {
-            None | Some("mirrored") => AclChoice::Mirrored,
+            None => AclChoice::Unstated,
+            Some("mirrored") => AclChoice::Mirrored,
             Some("none") => AclChoice::None,
             Some("all") => AclChoice::All,
             Some(other) => {
@@ -279,6 +266,11 @@ impl Settings {
                 ConfigError::invalid("bytes.per.second", text, "expected an amount such as 50MB")
             })
         });
+        let replication_factor = properties.number::<i16>("replication.factor")?;
+        if let Some(count @ (..=-2 | 0)) = replication_factor {
+            let expected = "expected a number of replicas, or -1 for the destination's default";
+            return Err(ConfigError::invalid("replication.factor", count, expected));
+        }
         let mut topic_configs = below(properties, "topic.config.");
         topic_configs
             .values_mut()
@@ -297,12 +289,26 @@ impl Settings {
             selection: Selection::new(properties)?,
             accepted_gaps: Patterns::default(),
             acls,
-            replication_factor: properties.number("replication.factor")?,
+            replication_factor,
             topic_configs,
             bytes_per_second: rate.transpose()?,
             metrics_listener: properties.text("metrics.listener").map(str::to_owned),
             second: Duration::from_secs(1),
         })
+    }
+
+    /// Names what the file has that is not used, or is probably not meant as it is read.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let Selection { topics, groups, .. } = &self.selection;
+        [
+            topics.included.warnings("topics"),
+            topics.excluded.warnings("topics.exclude"),
+            groups.included.warnings("groups"),
+            groups.excluded.warnings("groups.exclude"),
+            mistakes::of_side(&self.source),
+            mistakes::of_side(&self.destination),
+        ]
+        .concat()
     }
 
     /// The mirror in the other direction. What was set for the destination's topics does not apply to the
@@ -357,10 +363,38 @@ mod settings_test {
     }
 
     #[test]
+    fn each_unused_key_is_named_once() {
+        let used =
+            "source.client.id=a\nsource.bearer.auth.token=b\nsource.schema.registry.ssl.truststore.type=PEM";
+        for (line, expected) in [
+            ("source.topics.blacklist=a", "Is topics.exclude meant"),
+            (
+                "source.consumer.security.protocol=SSL",
+                "Is source.security.protocol meant",
+            ),
+            ("destination.linger.ms=5", "not use destination.linger.ms."),
+            (
+                "source.ssl.truststore.type=PEM",
+                "not use source.ssl.truststore.type.",
+            ),
+            ("source.sasl.username=a", "librdkafka"),
+        ] {
+            let warnings = settings(&format!("{used}\n{line}")).unwrap().warnings();
+            assert!(
+                warnings.len() == 1 && warnings[0].contains(expected),
+                "{warnings:?}"
+            );
+        }
+    }
+
+    #[test]
     fn mistakes_are_named() {
         for (line, expected) in [
             ("topic=a", "Is topics meant?"),
             ("+MIIEvQ=", "One line of the file is"),
+            ("topics=*-eu", "or .*-eu"),
+            ("clusters=a,b", "MirrorMaker 2"),
+            ("tasks.max=1\ntopics.blacklist=a", "Is topics.exclude meant?"),
             ("topics=*", "orders.* or .*"),
             ("sasl.mechanism=PLAIN", "needs source. or destination."),
             ("source.security.protocol=TLS", "of the source"),

@@ -38,6 +38,15 @@ pub(crate) async fn spans(
 }
 
 impl Mirror {
+    /// What a job of the copier has not copied yet is on its way, unless that job keeps failing.
+    pub(crate) fn shortfall_of(&self, job: &str) -> Kind {
+        let state = self.state();
+        match state.reports.get(&self.settings.name) {
+            Some(report) if report.failures.contains_key(job) => Kind::Missing,
+            _ => Kind::Lag,
+        }
+    }
+
     pub(crate) async fn survey(&self) -> MirrorResult<Survey> {
         let ((source, copy), mut upstream) = (self.both_sides().await?, State::default());
         // A topic that the copier has just begun must not pass for somebody else's.

@@ -1,4 +1,4 @@
-//! `verify` tells how the records and the positions of the two sides differ.
+//! `verify` tells how the records, positions, schemas and ACLs of the two sides differ.
 
 use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, sleep};
@@ -37,6 +37,13 @@ impl Mirror {
                 }
             }
             judgement.merge(Box::pin(self.compare_positions(patterns)).await?);
+            let mut copied = self.copied_topics(&self.state());
+            copied.retain(|name, _| topics.contains_key(name));
+            // After a promotion, the schemas and ACLs are the destination's own to change.
+            if !copied.is_empty() {
+                Box::pin(self.judge_schemas(&copied, &mut judgement)).await;
+                Box::pin(self.judge_acls(&copied, &mut judgement)).await;
+            }
             self.conclude(&judgement)?;
             self.say(match judgement.is_complete() {
                 true => "All that is copied is equal to the source.",

@@ -174,7 +174,7 @@ fn breaking_after(changes: i32, port: u16) -> u16 {
 }
 
 /// Returns a port that leads to `port`. `edit` gets what a client sends, and ends the connection with `None`.
-fn proxy(port: u16, edit: impl Fn(&[u8]) -> Option<Vec<u8>> + Clone + Send + 'static) -> u16 {
+pub fn proxy(port: u16, edit: impl Fn(&[u8]) -> Option<Vec<u8>> + Clone + Send + 'static) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let own = listener.local_addr().unwrap().port();
     let pass_on = move |mut client: &TcpStream, mut server: &TcpStream| {

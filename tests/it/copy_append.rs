@@ -12,6 +12,7 @@ use kavka::protocol::messages::{ProducerId, WriteTxnMarkersRequest};
 use kavka::record::{BatchBuilder, BatchOptions, Batches, NO_TIMESTAMP, empty_batch};
 use kavka::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 use kavka_cluster_client::admin::copies::CopySupport;
+use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_cluster_client::{ClientSettings, Properties};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend, MARK_KEY, PRODUCER_ID_SHIFT};
@@ -442,12 +443,10 @@ fn clusters_that_take_copies_give_out_distant_producer_ids() {
         let node = Node::start(&[]);
         let mut client = Client::connect(node.address());
         assert_eq!(topic::Producer::initialize(&mut client).id, 0);
-        topic::create(
-            &mut client,
-            kavka_cluster_client::mirror_state::STATE_TOPIC,
-            1,
-            &[],
-        );
+        topic::create(&mut client, STATE_TOPIC, 1, &[]);
+        wait_until("the broker knows the topic", || {
+            !topic::id_of(&mut client, STATE_TOPIC).is_nil()
+        });
         topic::Producer::initialize(&mut client).id
     });
     assert!(

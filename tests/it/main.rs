@@ -40,6 +40,7 @@ mod metrics;
 mod mirror;
 mod mirror_acls;
 mod mirror_completeness;
+mod mirror_edges;
 mod mirror_groups;
 mod mirror_schemas;
 mod mirror_status;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use regex::Regex;
 
-use super::rules::{Acls, CLUSTER, GROUP, Resources, TOPIC, allows};
+use super::rules::{Acls, CLUSTER, EVERYBODY, GROUP, Resources, TOPIC, allows, numeric_principals};
 use crate::check::some_of;
 use crate::error::{At, refuse};
 use crate::{Mirror, MirrorResult};
@@ -15,6 +15,7 @@ use kavka_protocol::messages::MetadataRequest;
 use kavka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kavka_security::acl::{AccessControlEntry, AclOperation};
 
+pub(crate) const KEPT_OFF_STATE: &str = "These ACLs are created only for the copied topics, because they could shut this user out of _kavka_mirrors";
 const NEEDED_ON_TOPICS: i32 = 1 << AclOperation::Write as i32
     | 1 << AclOperation::Delete as i32
     | 1 << AclOperation::AlterConfigs as i32;
@@ -87,6 +88,26 @@ pub(crate) async fn may_allow_everyone(destination: &Cluster) -> bool {
     })
 }
 
+/// Returns a sentence that ends with the names, unless there are none.
+pub(crate) fn naming(text: &str, names: BTreeSet<String>) -> Option<String> {
+    (!names.is_empty()).then(|| format!("{text}: {}.", some_of(names)))
+}
+
+/// What a mirror and a restore say before they create the `new` ACLs.
+pub(crate) fn warnings(new: &Acls, topics_at_risk: BTreeSet<String>) -> impl Iterator<Item = String> + use<> {
+    let shutting_out = naming(
+        "Unless this user is in the destination's super.users, the new ACLs may shut it out of these topics, \
+         which then wait while the others go on",
+        topics_at_risk,
+    );
+    let numeric = naming(
+        "These principals are numbers, which is how Confluent Cloud may show its accounts, so their ACLs \
+         apply only to users who have those numbers as names",
+        numeric_principals(new),
+    );
+    shutting_out.into_iter().chain(numeric)
+}
+
 impl Mirror {
     pub(super) async fn local_groups(&self, followed: &Resources) -> MirrorResult<BTreeSet<String>> {
         let is_mirrored = |name: &TopicPartition| {
@@ -117,17 +138,20 @@ impl Mirror {
     ) -> impl Iterator<Item = &'a AccessControlEntry> {
         let is_unknown = self.own_principal().is_none();
         acls.iter()
-            .filter(move |acl| !allows(acl) && (is_unknown || &*acl.principal == "User:*"))
+            .filter(move |acl| !allows(acl) && (is_unknown || &*acl.principal == EVERYBODY))
     }
 
     /// Whoever is shut out of the cluster cannot delete the ACL that has done it.
-    pub(super) async fn check_cluster_acls(&self, wanted: &Acls, here: &Acls) -> MirrorResult {
+    pub(super) fn check_cluster_acls(
+        &self,
+        wanted: &Acls,
+        here: &Acls,
+        is_open_without_acls: bool,
+    ) -> MirrorResult {
         let is_clusters = |acl: &&AccessControlEntry| acl.resource_type == CLUSTER;
         let new = Acls::from_iter(wanted.difference(here).filter(is_clusters).cloned());
         let has_first = !new.is_empty() && !here.iter().any(|acl| is_clusters(&acl));
-        if self.denials_of_own_user(&new).next().is_some()
-            || has_first && may_allow_everyone(&self.destination).await
-        {
+        if self.denials_of_own_user(&new).next().is_some() || has_first && is_open_without_acls {
             refuse!(
                 "The ACLs on the cluster are not copied, because they could shut out the destination's nodes and the mirror. \
                  Create them there yourself, or set acls=mirrored."

@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use crate::MirrorResult;
 use crate::error::refuse;
+use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_security::acl::{AccessControlEntry, AclOperation, ResourceType, codes};
 
 pub(crate) const TOPIC: i8 = ResourceType::Topic as i8;
 pub(crate) const GROUP: i8 = ResourceType::Group as i8;
 pub(crate) const CLUSTER: i8 = ResourceType::Cluster as i8;
+pub(super) const EVERYBODY: &str = "User:*";
 /// Each takes memory in the copier and in every node.
 const NARROWED_MAX: usize = 50_000;
 
@@ -67,6 +69,90 @@ pub(super) fn narrowed(
 
 pub(super) fn touches(acl: &AccessControlEntry, resources: &Resources) -> bool {
     narrowed(acl, resources).next().is_some()
+}
+
+pub(crate) fn topics_named<'a>(names: impl IntoIterator<Item = &'a String>) -> Resources {
+    names
+        .into_iter()
+        .map(|name| (TOPIC, name.as_str().into()))
+        .collect()
+}
+
+/// The topics among `resources` to which one of the ACLs applies.
+pub(crate) fn topics_under<'a>(
+    acls: impl IntoIterator<Item = &'a AccessControlEntry>,
+    resources: &Resources,
+) -> BTreeSet<String> {
+    // Many users may have an ACL on one wildcard, which is expanded only once.
+    let mut patterns = BTreeSet::new();
+    acls.into_iter()
+        .filter(|acl| {
+            acl.resource_type == TOPIC && patterns.insert((acl.pattern_type, acl.resource_name.clone()))
+        })
+        .flat_map(|acl| narrowed(acl, resources))
+        .map(|acl| acl.resource_name.to_string())
+        .collect()
+}
+
+/// True if there can be a resource to which both apply.
+pub(super) fn overlap(one: &AccessControlEntry, other: &AccessControlEntry) -> bool {
+    let covers = |acl: &AccessControlEntry, name: &str| match acl.pattern_type {
+        codes::PREFIXED => name.starts_with(&*acl.resource_name),
+        _ => [name, "*"].contains(&&*acl.resource_name),
+    };
+    one.resource_type == other.resource_type
+        && (covers(one, &other.resource_name) || covers(other, &one.resource_name))
+}
+
+/// The topics on which the `new` ACLs may take away the rights of `user`, who may be unknown. A DENY can do
+/// that, and so can the first ACL of a topic that is open to all while it has none.
+pub(crate) fn topics_at_risk(
+    new: &Acls,
+    here: &Acls,
+    resources: &Resources,
+    user: Option<&str>,
+    is_open_without_acls: bool,
+) -> BTreeSet<String> {
+    let may_hit = |acl: &&AccessControlEntry| {
+        !allows(acl) && user.is_none_or(|user| [user, EVERYBODY].contains(&&*acl.principal))
+    };
+    let mut topics = topics_under(new.iter().filter(may_hit), resources);
+    if is_open_without_acls {
+        topics.extend(&topics_under(new, resources) - &topics_under(here, resources));
+    }
+    topics
+}
+
+/// Narrows the new ACLs that would close the mirrors' state, and with it hold up all topics. Returns them. An
+/// example is a DENY for everybody on the prefix `_`. A wildcard stays, since it applies to each copy anyway.
+pub(crate) fn keep_off_state(
+    wanted: &mut Acls,
+    here: &Acls,
+    copies: &Resources,
+    is_open_without_acls: bool,
+) -> Acls {
+    let state = Resources::from([(TOPIC, STATE_TOPIC.into())]);
+    let is_wildcard = |acl: &AccessControlEntry| &*acl.resource_name == "*";
+    let mut lasting = here.iter().chain(wanted.iter().filter(|acl| is_wildcard(acl)));
+    let is_first = is_open_without_acls && !lasting.any(|acl| touches(acl, &state));
+    let closes = |acl: &&AccessControlEntry| {
+        touches(acl, &state)
+            && !is_wildcard(acl)
+            && (is_first || (!allows(acl) && &*acl.principal == EVERYBODY))
+    };
+    let closing = Acls::from_iter(wanted.difference(here).filter(closes).cloned());
+    wanted.retain(|acl| !closing.contains(acl));
+    wanted.extend(closing.iter().flat_map(|acl| narrowed(acl, copies)));
+    closing
+}
+
+/// Confluent Cloud may show a service account by an internal number, under which nobody logs in.
+pub(crate) fn numeric_principals(acls: &Acls) -> BTreeSet<String> {
+    let is_number = |name: &str| name.parse::<u64>().is_ok();
+    let numeric = acls
+        .iter()
+        .filter(|acl| acl.principal.strip_prefix("User:").is_some_and(is_number));
+    numeric.map(|acl| acl.principal.to_string()).collect()
 }
 
 impl Reach {

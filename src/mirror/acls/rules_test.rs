@@ -90,3 +90,57 @@ fn only_what_this_mirror_alone_has_made_is_deleted() {
     assert_eq!(plan(&"m".to_owned(), &reach, &wanted, &here, &owners), expected);
     assert_eq!(reach.all_of(&acls("st+ !stopped !moved")), acls("st+ !stopped"));
 }
+
+fn on_topics(principal: &str, words: &str) -> Acls {
+    let moved = |acl| AccessControlEntry {
+        resource_type: TOPIC,
+        principal: principal.into(),
+        ..acl
+    };
+    acls::<Acls>(words).into_iter().map(moved).collect()
+}
+
+#[test]
+fn acls_overlap_if_one_name_can_match_both() {
+    for (words, expected) in [
+        ("a a", true),
+        ("ab a+", true),
+        ("a+ ab+", true),
+        ("* b+", true),
+        ("a ab+", false),
+    ] {
+        let pair: Vec<_> = acls(words);
+        assert_eq!(overlap(&pair[0], &pair[1]), expected, "{words}");
+    }
+}
+
+#[test]
+fn deny_and_first_acl_put_only_their_topics_at_risk() {
+    let topics = topics_named(&["a", "b", "c", "d"].map(String::from));
+    let (new, here) = (on_topics("User:app", "!a b c"), on_topics("User:copier", "a c"));
+    for (user, is_open, expected) in [
+        (None, false, "a"),
+        (Some("User:copier"), false, ""),
+        (Some("User:copier"), true, "b"),
+    ] {
+        assert_eq!(
+            String::from_iter(topics_at_risk(&new, &here, &topics, user, is_open)),
+            expected
+        );
+    }
+}
+
+#[test]
+fn acl_that_would_close_the_state_is_narrowed() {
+    let copies = topics_named(&["_a".to_owned()]);
+    for (principal, source, is_open, expected) in [
+        (EVERYBODY, "!_+ !b+", false, "!_a !b+"),
+        ("User:app", "!_+ _kavka_mirrors", false, "!_+ _kavka_mirrors"),
+        ("User:app", "_+ _kavka_mirrors", true, "_a"),
+        ("User:app", "* !_+", true, "* !_+"),
+    ] {
+        let mut wanted = on_topics(principal, source);
+        keep_off_state(&mut wanted, &Acls::new(), &copies, is_open);
+        assert_eq!(wanted, on_topics(principal, expected), "{source}");
+    }
+}

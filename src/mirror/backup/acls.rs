@@ -1,16 +1,19 @@
 //! The document with the ACLs of a backup: reads it from a cluster, and creates those that a restore needs.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::format::{Catalog, DOCUMENT_BYTES_MAX, LABEL_KEY, Label, encode};
 use super::{Backup, Checkpoint};
-use crate::acls::guards::{local_groups, may_allow_everyone};
+use crate::acls::guards::{KEPT_OFF_STATE, local_groups, may_allow_everyone, naming, warnings};
+use crate::acls::order::change_in_order;
+use crate::acls::resources_of;
 use crate::acls::rules::{self, CLUSTER, GROUP, Owners, Reach, Resources, TOPIC, allows};
-use crate::acls::{ACLS_AT_ONCE, resources_of};
 use crate::check::some_of;
 use crate::clusters::cluster_id;
+use crate::completeness::{Judgement, Kind, OnLoss, Part};
 use crate::error::{At, refuse};
 use crate::restore::{Restoration, Target};
 use crate::{MirrorResult, Selection};
@@ -103,6 +106,18 @@ pub(crate) async fn read_acls(
     Ok(Some(document))
 }
 
+fn known_entries(acls: &[Acl], judgement: &mut Judgement) -> rules::Acls {
+    let unknown = acls.iter().filter(|acl| acl.entry().is_none());
+    let resources = unknown.map(|acl| format!("{} {}", acl.resource_type, acl.resource_name));
+    if let Some(text) = naming(
+        "These have ACLs of a kind that kavka does not know",
+        resources.collect(),
+    ) {
+        judgement.add(Kind::LeftOut, Part::Acls, text);
+    }
+    acls.iter().filter_map(Acl::entry).collect()
+}
+
 fn narrowed_to(followed: Resources, source: &rules::Acls, here: &rules::Acls) -> MirrorResult<rules::Acls> {
     Reach {
         followed,
@@ -153,6 +168,7 @@ impl AclPlan {
         checkpoint: &Checkpoint,
         settings: &Restoration,
         targets: &[Target],
+        judgement: &RefCell<Judgement>,
     ) -> MirrorResult<Self> {
         let document = match &checkpoint.acls {
             Some(object) => backup.read_document::<Acls>(object).await,
@@ -184,13 +200,7 @@ impl AclPlan {
             );
             return Ok(Self::default());
         }
-        let source = rules::Acls::from_iter(acls.iter().filter_map(Acl::entry));
-        if source.len() < acls.len() {
-            backup.say(format!(
-                "Warning: The restore leaves out {} of a kind that kavka does not know.",
-                counted(acls.len() - source.len(), "ACL")
-            ));
-        }
+        let source = known_entries(&acls, &mut judgement.borrow_mut());
         let here = match settings.destination.describe_acls(ALL_ACLS).await {
             Err(error) if error.code() == ErrorCode::SecurityDisabled => {
                 refuse!(
@@ -214,7 +224,8 @@ impl AclPlan {
             backup.say("Only the ACLs of these topics and their groups are restored, and none of transactional ids or the cluster.");
             plan.spare_local_groups(backup, checkpoint, settings).await?;
         }
-        plan.guard_own_access(backup, &settings.destination, &here).await;
+        plan.guard_own_access(backup, &settings.destination, &here, targets)
+            .await;
         backup.say(match plan.0.len() {
             0 => "The cluster gets no new ACL.".to_owned(),
             count => format!(
@@ -263,7 +274,13 @@ impl AclPlan {
 
     /// No request tells a client who it is, so any DENY may hit the restore. It can be undone by whoever may
     /// alter the cluster, and so only that right is never put at risk. No topic may be more open than it was.
-    async fn guard_own_access(&mut self, backup: &Backup, cluster: &Cluster, here: &rules::Acls) {
+    async fn guard_own_access(
+        &mut self,
+        backup: &Backup,
+        cluster: &Cluster,
+        here: &rules::Acls,
+        targets: &[Target],
+    ) {
         let is_open = may_allow_everyone(cluster).await;
         let is_first = is_open && !here.iter().any(|acl| acl.resource_type == CLUSTER);
         if self
@@ -285,6 +302,13 @@ impl AclPlan {
             }
             self.0.retain(|acl| acl.resource_type != CLUSTER);
         }
+        let topics = rules::topics_named(targets.iter().map(|it| &it.name));
+        let narrowed = rules::keep_off_state(&mut self.0, here, &topics, is_open);
+        let at_risk = rules::topics_at_risk(&self.0, here, &topics, None, is_open);
+        for warning in warnings(&self.0, at_risk).chain(naming(KEPT_OFF_STATE, resources_of(narrowed.iter())))
+        {
+            backup.remark(format!("Warning: {warning}"));
+        }
         if self
             .0
             .iter()
@@ -294,15 +318,24 @@ impl AclPlan {
         }
     }
 
-    pub async fn apply(&self, settings: &Restoration) -> MirrorResult {
-        // No ALLOW is ever without its DENY.
-        let (allowing, denying): (Vec<_>, Vec<_>) = self.0.iter().cloned().partition(allows);
-        for acls in denying.chunks(ACLS_AT_ONCE).chain(allowing.chunks(ACLS_AT_ONCE)) {
-            settings.destination.create_acls(acls).await.at_destination()?;
+    /// Returns the targets that must get no records, because the cluster has refused one of their ACLs.
+    pub async fn apply(
+        &self,
+        settings: &Restoration,
+        targets: &[Target],
+        judgement: &RefCell<Judgement>,
+    ) -> MirrorResult<BTreeSet<String>> {
+        let acls = Vec::from_iter(self.0.iter().cloned());
+        let uncreated = change_in_order(&settings.destination, &acls, &[]).await?;
+        if let Err(error) = uncreated.check() {
+            judgement
+                .borrow_mut()
+                .add(Kind::LeftOut, Part::Acls, error.to_string());
         }
-        if !self.0.is_empty() {
-            settings.destination.settle().await;
-        }
-        Ok(())
+        let topics = rules::topics_named(targets.iter().map(|it| &it.name));
+        Ok(match settings.on_loss {
+            OnLoss::Fail => rules::topics_under(&uncreated.acls, &topics),
+            OnLoss::Accept => BTreeSet::new(),
+        })
     }
 }

@@ -8,8 +8,8 @@ use clap::{Arg, Command};
 use tokio::runtime::Handle;
 
 use super::{Backup, Recording};
-use crate::command::{accept_gaps_flag, accepted_gaps, await_signal, keep_freed_memory, printer};
-use crate::{OnLoss, Patterns, Selection};
+use crate::command::{accept_gaps_flag, await_signal, keep_freed_memory, patterns, printer};
+use crate::{OnLoss, Selection};
 use kavka_cluster_client::{ClientSettings, Cluster, Properties};
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_registry::client::RegistryClient;
@@ -276,11 +276,7 @@ pub fn selection(call: &Call) -> ToolResult<Selection> {
     let mut properties = Properties::default();
     for (flag, key, _) in SELECTION.into_iter().filter(|(flag, ..)| call.flags.has(flag)) {
         let list = call.flags.texts(flag).join(",");
-        if Patterns::new(&format!("--{flag}"), &list)?
-            .unmatched(&[])
-            .is_none()
-            && flag == key
-        {
+        if patterns(call, flag)?.unmatched(&[]).is_none() && flag == key {
             return Err(ToolError::Usage(format!("--{flag} is empty.")));
         }
         properties.0.insert(key.to_owned(), list);
@@ -335,7 +331,7 @@ async fn record(call: &Call) -> ToolResult {
         source,
         registry,
         selection,
-        accepted_gaps: accepted_gaps(call)?,
+        accepted_gaps: patterns(call, "accept-gaps")?,
         is_single: flags.has("once"),
         interval,
         keep,

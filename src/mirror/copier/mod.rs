@@ -27,6 +27,7 @@ use std::convert::Infallible;
 use futures_util::future::{LocalBoxFuture, select_all};
 use tokio::time::sleep;
 
+use crate::acls::{AclGate, COPYING_ACLS};
 use crate::completeness::{Judgement, Part};
 use crate::configs::Retention;
 use crate::error::At;
@@ -34,6 +35,7 @@ use crate::following::Following;
 use crate::jobs::Jobs;
 use crate::positions::TopicIds;
 use crate::reading::Place;
+use crate::schemas::COPYING_SCHEMAS;
 use crate::{Mirror, MirrorError, MirrorResult};
 use kavka_cluster_client::mirror_state::{
     Change, MirrorEntry, Phase, REACHING_THE_SOURCE, State, TopicEntry,
@@ -45,6 +47,7 @@ struct Copier<'a> {
     /// A topic is copied only once its configs have been read by this process.
     retentions: RefCell<BTreeMap<String, Retention>>,
     following: Following<Place>,
+    acl_gate: AclGate,
     needs_routes: Cell<bool>,
     positions_ms: Cell<Option<i64>>,
     jobs: Jobs<'a>,
@@ -69,6 +72,7 @@ impl Mirror {
             let copier = Copier {
                 mirror: self,
                 retentions: RefCell::default(),
+                acl_gate: AclGate::default(),
                 needs_routes: Cell::new(true),
                 following: Following::new(
                     self.brief(&self.source),
@@ -185,11 +189,15 @@ impl Copier<'_> {
             jobs.repeat("watching the source's compaction", 1, async move || {
                 self.note_source_ends(&mut source_ends).await
             }),
-            jobs.repeat("copying the ACLs", 5, async move || {
-                mirror.follow_acls(&mut acls).await
+            // This job does its own waiting, so that it can begin as soon as there is a new topic.
+            jobs.repeat(COPYING_ACLS, 0, async move || {
+                mirror
+                    .follow_acls(&mut acls, &self.acl_gate, &self.needs_routes)
+                    .await
             }),
-            jobs.repeat("copying the schemas", 5, async move || {
-                mirror.follow_schemas(&mut schemas).await
+            jobs.repeat(COPYING_SCHEMAS, 5, async move || {
+                let note = |findings| self.note_findings(Part::Schemas, findings);
+                mirror.follow_schemas(&mut schemas, &note).await
             }),
             jobs.repeat("comparing both sides", report::COMPARISON_SECONDS, async || {
                 self.compare_logs().await

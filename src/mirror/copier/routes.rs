@@ -75,8 +75,9 @@ impl Copier<'_> {
         let state = self.mirror.state();
         let (topics, mut routes) = (self.mirror.copied_topics(&state), Vec::new());
         for (topic, topic_id) in &topics {
-            let (Ok(original), true) = (source.topic(topic), self.retentions.borrow().contains_key(topic))
-            else {
+            let is_ready = self.retentions.borrow().contains_key(topic)
+                && !self.mirror.awaits_acls(&self.acl_gate, topic, topic_id);
+            let (Ok(original), true) = (source.topic(topic), is_ready) else {
                 continue;
             };
             for name in partitions_of(topic, original) {

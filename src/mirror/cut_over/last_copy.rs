@@ -82,8 +82,8 @@ impl Mirror {
         self.fail_at_loss(&judgement)?;
         judgement.merge(self.settle_positions(topics, &standstill.positions, logs).await?);
         self.raise_starts(copy, standstill).await?;
-        Box::pin(self.copy_last_acls(topics)).await?;
-        Box::pin(self.copy_last_schemas(topics)).await?;
+        Box::pin(self.copy_last_acls(topics, &mut judgement)).await?;
+        Box::pin(self.copy_last_schemas(topics, &mut judgement)).await?;
         standstill.check_unchanged(&self.standstill(topics).await?)?;
         Ok(judgement)
     }

@@ -118,8 +118,9 @@ impl Backup {
                 },
             };
             let (checkpoint, mut targets) = Box::pin(restore.plan()).await?;
-            let schemas = Box::pin(SchemaPlan::new(self, &checkpoint, settings, &targets)).await?;
-            let acls = Box::pin(AclPlan::new(self, &checkpoint, settings, &targets)).await?;
+            let judgement = &restore.judgement;
+            let schemas = Box::pin(SchemaPlan::new(self, &checkpoint, settings, &targets, judgement)).await?;
+            let acls = Box::pin(AclPlan::new(self, &checkpoint, settings, &targets, judgement)).await?;
             if settings.skips_damaged {
                 restore.check_not_expired(&checkpoint).await?;
             }
@@ -129,8 +130,16 @@ impl Backup {
             }
             let steps = async {
                 // No topic must lie open before its ACLs are there.
-                Box::pin(acls.apply(settings)).await?;
-                Box::pin(schemas.apply(settings)).await?;
+                let unguarded = Box::pin(acls.apply(settings, &targets, judgement)).await?;
+                for target in targets
+                    .iter()
+                    .filter(|it| it.is_copying() && unguarded.contains(&it.name))
+                {
+                    let why = "It would lack some of its ACLs, which --accept-loss accepts.";
+                    restore.leave_out(target, MirrorError::Refused(why.to_owned()))?;
+                }
+                restore.drop_unfinished(&mut targets);
+                Box::pin(schemas.apply(settings, judgement)).await?;
                 Box::pin(restore.create(&mut targets)).await?;
                 Box::pin(restore.copy(&checkpoint, &targets)).await?;
                 restore.drop_unfinished(&mut targets);

@@ -15,13 +15,20 @@ use kavka_schema_formats::SchemaType;
 
 pub(crate) const REFERENCE_DEPTH_MAX: usize = 64;
 
+pub(super) enum Comparison {
+    /// The source still has the fingerprint that was known.
+    Unchanged,
+    NoVersions,
+    Made(Difference),
+}
+
 #[derive(Default)]
 pub(super) struct Difference {
     /// It stands for the source's config and the numbers of its versions.
     pub fingerprint: u64,
     pub highest_id: u32,
     /// Their texts are fetched again, so that only few are in memory at a time.
-    missing: Vec<u32>,
+    pub missing: Vec<u32>,
     to_delete: Vec<u32>,
     config: SubjectConfig,
     config_here: SubjectConfig,
@@ -46,15 +53,18 @@ impl<'a> Importer<'a> {
         }
     }
 
-    /// It only reads, and returns `None` if the source still has the `known` fingerprint.
-    pub async fn compare(&self, subject: &str, known: Option<u64>) -> MirrorResult<Option<Difference>> {
+    /// It only reads.
+    pub async fn compare(&self, subject: &str, known: Option<u64>) -> MirrorResult<Comparison> {
         let Registries { source, destination } = self.registries;
         let versions = source.all_versions(subject).await.at_source()?;
+        if versions.is_empty() {
+            return Ok(Comparison::NoVersions);
+        }
         let config = source.config_in_force(subject).await.at_source()?;
         let is_held = is_held(&self.mirror.state(), subject);
         let fingerprint = BuildHasherDefault::<DefaultHasher>::new().hash_one((&versions, &config, is_held));
-        if known == Some(fingerprint) || versions.is_empty() {
-            return Ok(None);
+        if known == Some(fingerprint) {
+            return Ok(Comparison::Unchanged);
         }
         let here = destination.all_versions(subject).await.at_destination()?;
         let config_here = destination.config_in_force(subject).await.at_destination()?;
@@ -94,7 +104,7 @@ impl<'a> Importer<'a> {
             difference.config = difference.config_here.clone();
             difference.to_delete.clear();
         }
-        Ok(Some(difference))
+        Ok(Comparison::Made(difference))
     }
 
     async fn original(&self, subject: &str, number: i64) -> MirrorResult<SubjectVersion> {

@@ -1,4 +1,5 @@
-//! Copies schemas with their ids. `rules` chooses the subjects, and `import` copies one.
+//! Copies schemas with their ids. `listing` finds the subjects, `rules` chooses among them, `import` copies
+//! one, and `judging` names what the destination lacks.
 //!
 //! A subject that is named after a mirrored topic stays in the mode IMPORT until that is promoted. A *shared
 //! subject* is named after no topic, so producers at the destination may need it at any time. It has that
@@ -11,27 +12,30 @@
 //! need at once, and visits a few of the other subjects in turn.
 
 pub(crate) mod import;
+mod judging;
+pub(crate) mod listing;
 pub(crate) mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 
-use crate::check::{Remarks, some_of};
+use crate::completeness::Judgement;
 use crate::error::{At, refuse};
 use crate::positions::TopicIds;
 use crate::settings::Side;
 use crate::{Mirror, MirrorError, MirrorResult, SIDE_BY_SIDE};
-use import::Importer;
+use import::{Comparison, Importer};
 use kavka_cluster_client::ClusterError;
-use kavka_cluster_client::mirror_state::{Change, Phase, State, SubjectEntry};
+use kavka_cluster_client::mirror_state::{Change, State, SubjectEntry};
 use kavka_protocol::ErrorCode;
 use kavka_registry::client::{RegistryCallError, RegistryCallResult, RegistryClient};
 use kavka_registry::copying::context_and_name;
 use kavka_shell::registry::{URL, client_of};
-use kavka_shell::units::counted;
+use listing::Listing;
 use rules::{is_held, is_shared, topic_of};
 
+pub(crate) const COPYING_SCHEMAS: &str = "copying the schemas";
 /// A pass ends after so many subjects, so that a first copy does not keep new ids waiting.
 const SUBJECTS_AT_ONCE: usize = 1000;
 const IDS_AT_ONCE: u32 = 200;
@@ -59,7 +63,16 @@ struct Visit {
     /// It is missing until the subject is copied in full.
     fingerprint: Option<u64>,
     highest_id: u32,
+    shows_no_versions: bool,
+    /// The versions that the destination still lacks.
+    missing: Vec<u32>,
     failure: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Compare,
+    Copy,
 }
 
 /// `Refused` is about one subject, and any other error ends the pass.
@@ -68,7 +81,7 @@ fn registry_error(error: RegistryCallError, side: fn(ClusterError) -> MirrorErro
     match error {
         RegistryCallError::Refused { status: 401, .. } => at_side(
             ErrorCode::SaslAuthenticationFailed,
-            "The schema registry needs a valid basic.auth.user.info. ",
+            "The schema registry needs a valid basic.auth.user.info or bearer.auth.token. ",
         ),
         // A registry may answer so for one schema that it cannot read.
         RegistryCallError::Refused {
@@ -174,22 +187,38 @@ async fn visit(
     subjects: &[String],
     visits: &mut Visits,
     pass: u64,
-    writes: bool,
+    purpose: Purpose,
 ) -> MirrorResult {
     for subjects in subjects.chunks(SIDE_BY_SIDE) {
         let compared = subjects
             .iter()
             .map(|name| importer.compare(name, visits.get(name).and_then(|it| it.fingerprint)));
         for (subject, mut result) in subjects.iter().zip(join_all(compared).await) {
-            if writes && let Ok(Some(difference)) = &result {
+            if purpose == Purpose::Copy
+                && let Ok(Comparison::Made(difference)) = &result
+            {
                 result = Box::pin(importer.write(subject, difference)).await.and(result);
             }
             let visit = visits.entry(subject.clone()).or_default();
             match result {
-                Ok(None) => visit.failure = None,
-                Ok(Some(it)) => {
-                    (visit.fingerprint, visit.highest_id, visit.failure) =
-                        (Some(it.fingerprint), it.highest_id, None)
+                Ok(Comparison::Unchanged) => visit.failure = None,
+                Ok(Comparison::NoVersions) => {
+                    *visit = Visit {
+                        shows_no_versions: true,
+                        ..Visit::default()
+                    }
+                }
+                Ok(Comparison::Made(it)) => {
+                    *visit = Visit {
+                        fingerprint: Some(it.fingerprint),
+                        highest_id: it.highest_id,
+                        missing: if purpose == Purpose::Copy {
+                            Vec::new()
+                        } else {
+                            it.missing
+                        },
+                        ..Visit::default()
+                    }
                 }
                 Err(MirrorError::Refused(why)) => (visit.fingerprint, visit.failure) = (None, Some(why)),
                 Err(error) => return Err(error),
@@ -201,17 +230,8 @@ async fn visit(
 }
 
 impl Mirror {
-    fn registry(&self, is_source: bool) -> MirrorResult<RegistryClient> {
-        let side = if is_source {
-            &self.settings.source
-        } else {
-            &self.settings.destination
-        };
-        let prefix = if is_source == self.settings.is_reversed {
-            "destination"
-        } else {
-            "source"
-        };
+    fn registry(side: &Side) -> MirrorResult<RegistryClient> {
+        let prefix = side.prefix;
         let Some(url) = url_of(side) else {
             refuse!("{prefix}.{URL} is missing.")
         };
@@ -225,23 +245,30 @@ impl Mirror {
             return Ok(None);
         }
         Ok(Some(Registries {
-            source: self.registry(true)?,
-            destination: self.registry(false)?,
+            source: Self::registry(&self.settings.source)?,
+            destination: Self::registry(&self.settings.destination)?,
         }))
     }
 
     async fn chosen_subjects(
         &self,
         registries: &Registries,
-        has_topic: &dyn Fn(&str) -> bool,
-    ) -> MirrorResult<Vec<String>> {
-        let subjects = registries.source.all_subjects().await.at_source()?.into_iter();
-        Ok(subjects
-            .filter(|it| has_topic(topic_of(it)) || is_shared(&self.state(), it))
-            .collect())
+        topics: &BTreeSet<String>,
+    ) -> MirrorResult<Listing> {
+        let mut listing = Listing::read(&registries.source, topics).await?;
+        let state = self.state();
+        listing
+            .names
+            .retain(|it| topics.contains(topic_of(it)) || is_shared(&state, it));
+        Ok(listing)
     }
 
-    pub(crate) async fn follow_schemas(&self, memory: &mut SchemaMemory) -> MirrorResult {
+    /// `note` gets what the source's registry does not show.
+    pub(crate) async fn follow_schemas(
+        &self,
+        memory: &mut SchemaMemory,
+        note: &dyn Fn(Judgement),
+    ) -> MirrorResult {
         if memory.registries.is_none() {
             memory.registries = self.registries()?;
         }
@@ -254,36 +281,31 @@ impl Mirror {
         else {
             return Ok(());
         };
-        let name = &self.settings.name;
-        let is_copied = |topic: &str| {
-            self.state()
-                .topics
-                .get(topic)
-                .is_some_and(|it| it.mirror == *name && it.id.is_some() && it.phase == Phase::Copying)
-        };
+        let topics = BTreeSet::from_iter(self.copied_topics(&self.state()).into_keys());
         let copy = async {
-            if !self.state().topics.keys().any(|topic| is_copied(topic)) {
+            if topics.is_empty() {
                 visits.clear();
                 return Ok(());
             }
-            let (importer, subjects) = (
-                Importer::new(self, registries),
-                self.chosen_subjects(registries, &is_copied).await?,
-            );
+            let importer = Importer::new(self, registries);
+            let listing = self.chosen_subjects(registries, &topics).await?;
             if *passes == 0 {
                 importer.raise_floor("", 0).await?;
             }
             *passes += 1;
-            if !visits.keys().eq(&subjects) {
-                *visits = subjects
-                    .into_iter()
+            if !visits.keys().eq(&listing.names) {
+                *visits = listing
+                    .names
+                    .iter()
+                    .cloned()
                     .map(|it| visits.remove_entry(&it).unwrap_or((it, Visit::default())))
                     .collect();
             }
             let found = find_new_ids(&registries.source, visits, asked_ids)
                 .await
                 .at_source();
-            visit(&importer, &due(visits), visits, *passes, true).await?;
+            visit(&importer, &due(visits), visits, *passes, Purpose::Copy).await?;
+            note(judging::unseen_parts(&listing, visits));
             verdict(visits).and(found)
         };
         let copied = Box::pin(copy).await;
@@ -322,85 +344,11 @@ impl Mirror {
             .collect()
     }
 
-    pub(crate) async fn copy_last_schemas(&self, topics: &TopicIds) -> MirrorResult {
-        let Some(registries) = self.registries()? else {
-            return Ok(());
-        };
-        let (importer, mut visits) = (Importer::new(self, &registries), Visits::new());
-        let mut subjects = self
-            .chosen_subjects(&registries, &|topic| topics.contains_key(topic))
-            .await?;
-        importer.raise_floor("", 0).await?;
-        // The copier may be at the same subject, and a version can be deleted only after its referrers.
-        for pass in 1..=3 {
-            visit(&importer, &subjects, &mut visits, pass, true).await?;
-            subjects.retain(|name| visits.get(name).is_some_and(|it| it.failure.is_some()));
-        }
-        verdict(&visits).or_else(|error| refuse!("{error} To promote without it, remove source.{URL}."))
-    }
-
     pub(crate) async fn release_schemas(&self, topics: &TopicIds) -> MirrorResult {
         match self.subjects_to_release(topics).as_slice() {
             [] => Ok(()),
-            subjects => end_imports(&self.registry(false)?, subjects).await,
+            subjects => end_imports(&Self::registry(&self.settings.destination)?, subjects).await,
         }
-    }
-
-    pub(crate) async fn check_schemas(&self, topics: &BTreeSet<String>, remarks: &mut Remarks) {
-        let checked = self.tell_of_schemas(topics, remarks).await;
-        remarks
-            .problems
-            .extend(checked.err().map(|error| error.to_string()));
-    }
-
-    async fn tell_of_schemas(&self, topics: &BTreeSet<String>, remarks: &mut Remarks) -> MirrorResult {
-        let Some(registries) = self.registries()? else {
-            if url_of(&self.settings.destination).is_some()
-                || self
-                    .source
-                    .metadata(None)
-                    .await
-                    .at_source()?
-                    .topic("_schemas")
-                    .is_ok()
-            {
-                remarks.notes.push(format!("A schema registry is in use, but no schemas are copied. For that, source.{URL} and destination.{URL} must name two registries."));
-            }
-            return Ok(());
-        };
-        let subjects = self
-            .chosen_subjects(&registries, &|topic| topics.contains(topic))
-            .await?;
-        remarks.notes.push(format!(
-            "The schemas of {} are copied, with all that they refer to.",
-            counted(subjects.len(), "subject")
-        ));
-        let mut own = registries.destination.all_subjects().await.at_destination()?;
-        own.retain(|name| subjects.binary_search(name).is_err());
-        if !own.is_empty()
-            && !own.contains(kavka_cluster_client::mirror_state::STATE_TOPIC)
-            && !self.settings.is_reversed
-        {
-            remarks.notes.push(format!(
-                "The destination has subjects of its own, whose ids the source may give out too: {}.",
-                some_of(own)
-            ));
-        }
-        let mut visits = Visits::new();
-        visit(
-            &Importer::new(self, &registries),
-            &subjects,
-            &mut visits,
-            1,
-            false,
-        )
-        .await?;
-        remarks.problems.extend(
-            visits
-                .into_iter()
-                .filter_map(|(name, it)| Some(format!("The subject {name}: {}", it.failure?))),
-        );
-        Ok(())
     }
 }
 

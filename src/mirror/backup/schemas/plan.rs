@@ -3,6 +3,7 @@
 //! The mirrors' state has each subject from before it gets the mode IMPORT until it is finished. By that, a
 //! restore that is run again tells its own work from what was there before.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -10,6 +11,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use super::{Schemas, Subject};
 use crate::backup::{Backup, Checkpoint};
 use crate::check::some_of;
+use crate::completeness::{Judgement, Kind, Part};
 use crate::error::{At, refuse};
 use crate::restore::{Restoration, Target};
 use crate::schemas::import::{REFERENCE_DEPTH_MAX, is_present, write_floor};
@@ -147,6 +149,7 @@ impl SchemaPlan {
         checkpoint: &Checkpoint,
         settings: &Restoration,
         targets: &[Target],
+        judgement: &RefCell<Judgement>,
     ) -> MirrorResult<Self> {
         let mut plan = Self {
             store: Store::new(settings.destination.clone(), backup.clock.clone()),
@@ -166,7 +169,14 @@ impl SchemaPlan {
             plan.highest_ids = all.highest_ids();
             match &settings.registry {
                 _ if choice.subjects.is_empty() => Ok(()),
-                Some(registry) => plan.compare(backup, registry, choice).await,
+                Some(registry) => {
+                    for (name, _) in choice.subjects.iter().filter(|(_, it)| it.is_outdated) {
+                        let text =
+                            format!("The backup could not read the subject {name}, so it may lack versions.");
+                        judgement.borrow_mut().add(Kind::Unseen, Part::Schemas, text);
+                    }
+                    plan.compare(backup, registry, choice).await
+                }
                 None => refuse!("If the registry has lost them, name it with --schema-registry."),
             }
         };
@@ -250,27 +260,15 @@ impl SchemaPlan {
                 some_of(self.subjects.keys().cloned())
             ),
         });
-        let outdated = subjects
-            .iter()
-            .filter(|(_, it)| it.is_outdated)
-            .map(|(name, _)| name.clone());
-        for (text, names) in [
-            (
-                "The backup could not read these subjects, so it may lack versions",
-                outdated.collect(),
-            ),
-            (
-                "Versions of these subjects were softly deleted since, and stay so. Their ids still work",
-                deleted,
-            ),
-        ] {
-            if !names.is_empty() {
-                backup.say(format!("Warning: {text}: {}.", some_of(names)));
-            }
+        if !deleted.is_empty() {
+            backup.say(format!(
+                "Warning: Versions of these subjects were softly deleted since, and stay so. Their ids still work: {}.",
+                some_of(deleted)
+            ));
         }
     }
 
-    pub async fn apply(&self, settings: &Restoration) -> MirrorResult {
+    pub async fn apply(&self, settings: &Restoration, judgement: &RefCell<Judgement>) -> MirrorResult {
         let Some(registry) = &settings.registry else {
             return Ok(());
         };
@@ -287,7 +285,7 @@ impl SchemaPlan {
             )
         })
         .await?;
-        let imported = self.import(registry).await;
+        let imported = self.import(registry, judgement).await;
         // Producers need these subjects even if the import has failed.
         let ended = async {
             for name in self.subjects.keys() {
@@ -310,8 +308,8 @@ impl SchemaPlan {
         Ok(())
     }
 
-    /// A version that the registry refuses does not keep out the others.
-    async fn import(&self, registry: &RegistryClient) -> MirrorResult {
+    /// A version that the registry refuses does not keep out the others, nor any topic.
+    async fn import(&self, registry: &RegistryClient, judgement: &RefCell<Judgement>) -> MirrorResult {
         for (name, (entry, _)) in &self.subjects {
             registry.begin_import(name).await.at_destination()?;
             if entry.sets_config {
@@ -322,14 +320,11 @@ impl SchemaPlan {
                     .at_destination()?;
             }
         }
-        let mut refusal = None;
         for Wanted { version: it, .. } in self.versions.iter().filter(|it| it.is_missing) {
             match registry.import(it).await.at_destination() {
                 Err(MirrorError::Refused(why)) => {
-                    refusal.get_or_insert(format!(
-                        "Version {} of {} is refused. {why}",
-                        it.version, it.subject
-                    ));
+                    let text = format!("Version {} of {} is refused. {why}", it.version, it.subject);
+                    judgement.borrow_mut().add(Kind::LeftOut, Part::Schemas, text);
                 }
                 imported => imported?,
             }
@@ -359,7 +354,7 @@ impl SchemaPlan {
                 .await
                 .at_destination()?;
         }
-        refusal.map_or(Ok(()), |why| refuse!("{why}\n{WAY_OUT}"))
+        Ok(())
     }
 
     /// Keeps a new registry from giving out the ids that a later restore of the other topics needs.

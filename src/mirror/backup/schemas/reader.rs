@@ -14,6 +14,7 @@ use super::{Schemas, Subject, Version};
 use crate::backup::format::{Catalog, DOCUMENT_BYTES_MAX, Object, encode};
 use crate::backup::{Backup, Recording};
 use crate::error::{At, refuse};
+use crate::schemas::listing::Listing;
 use crate::schemas::rules::{may_be_shared, topic_of};
 use crate::schemas::unless_hidden;
 use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
@@ -33,6 +34,8 @@ pub(crate) struct SchemaReader {
     /// What the registry has last told of each context.
     highest_ids: BTreeMap<String, u32>,
     manifests: BTreeMap<String, Object>,
+    /// They name what the registry did not show at the last reading.
+    notes: Vec<String>,
 }
 
 /// It outlasts a reading that runs out of time, so the next one does not begin anew.
@@ -127,11 +130,12 @@ impl SchemaReader {
         }
         // A single backup has no later chance. Each of its requests still has the client's limit.
         let limit = |seconds| backup.seconds(if settings.is_single { 3600 } else { seconds });
-        let Ok(listed) = timeout(limit(10), registry.all_subjects()).await else {
+        let Ok(listed) = timeout(limit(10), Listing::read(registry, catalog.topics.keys())).await else {
             refuse!("The schema registry does not answer.")
         };
+        let listing = listed?;
         let is_shared = |name: &str| may_be_shared(name) && !catalog.topics.contains_key(topic_of(name));
-        let mut chosen = self.with_vanished(listed.at_source()?, backup, catalog);
+        let mut chosen = self.with_vanished(listing.names.clone(), backup, catalog);
         chosen.retain(|name| {
             is_shared(name) || !topic_of(name).is_empty() && settings.selection.has_topic(topic_of(name))
         });
@@ -145,6 +149,15 @@ impl SchemaReader {
         for (name, subject) in &mut self.document.subjects {
             subject.is_shared = is_shared(name);
         }
+        let empty = self
+            .visits
+            .keys()
+            .filter(|name| !self.document.subjects.contains_key(*name));
+        let notes = listing.judge(empty).notes();
+        for note in notes.iter().filter(|note| !self.notes.contains(note)) {
+            backup.remark(format!("Note: {note}"));
+        }
+        self.notes = notes;
         let document = encode(&self.document)?;
         check_size(document.len()).map(|()| Some(document))
     }

@@ -1,0 +1,191 @@
+//! What `check`, `verify` and `promote` say about the ACLs.
+
+use std::collections::BTreeSet;
+
+use super::guards::{self, naming};
+use super::rules::{self, Acls, GROUP, Reach, TOPIC, denies, is_wide, touches};
+use super::{COPYING_ACLS, Survey, resources_of};
+use crate::check::{Remarks, some_of};
+use crate::completeness::{Judgement, Kind, Part};
+use crate::positions::TopicIds;
+use crate::{Mirror, MirrorError, MirrorResult};
+use kavka_security::acl::{AclOperation, codes};
+use kavka_shell::units::counted;
+
+impl Mirror {
+    /// Copies the ACLs of the topics that are being promoted, and notes those that stay behind.
+    pub(crate) async fn copy_last_acls(&self, topics: &TopicIds, judgement: &mut Judgement) -> MirrorResult {
+        let source = match self.source_acls().await.map_err(MirrorError::from) {
+            Err(MirrorError::Source(cause)) if cause.code().is_retriable() => {
+                return Err(MirrorError::Source(cause));
+            }
+            source => source,
+        };
+        let Some(source) = judgement.seen(Part::Acls, "The ACLs", source).flatten() else {
+            return Ok(());
+        };
+        let omission = match self
+            .copy_acls(&source, Some(topics))
+            .await
+            .map_err(MirrorError::from)
+        {
+            Ok(pass) => pass.lockout.map_or(Ok(pass.omission), Err)?,
+            Err(error @ MirrorError::Refused(_)) => Some(error),
+            Err(error) => return Err(error),
+        };
+        if let Some(error) = omission {
+            judgement.add(Kind::LeftOut, Part::Acls, error.to_string());
+            return Ok(());
+        }
+        // Such an ACL is a common way to bring the source to rest.
+        let sealed = rules::topics_named(topics.keys());
+        let closed = resources_of(
+            source
+                .iter()
+                .filter(|acl| denies(acl, AclOperation::Write) && touches(acl, &sealed)),
+        );
+        if !closed.is_empty() {
+            self.say(format!(
+                "Warning: The ACLs that deny writing to {} now hold at the destination too.",
+                some_of(closed)
+            ));
+        }
+        // The controller has taken all ACLs, so a broker that does not show one only lags.
+        self.compare_acls(&source, topics, Kind::Lag, judgement).await
+    }
+
+    /// Compares the ACLs of topics that are still being copied, and of their groups.
+    pub(crate) async fn judge_acls(&self, topics: &TopicIds, judgement: &mut Judgement) {
+        let compared = async {
+            let source = self.source_acls().await?.unwrap_or_default();
+            self.compare_acls(&source, topics, self.shortfall_of(COPYING_ACLS), judgement)
+                .await
+        }
+        .await;
+        judgement.seen(Part::Acls, "The ACLs", compared);
+    }
+
+    async fn compare_acls(
+        &self,
+        source: &Acls,
+        topics: &TopicIds,
+        shortfall: Kind,
+        judgement: &mut Judgement,
+    ) -> MirrorResult {
+        if source.is_empty() {
+            return Ok(());
+        }
+        let survey = self.survey_acls(source, self.reach(Some(topics))).await?;
+        for resource in resources_of(survey.wanted.difference(&survey.here)) {
+            judgement.add(
+                shortfall,
+                Part::Acls,
+                format!("The destination lacks ACLs on {resource}."),
+            );
+        }
+        for exclusion in self.acl_exclusions(source, &survey) {
+            judgement.add(Kind::Excluded, Part::Acls, exclusion);
+        }
+        if let Err(error) = survey.cluster_verdict {
+            judgement.add(Kind::LeftOut, Part::Acls, error.to_string());
+        }
+        Ok(())
+    }
+
+    /// Names the ACLs that the mirror's settings do not choose.
+    fn acl_exclusions(&self, source: &Acls, survey: &Survey) -> Vec<String> {
+        let (followed, mut notes) = (&survey.reach.followed, Vec::new());
+        let lacking = || {
+            source
+                .iter()
+                .filter(|acl| !survey.wanted.contains(*acl) && !survey.here.contains(*acl))
+        };
+        notes.extend(naming(
+            "These ACLs are narrowed to the mirrored topics and their groups, so they allow no new names",
+            resources_of(lacking().filter(|acl| is_wide(acl) && touches(acl, followed))),
+        ));
+        // Each type has its own line, so that many topics do not hide a transactional id.
+        for kind in codes::RESOURCE_TYPES.filter(|_| !self.copies_all_acls()) {
+            let unused = lacking().filter(|acl| {
+                acl.resource_type == kind && !touches(acl, followed) && !touches(acl, &survey.reach.paused)
+            });
+            notes.extend(naming(
+                "These ACLs are left out, so create those that the applications need, or set acls=all",
+                resources_of(unused),
+            ));
+        }
+        notes.extend(naming(
+            "These groups get no ACLs, because the destination uses them for something else",
+            survey.local_groups.clone(),
+        ));
+        notes.extend(naming(
+            guards::KEPT_OFF_STATE,
+            resources_of(survey.kept_off_state.iter()),
+        ));
+        notes
+    }
+
+    pub(super) fn acl_warnings(&self, survey: &Survey, new: &Acls) -> Vec<String> {
+        let (user, followed) = (self.own_principal(), &survey.reach.followed);
+        let at_risk = rules::topics_at_risk(
+            new,
+            &survey.here,
+            followed,
+            user.as_deref(),
+            survey.is_open_without_acls,
+        );
+        guards::warnings(new, at_risk).collect()
+    }
+
+    pub(crate) async fn check_acls(
+        &self,
+        topics: &BTreeSet<String>,
+        groups: &BTreeSet<String>,
+        remarks: &mut Remarks,
+    ) {
+        let mut reach = self.reach(None);
+        for (kind, names) in [(TOPIC, topics), (GROUP, groups)] {
+            reach
+                .followed
+                .extend(names.iter().map(|name| (kind, name.as_str().into())));
+        }
+        let checked = self.tell_of_acls(reach, &mut remarks.notes).await;
+        remarks
+            .problems
+            .extend(checked.err().map(|error| error.to_string()));
+    }
+
+    async fn tell_of_acls(&self, reach: Reach, notes: &mut Vec<String>) -> MirrorResult {
+        let Some(source) = self.source_acls().await?.filter(|it| !it.is_empty()) else {
+            return Ok(());
+        };
+        let survey = self.survey_acls(&source, reach).await?;
+        let followed = &survey.reach.followed;
+        notes.push(format!(
+            "The source has {}, and the destination gets {}.",
+            counted(source.len(), "ACL"),
+            survey.wanted.len()
+        ));
+        notes.extend(self.acl_exclusions(&source, &survey));
+        notes.extend(naming(
+            "These have a DENY that may also stop the mirror, unless its user is in the destination's super.users",
+            resources_of(self.denials_of_own_user(&survey.wanted)),
+        ));
+        notes.extend(self.acl_warnings(&survey, &(&survey.wanted - &survey.here)));
+        let topics = followed
+            .iter()
+            .filter(|it| it.0 == TOPIC)
+            .map(|it| it.1.to_string());
+        notes.extend(naming(
+            "These topics have no ACL, so the destination's own rules decide who may use them",
+            &BTreeSet::from_iter(topics) - &rules::topics_under(&source, followed),
+        ));
+        if survey.is_open_without_acls {
+            notes.push(
+                "If the destination has allow.everyone.if.no.acl.found=true, a copy is open to all while it has no ACL. \
+                 Its first ACL also shuts out the mirror's user, unless that has ACLs of its own or is in super.users.".to_owned(),
+            );
+        }
+        survey.cluster_verdict
+    }
+}

@@ -1,0 +1,165 @@
+//! What `check`, `verify` and `promote` say about the schemas.
+
+use std::collections::BTreeSet;
+
+use super::import::Importer;
+use super::listing::Listing;
+use super::{COPYING_SCHEMAS, Purpose, Registries, Visits, url_of, visit};
+use crate::check::{Remarks, some_of};
+use crate::completeness::{Judgement, Kind, OnLoss, Part};
+use crate::error::At;
+use crate::positions::TopicIds;
+use crate::{Mirror, MirrorError, MirrorResult};
+use kavka_cluster_client::mirror_state::STATE_TOPIC;
+use kavka_shell::registry::URL;
+use kavka_shell::units::{counted, listed};
+
+/// The copier may be at the same subject, and a version can be deleted only after those that refer to it.
+const PASSES_MAX: u64 = 3;
+
+pub(super) fn unseen_parts(listing: &Listing, visits: &Visits) -> Judgement {
+    listing.judge(
+        visits
+            .iter()
+            .filter(|(_, it)| it.shows_no_versions)
+            .map(|(name, _)| name),
+    )
+}
+
+impl Mirror {
+    /// Copies the schemas of the topics that are being promoted, and notes those that stay behind.
+    pub(crate) async fn copy_last_schemas(
+        &self,
+        topics: &TopicIds,
+        judgement: &mut Judgement,
+    ) -> MirrorResult {
+        let copied = self.note_schemas(topics, Purpose::Copy, judgement).await;
+        match copied {
+            // The promotion tries again after an outage, unless it may go on without the schemas.
+            Err(MirrorError::Source(_)) if self.settings.on_loss == OnLoss::Fail => copied,
+            Err(MirrorError::Source(_) | MirrorError::Refused(_)) => {
+                judgement.seen(Part::Schemas, "The schemas", copied);
+                Ok(())
+            }
+            _ => copied,
+        }
+    }
+
+    /// Compares the schemas of topics that are still being copied.
+    pub(crate) async fn judge_schemas(&self, topics: &TopicIds, judgement: &mut Judgement) {
+        let compared = self.note_schemas(topics, Purpose::Compare, judgement).await;
+        judgement.seen(Part::Schemas, "The schemas", compared);
+    }
+
+    async fn note_schemas(
+        &self,
+        topics: &TopicIds,
+        purpose: Purpose,
+        judgement: &mut Judgement,
+    ) -> MirrorResult {
+        let Some(registries) = self.registries()? else {
+            if let Some(note) = self.unused_registry().await? {
+                judgement.add(Kind::Excluded, Part::Schemas, note);
+            }
+            return Ok(());
+        };
+        let (listing, visits) = self
+            .visit_all(&registries, &topics.keys().cloned().collect(), purpose)
+            .await?;
+        judgement.merge(unseen_parts(&listing, &visits));
+        for (name, visit) in visits {
+            if let Some(why) = visit.failure {
+                judgement.add(
+                    Kind::LeftOut,
+                    Part::Schemas,
+                    format!("The subject {name} is not copied. {why}"),
+                );
+            } else if !visit.missing.is_empty() {
+                let text = format!(
+                    "The destination lacks these versions of the subject {name}: {}.",
+                    listed(&visit.missing)
+                );
+                judgement.add(self.shortfall_of(COPYING_SCHEMAS), Part::Schemas, text);
+            }
+        }
+        Ok(())
+    }
+
+    async fn visit_all(
+        &self,
+        registries: &Registries,
+        topics: &BTreeSet<String>,
+        purpose: Purpose,
+    ) -> MirrorResult<(Listing, Visits)> {
+        let (importer, mut visits) = (Importer::new(self, registries), Visits::new());
+        let listing = self.chosen_subjects(registries, topics).await?;
+        if purpose == Purpose::Copy {
+            importer.raise_floor("", 0).await?;
+        }
+        let mut subjects = Vec::from_iter(listing.names.iter().cloned());
+        for pass in 1..=PASSES_MAX {
+            Box::pin(visit(&importer, &subjects, &mut visits, pass, purpose)).await?;
+            subjects.retain(|name| visits.get(name).is_some_and(|it| it.failure.is_some()));
+        }
+        Ok((listing, visits))
+    }
+
+    /// The note for a mirror that copies no schemas, if there seem to be some.
+    async fn unused_registry(&self) -> MirrorResult<Option<String>> {
+        let is_in_use = url_of(&self.settings.destination).is_some()
+            || self
+                .source
+                .metadata(None)
+                .await
+                .at_source()?
+                .topic("_schemas")
+                .is_ok();
+        Ok(is_in_use.then(|| {
+            format!(
+                "A schema registry is in use, but no schemas are copied. For that, source.{URL} and \
+                 destination.{URL} must name two registries."
+            )
+        }))
+    }
+
+    pub(crate) async fn check_schemas(&self, topics: &BTreeSet<String>, remarks: &mut Remarks) {
+        let checked = self.tell_of_schemas(topics, remarks).await;
+        remarks
+            .problems
+            .extend(checked.err().map(|error| error.to_string()));
+    }
+
+    async fn tell_of_schemas(&self, topics: &BTreeSet<String>, remarks: &mut Remarks) -> MirrorResult {
+        let Some(registries) = self.registries()? else {
+            remarks.notes.extend(self.unused_registry().await?);
+            return Ok(());
+        };
+        let mut own = registries
+            .destination
+            .all_subjects()
+            .await
+            .at_destination()?
+            .names;
+        let (listing, visits) = self.visit_all(&registries, topics, Purpose::Compare).await?;
+        remarks.notes.push(format!(
+            "The schemas of {} are copied, with all that they refer to.",
+            counted(
+                visits.values().filter(|it| !it.shows_no_versions).count(),
+                "subject"
+            )
+        ));
+        own.retain(|name| !listing.names.contains(name));
+        if !own.is_empty() && !own.contains(STATE_TOPIC) && !self.settings.is_reversed {
+            remarks.notes.push(format!(
+                "The destination has subjects of its own, whose ids the source may give out too: {}.",
+                some_of(own)
+            ));
+        }
+        remarks.judgement.merge(unseen_parts(&listing, &visits));
+        let failures = visits
+            .into_iter()
+            .filter_map(|(name, it)| Some(format!("The subject {name}: {}", it.failure?)));
+        remarks.problems.extend(failures);
+        Ok(())
+    }
+}

@@ -1,0 +1,233 @@
+//! Names the input that would be taken otherwise than it was meant: patterns, and the keys of a mirror's
+//! file. Pure.
+//!
+//! No message repeats a value or a stray line, because either may be a password.
+
+use std::collections::BTreeSet;
+
+use super::Side;
+use kavka_cluster_client::Properties;
+use kavka_config::support::ACTED_ON;
+use kavka_config::{ConfigError, properties, providers};
+use kavka_shell::client_keys;
+
+const PATTERN_KEYS: [&str; 4] = ["topics", "topics.exclude", "groups", "groups.exclude"];
+const OTHER_KEYS: [&str; 5] = [
+    "name",
+    "acls",
+    "replication.factor",
+    "bytes.per.second",
+    "metrics.listener",
+];
+const PREFIXES: [&str; 4] = ["source.", "destination.", "topic.config.", providers::KEY];
+/// The keys of a side, apart from those of TLS, SASL and the login at the registry.
+const CLIENT_KEYS: [&str; 7] = [
+    "bootstrap.servers",
+    "client.id",
+    "default.api.timeout.ms",
+    "request.timeout.ms",
+    "schema.registry.url",
+    "security.protocol",
+    "socket.connection.setup.timeout.ms",
+];
+const REGISTRY_LOGIN_KEYS: [&str; 2] = ["basic.auth.user.info", "bearer.auth.token"];
+/// MirrorMaker 2 has these in front of the settings that only one of its clients gets.
+const CLIENT_PREFIXES: [&str; 4] = ["consumer.", "producer.", "admin.", "cluster."];
+
+pub(crate) fn is_name_letter(letter: char) -> bool {
+    letter.is_alphanumeric() || "._-".contains(letter)
+}
+
+/// The regular expression for a pattern that looks like a shell's, such as `orders.*` for `orders*`.
+pub(crate) fn respelled(pattern: &str) -> Option<String> {
+    let (mut meant, mut last) = (String::new(), None);
+    for letter in pattern.chars() {
+        // Behind a dot, a class or a group, these signs are meant as in a regular expression.
+        let follows_name = last.is_none_or(|it| it == '?' || (it != '.' && is_name_letter(it)));
+        match letter {
+            '*' if follows_name => meant.push_str(".*"),
+            '?' if follows_name => meant.push('.'),
+            '\\' => return None,
+            letter => meant.push(letter),
+        }
+        last = Some(letter);
+    }
+    (meant != pattern).then_some(meant)
+}
+
+/// The warning about one entry of a list of patterns. `key` names the setting or the flag.
+pub(crate) fn of_pattern(key: &str, pattern: &str) -> Option<String> {
+    // The name of a group may hold any character.
+    let is_of_topics = !key.contains("groups");
+    let advice =
+        if pattern.contains(" #") || pattern.contains("\t#") || (is_of_topics && pattern.contains('#')) {
+            "includes the comment. Put that on a line of its own".to_owned()
+        } else if pattern.contains([' ', '\t', ';']) && (is_of_topics || pattern.contains('*')) {
+            "is one pattern. Put commas between several".to_owned()
+        } else if pattern.starts_with('!') {
+            "leaves nothing out, because ! has no special meaning here".to_owned()
+        } else {
+            format!(
+                "is a regular expression, in which * and ? apply only to the character before them. \
+             For what it would match in a shell, write '{}'",
+                respelled(pattern)?
+            )
+        };
+    Some(format!("In {key}, '{pattern}' {advice}."))
+}
+
+fn looks_like_key(key: &str) -> bool {
+    key.contains('.') && key.chars().all(|it| it.is_ascii_lowercase() || it == '.')
+}
+
+/// The mirror's own key for one that is misspelt, or has the older name of MirrorMaker's.
+fn own_key_like(key: &str) -> Option<&'static str> {
+    let key = key.replace(".blacklist", ".exclude").replace(".whitelist", "");
+    PATTERN_KEYS
+        .into_iter()
+        .chain(OTHER_KEYS)
+        .find(|known| strsim::levenshtein(known, &key) <= 2)
+}
+
+/// Fails with all keys that belong neither to the mirror nor to one of its sides.
+pub(crate) fn check_keys(file: &Properties) -> Result<(), ConfigError> {
+    let is_known = |key: &str| {
+        PATTERN_KEYS.contains(&key)
+            || OTHER_KEYS.contains(&key)
+            || PREFIXES.iter().any(|it| key.starts_with(it))
+    };
+    let unknown = Vec::from_iter(file.0.keys().map(String::as_str).filter(|key| !is_known(key)));
+    if unknown
+        .iter()
+        .any(|key| ["clusters", "connector.class"].contains(key) || key.contains("->"))
+    {
+        return Err(ConfigError::rule(
+            "This is a file of MirrorMaker 2, but a mirror has one direction and keys of its own. Write \
+             source. and destination. in place of the clusters' aliases, as in source.bootstrap.servers. Keep \
+             topics, topics.exclude, groups and groups.exclude without any prefix, and remove the other keys.",
+        ));
+    }
+    let sentences = BTreeSet::from_iter(unknown.iter().map(|key| match own_key_like(key) {
+        Some(known) => format!("{key} is no setting of a mirror. Is {known} meant?"),
+        None if looks_like_key(key) => format!("{key} is no setting of a mirror."),
+        None => "One line of the file is no setting of a mirror.".to_owned(),
+    }));
+    let mut text = Vec::from_iter(sentences).join(" ");
+    if unknown.iter().any(|key| own_key_like(key).is_none()) {
+        text.push_str(
+            " A client's setting needs source. or destination. in front, and a value of several lines a \\ at \
+             each line's end.",
+        );
+    }
+    if text.is_empty() {
+        Ok(())
+    } else {
+        Err(ConfigError::rule(text))
+    }
+}
+
+fn is_used(key: &str, side: &Properties) -> bool {
+    let protocol = side.text("security.protocol").unwrap_or_default().to_uppercase();
+    let is_of = |start: &str, key: &str| {
+        key.starts_with(start) && (ACTED_ON.contains(&key) || key == "sasl.mechanism")
+    };
+    let of_registry = key.strip_prefix("schema.registry.");
+    CLIENT_KEYS.contains(&key)
+        || key.starts_with(providers::KEY)
+        || REGISTRY_LOGIN_KEYS.contains(&of_registry.unwrap_or(key))
+        || of_registry.is_some_and(|key| is_of("ssl.", key))
+        || (protocol.ends_with("SSL") && is_of("ssl.", key))
+        || (protocol.starts_with("SASL") && is_of("sasl.", key))
+}
+
+/// The warnings about the keys of one side.
+pub(crate) fn of_side(side: &Side) -> Vec<String> {
+    let (prefix, mistakes) = (side.prefix, client_keys::mistakes(&side.properties));
+    let is_named = |key: &str| mistakes.iter().any(|it| it.split(' ').next() == Some(key));
+    let unused = side
+        .properties
+        .0
+        .keys()
+        .filter(|key| !is_used(key, &side.properties) && !is_named(key));
+    let warnings = unused.map(|key| {
+        let bare = CLIENT_PREFIXES.iter().find_map(|it| key.strip_prefix(it));
+        let is_for_all =
+            |key: &&str| CLIENT_KEYS.contains(key) || key.starts_with("ssl.") || key.starts_with("sasl.");
+        let advice = match (bare.filter(is_for_all), own_key_like(key)) {
+            (Some(bare), _) => format!(" Is {prefix}.{bare} meant?"),
+            (_, Some(known)) if key != "acks" => format!(" Is {known} meant, without a prefix?"),
+            _ => String::new(),
+        };
+        format!("The mirror does not use {prefix}.{key}.{advice}")
+    });
+    let mistakes = mistakes
+        .iter()
+        .map(|it| format!("In the settings of the {prefix}: {it}"));
+    mistakes.chain(warnings).collect()
+}
+
+/// The warnings about what is lost when a file of properties is parsed. Its keys must have been checked.
+pub(crate) fn of_lines(text: &str) -> BTreeSet<String> {
+    let (mut keys, mut warnings) = (BTreeSet::new(), BTreeSet::new());
+    for lines in Vec::from_iter(text.lines()).split_inclusive(|line| !line.ends_with('\\')) {
+        let entry = lines.join("\n");
+        for key in properties::parse(&entry).unwrap_or_default().into_keys() {
+            let is_list = PATTERN_KEYS.contains(&key.as_str());
+            let single = entry.replace(r"\\", "");
+            if is_list && [r"\d", r"\w", r"\."].iter().any(|it| single.contains(it)) {
+                warnings.insert(format!(
+                    r"In {key}, a single backslash is dropped, as in any file of properties. Write two, as in \\d."
+                ));
+            }
+            if !keys.insert(key.clone()) {
+                let advice = if is_list {
+                    " Put all patterns on one line, with commas between."
+                } else {
+                    ""
+                };
+                warnings.insert(format!(
+                    "{key} is set more than once, and only its last line counts.{advice}"
+                ));
+            }
+        }
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod mistakes_test {
+    use super::*;
+
+    #[test]
+    fn pattern_of_a_shell_gets_its_right_spelling() {
+        for (pattern, expected) in [
+            ("orders*", "write 'orders.*'"),
+            ("a.*-eu-??", "write 'a.*-eu-..'"),
+            ("a*|b*", "write 'a.*|b.*'"),
+            ("pii.* # stays", "comment"),
+            ("a b", "commas"),
+            ("!a", "leaves nothing out"),
+        ] {
+            assert!(
+                of_pattern("topics", pattern).unwrap().contains(expected),
+                "{pattern}"
+            );
+        }
+        for pattern in [
+            "a", ".*", "a.*?", "a[0-9]*", r"a\d*", "a(-eu)?", "(?i)a", "my group",
+        ] {
+            assert_eq!(of_pattern("groups", pattern), None);
+        }
+    }
+
+    #[test]
+    fn lost_lines_and_backslashes_are_named() {
+        assert!(of_lines("#topics=a\ntopics=a\\\\d,\\\n topics\ngroups=b").is_empty());
+        for (text, expected) in [
+            ("topics=a\r\n topics : b", "more than once"),
+            (r"groups=a\d", "Write two"),
+        ] {
+            assert!(String::from_iter(of_lines(text)).contains(expected), "{text}");
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! A mirror and a backup with ACLs that get in their way, another vendor's registry, and mistaken input.
+
+use crate::backup::Folder;
+use crate::backup_schemas::proxy;
+use crate::mirror_acls::{SECURED, change, create_topics, wait_for_acls};
+use crate::mirror_schemas::{register, wait_until_equal};
+use crate::schema_registry::node_with_registry;
+use crate::support::client::Client;
+use crate::support::mirror::MirrorFile;
+use crate::support::node::{Node, wait_until};
+use crate::support::topic;
+
+const OPEN_WITHOUT_ACLS: [(&str, &str); 2] = [SECURED[0], ("allow.everyone.if.no.acl.found", "true")];
+
+fn has_records(node: &Node, name: &str) -> bool {
+    let segment = node.data().join(format!("{name}-0/{:020}.log", 0));
+    segment.metadata().is_ok_and(|it| it.len() > 0)
+}
+
+/// Its ACL on `closed` shuts the tools out of a copy that is open while it has none.
+fn source_with_a_closed_topic() -> Node {
+    let source = Node::start(&SECURED);
+    create_topics(&source, "closed orders");
+    change(&source, "add", "topic", "1234@closed ANONYMOUS@orders app@_+");
+    for name in ["closed", "orders"] {
+        let batch = topic::batch(None, &["a".into()]);
+        topic::produce(&mut Client::connect(source.address()), name, 0, batch).unwrap();
+    }
+    source
+}
+
+#[test]
+fn records_wait_for_their_acls_and_a_lockout_holds_up_only_its_topic() {
+    let (source, mut node) = (source_with_a_closed_topic(), Node::start(&[]));
+    let mut mirror = MirrorFile::new(&source, &node, "acls=all");
+    mirror.start("run");
+    mirror.wait_for("closed, orders wait for their ACLs");
+    mirror.expect("verify", 1, &["has no authorizer", "--accept-loss"]);
+    assert!(!has_records(&node, "orders"));
+
+    mirror.kill();
+    node.terminate();
+    node.configure(&OPEN_WITHOUT_ACLS);
+    node.start_again();
+    mirror.expect(
+        "check",
+        0,
+        &[
+            "others go on: closed",
+            "as names: User:1234.",
+            "_kavka_mirrors: TOPIC _*.",
+        ],
+    );
+    mirror.start("run");
+    wait_until("orders is copied", || has_records(&node, "orders"));
+    mirror.kill();
+    wait_for_acls(&node, "1234@closed ANONYMOUS@orders");
+    assert!(!has_records(&node, "closed"));
+}
+
+#[test]
+fn restored_acl_holds_up_only_its_topic() {
+    let (source, node, backup) = (
+        source_with_a_closed_topic(),
+        Node::start(&OPEN_WITHOUT_ACLS),
+        Folder::new(),
+    );
+    backup.expect(&source, "backup run --once", 0, &[]);
+    backup.expect(&node, "restore --acls", 1, &["others go on: closed"]);
+    assert!(!has_records(&node, "closed"));
+    let batch = topic::batch(None, &["b".into()]);
+    assert_eq!(
+        topic::produce(&mut Client::connect(node.address()), "orders", 0, batch),
+        Ok(1)
+    );
+}
+
+#[test]
+fn subjects_beyond_the_end_of_a_list_are_found_and_compared() {
+    let ((source, from), (node, to)) = (node_with_registry(&[]), node_with_registry(&[]));
+    create_topics(&source, "orders");
+    for index in 0..9 {
+        register(&from, &format!("app{index}-value"), "Other");
+    }
+    for (subject, name) in [
+        ("gone", "Gone"),
+        ("orders-value", "Order"),
+        ("shop.Shared", "Shared"),
+    ] {
+        register(&from, subject, name);
+    }
+    // It wants a token, lists ten subjects at a time, and hides the versions of one.
+    let vendor = |offset_parameter: &'static str| {
+        let port = proxy(from.number(), move |request| {
+            let text = String::from_utf8_lossy(request)
+                .replace("/subjects?", "/subjects?limit=10&")
+                .replace("/subjects/gone/", "/subjects/absent/")
+                .replace("offset=", offset_parameter);
+            text.contains("Bearer sesame").then(|| text.into_bytes())
+        });
+        let settings = format!(
+            "source.schema.registry.url=http://127.0.0.1:{port}\nsource.bearer.auth.token=sesame\n\
+             destination.schema.registry.url=http://127.0.0.1:{to}"
+        );
+        MirrorFile::new(&source, &node, &settings)
+    };
+    let (paging, mut cutting) = (vendor("offset="), vendor("ignored="));
+    let printed = paging.expect("check", 0, &["of 2 subjects", "gone but shows no version"]);
+    assert!(!printed.contains("lists exactly"), "{printed}");
+    cutting.start("run");
+    cutting.wait_for("lists exactly 10 subjects");
+    wait_until_equal([&from, &to], "orders-value");
+    cutting.kill();
+
+    paging.expect(
+        "verify",
+        0,
+        &["lacks these versions of the subject shop.Shared: 1."],
+    );
+    register(&to, "shop.Shared", "Rival");
+    paging.expect("verify", 1, &["shop.Shared is not copied", "--accept-loss"]);
+    paging.expect("verify --accept-loss", 0, &["shop.Shared is not copied"]);
+}
+
+#[test]
+fn each_command_names_input_that_it_takes_otherwise() {
+    let (source, node, backup) = (Node::start(&[]), Node::start(&[]), Folder::new());
+    create_topics(&source, "orders");
+    let settings = "topics=a\ntopics=orders*\nsource.topics.blacklist=b\nreplication.factor=-1";
+    let mirror = MirrorFile::new(&source, &node, settings);
+    let warnings = [
+        "write 'orders.*'",
+        "more than once",
+        "not use source.topics.blacklist",
+    ];
+    assert!(!mirror.expect("check", 0, &warnings).contains(" 0 replicas"));
+    mirror.expect(
+        "verify --topics a* --accept-gaps b*",
+        1,
+        &["write 'a.*'", "write 'b.*'"],
+    );
+    let line = "backup run --once --exclude-topics a* --accept-gaps b*";
+    backup.expect(&source, line, 0, &["write 'a.*'", "write 'b.*'"]);
+    backup.expect(
+        &node,
+        "restore --dry-run --exclude-groups a*",
+        0,
+        &["write 'a.*'"],
+    );
+}
