@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::bucket::Mood;
@@ -19,12 +20,14 @@ use super::world::{CLIENTS, World};
 use super::{levels, log_files};
 use crate::isolation::{note, now_ms};
 use crate::scheduler::Scheduler;
+use kavka_client::decode_response;
 use kavka_io::disk::{Disk, OpenMode};
 use kavka_io::sim_network::{Delays, HostId};
 use kavka_log::TopicPartition;
 use kavka_metadata::ConfigResource;
-use kavka_protocol::ApiKey;
 use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
+use kavka_protocol::messages::ResponseHeader;
+use kavka_protocol::{ApiKey, Encodable, HeaderVersion, Request};
 
 const FAULT_PHASE_MS: i64 = 12_000;
 /// How long a power loss that is aimed at a roll waits for one.
@@ -666,4 +669,24 @@ impl Injector<'_> {
 /// `request` begins with 4 bytes for its size, which the API key follows.
 pub fn has_key(request: &[u8], key: ApiKey) -> bool {
     request[4..6] == key.code().to_be_bytes()
+}
+
+/// Each frame begins with its size.
+pub fn rewrite_response<R: Request>(
+    request: &[u8],
+    response: &Bytes,
+    change: impl FnOnce(&mut R::Response),
+) -> Bytes {
+    let version = i16::from_be_bytes([request[6], request[7]]);
+    let id = i32::from_be_bytes(request[8..12].try_into().unwrap());
+    let mut response = decode_response::<R>(response.slice(4..), version, id).unwrap();
+    change(&mut response);
+    let (header, mut body) = (ResponseHeader::default().with_correlation_id(id), Vec::new());
+    header
+        .encode(&mut body, R::Response::header_version(version))
+        .unwrap();
+    response.encode(&mut body, version).unwrap();
+    [&(body.len() as u32).to_be_bytes()[..], &body[..]]
+        .concat()
+        .into()
 }

@@ -6,9 +6,9 @@
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 
-use super::faults::has_key;
+use super::faults::{has_key, rewrite_response};
 use super::invariants::{progress, registration};
 use super::log_files;
 use super::machine::Machine;
@@ -20,15 +20,14 @@ use super::workloads::offsets::{GROUP, OFFSETS};
 use super::workloads::producers::Sequence;
 use super::world::World;
 use crate::isolation::Isolated;
-use kavka_client::decode_response;
 use kavka_io::disk::{Disk, OpenMode};
 use kavka_io::sim_disk::SimDisk;
 use kavka_io::switches::{Rule, switch_off};
 use kavka_log::TopicPartition;
 use kavka_log::checkpoint::CLEAN_SHUTDOWN;
 use kavka_metadata::{NO_LEADER, PartitionRegistration};
-use kavka_protocol::messages::{AlterPartitionRequest, GroupId, OffsetFetchRequest, ResponseHeader};
-use kavka_protocol::{ApiKey, Encodable, ErrorCode};
+use kavka_protocol::messages::{AlterPartitionRequest, GroupId, OffsetFetchRequest};
+use kavka_protocol::{ApiKey, ErrorCode};
 
 pub(super) const A: i32 = 1;
 pub(super) const B: i32 = 2;
@@ -602,20 +601,9 @@ fn planted_bug_is_caught_where_a_lost_response_counts_as_a_refusal() {
 
 /// Turns the response to AlterPartition into one that says that nothing has changed.
 fn refusal(request: &Bytes, response: Bytes) -> Bytes {
-    let version = i16::from_be_bytes([request[6], request[7]]);
-    let id = i32::from_be_bytes(request[8..12].try_into().unwrap());
-    let mut response = decode_response::<AlterPartitionRequest>(response.slice(4..), version, id).unwrap();
-    for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-        partition.error_code = ErrorCode::OperationNotAttempted.code();
-    }
-    let mut body = Vec::new();
-    ResponseHeader::default()
-        .with_correlation_id(id)
-        .encode(&mut body, 1)
-        .unwrap();
-    response.encode(&mut body, version).unwrap();
-    let mut frame = Vec::new();
-    frame.put_u32(body.len() as u32);
-    frame.extend(body);
-    frame.into()
+    rewrite_response::<AlterPartitionRequest>(request, &response, |response| {
+        for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            partition.error_code = ErrorCode::OperationNotAttempted.code();
+        }
+    })
 }

@@ -24,11 +24,13 @@ use super::super::world::World;
 use crate::isolation::note;
 use kavka_controller::test_support::{broker_ids, create_request, topic, with_config};
 use kavka_log::TopicPartition;
+use kavka_metadata::ConfigResource;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::is_internal;
-use kavka_protocol::messages::CreatePartitionsRequest;
 use kavka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kavka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
+use kavka_protocol::messages::delete_topics_request::DeleteTopicState;
+use kavka_protocol::messages::{CreatePartitionsRequest, DeleteTopicsRequest};
 
 pub const OUTPUT: Topic = Topic {
     name: "output",
@@ -45,6 +47,7 @@ pub const CHANGING: Topic = Topic {
 pub const TOPICS: [Topic; 5] = [INPUT, OUTPUT, COMPACTED, TRIMMED, CHANGING];
 pub const GROUPS: [&str; 2] = [GROUP, PROCESSOR];
 pub const SEGMENT_BYTES: &str = "600";
+const RETENTION_BYTES: [&str; 3] = ["-1", "300", "1500"];
 const NO_PRODUCER: Sequence = Sequence {
     producer_id: -1,
     epoch: -1,
@@ -194,7 +197,7 @@ pub async fn create(admin: &mut Client, new: Topic) {
         ]),
     }
     if new.name == TRIMMED.name {
-        configs.push(("retention.bytes", pick(&["-1", "300", "1500"])));
+        configs.push(("retention.bytes", pick(&RETENTION_BYTES)));
     }
     let mut brokers = admin.setup.brokers.clone();
     fastrand::shuffle(&mut brokers);
@@ -211,23 +214,11 @@ pub async fn create(admin: &mut Client, new: Topic) {
 }
 
 /// The topic is deleted by its id, so that a late request cannot strike its successor.
-pub async fn make_anew(mut admin: Client, _: &Cell<bool>) {
-    use kavka_protocol::messages::DeleteTopicsRequest;
-    use kavka_protocol::messages::delete_topics_request::DeleteTopicState;
-    let id_now = |admin: &Client| {
-        Some(
-            admin
-                .invariants
-                .borrow()
-                .metadata
-                .topics
-                .by_name(CHANGING.name)?
-                .id,
-        )
-    };
-    let Some(id) = id_now(&admin) else { return };
-    note("a topic is made anew");
-    while id_now(&admin) == Some(id) {
+pub async fn delete(admin: &mut Client, topic: Topic) {
+    let id_now = |admin: &Client| Some(admin.invariants.borrow().metadata.topics.by_name(topic.name)?.id);
+    let Some(id) = id_now(admin) else { return };
+    note(format_args!("{} is deleted", topic.name));
+    while id_now(admin) == Some(id) {
         let request =
             DeleteTopicsRequest::default().with_topics(vec![DeleteTopicState::default().with_topic_id(id)]);
         let _ = admin
@@ -235,7 +226,26 @@ pub async fn make_anew(mut admin: Client, _: &Cell<bool>) {
             .await;
         pause(1..100).await;
     }
+}
+
+pub async fn make_anew(mut admin: Client, _: &Cell<bool>) {
+    delete(&mut admin, CHANGING).await;
     create(&mut admin, CHANGING).await;
+}
+
+/// Makes one attempt.
+pub async fn change_retention(mut admin: Client, _: &Cell<bool>) {
+    let configs = [("retention.bytes", pick(&RETENTION_BYTES))];
+    let _ = admin
+        .alter_configs(&ConfigResource::topic(TRIMMED.name), &configs)
+        .await;
+}
+
+/// Makes one attempt, if the site has the topic.
+pub async fn delete_records(mut admin: Client, topic: Topic) {
+    if partition_count(&admin, topic) > 0 {
+        admin.delete_records(topic.partition(0)).await;
+    }
 }
 
 /// Makes one attempt.

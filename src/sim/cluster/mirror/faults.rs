@@ -2,14 +2,17 @@
 //! mirror has that topic synced.
 
 use super::super::setup::{pick, shuffled};
+use super::super::workloads::producers::COMPACTED;
 use super::super::workloads::transactions::INPUT;
-use super::applications::{TRIMMED, add_partition, make_anew};
+use super::applications::{OUTPUT, TRIMMED, add_partition, change_retention, delete_records, make_anew};
+use super::rights::lift_denials;
+use super::silence::Ends;
 use super::sites::{Link, SiteId, Sites};
 use crate::isolation::{note, now_ms};
 use kavka_cluster_client::mirror_state::Phase;
 use kavka_io::sim_network::{Delays, HostId};
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     Copier,
     SecondCopier,
@@ -21,10 +24,15 @@ pub enum Fault {
     DeletedRecords,
     AddedPartition,
     NewTopic,
+    ChangedRetention,
+    /// The operator deletes records of a copy, or gives it a retention.
+    TrimmedCopy,
+    Denial,
+    Silence,
 }
 
 /// Each fault with its weight.
-const FAULTS: [(Fault, usize); 9] = [
+const FAULTS: [(Fault, usize); 13] = [
     (Fault::Copier, 5),
     (Fault::SecondCopier, 3),
     (Fault::Broker, 4),
@@ -34,6 +42,10 @@ const FAULTS: [(Fault, usize); 9] = [
     (Fault::DeletedRecords, 4),
     (Fault::AddedPartition, 1),
     (Fault::NewTopic, 1),
+    (Fault::ChangedRetention, 2),
+    (Fault::TrimmedCopy, 2),
+    (Fault::Denial, 3),
+    (Fault::Silence, 2),
 ];
 
 enum Sequel {
@@ -91,6 +103,10 @@ impl Sites {
             now_ms() > sites.judge.disturbed_until_ms
         });
         self.await_recovery();
+        // The request for a denial can arrive after it was to end.
+        for site in 0..self.worlds.len() {
+            self.complete(site, "the denials are lifted", lift_denials);
+        }
         note("the faults are over");
     }
 
@@ -166,13 +182,39 @@ impl Sites {
                 // A late packet takes up to 2500 ms.
                 self.disturb(if delays.late_per_mille > 0 { 3300 } else { 0 });
             }
-            Fault::DeletedRecords => self.applications.spawn(active, async |mut admin, _| {
-                admin
-                    .delete_records(pick(&[TRIMMED, TRIMMED, INPUT]).partition(0))
-                    .await;
+            Fault::DeletedRecords => self.applications.spawn(active, async |admin, _| {
+                delete_records(admin, pick(&[TRIMMED, TRIMMED, INPUT])).await;
             }),
             Fault::AddedPartition => self.applications.spawn(active, add_partition),
             Fault::NewTopic => self.applications.spawn(active, make_anew),
+            Fault::ChangedRetention => self.applications.spawn(active, change_retention),
+            Fault::TrimmedCopy => self.trim_copy(link),
+            Fault::Denial if self.recorders.is_some() => self.deny(Link { to: site, ..link }, site),
+            Fault::Denial => self.deny(link, pick(&[link.from, link.from, link.to])),
+            Fault::Silence => {
+                let (topic, ends) = (
+                    pick(&[COMPACTED, COMPACTED, OUTPUT]),
+                    pick(&[Ends::True, Ends::Unknown]),
+                );
+                self.silence(link, topic, ends, pick(&[400, 2000]));
+            }
+        }
+    }
+
+    fn trim_copy(&mut self, link: Link) {
+        let (topic, world) = (pick(&[TRIMMED, TRIMMED, INPUT]), &self.worlds[link.to]);
+        if self.is_copying(link.to, topic.name) {
+            note(format_args!(
+                "the copy of {} at site {} is trimmed",
+                topic.name, link.to
+            ));
+            self.judge.sites[link.to].trimmed.insert(topic.name);
+            match topic.name == TRIMMED.name && fastrand::bool() {
+                true => self.applications.spawn(world, change_retention),
+                false => self
+                    .applications
+                    .spawn(world, async move |admin, _| delete_records(admin, topic).await),
+            }
         }
     }
 

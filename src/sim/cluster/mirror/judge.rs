@@ -7,12 +7,14 @@ use std::sync::{Arc, Weak};
 use bytes::Buf;
 use uuid::Uuid;
 
+use super::super::workloads::admin::Topic;
 use super::super::workloads::offsets::OFFSETS;
 use super::super::workloads::producers::COMPACTED;
 use super::super::workloads::transactions::INPUT;
 use super::super::world::World;
-use super::applications::{OUTPUT, TRIMMED};
+use super::applications::OUTPUT;
 use super::ledger::{Entry, Kind, Ledger, News};
+use super::rights::denied_in;
 use super::sites::{Link, SiteId};
 use crate::isolation::{note, now_ms};
 use kavka_cluster_client::mirror_state::{Phase, STATE_TOPIC, State};
@@ -22,6 +24,7 @@ use kavka_log::{TopicPartition, UnifiedLog};
 
 pub const TWO_BRANCHES: &str = "mixes two branches of its source";
 pub const LIVES_ON: &str = "a deleted key lives on";
+pub const LAST_VALUE: &str = "it is the last value of its key";
 pub const AHEAD_OF_OUTPUT: &str = "runs ahead of its output";
 /// The deletion of a topic leaves this in the place of its positions.
 pub const NO_POSITION: i64 = -1;
@@ -36,12 +39,20 @@ pub struct SiteFacts {
     /// The site from which it copies.
     pub source: Option<SiteId>,
     pub sealed_ms: i64,
+    /// When each topic was last created.
+    pub created_ms: BTreeMap<String, i64>,
+    /// The last leader of the compacted topic, and when it took over from another broker.
+    compacted_leader: Option<(HostId, Option<i64>)>,
     /// The newest id of each topic.
     topic_ids: BTreeMap<String, Uuid>,
     /// Deleted partitions stay here, because a broker serves them until it learns of that.
     names: Rc<BTreeSet<TopicPartition>>,
     metadata_offset: i64,
     ever_stopped: BTreeSet<String>,
+    /// The copies from which the operator has deleted records, or which the operator has given a retention.
+    pub trimmed: BTreeSet<&'static str>,
+    /// Until when each topic or group has had a DENY.
+    pub denied_until_ms: BTreeMap<String, i64>,
 }
 
 #[derive(Default)]
@@ -51,6 +62,8 @@ pub struct Judge {
     /// For the id of each copy, that of its source as the state has it.
     sources: BTreeMap<String, String>,
     no_ledger: Ledger,
+    /// The copies that have once had all that their source had committed.
+    caught_up: BTreeSet<Uuid>,
     last_logs: BTreeMap<(HostId, TopicPartition), (Uuid, Weak<UnifiedLog>)>,
     pub disturbed_until_ms: i64,
     pub has_rate_limit: bool,
@@ -58,11 +71,11 @@ pub struct Judge {
     pub has_left_records: bool,
 }
 
-/// The group and the offset of a commit on the input, which has only one partition.
-fn position_in(entry: &Entry) -> Option<(String, i64)> {
+/// The group and the offset of a commit on a topic that has only one partition.
+fn position_in(entry: &Entry, topic: Topic) -> Option<(String, i64)> {
     let mut key = entry.record.key.clone()?;
     let length = (!entry.is_marker() && key.get_i16() == 1).then(|| usize::from(key.get_u16()))?;
-    key[length + 2..].starts_with(INPUT.name.as_bytes()).then(|| {
+    key[length + 2..].starts_with(topic.name.as_bytes()).then(|| {
         let offset = entry
             .record
             .value
@@ -112,11 +125,52 @@ impl Judge {
         matches!(self.phase(site, topic), Some(Phase::Stopped { .. }))
     }
 
-    /// The positions that a group has had, backwards, each with the time of its commit.
+    pub fn was_trimmed(&self, site: SiteId, topic: &str) -> bool {
+        self.sites[site].trimmed.contains(topic)
+    }
+
+    /// A broker may learn late that a denial has ended.
+    pub fn was_denied(&self, site: SiteId, name: &str, since_ms: i64) -> bool {
+        self.sites[site]
+            .denied_until_ms
+            .get(name)
+            .is_some_and(|it| *it > since_ms - AFTERMATH_MS)
+    }
+
+    /// The positions that a group has had on a topic, backwards, each with its commit.
+    pub fn commits(&self, site: SiteId, group: &str, topic: Topic) -> Vec<(i64, &Entry)> {
+        let all = self.ledger(site, &OFFSETS.partition(0)).visible();
+        all.filter_map(|entry| Some((position_in(entry, topic).filter(|it| it.0 == group)?.1, entry)))
+            .collect()
+    }
+
+    /// The same for the input, with the time of each commit.
     pub fn positions(&self, site: SiteId, group: &str) -> Vec<(i64, i64)> {
-        let commits = self.ledger(site, &OFFSETS.partition(0)).visible();
-        let own = |entry: &Entry| Some((position_in(entry).filter(|it| it.0 == group)?.1, entry.written_ms));
-        commits.filter_map(own).collect()
+        self.commits(site, group, INPUT)
+            .iter()
+            .map(|(offset, it)| (*offset, it.written_ms))
+            .collect()
+    }
+
+    /// When a group has first got that far in the input, even if a rollback has undone it.
+    pub fn reached_ms(&self, site: SiteId, group: &str, position: i64) -> Option<i64> {
+        let ledger = self.ledger(site, &OFFSETS.partition(0));
+        let reaches =
+            |entry: &&Entry| position_in(entry, INPUT).is_some_and(|it| it.0 == group && it.1 >= position);
+        ledger
+            .visible()
+            .chain(ledger.formerly_visible())
+            .filter(reaches)
+            .map(|it| it.written_ms)
+            .min()
+    }
+
+    pub fn roll_back(&mut self, site: SiteId, to_ms: i64) {
+        for ((id, _), ledger) in &mut self.ledgers {
+            if self.sites[site].topic_ids.values().any(|it| it == id) {
+                ledger.roll_back(to_ms);
+            }
+        }
     }
 
     /// This follows each turn of a node, before anything that it has sent arrives.
@@ -125,7 +179,7 @@ impl Judge {
             return;
         };
         let Some(services) = node.services() else { return };
-        self.note_new_partitions(site, &worlds[site]);
+        self.note_metadata(site, &worlds[site]);
         for name in &*self.sites[site].names.clone() {
             // A broker can serve new records and delete their topic in one turn.
             let last = self.last_logs.entry((broker, name.clone())).or_default();
@@ -150,15 +204,39 @@ impl Judge {
                 self.check_published(link, &news);
             } else if news.is_marked {
                 self.check_copies(link, name, &news, &worlds[from]);
+                let is_last = |it: &Entry| {
+                    self.source_ledger(site, name)
+                        .committed_from(it.offset() + 1)
+                        .next()
+                        .is_none()
+                };
+                if news.entries.last().is_some_and(is_last) {
+                    self.caught_up.insert(topic_id);
+                }
             }
         }
     }
 
-    fn note_new_partitions(&mut self, site: SiteId, world: &World) {
+    fn note_metadata(&mut self, site: SiteId, world: &World) {
         let (facts, image) = (&mut self.sites[site], world.metadata());
         if std::mem::replace(&mut facts.metadata_offset, image.offset()) != image.offset() {
-            for (topic, index, _) in image.topics.partitions() {
-                facts.topic_ids.insert(topic.name.to_string(), topic.id);
+            facts
+                .denied_until_ms
+                .values_mut()
+                .for_each(|it| *it = now_ms().min(*it));
+            facts
+                .denied_until_ms
+                .extend(denied_in(&image).into_iter().map(|it| (it, i64::MAX)));
+            for (topic, index, now) in image.topics.partitions() {
+                if facts.topic_ids.insert(topic.name.to_string(), topic.id) != Some(topic.id) {
+                    facts.created_ms.insert(topic.name.to_string(), now_ms());
+                }
+                if *topic.name == *COMPACTED.name
+                    && now.has_leader()
+                    && facts.compacted_leader.is_none_or(|it| it.0 != now.leader)
+                {
+                    facts.compacted_leader = Some((now.leader, facts.compacted_leader.map(|_| now_ms())));
+                }
                 Rc::make_mut(&mut facts.names).insert(TopicPartition::new(topic.name.clone(), index));
                 self.ledgers.entry((topic.id, index)).or_default();
             }
@@ -196,7 +274,7 @@ impl Judge {
                 Phase::Sealing => site.sealed_ms = now_ms(),
                 Phase::Stopped { reason, .. } => {
                     site.ever_stopped.insert(topic.to_owned());
-                    let has_cause = self.has_cause(link.to, topic, &reason, source);
+                    let has_cause = self.has_cause(link, topic, &reason, source);
                     assert!(has_cause, "{topic} is stopped without a cause: {reason}");
                 }
                 _ => {}
@@ -204,8 +282,8 @@ impl Judge {
         }
     }
 
-    fn has_cause(&self, site: SiteId, topic: &str, reason: &str, source: &World) -> bool {
-        let source_id = self.source_id(site, topic);
+    fn has_cause(&self, link: Link, topic: &str, reason: &str, source: &World) -> bool {
+        let source_id = self.source_id(link.to, topic);
         let ledgers = |id| {
             self.ledgers
                 .iter()
@@ -216,24 +294,29 @@ impl Judge {
         let says = |words| reason.contains(words);
         if source_id.is_none_or(|id| source.metadata().topics.by_id(id).is_none()) {
             true
+        } else if says("may no longer see") {
+            self.was_denied(link.from, topic, now_ms())
         } else if says("has lost") {
             has_lost(source_id)
         } else if says("has compacted") {
-            // A preferred leader returns long after its fault, and may do so during a first copy.
-            let has_new_leader = ledgers(source_id).any(|it| {
-                it.elected_ms > self.disturbed_until_ms + AFTERMATH_MS / 2 && now_ms() < it.elected_ms + 500
-            });
             topic == COMPACTED.name
                 && (self.has_rate_limit
-                    || has_new_leader
+                    || self.has_first_copy_from_two_leaders(link)
                     || now_ms() < self.disturbed_until_ms + AFTERMATH_MS)
         } else if says("has deleted offsets") {
             ledgers(source_id).any(|it| it.deleted_below > 0)
         } else {
             // Only the reasons of a reversal speak of "here".
-            let own_id = self.sites[site].topic_ids.get(topic).copied();
+            let own_id = self.sites[link.to].topic_ids.get(topic).copied();
             says(" here") && (self.has_left_records || has_lost(own_id) || has_lost(source_id))
         }
+    }
+
+    /// Each replica cleans by itself, so the second may have dropped the tombstone of a value from the first.
+    fn has_first_copy_from_two_leaders(&self, link: Link) -> bool {
+        let (source, copy) = (&self.sites[link.from], &self.sites[link.to]);
+        !self.caught_up.contains(&copy.topic_ids[COMPACTED.name])
+            && source.compacted_leader.and_then(|it| it.1) > Some(copy.created_ms[COMPACTED.name])
     }
 
     /// A broker can take a record, serve it and drop its deleted log in one turn, so that no ledger has it.
@@ -255,7 +338,9 @@ impl Judge {
         let site = link.to;
         let (copy, source) = (self.ledger(site, name), self.source_ledger(site, name));
         assert!(
-            !news.has_deleted || *name.topic == *TRIMMED.name || copy.deleted_below <= source.deleted_below,
+            !news.has_deleted
+                || self.was_trimmed(site, &name.topic)
+                || copy.deleted_below <= source.deleted_below,
             "site {site} has deleted more of {name} than its source"
         );
         for entry in &news.entries {
@@ -284,7 +369,7 @@ impl Judge {
             self.phase(link.to, INPUT.name),
             Some(Phase::Copying | Phase::Sealing)
         ) {
-            for (group, position) in news.entries.iter().filter_map(position_in) {
+            for (group, position) in news.entries.iter().filter_map(|it| position_in(it, INPUT)) {
                 note(format_args!(
                     "  site {}: {group} gets the position {position}",
                     link.to
@@ -295,21 +380,18 @@ impl Judge {
     }
 
     pub fn check_position(&self, link: Link, group: &str, position: i64, needs_output: bool) {
-        // A position at the log's start skips nothing.
-        if position <= self.ledger(link.to, &INPUT.partition(0)).deleted_below {
+        // A position skips nothing if the records before it are deleted.
+        let starts = [link.from, link.to].map(|site| self.ledger(site, &INPUT.partition(0)).deleted_below);
+        if starts.iter().any(|start| position <= *start) {
             return;
         }
-        let commits = self.positions(link.from, group);
-        let Some((_, at_ms)) = commits.iter().rfind(|(offset, _)| *offset >= position) else {
-            panic!(
-                "{group} has never committed {position} at site {}: {commits:?}",
-                link.from
-            );
+        let Some(at_ms) = self.reached_ms(link.from, group, position) else {
+            panic!("{group} has never committed {position} at site {}", link.from);
         };
         let [source, copy] = [link.from, link.to].map(|site| self.ledger(site, &OUTPUT.partition(0)));
         let last_output = source
             .newest()
-            .find(|it| it.committed_ms.is_some_and(|ms| ms < *at_ms));
+            .find(|it| it.committed_ms.is_some_and(|ms| ms < at_ms));
         if let Some(output) = last_output.filter(|_| needs_output) {
             assert!(
                 copy.decided_to > output.offset()
@@ -369,7 +451,7 @@ fn check_sequel(
         } else if is_aborted || later().any(|it| has_key(&it)) {
             None
         } else if gone.record.value.is_some() {
-            Some("it is the last value of its key")
+            Some(LAST_VALUE)
         } else {
             let last = copy.before(entry).find(has_key);
             last.filter(|it| it.kind == Kind::Plain && it.record.value.is_some())

@@ -12,6 +12,9 @@ use kavka_log::{FetchIsolation, UnifiedLog};
 use kavka_record::control_record::{ControlRecordType, control_type_of};
 use kavka_record::{Record, records_of};
 
+/// An epoch that is given out again after a rollback is known here by a number that is so much higher.
+pub const REPEATED_EPOCHS: i32 = 10_000;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Plain,
@@ -59,6 +62,17 @@ impl Entry {
             .collect()
     }
 
+    /// The committed records that a replica has now.
+    pub fn all_held(log: &UnifiedLog) -> Vec<Self> {
+        let offsets = log.log_start_offset()..log.high_watermark();
+        let batches = batches_in(log, offsets.clone());
+        batches
+            .iter()
+            .flat_map(Self::all_in)
+            .filter(|it| offsets.contains(&it.offset()))
+            .collect()
+    }
+
     pub fn offset(&self) -> i64 {
         self.record.offset
     }
@@ -88,9 +102,23 @@ impl Entry {
     }
 }
 
+fn batches_in(log: &UnifiedLog, mut offsets: Range<i64>) -> Vec<StoredBatch> {
+    let mut batches = Vec::new();
+    while !offsets.is_empty() {
+        let bytes = log.read_bytes(offsets.start, 8192, FetchIsolation::LogEnd, true);
+        offsets.start = offsets.end;
+        for batch in StoredBatch::all_in(&bytes.unwrap()) {
+            offsets.start = batch.header.next_offset();
+            batches.push(batch);
+        }
+    }
+    batches
+}
+
 struct Epoch {
     /// It has none if all before it was deleted.
     parent: Option<i32>,
+    began_ms: i64,
     offsets: Range<i64>,
     committed_to: i64,
     entries: Vec<Entry>,
@@ -131,8 +159,8 @@ pub struct Ledger {
     /// When committed records were last left out of the newest branch.
     pub lost_ms: Option<i64>,
     lost_count: i64,
-    /// When its latest leader epoch was first seen.
-    pub elected_ms: i64,
+    /// The epochs that a rollback has undone.
+    undone: Option<Range<i32>>,
 }
 
 /// What one turn of a broker has brought.
@@ -158,7 +186,7 @@ impl Ledger {
         };
         self.deleted_below = self.deleted_below.max(now.start);
         self.decided_to = self.decided_to.max(now.stable_end);
-        if let Some(number) = now.epoch {
+        if let Some(number) = now.epoch.map(|it| self.number_of(it)) {
             let offsets = &mut self.epoch(log, number, now.end).offsets;
             offsets.end = offsets.end.max(now.end);
             self.commit(number, now.committed_end);
@@ -167,35 +195,45 @@ impl Ledger {
         Some(news)
     }
 
-    fn epoch(&mut self, log: &UnifiedLog, number: i32, start: i64) -> &mut Epoch {
-        if !self.epochs.contains_key(&number) {
-            self.elected_ms = now_ms();
+    /// Its replicas were put back to their state at that time.
+    pub fn roll_back(&mut self, to_ms: i64) {
+        let kept = self.epochs.iter().rfind(|(_, it)| it.began_ms <= to_ms);
+        self.undone = Some(kept.map_or(0, |(number, _)| number + 1)..self.newest_epoch() + 1);
+        self.replicas.clear();
+    }
+
+    fn number_of(&self, epoch: i32) -> i32 {
+        match &self.undone {
+            Some(undone) if epoch >= undone.start => epoch + REPEATED_EPOCHS,
+            _ => epoch,
         }
+    }
+
+    fn epoch(&mut self, log: &UnifiedLog, number: i32, start: i64) -> &mut Epoch {
+        let parent = log.epoch_for_offset(start - 1).map(|it| self.number_of(it));
         self.epochs.entry(number).or_insert_with(|| Epoch {
-            parent: log
-                .epoch_for_offset(start - 1)
-                .filter(|parent| *parent < number && start > log.log_start_offset()),
+            parent: parent.filter(|parent| *parent < number && start > log.log_start_offset()),
+            began_ms: now_ms(),
             offsets: start..start,
             committed_to: start,
             entries: Vec::new(),
         })
     }
 
-    fn read(&mut self, log: &UnifiedLog, mut offsets: Range<i64>) -> Vec<Entry> {
+    fn read(&mut self, log: &UnifiedLog, offsets: Range<i64>) -> Vec<Entry> {
         let mut entries = Vec::new();
-        while !offsets.is_empty() {
-            let bytes = log.read_bytes(offsets.start, 8192, FetchIsolation::LogEnd, true);
-            offsets.start = offsets.end;
-            for batch in StoredBatch::all_in(&bytes.unwrap()) {
-                offsets.start = batch.header.next_offset();
-                let (base_offset, number) = batch.id();
-                let epoch = self.epoch(log, number, base_offset);
-                if base_offset >= epoch.offsets.end {
-                    let new = Entry::all_in(&batch);
-                    epoch.offsets.end = offsets.start;
-                    epoch.entries.extend_from_slice(&new);
-                    entries.extend(new);
-                }
+        for batch in batches_in(log, offsets) {
+            let (base_offset, number) = (
+                batch.header.base_offset,
+                self.number_of(batch.header.partition_leader_epoch),
+            );
+            let epoch = self.epoch(log, number, base_offset);
+            if base_offset >= epoch.offsets.end {
+                let mut new = Entry::all_in(&batch);
+                new.iter_mut().for_each(|it| it.epoch = number);
+                epoch.offsets.end = batch.header.next_offset();
+                epoch.entries.extend_from_slice(&new);
+                entries.extend(new);
             }
         }
         entries
@@ -275,6 +313,15 @@ impl Ledger {
     /// What `read_committed` would show of the newest branch if nothing were ever removed, backwards.
     pub fn visible(&self) -> impl Iterator<Item = &Entry> {
         visible(self.newest())
+    }
+
+    /// What was visible just before a rollback.
+    pub fn formerly_visible(&self) -> impl Iterator<Item = &Entry> {
+        visible(
+            self.undone
+                .iter()
+                .flat_map(|it| self.branch(it.end - 1, i64::MAX)),
+        )
     }
 
     /// The committed entries of all branches from `offset` on.

@@ -5,9 +5,14 @@
 //! applications   the topics, and the clients that write and change them
 //! operator       verifies, copies anew and promotes
 //! faults         strikes copiers, commands, brokers and topics
+//! rehearsals     holds a drill, or moves a group early
+//! rights         denies the mirror a topic or a group
+//! silence        lets a source answer without records
+//! rollback       puts a source's disks back, so that its leader epochs repeat
 //! ledger         every record that a partition has ever had
 //! judge          judges each record, position and stop when it is written
 //! verdicts       judges a copy when the faults are over
+//! successes      judges whether a success of `verify` or `promote` was true
 //! backup/        runs of their own, with `kavka backup` and `kavka restore` in the place of the mirror
 //! ```
 //!
@@ -20,15 +25,22 @@ mod faults;
 mod judge;
 mod ledger;
 mod operator;
+mod rehearsals;
+mod rights;
+mod rollback;
+mod silence;
 mod sites;
+mod successes;
 mod verdicts;
 
 use super::setup::pick;
+use super::workloads::producers::COMPACTED;
 use crate::isolation::{Isolated, now_ms};
 use applications::CHANGING;
 use faults::Fault;
 use kavka_io::switches::{Rule, switch_off};
 use kavka_test_support::seeds::run_seeds;
+use silence::Ends;
 use sites::{Link, Sites};
 
 const FORTH: Link = Link { from: 0, to: 1 };
@@ -37,8 +49,7 @@ const BACK: Link = Link { from: 1, to: 0 };
 
 /// Starts the applications and the mirrors. In some runs the first copy finds logs that are already cleaned.
 fn begin(links: &[Link], faults: Vec<Fault>) -> Sites {
-    let mut sites = Sites::start(links.len() + 1);
-    sites.faults.kinds = faults;
+    let mut sites = Sites::start(links.len() + 1, faults);
     sites.start_applications(0);
     sites.run_for(pick(&[0, 200, 1500]));
     sites.links.extend(links);
@@ -51,12 +62,28 @@ fn strike_for(sites: &mut Sites, duration_ms: i64) {
     sites.run_for(duration_ms);
 }
 
-/// Of six seeds in a row, one has a mirror of a mirror, and one goes back.
+/// Of six seeds in a row, one each has a rollback, a drill, a group that moves early, a mirror of a mirror,
+/// and the way back.
 fn simulate(seed: u64) {
     let (goes_on, goes_back) = (seed % 6 == 4, seed % 6 == 5);
     let links: &[Link] = if goes_on { &[FORTH, ONWARD] } else { &[FORTH] };
     let mut sites = begin(links, faults::choose_kinds());
-    strike_for(&mut sites, fastrand::i64(0..if goes_back { 1500 } else { 4000 }));
+    let (end_ms, mut moved) = (
+        now_ms() + fastrand::i64(0..if goes_back { 1500 } else { 4000 }),
+        None,
+    );
+    if seed % 6 == 1 {
+        sites.roll_back(FORTH);
+    }
+    sites.faults.end_ms = end_ms;
+    sites.run_for(fastrand::i64(0..=(end_ms - now_ms()).max(0)));
+    match seed % 6 {
+        2 => sites.hold_drill(FORTH),
+        3 => moved = sites.move_group_early(FORTH),
+        _ if fastrand::bool() => drop(sites.verify(FORTH)),
+        _ => {}
+    }
+    sites.run_for(end_ms - now_ms());
     let settles = fastrand::u8(..3) == 0;
     if settles {
         sites.settle(FORTH);
@@ -65,7 +92,9 @@ fn simulate(seed: u64) {
         FORTH,
         fastrand::u8(..if settles || goes_back { 4 } else { 2 }) == 0,
     );
-    if goes_on {
+    if let Some(group) = moved {
+        sites.check_moved_group(FORTH, &group);
+    } else if goes_on {
         sites.start_applications(1);
         strike_for(&mut sites, 500);
         sites.settle(ONWARD);
@@ -76,12 +105,7 @@ fn simulate(seed: u64) {
 
 fn go_back(sites: &mut Sites) {
     // A topic that was made anew is somebody else's to the mirror, which tells the operator to delete it.
-    let id = sites.worlds[0]
-        .metadata()
-        .topics
-        .by_name(CHANGING.name)
-        .map(|it| it.id);
-    if sites.judge.source_id(1, CHANGING.name) != id {
+    if sites.judge.source_id(1, CHANGING.name) != sites.topic_id(0, CHANGING.name) {
         sites.complete(0, "a topic is deleted", async |mut admin| {
             admin.delete_topics(vec![CHANGING]).await
         });
@@ -110,42 +134,96 @@ fn mirror_keeps_a_prefix_of_its_source() {
     run_seeds(6, |seed| simulation.expect_success(seed));
 }
 
-/// The copier is away for long, and `faults` strike meanwhile, so that one of the first seeds shows the harm.
-fn expect_harm(rule: Rule, faults: &'static [Fault], harm: &str) {
+/// `accident` is staged so that one of the first seeds shows the harm.
+fn expect_harm(rule: Rule, harm: &str, accident: fn(&mut Sites)) {
     let simulation = Isolated::new(move |_| {
         switch_off(Some(rule));
-        let mut sites = begin(&[FORTH], faults.to_vec());
+        let mut sites = begin(&[FORTH], Vec::new());
         sites.run_for(700);
-        sites.end_program(FORTH.copier_hosts()[0]);
-        sites.faults.no_start_until_ms = sites.disturb(2200);
-        strike_for(&mut sites, 1000);
-        sites.settle(FORTH);
+        accident(&mut sites);
+        if !sites.is_promoted(FORTH.to, CHANGING.name) {
+            sites.settle(FORTH);
+        }
     });
     simulation.search_for_violation(0..40, harm);
 }
 
+/// The copier or the recorder is away for long, and `faults` strike meanwhile.
+fn stay_away(sites: &mut Sites, faults: &[Fault]) {
+    sites.end_program(sites.links[0].copier_hosts()[0]);
+    sites.faults.no_start_until_ms = sites.disturb(2200);
+    sites.faults.kinds = faults.to_vec();
+    strike_for(sites, 1000);
+}
+
+fn fall_silent(sites: &mut Sites) {
+    sites.silence(sites.links[0], COMPACTED, Ends::True, 2000);
+    sites.run_for(2000);
+}
+
 #[test]
 fn copy_mixes_two_branches_if_its_end_is_not_matched() {
-    expect_harm(Rule::MatchCopiedEnd, &[Fault::PowerLoss], judge::TWO_BRANCHES);
+    expect_harm(Rule::MatchCopiedEnd, judge::TWO_BRANCHES, |sites| {
+        stay_away(sites, &[Fault::PowerLoss])
+    });
+}
+
+#[test]
+fn copy_mixes_two_branches_if_an_equal_epoch_is_believed() {
+    expect_harm(Rule::CompareDespiteEqualEpoch, judge::TWO_BRANCHES, |sites| {
+        sites.roll_back(FORTH)
+    });
 }
 
 #[test]
 fn deleted_key_lives_on_if_a_late_gap_is_passed() {
-    expect_harm(Rule::StopAtLateGap, &[], judge::LIVES_ON);
+    expect_harm(Rule::StopAtLateGap, judge::LIVES_ON, |sites| {
+        stay_away(sites, &[])
+    });
+}
+
+#[test]
+fn value_is_lost_if_silence_counts_as_a_gap() {
+    expect_harm(Rule::AwaitProofOfGap, judge::LAST_VALUE, fall_silent);
 }
 
 #[test]
 fn position_runs_ahead_if_no_checkpoint_is_awaited() {
-    expect_harm(Rule::AwaitCheckpoint, &[], judge::AHEAD_OF_OUTPUT);
+    expect_harm(Rule::AwaitCheckpoint, judge::AHEAD_OF_OUTPUT, |sites| {
+        stay_away(sites, &[])
+    });
 }
 
 #[test]
 fn transaction_hangs_if_its_deleted_marker_is_not_replaced() {
-    expect_harm(
-        Rule::AbortSkippedTransactions,
-        &[Fault::DeletedRecords],
-        verdicts::HANGS,
-    );
+    expect_harm(Rule::AbortSkippedTransactions, verdicts::HANGS, |sites| {
+        stay_away(sites, &[Fault::DeletedRecords])
+    });
+}
+
+#[test]
+fn trimmed_copy_is_verified_if_no_log_start_is_judged() {
+    expect_harm(Rule::JudgeLogStarts, successes::FALSE_SUCCESS, |sites| {
+        sites.faults.kinds = vec![Fault::TrimmedCopy];
+        strike_for(sites, 1000);
+        sites.verify(FORTH);
+    });
+}
+
+#[test]
+fn moved_group_loses_its_place_if_each_partition_is_judged_alone() {
+    expect_harm(Rule::KeepMovedGroup, rehearsals::LOSES_ITS_PLACE, |sites| {
+        let (group, is_forced) = (sites.move_group_early(FORTH).unwrap(), false);
+        sites.promote(FORTH, is_forced);
+        sites.check_moved_group(FORTH, &group);
+    });
+}
+
+#[test]
+fn drill_leaves_no_copy_if_its_topic_is_not_copied_again() {
+    expect_harm(Rule::CopyAgainAfterDrill, verdicts::HAS_NO_COPY, |sites| {
+        sites.hold_drill(FORTH)
+    });
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! Runs the commands of `kavka mirror` as its manual says, and repeats a promotion until it has succeeded.
 
 use super::super::setup::pick;
-use super::super::workloads::producers::COMPACTED;
-use super::applications::TOPICS;
-use super::sites::{Link, PATIENCE_MS, SECOND, SiteId, Sites};
+use super::applications::{TOPICS, TRIMMED};
+use super::sites::{Link, Output, PATIENCE_MS, SECOND, SiteId, Sites};
+use super::successes::Inventory;
 use crate::isolation::{note, now_ms};
 use kavka_cluster_client::mirror_state::Phase;
 use kavka_mirror::{Patterns, Promotion};
@@ -37,7 +37,7 @@ impl Sites {
         self.stop_applications();
         self.await_whole_copy(link);
         if fastrand::bool() {
-            self.verify(link);
+            self.verify_at_rest(link);
         }
         // A topic that could not be taken back is no copy, so nothing can be demanded of its promotion.
         while self.has_stopped_topic(link) && (link.goes_back() || fastrand::bool()) {
@@ -49,7 +49,18 @@ impl Sites {
         }
     }
 
-    fn verify(&mut self, link: Link) {
+    /// It may run amid faults, so only its success is judged.
+    pub fn verify(&mut self, link: Link) -> Output {
+        let before = self.take_inventory(link);
+        let output = self.command(link, "verify", async |mirror| mirror.verify(&all_topics()).await);
+        if output.is_success() {
+            self.check_success(link, &before, &output);
+        }
+        output
+    }
+
+    /// Once the copy has caught up, a failure needs a cause too.
+    fn verify_at_rest(&mut self, link: Link) {
         self.run_until("no topic is reported as left out", |sites| {
             sites.judge.sites[link.to]
                 .state
@@ -57,21 +68,47 @@ impl Sites {
                 .values()
                 .all(|it| it.left_out.is_empty())
         });
-        let was_stopped = self.has_stopped_topic(link);
-        let output = self.command(link, "verify", async |mirror| mirror.verify(&all_topics()).await);
-        let has_failed = output.result != Some(Ok(()));
-        assert!(
-            [was_stopped, self.has_stopped_topic(link)].contains(&has_failed),
-            "verify disagrees: {output:?}"
+        let (was_stopped, began_too_late) = (self.has_stopped_topic(link), self.begins_too_late(link));
+        let output = self.verify(link);
+        let (is_stopped, is_short) = (
+            self.has_stopped_topic(link),
+            began_too_late || self.begins_too_late(link),
         );
+        let is_right = match output.is_success() {
+            true => !was_stopped || !is_stopped,
+            false => was_stopped || is_stopped || is_short,
+        };
+        assert!(is_right, "verify disagrees: {output:?}");
         for name in self.partitions(link.to) {
             let is_right = match output.lines.contains(&format!("{name}: the ")) {
-                true => self.judge.is_stopped(link.to, &name.topic),
-                // To `verify`, a record that only one side has may have been compacted.
-                false => *name.topic == *COMPACTED.name || !self.has_diverged(link, &name),
+                true => is_short || self.judge.is_stopped(link.to, &name.topic),
+                false => !self.shows_other_history(link, &name),
             };
             assert!(is_right, "verify disagrees on {name}: {output:?}");
         }
+    }
+
+    pub fn attempt_promotion(&mut self, link: Link, topics: &str, is_forced: bool) -> Output {
+        let what = format!(
+            "a promotion of {topics}, by force: {is_forced}, {:?} at a loss",
+            self.on_loss()
+        );
+        let promotion = Promotion {
+            topics: Patterns::new("topics", topics).unwrap(),
+            is_forced,
+            patience: SECOND * 15,
+        };
+        self.command(link, &what, async move |mirror| mirror.promote(&promotion).await)
+    }
+
+    fn needs_force(&self, link: Link, output: &Output) -> bool {
+        let has_lost = |name| self.judge.ledger(link.from, name).lost_ms.is_some();
+        // After a loss, a transaction can hang in just that replica of the source from which it was copied.
+        let hangs_in_copy =
+            output.ends_with_error("does not end where") && self.has_open_transaction(link.to);
+        let hangs = (hangs_in_copy || self.has_open_transaction(link.from))
+            && self.partitions(link.from).iter().any(has_lost);
+        hangs || self.has_stopped_topic(link)
     }
 
     /// A planned promotion becomes a forced one only if the faults have left no other way.
@@ -84,14 +121,15 @@ impl Sites {
         if fastrand::u8(..3) == 0 {
             self.strike_command_while_opening(link);
         }
-        let mut strikes_left = pick(&[0, 0, 1, 2]);
+        let (mut strikes, mut output) = (0..pick(&[0, 0, 1, 2]), Output::default());
+        let (mut before, mut is_sealed_by_force) = (Inventory::default(), is_forced);
         loop {
             assert!(
                 now_ms() < began_ms + PATIENCE_MS,
-                "no progress: the promotion keeps failing"
+                "no progress: the promotion keeps failing: {:?}",
+                output.result
             );
-            if strikes_left > 0 {
-                strikes_left -= 1;
+            if strikes.next().is_some() {
                 // This aims at the steps after the waits for the source's rest and for the copier's commits.
                 let waits_ms = SECOND.as_millis() as i64 * if is_forced { 3 } else { 14 };
                 self.strike_command_after(
@@ -99,48 +137,52 @@ impl Sites {
                     waits_ms + fastrand::i64(0..if is_forced { 90 } else { 250 }),
                 );
             }
-            let promotion = Promotion {
-                topics: all_topics(),
-                is_forced,
-                patience: SECOND * 15,
-            };
-            let what = if is_forced {
-                "a forced promotion"
-            } else {
-                "a planned promotion"
-            };
-            let output = self.command(link, what, async move |mirror| mirror.promote(&promotion).await);
-            let says =
-                |words| matches!(&output.result, Some(Err(error)) if error.to_string().contains(words));
-            let is_promoted =
-                |topic| matches!(self.judge.phase(link.to, topic), Some(Phase::Promoted { .. }));
-            if TOPICS.iter().all(|it| is_promoted(it.name))
-                && (output.result == Some(Ok(())) || says("NOT copied"))
+            // A topic that has been opened deletes by its own retention.
+            if !matches!(
+                self.judge.phase(link.to, TRIMMED.name),
+                Some(Phase::Opening { .. } | Phase::Promoted { .. })
+            ) {
+                (before, is_sealed_by_force) = (self.take_inventory(link), is_forced);
+            }
+            let known = self.known_topics(link);
+            output = self.attempt_promotion(link, ".*", is_forced).after(output);
+            if output.is_success() {
+                self.check_none_passed_over(link, &known, &output);
+                if !is_forced {
+                    self.check_success(link, &before, &output);
+                }
+            }
+            if TOPICS.iter().all(|it| self.is_promoted(link.to, it.name))
+                && (output.is_success() || output.ends_with_error("NOT copied"))
             {
                 break;
             }
-            let has_lost = |name| self.judge.ledger(link.from, name).lost_ms.is_some();
-            // After a loss, a transaction can hang in just that replica of the source from which it was
-            // copied.
-            let hangs_in_copy = says("does not end where") && self.has_open_transaction(link.to);
-            let hangs = (hangs_in_copy || self.has_open_transaction(link.from))
-                && self.partitions(link.from).iter().any(has_lost);
-            is_forced |= hangs || self.has_stopped_topic(link);
+            self.accepts_loss |= output.ends_with_error("--accept-loss") && self.begins_too_late(link);
+            is_forced |= self.needs_force(link, &output);
             self.run_for(fastrand::i64(1..200));
         }
         self.applications.stop();
         self.heal();
         self.stop_applications();
+        self.judge.has_left_records |= is_forced || self.has_source_moved(link);
+        self.check_promoted(link, (!is_forced).then_some(began_ms), &output);
+        match is_sealed_by_force {
+            true => self.check_nothing_expired(link),
+            false => self.check_fresh_retention(link, &before),
+        }
+        self.check_writable(link.to, self.partitions(link.to));
+        self.accepts_loss = false;
+        note(format_args!("{link:?} is promoted, by force: {is_forced}"));
+    }
+
+    fn has_source_moved(&self, link: Link) -> bool {
         let state = &self.judge.sites[link.to].state;
-        let has_moved = self.partitions(link.from).iter().any(|name| {
+        self.partitions(link.from).iter().any(|name| {
             let end = state
                 .partition(name)
                 .and_then(|it| it.copy_end)
                 .map(|it| it.offset);
             end != self.outline(link.from, name).ok().map(|it| it.end)
-        });
-        self.judge.has_left_records |= is_forced || has_moved;
-        self.check_promoted(link, (!is_forced).then_some(began_ms));
-        note(format_args!("{link:?} is promoted, by force: {is_forced}"));
+        })
     }
 }

@@ -9,6 +9,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use uuid::Uuid;
+
 use super::super::invariants::registration;
 use super::super::machine::Guest;
 use super::super::process::Process;
@@ -19,15 +21,17 @@ use super::super::workloads::transactions::STATE;
 use super::super::world::{CLIENTS, World};
 use super::applications::{Applications, SEGMENT_BYTES, TOPICS, create};
 use super::backup::Recorders;
-use super::faults::Faults;
+use super::faults::{Fault, Faults};
 use super::judge::Judge;
 use super::ledger::Outline;
 use crate::isolation::{note, now_ms, set_position};
 use kavka_cluster_client::Properties;
+use kavka_cluster_client::mirror_state::Phase;
+use kavka_config::authorizer_config::STANDARD_AUTHORIZER;
 use kavka_io::clock::Clock;
 use kavka_io::sim_network::{HostId, SimHost, SimNetwork};
-use kavka_log::TopicPartition;
-use kavka_mirror::{Mirror, MirrorError, MirrorResult, Print, Settings};
+use kavka_log::{TopicPartition, UnifiedLog};
+use kavka_mirror::{Mirror, MirrorError, MirrorResult, OnLoss, Print, Settings};
 
 /// What the mirror takes for a second.
 pub const SECOND: Duration = Duration::from_millis(80);
@@ -42,6 +46,11 @@ const NODE_SETTINGS: [(&str, &str); 8] = [
     ("replica.fetch.backoff.ms", "50"),
     ("replica.fetch.max.bytes", "2000"),
     ("unclean.leader.election.interval.ms", "200"),
+];
+
+const AUTHORIZER_SETTINGS: [(&str, &str); 2] = [
+    ("authorizer.class.name", STANDARD_AUTHORIZER),
+    ("allow.everyone.if.no.acl.found", "true"),
 ];
 
 pub type SiteId = usize;
@@ -74,7 +83,38 @@ impl Link {
 #[derive(Debug, Clone, Default)]
 pub struct Output {
     pub lines: String,
+    /// What it has printed to stderr.
+    pub remarks: String,
     pub result: Option<MirrorResult>,
+}
+
+impl Output {
+    pub fn is_success(&self) -> bool {
+        self.result == Some(Ok(()))
+    }
+
+    pub fn says(&self, words: &str) -> bool {
+        self.lines.contains(words) || self.remarks.contains(words) || self.ends_with_error(words)
+    }
+
+    pub fn ends_with_error(&self, words: &str) -> bool {
+        matches!(&self.result, Some(Err(error)) if error.to_string().contains(words))
+    }
+
+    pub fn warns_of(&self, name: &str) -> bool {
+        self.remarks
+            .lines()
+            .any(|it| it.starts_with("Warning") && it.contains(name))
+    }
+
+    /// Puts what an earlier attempt has printed before this one's.
+    pub fn after(self, earlier: Self) -> Self {
+        Self {
+            lines: earlier.lines + &self.lines,
+            remarks: earlier.remarks + &self.remarks,
+            result: self.result,
+        }
+    }
 }
 
 #[derive(Default)]
@@ -86,6 +126,8 @@ pub struct Sites {
     pub applications: Applications,
     /// The site at which the applications run.
     pub active: SiteId,
+    /// True while the operator gives the commands `--accept-loss`.
+    pub accepts_loss: bool,
     /// Each of these gets a new copier when it has none.
     pub links: Vec<Link>,
     /// In a run with a backup, these take the place of the copiers.
@@ -129,13 +171,17 @@ pub fn add_client_settings(properties: &mut Properties, prefix: &str, setup: &Se
 
 impl Sites {
     /// Returns when site 0 has its topics.
-    pub fn start(count: usize) -> Self {
-        let mut sites = Self::default();
+    pub fn start(count: usize, faults: Vec<Fault>) -> Self {
+        let (mut sites, mut settings) = (Self::default(), NODE_SETTINGS.to_vec());
+        if faults.contains(&Fault::Denial) {
+            settings.extend(AUTHORIZER_SETTINGS);
+        }
+        sites.faults.kinds = faults;
         sites.judge.has_rate_limit = fastrand::u8(..4) == 0;
         for site in 0..count {
             let mut world = World::formatted(random_setup(site), sites.network.clone(), host(site, 0));
             for (id, machine) in &mut world.machines {
-                machine.config = Arc::new(world.setup.config_with(*id, *id, &NODE_SETTINGS));
+                machine.config = Arc::new(world.setup.config_with(*id, *id, &settings));
             }
             sites.worlds.push(world);
         }
@@ -251,13 +297,36 @@ impl Sites {
             .collect()
     }
 
-    /// The log of the leader.
-    pub fn outline(&self, site: SiteId, name: &TopicPartition) -> Result<Outline, String> {
+    pub fn topic_id(&self, site: SiteId, topic: &str) -> Option<Uuid> {
+        Some(self.worlds[site].metadata().topics.by_name(topic)?.id)
+    }
+
+    pub fn is_copying(&self, site: SiteId, topic: &str) -> bool {
+        self.topic_id(site, topic).is_some() && self.judge.phase(site, topic) == Some(&Phase::Copying)
+    }
+
+    pub fn is_promoted(&self, site: SiteId, topic: &str) -> bool {
+        self.topic_id(site, topic).is_some()
+            && matches!(self.judge.phase(site, topic), Some(Phase::Promoted { .. }))
+    }
+
+    pub fn leader_log(&self, site: SiteId, name: &TopicPartition) -> Result<Arc<UnifiedLog>, String> {
         let invariants = self.worlds[site].invariants.borrow();
         let log = registration(&invariants.metadata, name)
             .and_then(|it| invariants.partitions[name].log(it.leader));
-        log.map(|log| Outline::of(&log))
-            .ok_or_else(|| format!("{name} has no leader at site {site}"))
+        log.ok_or_else(|| format!("{name} has no leader at site {site}"))
+    }
+
+    pub fn outline(&self, site: SiteId, name: &TopicPartition) -> Result<Outline, String> {
+        self.leader_log(site, name).map(|log| Outline::of(&log))
+    }
+
+    pub fn on_loss(&self) -> OnLoss {
+        if self.accepts_loss {
+            OnLoss::Accept
+        } else {
+            OnLoss::Fail
+        }
     }
 
     fn settings(&self, link: Link) -> Settings {
@@ -280,6 +349,7 @@ impl Sites {
         }
         let mut settings = Settings::new("simulated", &properties).unwrap();
         settings.second = SECOND;
+        settings.on_loss = self.on_loss();
         if link.goes_back() {
             settings.reversed()
         } else {
@@ -304,13 +374,19 @@ impl Sites {
             Rc::<RefCell<Output>>::default(),
         );
         let clock = process.clock(Arc::default());
-        let (printed, returned) = (output.clone(), output.clone());
-        process.spawn(async move {
-            let print = move |line: &str| {
+        let printer = |stream: fn(&mut Output) -> &mut String| -> Print {
+            let output = output.clone();
+            Box::new(move |line| {
                 note(format_args!("program {host}: {line}"));
-                printed.borrow_mut().lines.extend([line, "\n"]);
-            };
-            let result = run(clock, [Box::new(print.clone()), Box::new(print)]).await;
+                stream(&mut output.borrow_mut()).extend([line, "\n"]);
+            })
+        };
+        let (printers, returned) = (
+            [printer(|it| &mut it.lines), printer(|it| &mut it.remarks)],
+            output.clone(),
+        );
+        process.spawn(async move {
+            let result = run(clock, printers).await;
             note(format_args!("program {host} ends with {result:?}"));
             returned.borrow_mut().result = Some(result);
         });
@@ -343,8 +419,18 @@ impl Sites {
         let host = link.command_host();
         note(format_args!("program {host} runs {what}"));
         self.launch(link, host, run);
+        self.await_command(host)
+    }
+
+    /// What a command has printed outlasts its kill.
+    pub fn await_command(&mut self, host: HostId) -> Output {
+        let output = self.programs[&host].1.clone();
+        if self.recorders.is_some() {
+            self.maybe_let_expiry_overtake(host);
+        }
         self.run_until("a command has ended", |sites| sites.has_ended(host));
-        self.end_program(host)
+        self.end_program(host);
+        output.take()
     }
 
     /// It does nothing if the link has two.

@@ -10,11 +10,12 @@ use super::super::workloads::transactions::INPUT;
 use super::applications::{GROUPS, produce_plainly};
 use super::judge::NO_POSITION;
 use super::ledger::Entry;
-use super::sites::{Link, SiteId, Sites};
+use super::sites::{Link, Output, SiteId, Sites};
 use kavka_cluster_client::mirror_state::Phase;
 use kavka_log::TopicPartition;
 use kavka_protocol::ErrorCode;
 
+pub const HAS_NO_COPY: &str = "has no copy";
 pub const HANGS: &str = "a transaction hangs";
 
 /// The offset of the value of each key. `entries` go backwards.
@@ -52,31 +53,21 @@ impl Sites {
         last.is_some_and(|last| !source.newest().any(|it| it.is_like(last)))
     }
 
-    /// True if the source has lost the marker of the transaction that begins at `offset`. Its log start can
-    /// pass that transaction while the copy's start still waits.
-    fn never_ends_at_source(&self, link: Link, name: &TopicPartition, offset: i64) -> bool {
-        let source = self.judge.source_ledger(link.to, name);
-        let later = || source.newest().take_while(|it| it.offset() >= offset);
-        let first = later().last().filter(|it| it.offset() == offset);
-        source.lost_ms.is_some()
-            && first
-                .is_some_and(|first| !later().any(|it| it.is_marker() && it.producer_id == first.producer_id))
-    }
-
     fn check_caught_up(&self, link: Link) -> Result<(), String> {
         let (judge, image) = (&self.judge, self.worlds[link.from].metadata());
-        // A start rises only with a checkpoint that has all topics.
-        let may_keep_starts = self.has_stopped_topic(link) || self.has_open_transaction(link.from);
         for name in self
             .partitions(link.from)
             .iter()
             .filter(|it| !judge.is_stopped(link.to, &it.topic))
         {
+            if self.topic_id(link.to, &name.topic).is_none() {
+                return Err(format!("{name} of {link:?} {HAS_NO_COPY}"));
+            }
             let (source, copy) = (self.outline(link.from, name)?, self.outline(link.to, name)?);
             if judge.phase(link.to, &name.topic) != Some(&Phase::Copying)
                 || judge.source_id(link.to, &name.topic) != image.topics.by_name(&name.topic).map(|it| it.id)
                 || copy.committed_end != source.end
-                || (copy.start < source.start && !may_keep_starts)
+                || copy.start < source.start
                 || self.has_diverged(link, name)
             {
                 return Err(format!(
@@ -84,9 +75,7 @@ impl Sites {
                 ));
             }
             // A transaction that hangs at the source too holds each log's stable end at that log's own start.
-            if copy.stable_end.max(source.start) < source.stable_end
-                && !(may_keep_starts && self.never_ends_at_source(link, name, copy.stable_end))
-            {
+            if copy.stable_end.max(source.start) < source.stable_end {
                 return Err(format!(
                     "{HANGS} in {name} of {link:?}, with {copy:?} of {source:?}"
                 ));
@@ -214,7 +203,7 @@ impl Sites {
     }
 
     /// If the promotion was a planned one, `rest_ms` is when the applications had ended.
-    pub fn check_promoted(&mut self, link: Link, rest_ms: Option<i64>) {
+    pub fn check_promoted(&mut self, link: Link, rest_ms: Option<i64>, output: &Output) {
         let sealed_ms = Some(self.judge.sites[link.to].sealed_ms);
         for name in self.partitions(link.to) {
             let (copy, source) = (
@@ -236,9 +225,10 @@ impl Sites {
             self.check_reading(link, &name, is_whole);
         }
         for group in GROUPS {
-            self.check_promoted_position(link, group, rest_ms);
+            let is_hidden = rest_ms.is_some_and(|ms| self.is_said_to_be_hidden(link, group, ms, output));
+            let is_given_up = (rest_ms.is_none() || self.accepts_loss) && output.warns_of(group);
+            self.check_promoted_position(link, group, rest_ms.filter(|_| !is_hidden && !is_given_up));
         }
-        self.check_writable(link.to, self.partitions(link.to));
     }
 
     pub fn check_writable(&mut self, site: SiteId, names: Vec<TopicPartition>) {

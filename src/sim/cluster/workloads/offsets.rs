@@ -72,6 +72,15 @@ async fn keep_committing(mut committer: Client, activity: &Activity) {
 
 impl Client {
     pub async fn commit_offset(&mut self, partition: &TopicPartition, offset: i64) -> Result<(), ErrorCode> {
+        self.commit_offset_of(GROUP, partition, offset).await
+    }
+
+    pub async fn commit_offset_of(
+        &mut self,
+        group: &str,
+        partition: &TopicPartition,
+        offset: i64,
+    ) -> Result<(), ErrorCode> {
         let committed = OffsetCommitRequestPartition::default()
             .with_partition_index(partition.partition)
             .with_committed_offset(offset);
@@ -79,7 +88,7 @@ impl Client {
             .with_name(topic_of(partition))
             .with_partitions(vec![committed]);
         let request = OffsetCommitRequest::default()
-            .with_group_id(GroupId(text(GROUP)))
+            .with_group_id(GroupId(text(group)))
             .with_topics(vec![topic]);
         let error_of = |response: &OffsetCommitResponse| response.topics[0].partitions[0].error_code;
         // The coordinator is the leader of the only partition of the offsets topic.

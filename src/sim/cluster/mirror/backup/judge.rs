@@ -3,11 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::super::applications::{GROUPS, OUTPUT};
-use super::super::judge::{AHEAD_OF_OUTPUT, LIVES_ON, TWO_BRANCHES};
-use super::super::ledger::{Entry, Kind, Ledger, visible};
-use super::super::sites::Sites;
+use super::super::judge::{AHEAD_OF_OUTPUT, LAST_VALUE, LIVES_ON, TWO_BRANCHES};
+use super::super::ledger::{Entry, Kind, Ledger, REPEATED_EPOCHS, visible};
+use super::super::sites::{Output, Sites};
+use super::super::successes::FALSE_SUCCESS;
 use super::super::verdicts::table;
+use super::HOME;
 use super::times::{StoredLog, StoredTopic, Time};
+use crate::cluster::workloads::offsets::{GROUP, OFFSETS};
 use crate::cluster::workloads::producers::COMPACTED;
 use crate::cluster::workloads::transactions::INPUT;
 use kavka_concepts::ids::uuid_text;
@@ -42,8 +45,9 @@ fn branch_of<'a>(source: &'a Ledger, entries: &[Entry], start: i64) -> Result<Ve
     let mut branch = Vec::new();
     for (index, entry) in entries.iter().enumerate().rev() {
         let mut originals = source.committed_from(entry.offset());
-        let original = originals.find(|it| it.epoch == entry.epoch && it.is_like(entry));
-        branch.push(original.ok_or_else(|| format!("has what its source never committed: {entry:?}"))?);
+        let original = originals.find(|it| it.epoch % REPEATED_EPOCHS == entry.epoch && it.is_like(entry));
+        let entry = original.ok_or_else(|| format!("has what its source never committed: {entry:?}"))?;
+        branch.push(entry);
         let previous = entries[..index].last();
         let from = previous.map_or(start, |it| it.offset() + 1);
         branch.extend(source.before(entry).take_while(|it| it.offset() >= from));
@@ -83,6 +87,18 @@ fn check_compacted(source: &Ledger, log: &StoredLog, branch: &[&Entry]) -> Resul
     Ok(())
 }
 
+/// No compaction removes these, so no warning excuses their lack, and neither does the end of the log.
+fn check_last_values(source: &Ledger, log: &StoredLog) -> Result<(), String> {
+    let mut values = table(&Vec::from_iter(source.visible())).into_values();
+    match values.find(|it| log.offsets.contains(it) && log.at(*it).is_none()) {
+        // After a loss, the log may be of another branch.
+        Some(offset) if source.lost_ms.is_none() => {
+            Err(format!("leaves out offset {offset}, and {LAST_VALUE}"))
+        }
+        _ => Ok(()),
+    }
+}
+
 impl Sites {
     pub fn judge_time(&self, time: &Time) {
         for (name, topic) in &time.topics {
@@ -110,6 +126,58 @@ impl Sites {
                     time.number
                 );
             }
+        }
+    }
+
+    /// A command has said that nothing is missing from `time`. `judge_time` has checked that it has all records
+    /// up to its complete time.
+    pub fn check_whole_time(&self, time: &Time, has_groups: bool, output: &Output) {
+        let Some(complete_ms) = time.complete_ms else {
+            panic!("{FALSE_SUCCESS}: {time} was never complete: {output:?}");
+        };
+        // The other group commits in transactions, whose offsets count only later.
+        let commits = self.judge.commits(0, GROUP, INPUT);
+        let is_due = commits
+            .iter()
+            .any(|(_, it)| it.committed_ms.is_some_and(|ms| ms < complete_ms));
+        assert!(
+            !(has_groups && is_due)
+                || time.topics[INPUT.name].positions.contains_key(GROUP)
+                || self.is_said_to_be_hidden(HOME, GROUP, 0, output),
+            "{FALSE_SUCCESS}: {time} lacks {GROUP}: {output:?}"
+        );
+    }
+
+    /// False if a command has no cause to ask for `--accept-loss`.
+    pub fn may_lack_something(&self, time: &Time) -> bool {
+        let (facts, restored_ms) = (&self.judge.sites[0], self.recorders().restored_ms.borrow());
+        let mut arrivals = facts
+            .created_ms
+            .iter()
+            .chain(restored_ms.iter())
+            .filter(|(name, _)| !name.starts_with('_'));
+        arrivals.any(|(_, at_ms)| Some(*at_ms) >= time.complete_ms)
+            || !facts.denied_until_ms.is_empty()
+            || self
+                .partitions(0)
+                .iter()
+                .any(|it| self.judge.ledger(0, it).lost_ms.is_some())
+    }
+
+    /// A group that is hidden or cannot be read must keep the position that the backup has.
+    pub fn check_no_group_dropped(&self, earlier: &Time, time: &Time) {
+        let is_rolled_back = self.judge.ledger(0, &OFFSETS.partition(0)).lost_ms.is_some();
+        for group in earlier
+            .topics
+            .get(INPUT.name)
+            .iter()
+            .flat_map(|it| it.positions.keys())
+        {
+            let is_kept = time
+                .topics
+                .get(INPUT.name)
+                .is_some_and(|it| it.positions.contains_key(group));
+            assert!(is_kept || is_rolled_back, "{time} has dropped {group}");
         }
     }
 
@@ -158,22 +226,19 @@ impl Sites {
             let is_dense = log.entries.iter().map(Entry::offset).eq(offsets);
             is_dense.then_some(()).ok_or_else(|| "has a gap".to_owned())
         } else if topic.warning.is_none() {
-            check_compacted(source, log, &branch)
+            check_last_values(source, log).and(check_compacted(source, log, &branch))
         } else {
-            Ok(())
+            check_last_values(source, log)
         }
     }
 
     fn check_stored_position(&self, time: &Time, group: &str, position: i64) {
-        let (commits, number) = (self.judge.positions(0, group), time.number);
-        let first = commits
-            .iter()
-            .rfind(|(offset, at_ms)| *offset >= position && *at_ms <= time.at_ms);
-        let Some((_, at_ms)) = first else {
-            panic!("{group} had not committed {position} by time {number}: {commits:?}");
+        let (first_ms, number) = (self.judge.reached_ms(0, group, position), time.number);
+        let Some(at_ms) = first_ms.filter(|it| *it <= time.at_ms) else {
+            panic!("{group} had not committed {position} by time {number}");
         };
         let source = self.judge.ledger(0, &OUTPUT.partition(0));
-        if let Some(output) = last_before(source, *at_ms) {
+        if let Some(output) = last_before(source, at_ms) {
             let log = &time.topics[OUTPUT.name].logs[0];
             let ends_it = |it: &Entry| {
                 it.is_marker() && it.producer_id == output.producer_id && it.offset() > output.offset()

@@ -24,9 +24,9 @@ pub use recorders::Recorders;
 
 use super::applications::TRIMMED;
 use super::faults::{Fault, choose_kinds};
-use super::judge::{AHEAD_OF_OUTPUT, LIVES_ON, TWO_BRANCHES};
+use super::judge::{AHEAD_OF_OUTPUT, LAST_VALUE, LIVES_ON, TWO_BRANCHES};
 use super::sites::{Link, Sites};
-use super::strike_for;
+use super::{fall_silent, stay_away};
 use crate::cluster::setup::pick;
 use crate::cluster::workloads::producers::COMPACTED;
 use crate::cluster::workloads::transactions::INPUT;
@@ -39,8 +39,7 @@ use operator::Wish;
 const HOME: Link = Link { from: 0, to: 0 };
 
 fn begin(site_count: usize, faults: Vec<Fault>, recorders: Recorders) -> Sites {
-    let mut sites = Sites::start(site_count);
-    sites.faults.kinds = faults;
+    let mut sites = Sites::start(site_count, faults);
     sites.start_applications(0);
     sites.run_for(pick(&[0, 200, 1500]));
     (sites.links, sites.recorders) = (vec![HOME], Some(Rc::new(recorders)));
@@ -48,11 +47,15 @@ fn begin(site_count: usize, faults: Vec<Fault>, recorders: Recorders) -> Sites {
     sites
 }
 
-/// Of three seeds in a row, one has a second cluster.
+/// Of three seeds in a row, one has a second cluster. Of six, one has a rollback.
 fn simulate(seed: u64) {
     let site_count = if seed.is_multiple_of(3) { 2 } else { 1 };
     let mut sites = begin(site_count, choose_kinds(), Recorders::random());
-    sites.faults.end_ms = now_ms() + fastrand::i64(500..4000);
+    let end_ms = now_ms() + fastrand::i64(500..4000);
+    if seed % 6 == 1 {
+        sites.roll_back(HOME);
+    }
+    sites.faults.end_ms = end_ms;
     while now_ms() + 500 < sites.faults.end_ms {
         sites.run_for(fastrand::i64(1..1000));
         sites.inspect_backup(fastrand::u8(..3) == 0);
@@ -126,18 +129,16 @@ fn listed_times_can_be_restored() {
     run_seeds(6, |seed| simulation.expect_success(seed));
 }
 
-/// The recorder is away for long, and `faults` strike meanwhile, so that an early seed shows the harm.
-fn expect_harm(rule: Rule, faults: &'static [Fault], harm: &str) {
+/// `accident` is staged so that one of the first seeds shows the harm.
+fn expect_harm(rule: Rule, harm: &str, accident: fn(&mut Sites)) {
     let simulation = Isolated::new(move |_| {
         switch_off(Some(rule));
         let mut recorders = Recorders::random();
         recorders.has_own_faults = false;
-        let mut sites = begin(1, faults.to_vec(), recorders);
+        let mut sites = begin(1, Vec::new(), recorders);
         sites.run_for(700);
         sites.judge.has_rate_limit = rule == Rule::AwaitCheckpoint;
-        sites.end_program(HOME.copier_hosts()[0]);
-        sites.faults.no_start_until_ms = sites.disturb(2200);
-        strike_for(&mut sites, 1000);
+        accident(&mut sites);
         sites.run_for(2200);
     });
     simulation.search_for_violation(0..100, harm);
@@ -145,22 +146,40 @@ fn expect_harm(rule: Rule, faults: &'static [Fault], harm: &str) {
 
 #[test]
 fn listed_time_is_replaced_if_no_recorder_is_fenced() {
-    expect_harm(Rule::FenceBackup, &[Fault::SecondCopier], store::REPLACED);
+    expect_harm(Rule::FenceBackup, store::REPLACED, |sites| {
+        stay_away(sites, &[Fault::SecondCopier])
+    });
 }
 
 #[test]
 fn backup_mixes_two_branches_if_its_end_is_not_matched() {
-    expect_harm(Rule::MatchCopiedEnd, &[Fault::PowerLoss], TWO_BRANCHES);
+    expect_harm(Rule::MatchCopiedEnd, TWO_BRANCHES, |sites| {
+        stay_away(sites, &[Fault::PowerLoss])
+    });
+}
+
+#[test]
+fn backup_mixes_two_branches_if_an_equal_epoch_is_believed() {
+    expect_harm(Rule::CompareDespiteEqualEpoch, TWO_BRANCHES, |sites| {
+        sites.roll_back(HOME)
+    });
 }
 
 #[test]
 fn deleted_key_lives_on_if_a_late_gap_is_passed() {
-    expect_harm(Rule::StopAtLateGap, &[], LIVES_ON);
+    expect_harm(Rule::StopAtLateGap, LIVES_ON, |sites| stay_away(sites, &[]));
+}
+
+#[test]
+fn value_is_lost_if_silence_counts_as_a_gap() {
+    expect_harm(Rule::AwaitProofOfGap, LAST_VALUE, fall_silent);
 }
 
 #[test]
 fn position_runs_ahead_if_no_end_is_awaited() {
-    expect_harm(Rule::AwaitCheckpoint, &[], AHEAD_OF_OUTPUT);
+    expect_harm(Rule::AwaitCheckpoint, AHEAD_OF_OUTPUT, |sites| {
+        stay_away(sites, &[])
+    });
 }
 
 #[test]

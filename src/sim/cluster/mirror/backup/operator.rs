@@ -9,6 +9,7 @@ use super::recorders::selection;
 use super::store::garble;
 use super::times::{PREFIX, Spans, Time};
 use crate::cluster::setup::pick;
+use crate::cluster::workloads::transactions::INPUT;
 use crate::isolation::{note, now_ms};
 use kavka_cluster_client::Cluster;
 use kavka_mirror::backup::Backup;
@@ -41,11 +42,6 @@ impl Wish {
 }
 
 impl Output {
-    fn says(&self, words: &str) -> bool {
-        self.lines.contains(words)
-            || matches!(&self.result, Some(Err(error)) if error.to_string().contains(words))
-    }
-
     fn fails_with(&self, words: &str) -> bool {
         matches!(self.result, Some(Err(_))) && self.says(words)
     }
@@ -59,11 +55,7 @@ impl Sites {
     ) -> Output {
         let host = Link { from: 0, to: site }.command_host();
         self.start_on_backup(host, site, run);
-        let output = self.programs[&host].1.clone();
-        self.maybe_let_expiry_overtake(host);
-        self.run_until("a command has ended", |sites| sites.has_ended(host));
-        self.end_program(host);
-        output.take()
+        self.await_command(host)
     }
 
     fn has_expired(&self, time: &Time) -> bool {
@@ -92,10 +84,22 @@ impl Sites {
                 listed.iter().all(is_genuine) && kept.all(|it| listed.contains(&(it.number, it.wall_ms()))),
                 "the list is wrong: {listed:?}"
             );
-            backup.verify(at_ms, OnLoss::Accept).await
+            backup.verify(at_ms, OnLoss::Fail).await
         });
+        // Without a time, it judges the one that is the newest when it looks.
+        let mut judged = self.recorders().store.0.lock().times[time.number - 1..].to_vec();
+        judged.truncate(if verifies_all { usize::MAX } else { 1 });
+        let has_groups = true;
         match &output.result {
-            None | Some(Ok(()) | Err(MirrorError::Store(StoreError::Unavailable(_)))) => {}
+            None | Some(Err(MirrorError::Store(StoreError::Unavailable(_)))) => {}
+            Some(Ok(())) => self.check_whole_time(
+                judged.iter().find(|it| it.complete_ms.is_some()).unwrap_or(&time),
+                has_groups,
+                &output,
+            ),
+            Some(Err(_))
+                if output.ends_with_error("--accept-loss")
+                    && judged.iter().any(|it| self.may_lack_something(it)) => {}
             Some(Err(error)) => assert!(
                 self.has_expired(&time) && !error.to_string().contains("fault"),
                 "time {} is not verified: {error}",
@@ -120,6 +124,7 @@ impl Sites {
         let at_ms = next.map_or(time.wall_ms(), |it| pick(&[time.wall_ms(), it.wall_ms() - 1]));
         // A site's invariants go by its own setup, but a topic would bring along that of its source.
         let is_unclean = self.worlds[site].setup.has_unclean_elections.to_string();
+        let on_loss = self.on_loss();
         self.run_on_backup(site, async move |backup, destination| {
             let restoration = Restoration {
                 destination,
@@ -134,8 +139,7 @@ impl Sites {
                 applies_retention: false,
                 skips_damaged: skipped.is_some(),
                 takes_partial_copies: false,
-                // The times during a first copy are restored too.
-                on_loss: OnLoss::Accept,
+                on_loss,
                 is_dry_run: false,
             };
             let taken = backup.restore(&restoration).await?;
@@ -154,7 +158,7 @@ impl Sites {
 
     /// Repeats the command, which is struck too, until it has succeeded. Returns false if it never can.
     pub fn restore(&mut self, wish: &Wish) -> bool {
-        let (began_ms, mut strikes, mut lines) = (now_ms(), 0..pick(&[0, 1, 3]), String::new());
+        let (began_ms, mut strikes, mut output) = (now_ms(), 0..pick(&[0, 1, 3]), Output::default());
         self.note_restore(wish, i64::MAX);
         loop {
             if strikes.next().is_some() {
@@ -166,14 +170,14 @@ impl Sites {
                     fastrand::i64(10..pick(&[150, 400])),
                 );
             }
-            let output = self.attempt_restore(wish);
-            lines += &output.lines;
-            if output.result == Some(Ok(())) {
+            output = self.attempt_restore(wish).after(output);
+            if output.is_success() {
                 break;
             } else if self.has_expired(&wish.time)
                 || (wish.skipped.is_some() && output.says("too few to abort"))
             {
                 note("the restore is given up");
+                self.accepts_loss = false;
                 return false;
             }
             assert!(
@@ -181,7 +185,14 @@ impl Sites {
                 "no progress: the restore ends with {:?}",
                 output.result
             );
+            // The operator accepts what the backup lacks, but not what a fault of the cluster keeps out.
+            self.accepts_loss |= output.ends_with_error("--accept-loss")
+                && self.may_lack_something(&wish.time)
+                && now_ms() > self.faults.end_ms.max(self.judge.disturbed_until_ms);
             self.run_for(fastrand::i64(1..200));
+        }
+        if !std::mem::take(&mut self.accepts_loss) {
+            self.check_whole_time(&wish.time, wish.names.contains_key(INPUT.name), &output);
         }
         self.note_restore(wish, now_ms());
         let warnings = wish
@@ -193,7 +204,7 @@ impl Sites {
                 .iter()
                 .flat_map(|(topic, spans)| ranges(topic, spans)),
         ) {
-            assert!(lines.contains(&words), "the restore does not tell of {words}");
+            assert!(output.says(&words), "the restore does not tell of {words}");
         }
         true
     }

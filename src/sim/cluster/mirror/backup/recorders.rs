@@ -34,6 +34,8 @@ pub struct Recorders {
     object_bytes: usize,
     stop: Notify,
     judged_count: Cell<usize>,
+    /// The newest time when a single backup has succeeded, by its machine.
+    single_successes: RefCell<BTreeMap<HostId, Arc<Time>>>,
 }
 
 impl Recorders {
@@ -48,6 +50,7 @@ impl Recorders {
             object_bytes: pick(&[100, 500, 3000]),
             stop: Notify::new(),
             judged_count: Cell::new(0),
+            single_successes: RefCell::default(),
         }
     }
 }
@@ -136,6 +139,9 @@ impl Sites {
                 reached_ms >= Some(began_ms),
                 "a recorder succeeds, but has left {newest}"
             );
+            if is_single {
+                all.single_successes.borrow_mut().insert(host, newest);
+            }
             Ok(())
         });
     }
@@ -154,9 +160,17 @@ impl Sites {
         let all = self.recorders.clone().unwrap();
         let mut store = all.store.0.lock();
         store.apply_late_changes();
-        let new = store.times[all.judged_count.replace(store.times.len())..].to_vec();
+        let judged_count = all.judged_count.replace(store.times.len());
+        let new = store.times[judged_count..].to_vec();
+        for pair in store.times[judged_count.saturating_sub(1)..].windows(2) {
+            self.check_no_group_dropped(&pair[0], &pair[1]);
+        }
         drop(store);
         new.iter().for_each(|time| self.judge_time(time));
+        for (host, time) in all.single_successes.take() {
+            let has_groups = true;
+            self.check_whole_time(&time, has_groups, &self.programs[&host].1.borrow());
+        }
         if now_ms() % 50 == 0 {
             self.supervise_recorders();
             if all.has_own_faults && now_ms() < self.faults.end_ms && fastrand::u8(..12) == 0 {

@@ -75,10 +75,12 @@ impl Sites {
                     }
                 });
                 let stored = wish.time.topics[INPUT.name].positions.get(group);
-                assert_eq!(
-                    found,
-                    *stored.unwrap_or(&NO_POSITION),
-                    "{group} has a wrong position on {new}"
+                let stored = *stored.unwrap_or(&NO_POSITION);
+                // What is skipped may be the group's output, so the restore sets the group back.
+                let may_be_set_back = wish.skipped.as_ref().is_some_and(|it| it.0 != INPUT.name);
+                assert!(
+                    found == stored || (may_be_set_back && (0..stored).contains(&found)),
+                    "{group} has the position {found} on {new}, not {stored}"
                 );
             }
         }

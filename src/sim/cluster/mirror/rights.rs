@@ -1,0 +1,115 @@
+//! Takes rights away from the mirror and the backup for a while. All clients are anonymous, so the ACLs tell
+//! them apart by their machines.
+
+use super::super::setup::pick;
+use super::super::workloads::client::{Client, pause, text};
+use super::super::workloads::producers::COMPACTED;
+use super::super::workloads::transactions::INPUT;
+use super::applications::{GROUPS, OUTPUT, TRIMMED};
+use super::sites::{Link, SiteId, Sites};
+use crate::isolation::note;
+use kavka_io::sim_network::SimHost;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::messages::create_acls_request::AclCreation;
+use kavka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kavka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest};
+use kavka_security::acl::{AclOperation, CLUSTER_NAME, ResourceType, codes};
+
+/// The names of the resources that have a DENY.
+pub fn denied_in(image: &MetadataImage) -> Vec<String> {
+    let denials = image
+        .acls
+        .by_id
+        .values()
+        .filter(|it| it.permission_type == codes::DENY);
+    denials.map(|it| it.resource_name.to_string()).collect()
+}
+
+pub async fn lift_denials(mut admin: Client) {
+    let filter = DeleteAclsFilter::default()
+        .with_resource_type_filter(codes::ANY)
+        .with_resource_name_filter(None)
+        .with_pattern_type_filter(codes::ANY)
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_operation(codes::ANY)
+        .with_permission_type(codes::DENY);
+    while !denied_in(&admin.invariants.borrow().metadata).is_empty() {
+        let request = DeleteAclsRequest::default().with_filters(vec![filter.clone()]);
+        let _ = admin.send_to(pick(&admin.setup.brokers), 3, request).await;
+        pause(20..50).await;
+    }
+}
+
+/// A resource with any ACL is closed to all whom none allows, so an ALLOW for everybody comes first.
+fn denial(link: Link, kind: ResourceType, name: &str, operation: i8) -> Vec<AclCreation> {
+    let acl = |permission, host: &str, operation| {
+        AclCreation::default()
+            .with_resource_type(kind as i8)
+            .with_resource_name(text(name))
+            .with_resource_pattern_type(codes::LITERAL)
+            .with_principal(text("User:*"))
+            .with_host(text(host))
+            .with_operation(operation)
+            .with_permission_type(permission)
+    };
+    let mut acls = vec![acl(codes::ALLOW, "*", codes::ALL_OPERATIONS)];
+    for host in link.copier_hosts().into_iter().chain([link.command_host()]) {
+        acls.push(acl(codes::DENY, &SimHost::ip_of(host).to_string(), operation));
+    }
+    acls
+}
+
+impl Sites {
+    /// No client can learn of a topic that it was never allowed to describe.
+    fn has_seen(&self, link: Link, topic: &str) -> bool {
+        match self.recorders {
+            Some(_) => self
+                .kept_times()
+                .last()
+                .is_some_and(|it| it.topics.contains_key(topic)),
+            None => self.is_copying(link.to, topic),
+        }
+    }
+
+    /// Denies the programs of `link` a topic or a group of `site`.
+    pub fn deny(&mut self, link: Link, site: SiteId) {
+        let (topic, group) = (pick(&[INPUT, OUTPUT, COMPACTED, TRIMMED]).name, pick(&GROUPS));
+        let on_topic = |operation| denial(link, ResourceType::Topic, topic, operation);
+        let on_group = denial(link, ResourceType::Group, group, codes::ALL_OPERATIONS);
+        let (what, acls) = match fastrand::u8(..5) {
+            0 => (format!("the group {group}"), on_group),
+            1 => {
+                let on_list = denial(
+                    link,
+                    ResourceType::Cluster,
+                    CLUSTER_NAME,
+                    AclOperation::Describe as i8,
+                );
+                (
+                    format!("the group {group}, which it hides"),
+                    [on_group, on_list].concat(),
+                )
+            }
+            2 | 3 if self.has_seen(link, topic) => (
+                format!("{topic}, which it hides"),
+                on_topic(codes::ALL_OPERATIONS),
+            ),
+            _ => {
+                let operation = pick(&[AclOperation::Read, AclOperation::DescribeConfigs]);
+                (format!("{operation:?} on {topic}"), on_topic(operation as i8))
+            }
+        };
+        let duration_ms = pick(&[200, 900, 1800]);
+        note(format_args!(
+            "for {duration_ms} ms, site {site} denies {link:?} {what}"
+        ));
+        self.disturb(duration_ms as i64);
+        self.worlds[site].spawn(async move |mut admin| {
+            let request = CreateAclsRequest::default().with_creations(acls);
+            let _ = admin.send_to(pick(&admin.setup.brokers), 3, request).await;
+            pause(duration_ms..duration_ms + 1).await;
+            lift_denials(admin).await;
+        });
+    }
+}
