@@ -199,7 +199,10 @@ impl Mirror {
         self.store.update(&give_back).await?;
         let standstill = self.await_rest(topics, promotion.patience).await?;
         self.check_is_own_source().await?;
-        let mut judgement = Box::pin(self.judge(&self.survey().await?, &promotion.topics)).await?;
+        let survey = self.survey().await?;
+        self.check_no_latecomer(topics, &promotion.topics, &survey.copy)
+            .or_else(|error| refuse!("{error}\nNothing was promoted."))?;
+        let mut judgement = Box::pin(self.judge(&survey, &promotion.topics)).await?;
         judgement.merge(self.judge_uncopied_groups(topics).await?);
         self.fail_at_loss(&judgement)
             .or_else(|error| refuse!("{error}\nNothing was promoted."))?;
@@ -224,6 +227,24 @@ impl Mirror {
             Ok(()) => refuse!("{error}\nNothing was promoted, and the copy goes on."),
             Err(_) => refuse!("{error}\nThe promotion is not finished. Run this command again."),
         }
+    }
+
+    /// A copy may have been begun, or have become visible, since `taken` was chosen. It is no loss, since it
+    /// is being copied, but it would stay read-only.
+    fn check_no_latecomer(&self, taken: &TopicIds, patterns: &Patterns, copy: &Metadata) -> MirrorResult {
+        let mut late = self.copied_topics(&self.state());
+        late.retain(|name, id| {
+            patterns.matches(name)
+                && !taken.contains_key(name)
+                && copy.topic(name).is_ok_and(|it| id_of(it).as_ref() == Some(id))
+        });
+        if !late.is_empty() {
+            refuse!(
+                "These copies have appeared meanwhile: {}. Run this command again to promote them too.",
+                some_of(late.into_keys())
+            );
+        }
+        Ok(())
     }
 
     /// Returns the topics that could not be sealed. They hold up no other.
@@ -363,9 +384,10 @@ impl Mirror {
     async fn check_nothing_left(&self, patterns: &Patterns, named: &Judgement) -> MirrorResult {
         let judge = async || {
             self.check_is_own_source().await?;
-            self.judge(&self.survey().await?, patterns).await
+            let survey = self.survey().await?;
+            Ok((self.judge(&survey, patterns).await?, survey.copy))
         };
-        let judgement = self.destination.persist(judge).await.or_else(|error| {
+        let (judgement, copy) = self.destination.persist(judge).await.or_else(|error| {
             refuse!("The topics are promoted, but the source could not be checked for late records. {error}")
         })?;
         let what = match judgement.clone().only(|kind| kind != Kind::Unseen).is_complete() {
@@ -375,7 +397,9 @@ impl Mirror {
         let verdict = judgement
             .without(named)
             .conclude(self.settings.on_loss, &self.print_remark);
-        verdict.or_else(|error| refuse!("The topics are promoted, but the source {what}. {error}"))
+        verdict.or_else(|error| refuse!("The topics are promoted, but the source {what}. {error}"))?;
+        self.check_no_latecomer(&TopicIds::new(), patterns, &copy)
+            .or_else(|error| refuse!("{error}\nThe other topics are promoted."))
     }
 }
 
