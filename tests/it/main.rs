@@ -47,6 +47,7 @@ mod mirror_status;
 mod msk_login;
 mod odd_requests;
 mod odd_settings;
+mod odd_sources;
 mod odd_surroundings;
 mod offsets;
 mod operators;
