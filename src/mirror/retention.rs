@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::configs::{self, POLICY, Values, is_marked, number};
+use crate::destination::{Failures, first_of};
 use crate::error::At;
 use crate::fitness::sizes_on_disk;
 use crate::positions::TopicIds;
@@ -115,11 +116,14 @@ impl Mirror {
                 .filter(|(_, it)| matches!(it.phase, Phase::Copying | Phase::Stopped { .. }))
                 .filter_map(|(name, it)| Some((name.clone(), it.id.clone()?))),
         );
-        self.switch_retention_off(&topics).await.map(drop)
+        first_of(self.switch_retention_off(&topics).await?.1)
     }
 
-    /// Returns the configs that the topics had. It passes over a topic that it may not describe or change.
-    async fn switch_retention_off(&self, topics: &TopicIds) -> MirrorResult<BTreeMap<String, Values>> {
+    /// Returns the configs that the topics had, and the topics that it could not change.
+    async fn switch_retention_off(
+        &self,
+        topics: &TopicIds,
+    ) -> MirrorResult<(BTreeMap<String, Values>, Failures)> {
         let names = Vec::from_iter(topics.keys().map(String::as_str));
         let described =
             configs::describe(&self.destination, &names, &[BY_TIME, BY_SIZE, POLICY, MARK_KEY]).await;
@@ -142,13 +146,13 @@ impl Mirror {
         let marked = found.iter().filter(|(_, values)| is_marked(values));
         let changes =
             marked.map(|(name, values)| (name.clone(), self.changes_of_copy(values, &Values::new())));
-        self.destination.set_configs(&changes.collect()).await?;
-        Ok(found)
+        let unset = self.destination.set_configs(&changes.collect()).await?;
+        Ok((found, unset.failures))
     }
 
     /// A forced promotion cannot ask the source, so it leaves off each limit that could delete at once.
     pub(crate) async fn withhold_stale_retention(&self, topics: &TopicIds) -> MirrorResult {
-        let found = self.switch_retention_off(topics).await?;
+        let (found, _) = self.switch_retention_off(topics).await?;
         let deletes = |name: &&String| {
             let policy = found.get(*name).and_then(|it| it.get(POLICY));
             policy.is_none_or(|it| it.contains("delete"))

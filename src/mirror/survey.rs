@@ -8,6 +8,7 @@ use crate::clusters::read_upstream;
 use crate::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate, lacking_beginning};
 use crate::cut_over::reversal::{Relation, relation};
 use crate::error::At;
+use crate::fitness::sizes_on_disk;
 use crate::reading::{Offsets, answer_for, may_be, offsets, partitions_of, some_offsets};
 use crate::retention::{self, BY_SIZE, BY_TIME};
 use crate::settings::is_reserved;
@@ -192,18 +193,33 @@ impl Mirror {
     /// The offsets below which the retention in the mirror's file may have deleted, if it sets one.
     async fn expired_by_own_retention(&self, names: &[TopicPartition]) -> MirrorResult<Offsets> {
         let own = &self.settings.topic_configs;
-        if retention::limit(own, BY_SIZE).is_some() {
-            return Ok(names.iter().map(|name| (name.clone(), i64::MAX)).collect());
+        let mut first_kept = Offsets::new();
+        if let Some(ms) = retention::limit(own, BY_TIME) {
+            let oldest_ms = self.clock.now_ms().saturating_sub(ms).max(0);
+            first_kept = offsets(&self.source, names, oldest_ms).await.at_source()?;
+            first_kept
+                .values_mut()
+                .filter(|it| **it < 0)
+                .for_each(|it| *it = i64::MAX);
         }
-        let Some(ms) = retention::limit(own, BY_TIME) else {
-            return Ok(Offsets::new());
-        };
-        let oldest_ms = self.clock.now_ms().saturating_sub(ms).max(0);
-        let mut first_kept = offsets(&self.source, names, oldest_ms).await.at_source()?;
-        first_kept
-            .values_mut()
-            .filter(|it| **it < 0)
-            .for_each(|it| *it = i64::MAX);
+        if let Some(bytes) = retention::limit(own, BY_SIZE) {
+            // Retention leaves at least its limit, though compaction may then take some. Nobody tells the
+            // size of a tiered log.
+            let least = if own.contains_key("remote.storage.enable") {
+                0
+            } else {
+                bytes as u64 / 2
+            };
+            let sizes = sizes_on_disk(
+                &self.destination,
+                &self.destination.nodes().await.at_destination()?,
+            )
+            .await;
+            let full = names
+                .iter()
+                .filter(|it| sizes.get(it).is_some_and(|size| *size >= least));
+            first_kept.extend(full.map(|name| (name.clone(), i64::MAX)));
+        }
         Ok(first_kept)
     }
 
@@ -226,14 +242,10 @@ impl Mirror {
         for (name, source) in originals {
             let copy = copies.remove(&name).unwrap_or(Ok(0..0)).at_destination();
             let both = source.at_source().and_then(|source| Ok((source, copy?)));
-            let Some((mut source, mut copy)) = judgement.seen(Part::Records, &name.to_string(), both) else {
+            let Some((source, mut copy)) = judgement.seen(Part::Records, &name.to_string(), both) else {
                 continue;
             };
-            let (topic, entry) = (state.topics.get(&*name.topic), state.partition(&name));
-            if let Some(entry) = entry.filter(|it| (0..it.skipped_to).contains(&source.start)) {
-                // A new leader can show offsets again that the former one had deleted.
-                source.start = entry.skipped_to;
-            }
+            let topic = state.topics.get(&*name.topic);
             let mut excuse =
                 |text: &str| judgement.add(Kind::Excluded, Part::Records, format!("{} {text}", name.topic));
             let mut stage = Stage::Growing;

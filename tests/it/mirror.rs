@@ -139,6 +139,7 @@ fn way_back_discards_records_only_on_request() {
     old.start_again();
     mirror.start("reverse");
     mirror.wait_for("orders is stopped");
+    assert_eq!(produce(&old, "orders", "stray"), Err(44));
     mirror.expect("verify --reverse", 1, &["orders-0: the source has other records"]);
     mirror.expect(
         "recopy --topics .* --execute",

@@ -9,7 +9,7 @@ use crate::copy_append::Copier;
 use crate::mirror::{produce, run, values, wait_for};
 use crate::support::client::Client;
 use crate::support::mirror::MirrorFile;
-use crate::support::node::{Node, wait_until};
+use crate::support::node::Node;
 use crate::support::topic;
 
 /// Creates a topic with four records of different keys, which are an hour old.
@@ -96,6 +96,7 @@ fn copy_that_lacks_records_is_promoted_only_on_request() {
     );
     mirror.expect("verify --accept-loss", 0, &[lack]);
     mirror.expect("check", 1, &[lack]);
+    MirrorFile::new(&old, &new, "topic.config.retention.bytes=9000").expect("verify", 1, &[lack]);
 
     mirror.expect("recopy --topics other --execute", 0, &["other is deleted"]);
     mirror.start("run");
@@ -179,9 +180,7 @@ fn forced_promotion_passes_odd_topics_and_a_drill_leaves_a_copy() {
     mirror.kill();
     mirror.start("reverse");
     wait_for(&old, "status --output text", "has stopped the topic aged");
-    wait_until("the old side is read-only", || {
-        produce(&old, "aged", "late") == Err(44)
-    });
+    assert_eq!(produce(&old, "aged", "production"), Ok(5));
 }
 
 #[test]

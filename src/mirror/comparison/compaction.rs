@@ -4,7 +4,7 @@
 //! key. It also removes an old tombstone, and a marker whose transaction has no records left. So a lacking
 //! record stays in doubt until the walk over the log meets its key again, or its abort marker.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
 use crate::reading::records::Content;
@@ -15,9 +15,10 @@ pub(super) struct Doubts {
     /// A tombstone from before this time may have expired.
     tombstone_horizon_ms: i64,
     hasher: RandomState,
-    /// The offset of each record in doubt, by the hash of its key.
-    offsets: HashMap<u64, i64>,
-    /// The hashes and offsets of the lacking records in each producer's open transaction, and their number.
+    /// The hash of the key and the offset of each record in doubt.
+    offsets: BTreeSet<(u64, i64)>,
+    /// The same for the records in each producer's open transaction that are in doubt, or that would settle a
+    /// doubt if they were committed, and their number.
     undecided: HashMap<i64, Vec<(u64, i64)>>,
     undecided_count: usize,
     /// The producers whose open transaction has records in the copy.
@@ -31,7 +32,7 @@ impl Doubts {
             capacity,
             tombstone_horizon_ms,
             hasher: RandomState::new(),
-            offsets: HashMap::new(),
+            offsets: BTreeSet::new(),
             undecided: HashMap::new(),
             undecided_count: 0,
             need_marker: HashSet::new(),
@@ -53,18 +54,37 @@ impl Doubts {
     pub fn pass(&mut self, content: &Content) {
         let Some(key) = &content.record.key else { return };
         if !content.is_marker {
-            self.offsets.remove(&self.hasher.hash_one(key));
+            let (hash, offset) = (self.hasher.hash_one(key), content.record.offset);
+            if !content.is_transactional {
+                self.replace_earlier(hash, offset);
+            } else if self
+                .offsets
+                .range((hash, i64::MIN)..=(hash, offset))
+                .next()
+                .is_some()
+            {
+                self.undecided
+                    .entry(content.producer.0)
+                    .or_default()
+                    .push((hash, offset));
+                self.undecided_count += 1;
+            }
             return;
         }
         self.need_marker.remove(&content.producer.0);
         let decided = self.undecided.remove(&content.producer.0).unwrap_or_default();
         self.undecided_count -= decided.len();
-        if matches!(ControlRecordType::parse_key(key), Ok(ControlRecordType::Abort)) {
-            for (hash, offset) in decided {
-                if self.offsets.get(&hash) == Some(&offset) {
-                    self.offsets.remove(&hash);
-                }
+        for (hash, offset) in decided {
+            match ControlRecordType::parse_key(key) {
+                Ok(ControlRecordType::Abort) => drop(self.offsets.remove(&(hash, offset))),
+                _ => self.replace_earlier(hash, offset),
             }
+        }
+    }
+
+    fn replace_earlier(&mut self, hash: u64, offset: i64) {
+        while let Some(&earlier) = self.offsets.range((hash, i64::MIN)..(hash, offset)).next() {
+            self.offsets.remove(&earlier);
         }
     }
 
@@ -80,24 +100,21 @@ impl Doubts {
         if content.is_marker && self.need_marker.contains(&producer) {
             self.lost_markers.push(record.offset);
         }
-        self.pass(content);
         let has_expired = record.value.is_none() && record.timestamp <= self.tombstone_horizon_ms;
         if let Some(key) = record.key.as_ref().filter(|_| !content.is_marker && !has_expired) {
-            let hash = self.hasher.hash_one(key);
-            self.offsets.insert(hash, record.offset);
-            if content.is_transactional {
-                self.undecided
-                    .entry(producer)
-                    .or_default()
-                    .push((hash, record.offset));
-                self.undecided_count += 1;
-            }
+            self.offsets.insert((self.hasher.hash_one(key), record.offset));
         }
+        self.pass(content);
     }
 
     /// The offsets that compaction does not explain, in ascending order.
     pub fn unexplained(self) -> Vec<i64> {
-        let mut offsets = Vec::from_iter(self.offsets.into_values().chain(self.lost_markers));
+        let mut offsets = Vec::from_iter(
+            self.offsets
+                .into_iter()
+                .map(|(_, offset)| offset)
+                .chain(self.lost_markers),
+        );
         offsets.sort_unstable();
         offsets
     }
@@ -151,6 +168,9 @@ mod compaction_test {
             ("-a=t -a=1 abort", vec![1]),
             ("-a=t commit -b=t abort", vec![0]),
             ("-a=t -commit a=1", vec![]),
+            ("-a=1 a=t abort", vec![0]),
+            ("-a=1 -a=t -abort", vec![0]),
+            ("-a=1 a=t commit", vec![]),
             ("a=t -abort", vec![1]),
         ] {
             assert_eq!(after(log).unexplained(), expected, "{log}");

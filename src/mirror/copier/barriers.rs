@@ -110,7 +110,7 @@ impl Copier<'_> {
                     Some(entry) => {
                         entry.mirror == mirror.settings.name && !matches!(entry.phase, Phase::Promoted { .. })
                     }
-                    None => !self.left_out.borrow().contains_key(name),
+                    None => !self.foreign_topics.borrow().contains(name),
                 }
         };
         let chosen = before
@@ -164,9 +164,7 @@ impl Copier<'_> {
                 entry.mirror == self.mirror.settings.name
                     && matches!(entry.phase, Phase::Copying | Phase::Returning)
             }
-            _ => {
-                !self.left_out.borrow().contains_key(topic) && !self.copied_from_here.borrow().contains(topic)
-            }
+            _ => !self.left_out.borrow().contains_key(topic) && !self.foreign_topics.borrow().contains(topic),
         };
         barrier.holdup(|name| is_awaited(&name.topic).then(|| self.reached(name)))
     }

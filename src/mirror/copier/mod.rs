@@ -54,8 +54,8 @@ struct Copier<'a> {
     /// What the jobs have last found the copy to lack.
     findings: RefCell<BTreeMap<Part, Judgement>>,
     left_out: RefCell<BTreeMap<String, String>>,
-    /// The topics of the source that are themselves copies of the destination's.
-    copied_from_here: RefCell<BTreeSet<String>>,
+    /// The source's topics whose names the destination uses for its own, or for another mirror's.
+    foreign_topics: RefCell<BTreeSet<String>>,
 }
 
 impl Mirror {
@@ -84,7 +84,7 @@ impl Mirror {
                 jobs: Jobs::new("mirror", self.settings.second, &self.print),
                 findings: RefCell::default(),
                 left_out: RefCell::default(),
-                copied_from_here: RefCell::default(),
+                foreign_topics: RefCell::default(),
             };
             Err(copier.run().await)
         })

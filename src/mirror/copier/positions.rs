@@ -239,6 +239,16 @@ impl Copier<'_> {
                 }
             }
         }
+        for name in self.left_out.borrow().keys() {
+            if !self.foreign_topics.borrow().contains(name) && passed.barrier.has_records_of(name) {
+                grade = Grade::Provisional;
+                let text = format!(
+                    "A forced promotion would put all groups back to where they were before {name} was left out, \
+                     because it may hold their output. Remove the cause, or name it in topics.exclude."
+                );
+                undone.add(Kind::Lag, Part::Groups, text);
+            }
+        }
         passed.barrier.limit(&mut passed.positions);
         positions::lift(
             &mut passed.positions,

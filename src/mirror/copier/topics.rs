@@ -42,11 +42,12 @@ type LeftOut = BTreeMap<String, String>;
 
 impl Copier<'_> {
     pub(super) async fn follow_topics(&self, memory: &mut TopicMemory) -> MirrorResult {
+        let mut result = Ok(());
         if !memory.has_switched_retention_off {
-            self.mirror.switch_all_retention_off().await?;
-            memory.has_switched_retention_off = true;
+            result = self.mirror.switch_all_retention_off().await;
+            memory.has_switched_retention_off = result.is_ok();
         }
-        self.look_at_topics(memory).await
+        self.look_at_topics(memory).await.and(result)
     }
 
     async fn look_at_topics(&self, memory: &mut TopicMemory) -> MirrorResult {
@@ -71,7 +72,7 @@ impl Copier<'_> {
                     .await,
             );
         }
-        self.copied_from_here.take();
+        self.foreign_topics.take();
         let (mut new, mut returning) = (Vec::new(), Vec::new());
         for (name, original) in source
             .known_topics()
@@ -90,10 +91,11 @@ impl Copier<'_> {
                 Relation::New => new.push(name),
                 Relation::Returning => returning.push(name),
                 Relation::Taken(reason) => drop(left_out.insert(name.to_owned(), reason)),
-                Relation::CopiedFromHere => drop(self.copied_from_here.borrow_mut().insert(name.to_owned())),
+                Relation::CopiedFromHere => drop(self.foreign_topics.borrow_mut().insert(name.to_owned())),
                 Relation::Known => {}
             }
         }
+        self.foreign_topics.borrow_mut().extend(left_out.keys().cloned());
         result = result.and(self.free_names(&left_out, &copy).await);
         for names in new.chunks(TOPICS_AT_ONCE) {
             result = result.and(Box::pin(self.begin(names, [&source, &copy], upstream, &mut left_out)).await);

@@ -12,7 +12,7 @@ use kavka_cluster_client::mirror_state::{Change, Phase, State};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 
-fn add_failure(judgement: &mut Judgement, error: &MirrorError) {
+fn add_failure(judgement: &mut Judgement, error: impl std::fmt::Display) {
     judgement.add(
         Kind::Missing,
         Part::Groups,
@@ -99,11 +99,20 @@ impl Mirror {
         self.store.update(&note).await?;
         let fence = async || self.store.update(&still_sealing).await;
         let failures = self.destination.commit_all(commits, fence).await?;
-        for error in failures
-            .into_values()
-            .chain(here.read.errors().map(MirrorError::Destination))
-        {
-            add_failure(&mut judgement, &error);
+        let unread = here
+            .read
+            .failed
+            .iter()
+            .map(|(group, error)| (group.clone(), MirrorError::Destination(group.error(error))));
+        // Once the topics are open, no command sets positions on them, so the user needs all the numbers.
+        for (group, error) in failures.into_iter().chain(unread) {
+            let offsets = wanted.get(&group).into_iter().flatten();
+            let offsets =
+                Vec::from_iter(offsets.map(|(name, (offset, _))| format!("{offset} in {name}"))).join(", ");
+            add_failure(
+                &mut judgement,
+                format!("{error} It should begin at the offsets {offsets}."),
+            );
         }
         Ok(judgement)
     }

@@ -4,14 +4,14 @@
 //! there with the same records, then A is a prefix of B, and the mirror from B to A just goes on. A is marked
 //! before that is checked, or a producer could write in between.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::clusters::removal_of_parts;
 use crate::configs::{self, COPIED_KEYS, Retention, Values, limits};
 use crate::destination::first_of;
 use crate::error::{At, refuse, stop};
 use crate::matching::{LastCopied, Tail, end_of, match_tails};
-use crate::reading::{Place, answer_for, id_of, partitions_of, some_offsets};
+use crate::reading::{Place, answer_for, id_of, offsets, partitions_of, some_offsets};
 use crate::retention;
 use crate::{Mirror, MirrorError, MirrorResult, Settings, history};
 use kavka_cluster_client::mirror_state::{
@@ -119,7 +119,7 @@ impl Sides<'_> {
 
 impl Mirror {
     /// `names` must be `Relation::Returning`. One that has gone its own way is stopped. It keeps the mark,
-    /// because `recopy` would delete whatever producers still wrote to it.
+    /// because `recopy` would delete whatever producers still wrote to it, unless it is in use.
     pub(crate) async fn take_back(
         &self,
         names: &[&str],
@@ -144,19 +144,27 @@ impl Mirror {
         }
         let claims = self.claim_back(&sides, &configs).await?;
         let marked = limits(MARK, &self.retention_while_marked());
-        let marks = claims.keys().map(|topic| (topic.clone(), marked.clone()));
+        let in_use = self.still_in_use(&sides, &claims).await?;
+        let unused = || claims.keys().filter(|topic| !in_use.contains(*topic));
+        let marks = unused().map(|topic| (topic.clone(), marked.clone()));
         result = result.and(first_of(
             self.destination.set_configs(&marks.collect()).await?.failures,
         ));
         self.destination.settle().await;
-        let all = Vec::from_iter(claims.keys().flat_map(|topic| sides.partitions(topic)));
+        let all = Vec::from_iter(unused().flat_map(|topic| sides.partitions(topic)));
         let logs = self.destination.take_tickets(copy, &all).await?;
         let (mut changes, mut unmarked) = (self.adopt_positions(&claims, upstream).await?, BTreeMap::new());
         for (topic, claim) in &claims {
-            let phase = match self
-                .match_marked(topic, &sides, &logs, Retention::of(&configs[topic]))
-                .await
-            {
+            let matched = match in_use.contains(topic) {
+                true => Err(MirrorError::Stop(format!(
+                    "{topic} has taken records here since the other cluster was promoted."
+                ))),
+                false => {
+                    self.match_marked(topic, &sides, &logs, Retention::of(&configs[topic]))
+                        .await
+                }
+            };
+            let phase = match matched {
                 Ok(entries) => {
                     changes.extend(entries);
                     Phase::Copying
@@ -166,9 +174,9 @@ impl Mirror {
                     let is_open = |name: &TopicPartition| {
                         answer_for(&logs, name).is_ok_and(|it| !it.open_transactions.is_empty())
                     };
-                    if sides.partitions(topic).iter().any(is_open) {
+                    if in_use.contains(topic) || sides.partitions(topic).iter().any(is_open) {
                         unmarked.insert(topic.clone(), limits(&claim.max_message_bytes, &configs[topic]));
-                        reason += " It stays writable so that its transactions can end. Keep producers away from it.";
+                        reason += " It is in use, so it stays writable. Stop its producers before you copy it anew.";
                     }
                     Phase::Stopped {
                         reason,
@@ -190,6 +198,28 @@ impl Mirror {
         }
         first_of(self.destination.set_configs(&unmarked).await?.failures)?;
         self.store_if_claimed(&claims, changes).await.and(result)
+    }
+
+    /// The topics that have taken records since their copies were promoted. After a drill at the other site,
+    /// these are the production's, and must not refuse their producers even for a moment.
+    async fn still_in_use(&self, sides: &Sides<'_>, claims: &Claims) -> MirrorResult<BTreeSet<String>> {
+        let (mut by_time, mut in_use) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+        for topic in claims.keys() {
+            if let Phase::Promoted { at_ms } = sides.upstream.topics[topic].phase {
+                by_time.entry(at_ms).or_default().extend(sides.partitions(topic));
+            }
+        }
+        for (at_ms, names) in by_time {
+            let later = offsets(&self.destination, &names, at_ms).await.at_destination()?;
+            let ends = offsets(&self.destination, &names, LATEST)
+                .await
+                .at_destination()?;
+            let written = names
+                .iter()
+                .filter(|it| later[it] >= 0 && ends[it] > sides.recorded_end(it).offset);
+            in_use.extend(written.map(|it| it.topic.to_string()));
+        }
+        Ok(in_use)
     }
 
     async fn store_if_claimed(&self, claims: &Claims, changes: Vec<Change>) -> MirrorResult {

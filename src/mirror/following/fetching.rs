@@ -1,7 +1,4 @@
 //! Fetches the partitions of one track. While the sink writes one response, the next fetch is under way.
-//!
-//! A *probe* is a fetch of just those partitions that are behind and get nothing. It waits longer, which a
-//! read from an object store may need, and it tells a silent source from one that serves the others first.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -9,6 +9,9 @@
 //! A *route* names a partition's leader at the source, and where its copy lies. A *track* has the partitions
 //! with the same leaders. Each track makes its own requests, so a broker that hangs holds up no other. An
 //! *attempt* lasts from a partition's admission to its next error or its next route.
+//!
+//! A *probe* is a fetch of just those partitions that are behind and get nothing. It waits longer, which a
+//! read from an object store may need, and it tells a silent source from one that serves the others first.
 
 mod admission;
 mod fetching;

@@ -134,6 +134,11 @@ impl Barrier {
         }
     }
 
+    pub fn has_records_of(&self, topic: &str) -> bool {
+        let names = TopicPartition::new(topic, 0)..TopicPartition::new(topic, i32::MAX);
+        self.ends.range(names).any(|(_, end)| end.offset > 0)
+    }
+
     /// True if a mirror has not waited for this topic, although it may hold output that the copy lacks.
     pub fn has_bypassed(&self, topic: &str, entry: &TopicEntry) -> bool {
         match entry.phase {

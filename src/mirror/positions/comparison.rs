@@ -1,11 +1,15 @@
 //! Compares the positions of the two sides for `verify`.
 
+use std::collections::BTreeSet;
+
 use tokio::time::{Instant, sleep};
 
-use super::{TopicIds, hidden_groups, offset_in, read, stored};
+use super::{GroupsHere, Positions, PositionsRead, TopicIds, hidden_groups, offset_in, read, stored};
 use crate::completeness::{Judgement, Kind, Part};
 use crate::error::At;
+use crate::reading::{answer_for, some_offsets};
 use crate::{Mirror, MirrorResult, Patterns};
+use kavka_protocol::special_timestamps::EARLIEST;
 
 /// Within this time, a running copier gives a new group its positions or their floors.
 const NEW_GROUP_SECONDS: u32 = 15;
@@ -20,7 +24,43 @@ impl Mirror {
         Ok(judgement)
     }
 
-    /// An older position is lag. None at all is a loss, because the group would skip records if it moved now.
+    /// Also returns the destination's positions. Each thing is read before that which it follows, so that it
+    /// cannot seem to be ahead.
+    async fn risks_of_skipping(
+        &self,
+        earlier: &Positions,
+        topics: &TopicIds,
+    ) -> MirrorResult<(PositionsRead, Judgement)> {
+        let names = BTreeSet::from_iter(earlier.values().flat_map(|it| it.keys().cloned()));
+        let starts = some_offsets(&self.brief(&self.destination), &Vec::from_iter(names), EARLIEST)
+            .await
+            .at_destination()?;
+        let (groups, mut risks) = (Vec::from_iter(earlier.keys().cloned()), Judgement::default());
+        let here = GroupsHere::read(&self.destination, &groups, topics).await;
+        self.store.refresh().await?;
+        let latest = read(&self.source, &groups, topics).await.positions;
+        for (group, positions) in earlier {
+            let risk = here.group(group, &self.state(), topics).and_then(|here| {
+                positions.iter().find_map(|(name, (offset, _))| {
+                    let at_source = offset_in(&latest, group, name).unwrap_or(*offset);
+                    Some((
+                        name,
+                        here.risk_of_skipping(name, at_source, answer_for(&starts, name).unwrap_or(0))?,
+                    ))
+                })
+            });
+            if let Some((name, what)) = risk {
+                let id = &group.id;
+                let text = format!(
+                    "At the destination, the group {id} could skip records of {name}. It has {what}."
+                );
+                risks.add(Kind::Missing, Part::Groups, text);
+            }
+        }
+        Ok((here.read, risks))
+    }
+
+    /// An older position is lag, unless the group could skip records if it moved now.
     pub(crate) async fn compare_positions(&self, patterns: &Patterns) -> MirrorResult<Judgement> {
         let mut topics = self.copied_topics(&self.state());
         topics.retain(|name, _| patterns.matches(name));
@@ -35,16 +75,11 @@ impl Mirror {
             .read_positions(&self.source, known, &topics)
             .await
             .at_source()?;
-        let (groups, began) = (Vec::from_iter(source.positions.keys().cloned()), Instant::now());
+        let began = Instant::now();
         let here = loop {
-            let here = read(&self.destination, &groups, &topics).await;
-            let has_all = source.positions.iter().all(|(group, positions)| {
-                here.failed.contains_key(group)
-                    || positions
-                        .keys()
-                        .all(|name| offset_in(&here.positions, group, name).is_some())
-            });
-            if has_all || began.elapsed() > self.seconds(NEW_GROUP_SECONDS) {
+            let (here, risks) = self.risks_of_skipping(&source.positions, &topics).await?;
+            if risks.is_complete() || began.elapsed() > self.seconds(NEW_GROUP_SECONDS) {
+                judgement.merge(risks);
                 break here;
             }
             sleep(self.seconds(1)).await;
@@ -74,12 +109,6 @@ impl Mirror {
                 }
                 Some((name, ..)) => {
                     self.say(format!("Group {id}: its position in {name} is not copied yet."));
-                    if !here.failed.contains_key(group) {
-                        let text = format!(
-                            "The group {id} has no position in {name} at the destination, so it could skip records there."
-                        );
-                        judgement.add(Kind::Missing, Part::Groups, text);
-                    }
                 }
             }
         }

@@ -173,3 +173,28 @@ fn log_start_waits_only_for_a_while() {
         }
     }
 }
+
+#[test]
+fn position_that_is_absent_deleted_or_taken_back_could_skip_records() {
+    let name = TopicPartition::new("a", 0);
+    let own = Position {
+        offset: Some(90),
+        ..Position::default()
+    };
+    for (found, at_source, could_skip) in [
+        (None, 60, true),
+        (Some(10), 60, true),
+        (Some(10), 10, false),
+        (Some(50), 60, false),
+        (Some(90), 60, true),
+        (Some(91), 60, false),
+    ] {
+        let found = GroupPositions::from_iter(found.map(|offset| (name.clone(), (offset, String::new()))));
+        let here = GroupHere::new(found.clone(), |_| Some(&own));
+        assert_eq!(
+            here.risk_of_skipping(&name, at_source, 50).is_some(),
+            could_skip,
+            "{found:?}"
+        );
+    }
+}

@@ -80,6 +80,23 @@ impl GroupHere {
         self.standing != Standing::Running && self.foreign.iter().all(agrees)
     }
 
+    /// Says why the group could skip records if it moved now. `start` is the log start of the copy.
+    pub fn risk_of_skipping(
+        &self,
+        name: &TopicPartition,
+        at_source: i64,
+        start: i64,
+    ) -> Option<&'static str> {
+        match self.offset(name) {
+            None => Some("no position"),
+            Some(found) if found < start && start <= at_source => Some("a position before the log start"),
+            Some(found) if found > at_source.max(start) && !self.foreign.contains(name) => {
+                Some("a position that the source has since taken back")
+            }
+            Some(_) => None,
+        }
+    }
+
     /// What a copier commits. An equal position is committed again, so that it does not expire.
     pub fn to_publish(&self, wanted: &GroupPositions) -> GroupPositions {
         let follows = self.follows(wanted);
