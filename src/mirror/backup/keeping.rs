@@ -46,7 +46,10 @@ impl Keeping {
     pub fn jump_after(&self, last: &Checkpoint, at_ms: i64) -> Option<ClockJump> {
         let gap_ms = at_ms.saturating_sub(last.at_ms);
         let repeats = |jump: ClockJump| jump.gap_ms.abs_diff(gap_ms) <= gap_ms.unsigned_abs() / 4;
+        // A job that runs on Mondays and Wednesdays has gaps of two lengths, which take turns.
+        let covers = |jump: ClockJump| (gap_ms..=SCHEDULE_MS_MAX).contains(&jump.gap_ms);
         if gap_ms <= self.usual_gap_ms_max
+            || self.recent_jump(last).is_some_and(covers)
             || (gap_ms <= SCHEDULE_MS_MAX && last.clock_jump.is_some_and(repeats))
         {
             return last.clock_jump;
@@ -133,5 +136,11 @@ mod keeping_test {
     fn daily_and_weekly_schedules_are_no_jumps() {
         assert_eq!(kept_after(0..=70), (40, false));
         assert_eq!(kept_after((0..=70).step_by(7)), (40, false));
+    }
+
+    #[test]
+    fn schedule_with_uneven_gaps_still_expires() {
+        let (first_day, _) = kept_after((0..=700_i64).filter(|day| matches!(day % 14, 0 | 4)));
+        assert!((656..=670).contains(&first_day), "{first_day}");
     }
 }
