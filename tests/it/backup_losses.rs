@@ -166,6 +166,16 @@ fn backup_that_was_never_complete_passes_only_on_request() {
 }
 
 #[test]
+fn damaged_newest_checkpoint_is_passed_over_only_on_request() {
+    let (node, backup) = node_with_orders(&[]);
+    backup.add(&node, "a");
+    fs::write(backup.0.path().join("checkpoints/000000000099.json"), "torn").unwrap();
+    let line = "restore --rename orders=old --dry-run";
+    backup.expect(&node, line, 1, &["newest checkpoint is damaged"]);
+    backup.expect(&node, &format!("{line} --skip-damaged"), 0, &[]);
+}
+
+#[test]
 fn restore_knows_which_time_has_the_records() {
     let node = Node::start(&[
         ("log.initial.task.delay.ms", "0"),

@@ -59,6 +59,17 @@ impl Restore<'_> {
             checkpoint = backup.checkpoint_at(&timeline, times.first().copied()).await?;
             catalog = backup.read_document(&checkpoint.catalog).await?;
         }
+        if at_ms.is_none()
+            && checkpoint.number == timeline.newest.number
+            && timeline.numbers.last() > Some(&checkpoint.number)
+            && !settings.skips_damaged
+        {
+            refuse!(
+                "The newest checkpoint is damaged, so its records cannot be restored. --skip-damaged or --at {} \
+                 takes the time before it.",
+                iso(checkpoint.at_ms)
+            );
+        }
         self.tell_of_endings(&checkpoint, &endings, at_ms)?;
         if !self.store.state().backups.contains_key(&backup.url) {
             backup.remark(
