@@ -302,4 +302,26 @@ fn denied_topic_or_group_holds_up_no_other() {
     run(&node, &format!("acls --remove {acls}"));
     backup.expect(&node, "restore", 0, &["Restored 2 topics"]);
     assert_eq!(["shop", "audit"].map(|it| position(&node, it, "orders")), [3, 2]);
+
+    // Rights that are revoked after a complete backup are no lag.
+    let mut second = Folder::new();
+    second.expect(&node, ONCE, 0, &[]);
+    for acl in [
+        "--topic orders --allow-principal User:ANONYMOUS",
+        "--topic orders --deny-principal User:ANONYMOUS --operation Read",
+        "--topic other --deny-principal User:ANONYMOUS",
+    ] {
+        run(&node, &format!("acls --add --force {acl}"));
+    }
+    second.1 = Some(
+        second
+            .command(Some(&node), "backup run --interval 1s")
+            .spawn()
+            .unwrap(),
+    );
+    wait_until("the backup has noticed both", || {
+        let listed = second.expect(None, "backup list", 0, &[]);
+        listed.contains("orders is left out") && listed.contains("other is left out")
+    });
+    second.expect(None, "backup verify", 1, &["may not read it"]);
 }

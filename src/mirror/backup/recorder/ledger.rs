@@ -50,6 +50,8 @@ pub(super) struct Topic {
     pub places: Vec<Result<Place, String>>,
     /// A topic is fetched only once this process has read its configs.
     pub retention: Option<Retention>,
+    /// True while the source does not let the user describe it.
+    pub is_hidden: bool,
     /// The generation gets one more checkpoint.
     pub end: Option<(Cause, String)>,
     /// True until it is complete, if the copy before it was too slow. A third would do no better.

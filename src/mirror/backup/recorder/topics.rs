@@ -112,6 +112,7 @@ impl Recorder<'_> {
             else {
                 continue;
             };
+            topic.is_hidden = false;
             let name = std::sync::Arc::<str>::from(name);
             let place = |index| {
                 Place::of(metadata, &TopicPartition::new(name.clone(), index))
@@ -186,6 +187,9 @@ impl Recorder<'_> {
                 .at_source()?;
             missing.retain(|name| match view.topic(name) {
                 Err(error) if error.code() != ErrorCode::UnknownTopicOrPartition => {
+                    if let Some(topic) = self.ledger.borrow_mut().topics.get_mut(name) {
+                        topic.is_hidden = error.code() == ErrorCode::TopicAuthorizationFailed;
+                    }
                     result = Err(about(name, &error)).at_source();
                     false
                 }

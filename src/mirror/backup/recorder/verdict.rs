@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::{CHOOSING, READING_GROUPS, Recorder};
-use crate::MirrorResult;
 use crate::backup::findings::Wanted;
 use crate::backup::format::{Catalog, Checkpoint, Lacks};
 use crate::completeness::{Judgement, Kind, Part};
 use crate::error::refuse;
+use crate::{MirrorError, MirrorResult};
+use kavka_protocol::ErrorCode;
 
 pub(super) const READING_ACLS: &str = "reading the ACLs";
 pub(super) const READING_SCHEMAS: &str = "reading the schemas";
@@ -20,6 +21,21 @@ impl Recorder<'_> {
             "The backup has failed in {job}. {:.1000}",
             failures.get(job)?
         ))
+    }
+
+    /// The topics that the backup has begun, and may no longer read. Waiting does not bring their records.
+    fn denied_topics(&self) -> BTreeSet<String> {
+        let ledger = self.ledger.borrow();
+        let hidden = ledger.topics.iter().filter(|(_, it)| it.is_hidden);
+        let mut names = BTreeSet::from_iter(hidden.map(|(name, _)| name.clone()));
+        for (name, follower) in self.following.followers().iter() {
+            if let Some(MirrorError::Source(error)) = follower.obstacle()
+                && error.code() == ErrorCode::TopicAuthorizationFailed
+            {
+                names.insert(name.topic.to_string());
+            }
+        }
+        names
     }
 
     /// What the checkpoint lacks that has these schemas and ACLs. `before` is what the last one lacked.
@@ -40,7 +56,14 @@ impl Recorder<'_> {
             lacks.groups = lacks.groups.or(before.groups);
             lacks.hidden_groups = lacks.hidden_groups.or(before.hidden_groups);
         }
-        lacks.topics.retain(|name, _| !ledger.topics.contains_key(name));
+        // A topic of an earlier run is not fetched either until its configs are read.
+        lacks
+            .topics
+            .retain(|name, _| ledger.topics.get(name).is_none_or(|it| it.retention.is_none()));
+        for name in self.denied_topics() {
+            let reason = "The backup's user may not read it, so any newer records are missing.";
+            lacks.topics.insert(name, reason.to_owned());
+        }
         if checkpoint.schemas.is_none() {
             lacks.schemas = lacks.newer_schemas.take();
         } else if self.settings.registry.is_none() {
