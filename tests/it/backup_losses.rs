@@ -151,6 +151,27 @@ fn clock_that_has_jumped_expires_nothing() {
 }
 
 #[test]
+fn partial_copy_excuses_no_first_copy_and_no_group_passes_it() {
+    let (node, backup) = node_with_orders(&[]);
+    create_topics(&node, "output");
+    produce(&node, "orders", "a").unwrap();
+    commit(&node, "shop", 1);
+    backup.expect(&node, ONCE, 0, &[]);
+    edit_manifest_of_orders(&backup, |it| {
+        it["first_bytes"] = Value::Null;
+        it["partitions"][0]["has_caught_up"] = json!(false);
+    });
+    let renew = |it: &mut Value| {
+        let entry = &mut it["topics"]["output"];
+        entry["previous"] = entry["manifest"].clone();
+    };
+    edit_checkpoints(&backup, |it| edit_object(&backup, &mut it["catalog"], renew));
+    let line = "restore --rename orders=in --rename output=out --partial-copy";
+    backup.expect(&node, line, 1, &["Problem: The backup had only a part of orders"]);
+    assert_eq!(position(&node, "shop", "in"), 0);
+}
+
+#[test]
 fn backup_that_was_never_complete_passes_only_on_request() {
     let (node, backup) = node_with_orders(&[]);
     backup.add(&node, "a");

@@ -39,15 +39,20 @@ impl Restore<'_> {
             names.into_iter().partition(|it| selection.matches_topic(it));
         self.backup.tell_of_choice("topics", &chosen, &others);
         catalog.topics.retain(|name, _| selection.matches_topic(name));
-        if self.settings.takes_partial_copies {
-            catalog.topics.values_mut().for_each(|it| it.previous = None);
+        let mut partial_copies = BTreeSet::new();
+        for (name, entry) in &mut catalog.topics {
+            if self.settings.takes_partial_copies && entry.previous.take().is_some() {
+                partial_copies.insert(name.clone());
+                // The positions on the other topics rest on the whole copy before this one.
+                self.shortfalls.borrow_mut().entry(name.clone()).or_default();
+            }
         }
         self.check_names(&catalog)?;
         catalog.check_size()?;
         let mut targets = self.read_targets(&checkpoint, &catalog).await?;
         self.choose_groups(&mut targets);
         self.apply_settings(&mut targets).await?;
-        self.judge(&checkpoint, &catalog, &targets);
+        self.judge(&checkpoint, &catalog, &targets, &partial_copies);
         self.print(&checkpoint, &targets);
         for (name, _) in catalog.topics.iter().filter(|(_, it)| it.previous.is_some()) {
             self.backup.say(format!(
@@ -160,7 +165,13 @@ impl Restore<'_> {
         Ok(())
     }
 
-    fn judge(&self, checkpoint: &Checkpoint, catalog: &Catalog, targets: &[Target]) {
+    fn judge(
+        &self,
+        checkpoint: &Checkpoint,
+        catalog: &Catalog,
+        targets: &[Target],
+        partial_copies: &BTreeSet<String>,
+    ) {
         let (settings, mut judgement) = (self.settings, self.judgement.borrow_mut());
         let wanted = Wanted {
             topics: &|name| settings.selection.matches_topic(name),
@@ -168,14 +179,14 @@ impl Restore<'_> {
             has_schemas: settings.registry.is_some(),
         };
         judgement.merge(Judgement::of_checkpoint(checkpoint, catalog, &wanted));
-        let stage = if settings.takes_partial_copies {
-            Stage::Growing
-        } else {
-            Stage::Final
-        };
-        targets
-            .iter()
-            .for_each(|it| judgement.manifest(&it.manifest, stage));
+        for Target { manifest, .. } in targets {
+            let stage = if partial_copies.contains(&manifest.topic) {
+                Stage::Growing
+            } else {
+                Stage::Final
+            };
+            judgement.manifest(manifest, stage);
+        }
         let trimmed = targets
             .iter()
             .filter(|it| it.manifest.partitions.iter().any(|it| it.start > 0));
