@@ -279,6 +279,9 @@ fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
         backup.expect(&node, &format!("{skipping}{flag}"), 0, &[]);
         assert_eq!(position(&node, "shop", "in"), expected);
     }
+    // `out` is finished, but it still has its gap.
+    backup.expect(&node, &skipping.replace("=in", "=late"), 0, &[]);
+    assert_eq!(position(&node, "shop", "late"), 1);
     fs::rename(&away, object).unwrap();
     backup.expect(&node, "restore", 0, &["Restored 2 topics"]);
     assert_eq!(

@@ -16,6 +16,7 @@ use crate::error::{At, refuse};
 use crate::reading::{Place, answer_for};
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Metadata;
+use kavka_cluster_client::mirror_state::RestorePhase;
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
 use kavka_protocol::ErrorCode;
 use kavka_shell::units::bytes;
@@ -40,7 +41,11 @@ struct Filling<'a> {
 impl Restore<'_> {
     /// A topic that fails holds up no other.
     pub(super) async fn copy(&self, checkpoint: &Checkpoint, targets: &[Target]) -> MirrorResult {
-        let fillings = Vec::from_iter(targets.iter().filter(|it| it.is_copying()).map(|target| Filling {
+        // The gaps of a topic that an earlier run has filled also hold back the positions of this run.
+        let seeks_gaps =
+            self.settings.skips_damaged && targets.iter().any(|it| it.entry.phase != RestorePhase::Done);
+        let needed = targets.iter().filter(|it| it.is_copying() || seeks_gaps);
+        let fillings = Vec::from_iter(needed.map(|target| Filling {
             restore: self,
             checkpoint,
             target,
@@ -111,6 +116,12 @@ impl Filling<'_> {
 
     /// Goes on from wherever the logs end.
     async fn attempt(&self) -> MirrorResult {
+        if !self.target.is_copying() {
+            for (end, partition) in self.ends.iter().zip(&self.target.manifest.partitions) {
+                end.set(partition.end);
+            }
+            return self.find_earlier_gaps().await;
+        }
         let (here, manifest) = (self.restore.locate(&[self.target]).await?, &self.target.manifest);
         let (logs, mut gaps) = (self.logs(&here).await?, Vec::new());
         for (partition, (log, wanted)) in logs.iter().zip(&manifest.partitions).enumerate() {
