@@ -323,8 +323,13 @@ fn denied_topic_or_group_holds_up_no_other() {
         (Ok(2), 1)
     );
     commit(&node, "shop", 3);
+    run(
+        &node,
+        "configs --alter --topic orders --add-config retention.ms=9876543210",
+    );
     run(&node, &format!("acls --remove {acls}"));
     backup.expect(&node, "restore", 0, &["Restored 2 topics"]);
+    assert!(run(&node, "topics --describe --topic orders").contains("retention.ms=9876543210"));
     assert_eq!(["shop", "audit"].map(|it| position(&node, it, "orders")), [3, 2]);
 
     // Rights that are revoked after a complete backup are no lag.

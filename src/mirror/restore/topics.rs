@@ -271,6 +271,10 @@ impl Restore<'_> {
     /// What replaces the mark, and the retention if it deletes nothing now or the user has asked for it.
     async fn last_configs(&self, target: &Target) -> MirrorResult<Vec<(String, ConfigChange)>> {
         let (name, values, mut withheld) = (&target.name, &target.manifest.configs, BTreeSet::new());
+        // An earlier run has opened it, and its owner may have changed its configs since.
+        if !target.is_copying() && !self.are_marked(&[name.as_str()]).await? {
+            return Ok(Vec::new());
+        }
         let [by_time, by_size] = RETENTION_KEYS;
         if let Some(ms) = Retention::of(values).records_ms {
             let (names, limit_ms) = (
