@@ -129,6 +129,20 @@ fn last_copy_of_a_vanished_cluster_expires_only_on_request() {
 }
 
 #[test]
+fn expiry_goes_on_when_all_records_are_restored() {
+    let (node, backup) = node_with_orders(&[]);
+    create_topics(&node, "idle");
+    backup.add(&node, "a");
+    run(&node, "topics --delete --topic orders");
+    run(&node, "topics --delete --topic idle");
+    backup.expect(&node, ONCE, 0, &["the only copy"]);
+    backup.expect(&node, "restore --topics orders", 0, &[]);
+    backup.expect(&node, ONCE, 0, &[]);
+    let listed = backup.expect(None, "backup list", 0, &[]);
+    assert!(!listed.contains("the only copy"), "{listed}");
+}
+
+#[test]
 fn clock_that_has_jumped_expires_nothing() {
     let (node, backup) = node_with_orders(&[]);
     backup.add(&node, "a");

@@ -173,6 +173,7 @@ impl Recorder<'_> {
     pub(super) async fn mark_last_copies(
         &self,
         endings: &mut [Ending],
+        offset_counts: &BTreeMap<String, i64>,
         extent: Extent,
         complete_ms: Option<i64>,
     ) -> bool {
@@ -187,7 +188,9 @@ impl Recorder<'_> {
             && self.unless_stopping(Box::pin(has_kept_report)).await != Ok(true);
         let has_vanished = has_new_disks || extent == Extent::Everything;
         for ending in endings {
-            ending.is_last_copy |= has_vanished && Some(ending.at_ms) > complete_ms;
+            // A topic that was empty may never be restored, and would then stop expiry for ever.
+            let had_records = offset_counts.get(&ending.folder) != Some(&0);
+            ending.is_last_copy |= has_vanished && had_records && Some(ending.at_ms) > complete_ms;
             ending.is_last_copy &= !self.settings.forces_expiry;
         }
         has_new_disks

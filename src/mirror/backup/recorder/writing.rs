@@ -416,7 +416,12 @@ impl<'a> Writer<'a> {
         self.write_topics(manifests).await?;
         let endings = &mut self.catalog.endings;
         let has_new_disks = recorder
-            .mark_last_copies(endings, extent, checkpoint.complete_ms)
+            .mark_last_copies(
+                endings,
+                &self.losses.offset_counts,
+                extent,
+                checkpoint.complete_ms,
+            )
             .await;
         checkpoint.holds_last_copy =
             guards_expiry && endings.iter().any(|it| it.is_last_copy || !has_records);
