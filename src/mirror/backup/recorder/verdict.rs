@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{CHOOSING, READING_GROUPS, Recorder};
 use crate::backup::findings::Wanted;
 use crate::backup::format::{Catalog, Checkpoint, Lacks};
+use crate::check::some_of;
 use crate::completeness::{Judgement, Kind, Part};
 use crate::error::refuse;
 use crate::{MirrorError, MirrorResult};
@@ -86,6 +87,10 @@ impl Recorder<'_> {
         };
         let mut notes = Judgement::of_checkpoint(&caught_up, catalog, &Wanted::ALL).summary(|_| true);
         notes.extend(self.keeping.explain(checkpoint));
+        let half_restored = some_of(self.ledger.borrow().being_restored.iter().cloned());
+        if !half_restored.is_empty() {
+            notes.push(format!("These topics are not backed up, and their time does not expire, until their restore ends: {half_restored}."));
+        }
         let mut told = BTreeSet::from_iter(self.notes.replace(notes.clone()));
         told.extend(
             catalog
