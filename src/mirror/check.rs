@@ -103,8 +103,8 @@ impl Mirror {
                 .problems
                 .extend(read.check().at_source().err().map(|error| error.to_string()));
             remarks
-                .notes
-                .extend(self.judge_uncopied_groups(&topics).await?.notes());
+                .judgement
+                .merge(self.judge_uncopied_groups(&topics).await?);
             let partitions = sizes
                 .keys()
                 .flat_map(|name| source.topic(name))

@@ -122,7 +122,7 @@ impl Mirror {
         Ok(judgement)
     }
 
-    /// Names the topics that the file does not choose, and those that it chooses but the source does not show.
+    /// Names the topics that the file does not choose, and the chosen ones that the source does not show.
     pub(crate) async fn judge_choice(
         &self,
         source: &Metadata,

@@ -13,6 +13,15 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let (all, mut findings) = (&case.overview.mirrors, Vec::new());
     for (url, report) in &all.state.backups {
         findings.extend(old_or_failing(case, url, report));
+        if !report.notes.is_empty() {
+            let title = format!("The backup to {} has left a note.", name(url));
+            findings.push(Finding::new(
+                Kind::BackupNote,
+                Level::Note,
+                title,
+                report.notes.join(" "),
+            ));
+        }
         if let Some(loss) = &report.loss
             && all.age_ms(loss.at_ms) < LOSS_SHOWN_MS
         {

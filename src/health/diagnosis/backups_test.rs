@@ -61,3 +61,16 @@ fn old_backup_takes_in_its_failures_and_a_loss_is_a_note_for_a_day() {
     assert!(old.effect.ends_with("a-0 waits. It failed in writing. No space."));
     assert_eq!(old.advice[2].commands, ["kavka backup forget --to '/a $(b)'"]);
 }
+
+#[test]
+fn notes_are_shown_but_are_no_trouble() {
+    let report = BackupReport {
+        notes: vec!["Groups may be hidden.".into()],
+        ..BackupReport::default()
+    };
+    let [note] = &diagnosis(&report, 0)[..] else {
+        panic!()
+    };
+    assert_eq!((note.kind, note.level), (Kind::BackupNote, Level::Note));
+    assert_eq!(note.effect, "Groups may be hidden.");
+}

@@ -117,6 +117,8 @@ pub(super) enum Kind {
     LopsidedLeaders,
     Moving,
     BackupLoss,
+    MirrorNote,
+    BackupNote,
     Unseen,
 }
 

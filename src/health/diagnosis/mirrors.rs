@@ -22,6 +22,15 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         findings.extend(unfinished_promotion(all, mirror));
         if let Some(report) = all.fresh_report(mirror.name) {
             findings.extend(reported(all, mirror, report));
+            if !report.notes.is_empty() {
+                let title = format!("The mirror {} may not have everything.", name(mirror.name));
+                findings.push(Finding::new(
+                    Kind::MirrorNote,
+                    Level::Note,
+                    title,
+                    report.notes.join(" "),
+                ));
+            }
         }
         for (topic, entry) in all.state.topics_of(mirror.name) {
             match &entry.phase {

@@ -98,6 +98,7 @@ fn report_counts_while_it_is_fresh_and_a_loss_for_a_day() {
         report
             .failures
             .insert("copying the ACLs".into(), "Denied.".into());
+        report.notes.push("Groups may be hidden.".into());
         report.left_out.insert("pay".into(), "It exists.".into());
         all.state.topics.get_mut(TOPIC).unwrap().loss = Some(Loss {
             at_ms: 0,
@@ -112,7 +113,8 @@ fn report_counts_while_it_is_fresh_and_a_loss_for_a_day() {
             MirrorTopicWaits,
             MirrorTopicLeftOut,
             MirrorNearRetention,
-            MirrorLoss
+            MirrorLoss,
+            MirrorNote
         ]
     );
     assert_eq!(kinds_at(60_000), [MirrorSilent, MirrorLoss]);
