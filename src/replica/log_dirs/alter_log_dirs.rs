@@ -82,7 +82,7 @@ struct Move {
     assignment: AtomicU8,
     /// The target directory, from the moment at which the controller may know of it.
     announced_target: OnceLock<Uuid>,
-    /// True from the end of the wait for the controller until the next step.
+    /// True from the end of the wait for the controller, or from a failed swap, until its next step.
     is_urgent: AtomicBool,
     has_caught_up: AtomicBool,
     is_cancelled: AtomicBool,
@@ -394,6 +394,7 @@ impl ReplicaManager {
                 }
                 let retry_ms = self.clock.monotonic_ms() + RETRY.as_millis() as i64;
                 moving.retry_ms.store(retry_ms, Ordering::Relaxed);
+                moving.is_urgent.fetch_or(is_mirrored, Ordering::AcqRel);
                 MoveStep::Again(Duration::ZERO)
             }
         }
@@ -603,13 +604,15 @@ impl Moves {
 
     /// Takes a move whose wait for the controller has ended. A swap frees the old disk and ends the double
     /// writes, so it waits neither for another move's copy nor for its pause.
-    fn begin_urgent_step(&self) -> Option<Arc<Move>> {
+    fn begin_urgent_step(&self, now_ms: i64) -> Option<Arc<Move>> {
         let mut state = self.state.lock();
         if state.is_stopping {
             return None;
         }
-        let urgent =
-            (state.queue.iter()).position(|moving| moving.is_urgent.swap(false, Ordering::AcqRel))?;
+        let urgent = (state.queue.iter()).position(|moving| {
+            moving.retry_ms.load(Ordering::Relaxed) <= now_ms
+                && moving.is_urgent.swap(false, Ordering::AcqRel)
+        })?;
         state.steps += 1;
         state.queue.remove(urgent)
     }
@@ -624,7 +627,7 @@ impl Worker for Mover {
     /// Returns how long the thread sleeps before the next call, or `None` to end it.
     fn turn(&mut self) -> Option<Duration> {
         let manager = self.manager.upgrade()?;
-        if let Some(urgent) = manager.moves.begin_urgent_step() {
+        if let Some(urgent) = manager.moves.begin_urgent_step(manager.clock.monotonic_ms()) {
             match manager.step(&urgent) {
                 MoveStep::Done => manager.finish_move(&urgent),
                 MoveStep::Again(_) | MoveStep::Continue(_) => {
