@@ -301,7 +301,6 @@ pub fn consumer(max_wait_ms: u64, min_bytes: usize) -> FetchParams {
         isolation: FetchIsolation::HighWatermark,
         allow_follower: false,
         may_be_withheld: false,
-        hides_fillers: false,
         rack: None,
     }
 }

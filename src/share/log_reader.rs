@@ -53,7 +53,6 @@ impl SharePartition {
             isolation,
             allow_follower: false,
             may_be_withheld: false,
-            hides_fillers: false,
             rack: None,
         };
         let request = FetchPartition {

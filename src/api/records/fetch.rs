@@ -290,7 +290,10 @@ fn params(context: &RequestContext, fields: &FetchFields) -> FetchParams {
     };
     FetchParams {
         replica_id,
-        replica_epoch: fields.replica_epoch,
+        replica_epoch: match is_consumer && context.api_version < FIRST_VERSION_WITH_FILLERS {
+            true => FetchParams::WITHOUT_FILLERS,
+            false => fields.replica_epoch,
+        },
         max_wait_ms: fields.max_wait_ms.max(0) as u64,
         min_bytes: fields.min_bytes.clamp(0, max_bytes) as usize,
         max_bytes: max_bytes as usize,
@@ -299,7 +302,6 @@ fn params(context: &RequestContext, fields: &FetchFields) -> FetchParams {
         allow_follower: context.api_version >= 11 || is_debugging_consumer,
         // A quota may replace a consumer's response by an empty one, whose records must not count as sent.
         may_be_withheld: is_consumer && !context.broker.quotas.is_empty(),
-        hides_fillers: is_consumer && context.api_version < FIRST_VERSION_WITH_FILLERS,
         rack: fields.rack.clone().filter(|rack| can_reach_rack(context, rack)),
     }
 }

@@ -97,7 +97,7 @@ impl Partition {
             return Ok(PartitionRead::urgent(data));
         }
         let (offset, isolation) = (request.fetch_offset, params.isolation);
-        let found = match params.hides_fillers {
+        let found = match params.hides_fillers() {
             true => log.read_without_fillers(offset, limits.max_bytes, isolation, limits.min_one_batch),
             false => log.read(offset, limits.max_bytes, isolation, limits.min_one_batch),
         };

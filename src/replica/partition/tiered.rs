@@ -55,7 +55,7 @@ impl Partition {
             self.read_of_remote(log, params, fetched)
         };
         let (mut read, mut skips) = (read_at(offset), 0..FILLER_SKIPS_MAX);
-        while params.hides_fillers
+        while params.hides_fillers()
             && skips.next().is_some()
             && let Some(behind_fillers) = hide_fillers(&mut read.data.records)
         {
