@@ -123,6 +123,9 @@ pub struct RestoreEntry {
     /// It is missing until the topic is created.
     pub id: Option<String>,
     pub phase: RestorePhase,
+    /// It is stored before the first damaged object is skipped.
+    #[serde(default)]
+    pub has_gaps: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -294,7 +294,12 @@ fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
         assert_eq!(position(&node, "shop", "in"), expected);
     }
     // `out` is finished, but it still has its gap.
-    backup.expect(&node, &skipping.replace("=in", "=late"), 0, &[]);
+    backup.expect(
+        &node,
+        "restore --rename orders=late --rename output=out",
+        0,
+        &["an earlier run has skipped"],
+    );
     assert_eq!(position(&node, "shop", "late"), 1);
     fs::rename(&away, object).unwrap();
     backup.expect(&node, "restore", 0, &["Restored 2 topics"]);

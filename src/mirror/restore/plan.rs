@@ -234,6 +234,7 @@ impl Restore<'_> {
             manifest: object.parts()?.sha256.to_owned(),
             id: None,
             phase: RestorePhase::Copying,
+            has_gaps: false,
         };
         Ok(Target {
             name: self.new_name(name).to_owned(),
@@ -321,6 +322,11 @@ impl Restore<'_> {
                         ),
                         _ => format!("The restore of {name} goes on where it has left off."),
                     });
+                    if entry.has_gaps {
+                        self.backup.remark(format!(
+                            "Warning: {name} lacks the damaged records that an earlier run has skipped."
+                        ));
+                    }
                     target.entry = entry;
                 }
                 Some(entry) if entry.phase != RestorePhase::Done => {

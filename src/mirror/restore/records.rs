@@ -16,7 +16,7 @@ use crate::error::{At, refuse};
 use crate::reading::{Place, answer_for};
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Metadata;
-use kavka_cluster_client::mirror_state::RestorePhase;
+use kavka_cluster_client::mirror_state::{Change, RestoreEntry, RestorePhase, State};
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
 use kavka_protocol::ErrorCode;
 use kavka_shell::units::bytes;
@@ -42,9 +42,10 @@ impl Restore<'_> {
     /// A topic that fails holds up no other.
     pub(super) async fn copy(&self, checkpoint: &Checkpoint, targets: &[Target]) -> MirrorResult {
         // The gaps of a topic that an earlier run has filled also hold back the positions of this run.
-        let seeks_gaps =
-            self.settings.skips_damaged && targets.iter().any(|it| it.entry.phase != RestorePhase::Done);
-        let needed = targets.iter().filter(|it| it.is_copying() || seeks_gaps);
+        let seeks_gaps = targets.iter().any(|it| it.entry.phase != RestorePhase::Done);
+        let needed = targets
+            .iter()
+            .filter(|it| it.is_copying() || (seeks_gaps && it.entry.has_gaps));
         let fillings = Vec::from_iter(needed.map(|target| Filling {
             restore: self,
             checkpoint,
@@ -136,7 +137,7 @@ impl Filling<'_> {
             }));
         }
         self.append(&here, &gaps, self.fillers(&gaps, &logs)?).await?;
-        if self.restore.settings.skips_damaged && !self.knows_earlier_gaps.get() {
+        if self.target.entry.has_gaps && !self.knows_earlier_gaps.get() {
             self.find_earlier_gaps().await?;
         }
         let mut walk = Walk::new(
@@ -205,6 +206,23 @@ impl Filling<'_> {
             return Err(MirrorError::Stop(damage));
         }
         self.restore.check_not_expired(self.checkpoint).await?;
+        let Target { name, entry, .. } = self.target;
+        let remember = |state: &State| {
+            let found = state
+                .restores
+                .get(name)
+                .filter(|it| it.id == entry.id && !it.has_gaps);
+            Ok(Vec::from_iter(found.map(|it| {
+                Change::put(
+                    name,
+                    &RestoreEntry {
+                        has_gaps: true,
+                        ..it.clone()
+                    },
+                )
+            })))
+        };
+        self.restore.store.update(&remember).await?;
         self.note_gaps(spans);
         self.restore.backup.say(format!(
             "Warning: {damage} They are skipped, and transactions that were open there are aborted."

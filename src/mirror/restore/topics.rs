@@ -191,7 +191,7 @@ impl Restore<'_> {
                         name,
                         &RestoreEntry {
                             phase,
-                            ..entry.clone()
+                            ..found.clone()
                         },
                     )),
                     _ => refuse!("Another process is restoring {name}."),
