@@ -12,7 +12,7 @@ use kavka::record::varint::put_varlong;
 use kavka::record::{BatchBuilder, BatchHeader, BatchOptions, Compression};
 
 use super::support::client::Client;
-use super::support::node::{Node, kavka_command, wait_until};
+use super::support::node::{Node, PATIENCE, kavka_command, wait_until};
 use super::support::process::resident_peak_kib;
 use super::support::topic::{self, fetch_request, name, now_ms, produce};
 
@@ -71,14 +71,20 @@ fn recompression_of_many_at_once_takes_little_memory() {
     topic::create(&mut client, "plain", 1, &[("compression.type", "uncompressed")]);
     topic::create(&mut client, "lz4", 1, &[("compression.type", "lz4")]);
     let (batch, address) = (inflating_batch(now_ms()), node.address());
+    // The last response comes after a gigabyte was inflated, which takes long on a busy machine.
+    let send = |topic| {
+        let mut client = Client::connect(address);
+        client.stream().set_read_timeout(Some(10 * PATIENCE)).unwrap();
+        produce(&mut client, topic, 0, batch.clone())
+    };
     thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
-                let refused = produce(&mut Client::connect(address), "plain", 0, batch.clone());
+                let refused = send("plain");
                 assert_eq!(refused, Err(ErrorCode::MessageTooLarge.code()));
             });
         }
-        assert_eq!(produce(&mut client, "lz4", 0, batch.clone()), Ok(0));
+        assert_eq!(send("lz4"), Ok(0));
     });
     let peak = resident_peak_kib(node.process_id());
     assert!(peak < PEAK_KIB_MAX, "{peak} KiB were resident");
