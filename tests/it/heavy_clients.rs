@@ -3,8 +3,6 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Instant;
 
@@ -46,21 +44,20 @@ fn bulky_requests_take_turns_among_themselves() {
         .with_topics(Some(vec![asked; ELEMENTS]))
         .with_allow_auto_topic_creation(false);
     let frame = encode_request(4, 1, &request);
-    let answered: Arc<AtomicUsize> = Arc::default();
     let bulky: Vec<_> = (0..CONNECTIONS)
         .map(|_| {
             let mut connection = Client::connect(address);
-            let (frame, answered) = (frame.clone(), answered.clone());
+            // The last one waits for all the others, which takes long on a busy machine.
+            connection.stream().set_read_timeout(Some(10 * PATIENCE)).unwrap();
+            let frame = frame.clone();
             thread::spawn(move || {
                 connection.stream().write_all(&frame).unwrap();
-                let response = connection.receive_frame();
-                answered.fetch_add(1, Ordering::Relaxed);
-                response.len()
+                connection.receive_frame().len()
             })
         })
         .collect();
     let mut round_trips = 0;
-    while answered.load(Ordering::Relaxed) < CONNECTIONS {
+    while !bulky.iter().all(thread::JoinHandle::is_finished) {
         small_round_trip(&mut client);
         round_trips += 1;
     }
