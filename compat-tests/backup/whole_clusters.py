@@ -116,7 +116,7 @@ def of_oldest() -> None:
         write_segment(kafka.data / "gap-0", oldest_source.GAP_END, [])
         with kafka.running():
             oldest_source.fill(kafka, source)
-            backup.take(source)
+            backup.take(source, *oldest_source.ACCEPT_GAP)
             first_life = source.contents("anew")
             source.delete("anew")
             source.create("anew")

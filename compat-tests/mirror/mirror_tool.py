@@ -46,8 +46,8 @@ class Mirror:
         assert done.returncode == code and says in printed, f"{name} ended with {done.returncode}: {printed}"
 
     @contextlib.contextmanager
-    def copying(self) -> Iterator[None]:
-        with background(self._command("run"), self._log) as self._copier:
+    def copying(self, *flags: str) -> Iterator[None]:
+        with background(self._command("run", *flags), self._log) as self._copier:
             self.wait_until_it_says("has started")
             yield
             assert self._copier.poll() is None, "the copier has ended"

@@ -17,6 +17,8 @@ FORMATS = {
     "format-2": (2, {}),
 }
 KEPT_OFFSETS, GAP_END = [3, 4, 9], 20
+# A copy needs these flags until a later record proves the gap at the end of the planted log.
+ACCEPT_GAP = ("--accept-gaps", "gap")
 
 
 def stored_formats(kafka: OldKafka, topic: str) -> set[tuple[int, str]]:
@@ -62,13 +64,13 @@ def copy() -> None:
 
 def copy_and_promote(mirror: Mirror, source: Side, copy: Side) -> None:
     mirror.call("check", says="Nothing stands in the way")
-    with mirror.copying():
+    with mirror.copying(*ACCEPT_GAP):
         copy.expect_copy_of(source, *FORMATS, "anew")
         wait_for("the gap to be filled", lambda: copy.offsets("gap") == [GAP_END], 240, pause_max=1)
         records, reached = copy.read("gap")
         expect(([it.offset for it in records], reached), (KEPT_OFFSETS, {0: GAP_END}), "the log with gaps")
         wait_for("the position", lambda: copy.positions("readers", "format-1") == [70], pause_max=1)
-        mirror.call("verify", says="is equal to the source")
+        mirror.call("verify", *ACCEPT_GAP, says="is equal to the source")
     # The new topic is longer than the copy and has the same leader epoch, so only its records tell.
     first_life = source.contents("anew")
     source.delete("anew")
