@@ -98,4 +98,6 @@ def undo() -> None:
             beside.wait_for_progress()
         expect([len(it["replicaNodes"]) for it in cluster.partitions("orders")], [3] * 3, "the replicas")
         cluster.wait_for_full_isr("orders")
+        # The backup may have been stopped in its first copy of the restored topic, which fails `verify`.
+        backup.take(side)
         backup.verify()
