@@ -391,7 +391,8 @@ fn kept_backup_of_format_1_is_restored() {
         ("share.coordinator.state.topic.replication.factor", "1"),
         ("share.coordinator.state.topic.min.isr", "1"),
     ]);
-    let (backup, mut registry) = (Folder::kept(), Http::to(&port));
+    let backup = Folder::kept();
+    Http::to(&port);
     backup.expect(None, "backup verify", 0, &[]);
     backup.expect(
         &node,
@@ -426,6 +427,8 @@ fn kept_backup_of_format_1_is_restored() {
             "User:eve, host=*, operation=ALL, permissionType=DENY",
         ],
     );
+    // The registry would have closed a connection that had been silent until now.
+    let mut registry = Http::to(&port);
     let schema = registry.get("/subjects/orders-value/versions/1");
     assert!(
         schema["id"] == 3 && schema["references"][0]["subject"] == "money",

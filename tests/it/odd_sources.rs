@@ -30,7 +30,8 @@ fn disk_that_is_put_back_is_not_taken_for_the_same_history() {
         folder.expect(&old, "backup run --once", 0, &["It is complete"]);
         old.terminate();
     }
-    folder.expect(&new, "restore", 0, &[]);
+    folder.expect(&new, "restore", 1, &["lacks records that orders once had"]);
+    folder.expect(&new, "restore --accept-loss", 0, &[]);
     assert_eq!(values(&new, "orders"), "a b c");
 }
 
@@ -96,14 +97,14 @@ fn silence_is_a_gap_only_where_the_user_says_so() {
     mirror.start("run --accept-gaps accepted");
     wait_up_to(Duration::from_secs(180), "the gap is passed", || {
         std::thread::sleep(Duration::from_secs(1));
-        tool::run(new.address(), "get-offsets")
+        tool::run(new.address(), "get-offsets --time -1")
             .stdout
             .contains("accepted:0:3")
     });
     mirror.wait_for("The offsets 1 to 2 of accepted-0 are left out");
     mirror.wait_for("slow-0 does not serve offset 1 yet");
     IS_SLOW.store(false, Ordering::Relaxed);
-    wait_for(&new, "get-offsets", "slow:0:3");
+    wait_for(&new, "get-offsets --time -1", "slow:0:3");
     assert_eq!(values(&new, "slow"), "a b c");
     mirror.expect("verify --topics accepted", 1, &["accepted-0"]);
 }
