@@ -7,14 +7,14 @@ use kavka_shell::time::iso;
 /// What the user wants of a checkpoint.
 pub(crate) struct Wanted<'a> {
     pub topics: &'a dyn Fn(&str) -> bool,
-    pub has_groups: bool,
+    pub groups: Option<&'a dyn Fn(&str) -> bool>,
     pub has_schemas: bool,
 }
 
 impl Wanted<'_> {
     pub const ALL: Wanted<'static> = Wanted {
         topics: &|_| true,
-        has_groups: true,
+        groups: Some(&|_| true),
         has_schemas: true,
     };
 }
@@ -40,14 +40,17 @@ impl Judgement {
         for (name, reason) in lacks.topics.iter().filter(|(name, _)| (wanted.topics)(name)) {
             judgement.topic(name, &TopicFate::LeftOut(reason.clone()), Stage::Final);
         }
+        let lacks_group = wanted
+            .groups
+            .is_some_and(|is_wanted| lacks.unread_groups.iter().any(|id| is_wanted(id)));
         for (kind, part, text, is_wanted) in [
             (Kind::DeletedAtSource, Part::Records, &lacks.records, true),
-            (Kind::Unseen, Part::Groups, &lacks.groups, wanted.has_groups),
+            (Kind::Unseen, Part::Groups, &lacks.groups, lacks_group),
             (
                 Kind::MayBeHidden,
                 Part::Groups,
                 &lacks.hidden_groups,
-                wanted.has_groups,
+                wanted.groups.is_some(),
             ),
             (Kind::Unseen, Part::Schemas, &lacks.schemas, wanted.has_schemas),
             (Kind::Lag, Part::Schemas, &lacks.newer_schemas, true),
@@ -115,6 +118,7 @@ mod findings_test {
             .topics
             .insert("a".to_owned(), "It is denied.".to_owned());
         catalog.lacks.groups = Some("A group is denied.".to_owned());
+        catalog.lacks.unread_groups.insert("g".to_owned());
         let losses = |wanted: &Wanted<'_>| {
             Judgement::of_checkpoint(&checkpoint, &catalog, wanted)
                 .losses()
@@ -124,7 +128,7 @@ mod findings_test {
         assert_eq!(
             losses(&Wanted {
                 topics: &|name| name == "b",
-                has_groups: false,
+                groups: Some(&|id| id == "h"),
                 has_schemas: true
             }),
             0

@@ -2,7 +2,7 @@
 //!
 //! Every later kavka must read these. A field may be added only if an older reader can do without it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use aws_lc_rs::digest::{SHA256, digest};
 use serde::de::DeserializeOwned;
@@ -108,6 +108,8 @@ pub struct Lacks {
     pub topics: BTreeMap<String, String>,
     pub records: Option<String>,
     pub groups: Option<String>,
+    /// The groups of which `groups` speaks.
+    pub unread_groups: BTreeSet<String>,
     pub hidden_groups: Option<String>,
     pub schemas: Option<String>,
     pub newer_schemas: Option<String>,

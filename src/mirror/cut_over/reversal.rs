@@ -139,9 +139,7 @@ impl Mirror {
         for (name, values) in described {
             result = result.and(values.map(|it| drop(configs.insert(name, it))).at_destination());
         }
-        for (name, values) in &mut configs {
-            retention::unmask(values, name, &self.state());
-        }
+        (configs.iter_mut()).for_each(|(name, values)| retention::unmask(values, name, &self.state()));
         let claims = self.claim_back(&sides, &configs).await?;
         let marked = limits(MARK, &self.retention_while_marked());
         let in_use = self.still_in_use(&sides, &claims).await?;

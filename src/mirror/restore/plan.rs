@@ -173,9 +173,10 @@ impl Restore<'_> {
         partial_copies: &BTreeSet<String>,
     ) {
         let (settings, mut judgement) = (self.settings, self.judgement.borrow_mut());
+        let has_group: &dyn Fn(&str) -> bool = &|id| settings.selection.has_group(id);
         let wanted = Wanted {
             topics: &|name| settings.selection.matches_topic(name),
-            has_groups: settings.has_groups,
+            groups: settings.has_groups.then_some(has_group),
             has_schemas: settings.registry.is_some(),
         };
         judgement.merge(Judgement::of_checkpoint(checkpoint, catalog, &wanted));

@@ -184,6 +184,7 @@ impl Recorder<'_> {
             ))),
         };
         self.jobs.note(READING_GROUPS, denied);
+        ledger.unread_groups.clone_from(&published.unread);
         (ledger.complete_ms, ledger.holdup) = (Some(at_ms), None);
         ledger.wants_checkpoint |= !self.has_completed.replace(true);
         Ok(())

@@ -22,6 +22,7 @@ pub(super) struct Ledger {
     pub topics: BTreeMap<String, Topic>,
     /// The chosen topics whose configs cannot be read, and why.
     pub left_out: BTreeMap<String, String>,
+    pub unread_groups: BTreeSet<String>,
     pub being_restored: BTreeSet<String>,
     /// It rises when a partition gets another leader or generation.
     pub version: u64,
