@@ -28,7 +28,7 @@ pub struct Settings {
     pub on_loss: OnLoss,
     pub(crate) selection: Selection,
     /// In these compacted topics, offsets at a log's end that the source does not serve count as a gap.
-    pub(crate) accepted_gaps: Patterns,
+    pub accepted_gaps: Patterns,
     pub(crate) acls: AclChoice,
     pub(crate) replication_factor: Option<i16>,
     /// These replace the source's.

@@ -194,7 +194,7 @@ impl Sites {
             Fault::Silence => {
                 let (topic, ends) = (
                     pick(&[COMPACTED, COMPACTED, OUTPUT]),
-                    pick(&[Ends::True, Ends::Unknown]),
+                    pick(&[Ends::True, Ends::True, Ends::Unknown]),
                 );
                 self.silence(link, topic, ends, pick(&[400, 2000]));
             }

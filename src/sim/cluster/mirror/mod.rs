@@ -67,7 +67,17 @@ fn strike_for(sites: &mut Sites, duration_ms: i64) {
 fn simulate(seed: u64) {
     let (goes_on, goes_back) = (seed % 6 == 4, seed % 6 == 5);
     let links: &[Link] = if goes_on { &[FORTH, ONWARD] } else { &[FORTH] };
-    let mut sites = begin(links, faults::choose_kinds());
+    let mut kinds = faults::choose_kinds();
+    if seed % 12 == 3 {
+        // These stop topics so often that few groups would move, and then meet a planned promotion.
+        kinds.retain(|it| {
+            !matches!(
+                it,
+                Fault::PowerLoss | Fault::Relay | Fault::NewTopic | Fault::TrimmedCopy | Fault::Denial
+            )
+        });
+    }
+    let mut sites = begin(links, kinds);
     let (end_ms, mut moved) = (
         now_ms() + fastrand::i64(0..if goes_back { 1500 } else { 4000 }),
         None,
@@ -90,7 +100,13 @@ fn simulate(seed: u64) {
     }
     sites.promote(
         FORTH,
-        fastrand::u8(..if settles || goes_back { 4 } else { 2 }) == 0,
+        fastrand::u8(
+            ..if settles || goes_back || moved.is_some() {
+                4
+            } else {
+                2
+            },
+        ) == 0,
     );
     if let Some(group) = moved {
         sites.check_moved_group(FORTH, &group);

@@ -34,7 +34,7 @@ impl Sites {
         self.await_recovery();
     }
 
-    /// No other fault may be under way. Returns when the source runs again.
+    /// No other fault may be under way. Returns when the copy has met the new history.
     pub fn roll_back(&mut self, link: Link) {
         let (site, nodes) = (link.from, self.worlds[link.from].setup.nodes());
         for &id in &nodes {
@@ -73,7 +73,7 @@ impl Sites {
             .replace(Invariants::new(&lossy, world.bucket.clone()));
         self.judge.roll_back(site, copied_ms);
         // Only a copy that comes late finds logs that are as long as before.
-        let end_ms = self.disturb(pick(&[0, 1700, 1700]));
+        let end_ms = self.disturb(pick(&[0, 1200, 1200, 1200]));
         self.faults.no_start_until_ms = end_ms;
         for host in link.copier_hosts() {
             match self.programs.get_mut(&host) {
@@ -84,5 +84,6 @@ impl Sites {
         self.start_nodes(site);
         self.disturb(0);
         self.start_applications(site);
+        self.run_for(end_ms + 200 - now_ms());
     }
 }

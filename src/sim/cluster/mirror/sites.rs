@@ -128,6 +128,8 @@ pub struct Sites {
     pub active: SiteId,
     /// True while the operator gives the commands `--accept-loss`.
     pub accepts_loss: bool,
+    /// True once the operator gives the commands `--accept-gaps`.
+    pub accepts_gaps: bool,
     /// Each of these gets a new copier when it has none.
     pub links: Vec<Link>,
     /// In a run with a backup, these take the place of the copiers.
@@ -229,6 +231,9 @@ impl Sites {
             self.tend_backup();
         } else if now_ms % 50 == 0 {
             self.supervise_copiers();
+        }
+        if now_ms % 50 == 0 {
+            self.accept_true_gap();
         }
         self.inject();
     }
@@ -349,6 +354,7 @@ impl Sites {
         }
         let mut settings = Settings::new("simulated", &properties).unwrap();
         settings.second = SECOND;
+        settings.accepted_gaps = self.accepted_gaps();
         settings.on_loss = self.on_loss();
         if link.goes_back() {
             settings.reversed()

@@ -110,10 +110,11 @@ impl Sites {
             self.judge.has_rate_limit.then_some(12_000),
             all.store.0.lock().keep_ms,
         );
+        let accepted_gaps = self.accepted_gaps();
         note(format_args!("program {host} records, once: {is_single}"));
         self.start_on_backup(host, 0, async move |backup, source| {
             let recording = Recording {
-                accepted_gaps: Default::default(),
+                accepted_gaps,
                 source,
                 registry: None,
                 selection: selection(".*"),
