@@ -53,6 +53,8 @@ fn branch_of<'a>(source: &'a Ledger, entries: &[Entry], start: i64) -> Result<Ve
         branch.extend(source.before(entry).take_while(|it| it.offset() >= from));
         // The ledger does not know what a branch continues if all that was deleted when it began.
         let follows = |previous| match source.before(entry).find(|it| it.offset() < from) {
+            // Nothing shows a rollback once the source has deleted all that the backup could compare.
+            Some(original) if original.epoch >= REPEATED_EPOCHS && from <= source.deleted_below => true,
             Some(original) => original.is_like(previous),
             None => from <= source.deleted_below,
         };
