@@ -200,7 +200,7 @@ async fn with_equal_last_batch<'t>(
     };
     let chunks = by_leaders.values().flat_map(|it| it.chunks(BATCHES_AT_ONCE));
     let equal = stream::iter(chunks)
-        .map(|tails| compare(tails))
+        .map(compare)
         .buffer_unordered(by_leaders.len().clamp(1, SIDE_BY_SIDE));
     equal.flat_map(stream::iter).collect().await
 }

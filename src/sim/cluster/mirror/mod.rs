@@ -18,6 +18,7 @@
 //!
 //! A *site* is one cluster, and a *link* is a mirror from one site to another. Site 0 is mirrored to site 1,
 //! which is then promoted. Some runs also mirror site 1 to site 2 all along, and some go back to site 0.
+//! A *lack* is something that the source has and the copy has not, and that is not merely lag.
 
 mod applications;
 mod backup;

@@ -63,7 +63,8 @@ impl Sites {
             world.kill(id);
             world.machine(id).disk = disk;
         }
-        // The invariants of a cluster cannot go back, so they begin anew, as those of one that has lost records.
+        // The invariants of a cluster cannot go back, so they begin anew, as those of one that has lost
+        // records.
         let lossy = Setup {
             has_unclean_elections: true,
             ..(*world.setup).clone()

@@ -1,7 +1,6 @@
 //! Judges whether a success of `verify` or `promote` was true.
 //!
-//! A *lack* is something that the source has and the copy has not, and that is not merely lag. The clusters
-//! change while a command runs, so it must find those lacks that exist both before and after it.
+//! The clusters change while a command runs, so it must find those lacks that exist both before and after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
