@@ -30,8 +30,7 @@ impl Sites {
     }
 
     /// A replica that is truncated after its compaction can end in a gap, which no later batch proves once
-    /// the
-    /// applications have ended. The programs then start anew with the flag.
+    /// the applications have ended. The programs then start anew with the flag.
     pub fn accept_true_gap(&mut self) {
         let ends_in_gap = |site| {
             let name = COMPACTED.partition(0);

@@ -132,8 +132,7 @@ impl Sites {
     }
 
     /// A command has said that nothing is missing from `time`. `judge_time` has checked that it has all
-    /// records
-    /// up to its complete time.
+    /// records up to its complete time.
     pub fn check_whole_time(&self, time: &Time, has_groups: bool, output: &Output) {
         let Some(complete_ms) = time.complete_ms else {
             panic!("{FALSE_SUCCESS}: {time} was never complete: {output:?}");
