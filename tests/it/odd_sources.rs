@@ -6,7 +6,7 @@ use std::time::Duration;
 use kavka::record::{BatchBuilder, BatchOptions, Batches, records_of};
 
 use crate::backup::Folder;
-use crate::mirror::{produce, run, values, wait_for};
+use crate::mirror::{produce, values, wait_for};
 use crate::support::client::Client;
 use crate::support::front::node_behind;
 use crate::support::mirror::MirrorFile;
@@ -85,12 +85,13 @@ fn silence_is_a_gap_only_where_the_user_says_so() {
         }
     });
     for name in ["accepted", "slow"] {
-        topic::create(&mut Client::connect(old.address()), name, 1, &[]);
-        produce(&old, name, "a").and(produce(&old, name, "b c")).unwrap();
-        run(
-            &old,
-            &format!("configs --alter --topic {name} --add-config cleanup.policy=compact"),
-        );
+        let mut client = Client::connect(old.address());
+        topic::create(&mut client, name, 1, &[("cleanup.policy", "compact")]);
+        for letter in [b"a", b"b", b"c"] {
+            let mut batch = BatchBuilder::new(BatchOptions::default());
+            batch.append(topic::now_ms(), Some(letter), Some(letter), &[]);
+            topic::produce(&mut client, name, 0, batch.build().unwrap()).unwrap();
+        }
     }
     let new = Node::start(&[]);
     let mut mirror = MirrorFile::new(&old, &new, "");
