@@ -124,6 +124,14 @@ pub struct ClientInformation {
     pub software_version: StrBytes,
 }
 
+impl ClientInformation {
+    /// Bindings of librdkafka send software names of their own. Some mention it only in their version.
+    pub(crate) fn is_librdkafka(&self) -> bool {
+        let (name, version) = (&self.software_name, &self.software_version);
+        name.contains("rdkafka") || name.starts_with("confluent-kafka-") || version.contains("rdkafka")
+    }
+}
+
 /// The id of the connection without a socket, by which a node's broker reaches its own controller. Requests
 /// on it need no permission, unless they come from a client in an Envelope.
 pub(super) const IN_PROCESS_CONNECTION_ID: u64 = u64::MAX;

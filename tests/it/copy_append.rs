@@ -8,7 +8,7 @@ use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
 use kavka::protocol::ErrorCode;
 use kavka::protocol::messages::fetch_response::PartitionData;
 use kavka::protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
-use kavka::protocol::messages::{ProducerId, WriteTxnMarkersRequest};
+use kavka::protocol::messages::{ApiVersionsRequest, ProducerId, WriteTxnMarkersRequest};
 use kavka::record::{BatchBuilder, BatchOptions, Batches, NO_TIMESTAMP, empty_batch};
 use kavka::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 use kavka_cluster_client::admin::copies::CopySupport;
@@ -422,6 +422,12 @@ fn old_consumers_get_no_fillers_also_after_a_promotion_and_a_restart() {
         assert_eq!(served_batches(client, topic::FETCH, 9, 1 << 20), [9, 10, 19]);
     };
     check(&mut client);
+    let mut kcat = Client::connect(node.address());
+    let hello = ApiVersionsRequest::default()
+        .with_client_software_name("librdkafka".into())
+        .with_client_software_version("2.0.2".into());
+    kcat.call(3, &hello);
+    assert_eq!(served_batches(&mut kcat, OLD_FETCH, 10, 1 << 20), [10, 19]);
 
     for is_marked in [true, false] {
         let line = "configs --alter --topic orders --delete-config max.message.bytes";

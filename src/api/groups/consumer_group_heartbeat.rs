@@ -43,16 +43,10 @@ pub async fn handle(
         )
         .await;
     let client = context.connection.client_information.get();
-    if response.assignment.is_some() && client.is_some_and(is_librdkafka) {
+    if response.assignment.is_some() && client.is_some_and(ClientInformation::is_librdkafka) {
         tokio::time::sleep(LIBRDKAFKA_ASSIGNMENT_DELAY).await;
     }
     Ok(Reply::Value(response))
-}
-
-/// Bindings of librdkafka send software names of their own. Some mention it only in their software version.
-fn is_librdkafka(client: &ClientInformation) -> bool {
-    let (name, version) = (&client.software_name, &client.software_version);
-    name.contains("rdkafka") || name.starts_with("confluent-kafka-") || version.contains("rdkafka")
 }
 
 impl ErrorResponse<ConsumerGroupHeartbeatRequest> for ConsumerGroupHeartbeatResponse {

@@ -13,6 +13,6 @@ fn only_librdkafka_and_its_bindings_are_delayed() {
             software_name: name.into(),
             software_version: version.into(),
         };
-        assert_eq!(is_librdkafka(&client), expected, "{name}");
+        assert_eq!(client.is_librdkafka(), expected, "{name}");
     }
 }

@@ -290,7 +290,7 @@ fn params(context: &RequestContext, fields: &FetchFields) -> FetchParams {
     };
     FetchParams {
         replica_id,
-        replica_epoch: match is_consumer && context.api_version < FIRST_VERSION_WITH_FILLERS {
+        replica_epoch: match is_consumer && !passes_fillers(context) {
             true => FetchParams::WITHOUT_FILLERS,
             false => fields.replica_epoch,
         },
@@ -304,6 +304,14 @@ fn params(context: &RequestContext, fields: &FetchFields) -> FetchParams {
         may_be_withheld: is_consumer && !context.broker.quotas.is_empty(),
         rack: fields.rack.clone().filter(|rack| can_reach_rack(context, rack)),
     }
+}
+
+/// A client that can pass fillers gets them, because it would otherwise not see the end of a log that ends
+/// with one.
+fn passes_fillers(context: &RequestContext) -> bool {
+    let client = || context.connection.client_information.get();
+    context.api_version >= FIRST_VERSION_WITH_FILLERS
+        || client().is_some_and(|it| it.is_librdkafka() || it.software_name.as_str() == "apache-kafka-java")
 }
 
 /// A consumer would read nothing if it were sent to a follower that lacks its listener.

@@ -28,6 +28,22 @@ impl Wake for FollowersWaker {
     }
 }
 
+/// Reads again behind leading fillers, if the consumer cannot pass them.
+fn read_past_fillers(
+    params: &FetchParams,
+    offset: i64,
+    read_at: impl Fn(i64) -> Option<PartitionRead>,
+) -> Option<PartitionRead> {
+    let (mut read, mut skips) = (read_at(offset)?, 0..FILLER_SKIPS_MAX);
+    while params.hides_fillers()
+        && skips.next().is_some()
+        && let Some(behind_fillers) = hide_fillers(&mut read.data.records)
+    {
+        read = read_at(behind_fillers)?;
+    }
+    Some(read)
+}
+
 impl Partition {
     /// Answers a fetch that the log has refused, if only remote storage has its offset.
     pub(super) fn fetch_remote(
@@ -52,16 +68,9 @@ impl Partition {
         let waker = waker.unwrap_or(&own_waker);
         let read_at = |offset| {
             let fetched = tiering.fetch((self.id.key(), log), offset, params.isolation, limits, waker);
-            self.read_of_remote(log, params, fetched)
+            Some(self.read_of_remote(log, params, fetched))
         };
-        let (mut read, mut skips) = (read_at(offset), 0..FILLER_SKIPS_MAX);
-        while params.hides_fillers()
-            && skips.next().is_some()
-            && let Some(behind_fillers) = hide_fillers(&mut read.data.records)
-        {
-            read = read_at(behind_fillers);
-        }
-        Some(read)
+        read_past_fillers(params, offset, read_at)
     }
 
     /// Answers a fetch from remote storage if damage spoils `found`, which the disk has given for `offset`.
@@ -93,8 +102,12 @@ impl Partition {
             _ => Waker::from(self.waiters.clone()),
         };
         let waker = waker.unwrap_or(&own_waker);
-        let fetched = tiering.fetch_damaged(part, offset, damage, params.isolation, limits, waker)?;
-        let mut read = self.read_of_remote(log, params, fetched);
+        let read_at = |offset| {
+            let fetched =
+                tiering.fetch_damaged(part, offset, damage.clone(), params.isolation, limits, waker)?;
+            Some(self.read_of_remote(log, params, fetched))
+        };
+        let mut read = read_past_fillers(params, offset, read_at)?;
         // A follower would take the error for an order to begin behind the store's records. Without it, the
         // follower asks again.
         if params.is_from_follower() {
