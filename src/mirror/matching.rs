@@ -28,9 +28,10 @@ use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::EARLIEST;
 use kavka_record::{BatchHeader, Batches, RECORD_BATCH_OVERHEAD};
 
-/// One fetch asks for so many last batches of up to this size. A larger one is fetched by itself.
-const BATCHES_AT_ONCE: usize = 64;
-const BATCH_BYTES: i32 = 20 << 10;
+/// One fetch of last batches asks for this much.
+const FETCH_BYTES: i32 = 1280 << 10;
+/// So many partitions share one fetch. Batches that are too large for their part try the next number.
+const BATCHES_AT_ONCE: [usize; 2] = [64, 8];
 
 /// The end of a copy.
 pub(crate) struct Tail<'a> {
@@ -85,11 +86,16 @@ pub(crate) fn end_of(answer: &CopyAnswer) -> CopyEnd {
 
 /// A tail that the source does not have gets the error `Stop`.
 pub(crate) async fn match_tails(source: &Cluster, tails: &[Tail<'_>]) -> Verdicts {
-    match_tails_within(source, tails, Duration::MAX).await
+    match_tails_within(source, tails, Duration::MAX, SIDE_BY_SIDE).await
 }
 
 /// After `patience`, it refuses the remaining tails that need requests of their own.
-pub(crate) async fn match_tails_within(source: &Cluster, tails: &[Tail<'_>], patience: Duration) -> Verdicts {
+pub(crate) async fn match_tails_within(
+    source: &Cluster,
+    tails: &[Tail<'_>],
+    patience: Duration,
+    fetches_at_once: usize,
+) -> Verdicts {
     let mut verdicts = Verdicts::from_iter(tails.iter().map(|it| (it.source.name.clone(), Ok(()))));
     let mut open = Vec::new();
     for (tail, epochs) in ask_for_epochs(source, tails).await {
@@ -99,8 +105,17 @@ pub(crate) async fn match_tails_within(source: &Cluster, tails: &[Tail<'_>], pat
             Err(error) => drop(verdicts.insert(tail.source.name.clone(), Err(error))),
         }
     }
-    let equal = Box::pin(with_equal_last_batch(source, open.iter().map(|(tail, _)| *tail))).await;
-    open.retain(|(tail, _)| !equal.contains(&tail.source.name));
+    for batches_at_once in BATCHES_AT_ONCE {
+        let tails = open.iter().map(|(tail, _)| *tail);
+        let equal = Box::pin(with_equal_last_batch(
+            source,
+            tails,
+            batches_at_once,
+            fetches_at_once,
+        ))
+        .await;
+        open.retain(|(tail, _)| !equal.contains(&tail.source.name));
+    }
     // A log that was deleted up to the copy's end has nothing to compare.
     let names = Vec::from_iter(open.iter().map(|(tail, _)| tail.source.name.clone()));
     let starts = some_offsets(source, &names, EARLIEST).await.unwrap_or_default();
@@ -173,19 +188,26 @@ fn judge_epochs(tail: &Tail<'_>, epoch_end: ClusterResult<(i32, i64)>) -> Mirror
 async fn with_equal_last_batch<'t>(
     source: &Cluster,
     tails: impl Iterator<Item = &'t Tail<'t>>,
+    batches_at_once: usize,
+    fetches_at_once: usize,
 ) -> BTreeSet<TopicPartition> {
     let mut by_leaders = BTreeMap::<_, Vec<_>>::new();
     for tail in tails {
         let leaders = (tail.source.leader, tail.copy.location().map(|(_, it)| it.leader));
         by_leaders.entry(leaders).or_default().push(tail);
     }
+    let batch_bytes = FETCH_BYTES / batches_at_once as i32;
     let compare = async |tails: &[&Tail<'_>]| {
-        let originals = last_batches(source, tails.iter().map(|it| (&it.source, it.end - 1)));
+        let originals = last_batches(
+            source,
+            tails.iter().map(|it| (&it.source, it.end - 1)),
+            batch_bytes,
+        );
         let copies = async {
             let wanted = tails
                 .iter()
                 .filter_map(|it| Some((it.copy.location()?.1, it.end - 1)));
-            Some(last_batches(tails[0].copy.location()?.0, wanted).await)
+            Some(last_batches(tails[0].copy.location()?.0, wanted, batch_bytes).await)
         };
         let (originals, copies) = join(originals, copies).await;
         Vec::from_iter(tails.iter().filter_map(|tail| {
@@ -198,10 +220,10 @@ async fn with_equal_last_batch<'t>(
             is_equal.then(|| name.clone())
         }))
     };
-    let chunks = by_leaders.values().flat_map(|it| it.chunks(BATCHES_AT_ONCE));
+    let chunks = by_leaders.values().flat_map(|it| it.chunks(batches_at_once));
     let equal = stream::iter(chunks)
         .map(compare)
-        .buffer_unordered(by_leaders.len().clamp(1, SIDE_BY_SIDE));
+        .buffer_unordered(fetches_at_once);
     equal.flat_map(stream::iter).collect().await
 }
 
@@ -209,9 +231,9 @@ async fn with_equal_last_batch<'t>(
 async fn last_batches<'p>(
     cluster: &Cluster,
     wanted: impl Iterator<Item = (&'p Place, i64)>,
+    batch_bytes: i32,
 ) -> BTreeMap<TopicPartition, Batch> {
-    let bytes_max = BATCH_BYTES * BATCHES_AT_ONCE as i32;
-    let response = fetch_together(cluster, wanted, bytes_max, BATCH_BYTES, Duration::ZERO).await;
+    let response = fetch_together(cluster, wanted, FETCH_BYTES, batch_bytes, Duration::ZERO).await;
     let batches = response
         .unwrap_or_default()
         .partitions

@@ -122,7 +122,10 @@ impl<S: Sink> Track<'_, S> {
                 (Err(error), _) | (_, Err(error)) => failures.push((attempt, error)),
             }
         }
-        let verdicts = match_tails_within(source, &tails, self.following.second * MATCHING_SECONDS).await;
+        // All tracks match at the same time after a start, so they share the memory for it.
+        let fetches_at_once = SIDE_BY_SIDE.div_ceil(self.following.pace.session_count.get());
+        let patience = self.following.second * MATCHING_SECONDS;
+        let verdicts = match_tails_within(source, &tails, patience, fetches_at_once).await;
         let confirm = async |((member, offset), copied): &Matched<S>| {
             verdicts[member.attempt.name()].clone()?;
             if *offset > copied.end && copied.start < copied.end {

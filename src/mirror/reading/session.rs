@@ -46,6 +46,8 @@ pub(crate) struct Session {
     /// True if the last request has named its topics, so that it could not tell one that was made anew.
     goes_by_name: bool,
     partition_bytes_max: Option<i32>,
+    /// The size of the batches in the last response.
+    pub(super) last_bytes: usize,
 }
 
 impl Response {
