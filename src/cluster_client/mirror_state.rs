@@ -21,6 +21,8 @@ use kavka_record::reader::DECODED_SIZE_MAX;
 pub const STATE_TOPIC: &str = "_kavka_mirrors";
 /// Among a report's failures, this one means that the source does not answer at all.
 pub const REACHING_THE_SOURCE: &str = "reaching its source";
+/// Among a report's failures, this one names what the copy has lost.
+pub const KEEPING_THE_COPY_COMPLETE: &str = "keeping the copy complete";
 pub const LOSS_SHOWN_MS: i64 = 86_400_000;
 const VERSION: u32 = 1;
 
@@ -160,6 +162,9 @@ pub struct Report {
     pub failures: BTreeMap<String, String>,
     /// The chosen topics that could not be begun, and why.
     pub left_out: BTreeMap<String, String>,
+    /// How the user gets back what the copy has lost.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cures: Vec<String>,
     /// What the copy lacks or may lack, although nothing has failed.
     #[serde(default)]
     pub notes: Vec<String>,
@@ -244,6 +249,9 @@ pub struct PartitionEntry {
     pub skipped_to: i64,
     /// A promotion records this.
     pub copy_end: Option<CopyEnd>,
+    /// The log start at the promotion. What the topic deletes after that is no loss.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_start: Option<i64>,
     /// Where the oldest transaction begins that a forced promotion has aborted.
     pub aborted_from: Option<i64>,
 }
@@ -292,6 +300,12 @@ pub struct Position {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetentionEntry {
     pub configs: BTreeMap<String, String>,
+    /// The limits that a forced promotion leaves off, because they could delete records at once.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub withheld: BTreeMap<String, String>,
+    /// True once the copy was found to be compacted although its source no longer was.
+    #[serde(default)]
+    pub had_stale_policy: bool,
 }
 
 /// An ACL that a mirror has made, and may delete.

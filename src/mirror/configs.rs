@@ -6,7 +6,7 @@ use crate::completeness::{Judgement, Kind, Part};
 use crate::destination::{Destination, first_of};
 use crate::error::At;
 use crate::reading::about;
-use crate::retention::{self, BY_SIZE, BY_TIME, OFF, STALE_POLICY};
+use crate::retention::{self, BY_SIZE, BY_TIME, OFF};
 use crate::{Mirror, MirrorError, MirrorResult};
 use kavka_cluster_client::mirror_state::{Change, Phase, State, TopicEntry};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
@@ -340,17 +340,15 @@ fn for_promotion(
                 },
             ));
         }
-        let mut kept = retention::limits_in(&configs.values);
-        let has_compacted = found.get(name).is_some_and(is_compacted)
-            || retention::remembered(state, name).contains_key(STALE_POLICY);
-        if has_compacted && !is_compacted(&configs.values) {
-            kept.insert(STALE_POLICY.to_owned(), "compact".to_owned());
-        }
+        let mut kept = retention::entry_of(&configs.values);
+        let has_compacted =
+            found.get(name).is_some_and(is_compacted) || retention::remembered(state, name).had_stale_policy;
+        kept.had_stale_policy = has_compacted && !is_compacted(&configs.values);
         changes.extend(
             entry
                 .id
                 .as_ref()
-                .and_then(|id| retention::remember(state, id, kept)),
+                .and_then(|id| retention::remember(state, id, &kept)),
         );
     }
     changes

@@ -23,7 +23,7 @@ use kavka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kavka_shell::units::listed;
 
 /// A fail-over may take so many seconds.
-const FAIL_OVER_SECONDS: u32 = 30;
+pub(crate) const FAIL_OVER_SECONDS: u32 = 30;
 
 /// Why a step has failed for some topics, by their names.
 pub(crate) type Failures = BTreeMap<String, MirrorError>;
@@ -36,7 +36,7 @@ pub(crate) struct Unset {
     pub failures: Failures,
 }
 
-fn may_pass(error: &MirrorError) -> bool {
+pub(crate) fn may_pass(error: &MirrorError) -> bool {
     matches!(error, MirrorError::Source(it) | MirrorError::Destination(it) if it.code().is_retriable())
 }
 

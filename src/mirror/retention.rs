@@ -13,49 +13,12 @@ use crate::positions::TopicIds;
 use crate::reading::{answer_for, partitions_of, some_offsets};
 use crate::{Mirror, MirrorResult};
 use kavka_cluster_client::mirror_state::{Change, Phase, RetentionEntry, State};
-use kavka_concepts::TopicPartition;
-use kavka_concepts::copy_append::{CopyAnswer, MARK_KEY};
+use kavka_concepts::copy_append::MARK_KEY;
 
 pub(crate) const BY_TIME: &str = "retention.ms";
 pub(crate) const BY_SIZE: &str = "retention.bytes";
 pub(crate) const KEYS: [&str; 2] = [BY_TIME, BY_SIZE];
 pub(crate) const OFF: &str = "-1";
-/// An entry has this key once the copy was found to compact although its source no longer did.
-pub(crate) const STALE_POLICY: &str = "stale.cleanup.policy";
-
-/// Under this key, an entry keeps a limit that a forced promotion leaves off.
-fn withheld(key: &str) -> String {
-    format!("withheld.{key}")
-}
-
-/// Under this key, an entry keeps the log start that a partition had at its promotion, unless that was 0.
-fn start_key(name: &TopicPartition) -> String {
-    format!("log.start.{}", name.partition)
-}
-
-/// What a topic deletes after its promotion is no loss, so later commands judge it by these log starts.
-pub(crate) fn remember_starts(
-    state: &State,
-    topics: &TopicIds,
-    logs: &BTreeMap<TopicPartition, CopyAnswer>,
-) -> Vec<Change> {
-    let mut entries = BTreeMap::new();
-    for (name, log) in logs.iter().filter(|(_, log)| log.log_start > 0) {
-        let entry = entries
-            .entry(&*name.topic)
-            .or_insert_with(|| remembered(state, &name.topic));
-        entry.insert(start_key(name), log.log_start.to_string());
-    }
-    let changes = entries
-        .into_iter()
-        .filter_map(|(name, it)| remember(state, topics.get(name)?, it));
-    changes.collect()
-}
-
-pub(crate) fn start_at_promotion(state: &State, name: &TopicPartition) -> Option<i64> {
-    let id = state.topics.get(&*name.topic)?.id.as_ref()?;
-    number(&state.retentions.get(id)?.configs, &start_key(name))
-}
 
 pub(crate) fn limit(values: &Values, key: &str) -> Option<i64> {
     number(values, key).filter(|limit| *limit >= 0)
@@ -66,24 +29,30 @@ pub(crate) fn limits_in(values: &Values) -> Values {
     limits.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-pub(crate) fn remembered(state: &State, topic: &str) -> Values {
+pub(crate) fn remembered(state: &State, topic: &str) -> RetentionEntry {
     let entry = state
         .topics
         .get(topic)
         .and_then(|it| state.retentions.get(it.id.as_ref()?));
-    entry.map(|it| it.configs.clone()).unwrap_or_default()
+    entry.cloned().unwrap_or_default()
 }
 
-/// There is no change if the state has these `configs` already. `id` is that of the copy.
-pub(crate) fn remember(state: &State, id: &str, configs: Values) -> Option<Change> {
-    let entry = RetentionEntry { configs };
-    (state.retentions.get(id) != Some(&entry)).then(|| Change::put(id, &entry))
+/// There is no change if the state has this `entry` already. `id` is that of the copy.
+pub(crate) fn remember(state: &State, id: &str, entry: &RetentionEntry) -> Option<Change> {
+    (state.retentions.get(id) != Some(entry)).then(|| Change::put(id, entry))
+}
+
+pub(crate) fn entry_of(values: &Values) -> RetentionEntry {
+    RetentionEntry {
+        configs: limits_in(values),
+        ..RetentionEntry::default()
+    }
 }
 
 /// Puts the true retention into the configs of a marked copy. `state` is that of its own cluster.
 pub(crate) fn unmask(values: &mut Values, topic: &str, state: &State) {
     if is_marked(values) {
-        for (key, value) in limits_in(&remembered(state, topic)) {
+        for (key, value) in remembered(state, topic).configs {
             if limit(values, &key).is_none() {
                 values.insert(key, value);
             }
@@ -131,14 +100,14 @@ impl Mirror {
         let found = BTreeMap::from_iter(described.filter_map(|(name, it)| Some((name, it.ok()?))));
         let note = |state: &State| {
             let changes = found.iter().filter_map(|(name, values)| {
-                let mut configs = remembered(state, name);
+                let mut entry = remembered(state, name);
                 for (key, value) in limits_in(values) {
                     // Whoever has removed the mark may have chosen another retention too.
-                    if !configs.contains_key(&key) || (!is_marked(values) && value != OFF) {
-                        configs.insert(key, value);
+                    if !entry.configs.contains_key(&key) || (!is_marked(values) && value != OFF) {
+                        entry.configs.insert(key, value);
                     }
                 }
-                remember(state, topics.get(name)?, configs)
+                remember(state, topics.get(name)?, &entry)
             });
             Ok(changes.collect())
         };
@@ -162,16 +131,18 @@ impl Mirror {
             .await?;
         let withhold = |state: &State| {
             let changes = topics.iter().filter_map(|(name, id)| {
-                let mut configs = remembered(state, name);
+                let mut entry = remembered(state, name);
                 for key in KEYS
                     .into_iter()
                     .filter(|key| reached.contains(&(name.clone(), *key)))
                 {
-                    let former = configs.insert(key.to_owned(), OFF.to_owned());
-                    configs.extend(former.filter(|it| it != OFF).map(|it| (withheld(key), it)));
+                    let former = entry.configs.insert(key.to_owned(), OFF.to_owned());
+                    entry
+                        .withheld
+                        .extend(former.filter(|it| it != OFF).map(|it| (key.to_owned(), it)));
                 }
-                configs.extend(limits_in(&self.settings.topic_configs));
-                remember(state, id, configs)
+                entry.configs.extend(limits_in(&self.settings.topic_configs));
+                remember(state, id, &entry)
             });
             Ok(changes.collect())
         };
@@ -185,9 +156,10 @@ impl Mirror {
         let with_limit = |key: &str| {
             let mut partitions = BTreeMap::<_, Vec<_>>::new();
             for name in topics.iter().filter(|_| !own.contains_key(key)) {
-                if let (Some(limit), Ok(topic)) =
-                    (limit(&remembered(&self.state(), name), key), copy.topic(name))
-                {
+                if let (Some(limit), Ok(topic)) = (
+                    limit(&remembered(&self.state(), name).configs, key),
+                    copy.topic(name),
+                ) {
                     partitions
                         .entry(limit)
                         .or_default()
@@ -222,14 +194,11 @@ impl Mirror {
     }
 
     pub(crate) fn warn_of_withheld_retention(&self, name: &str) {
-        let configs = remembered(&self.state(), name);
-        for key in KEYS {
-            if let Some(value) = configs.get(&withheld(key)) {
-                self.remark(format!(
-                    "Warning: {name} keeps {key}=-1, because the source's last known value could delete records \
-                     at once. This puts it back: kavka configs --alter --topic {name} --add-config {key}={value}"
-                ));
-            }
+        for (key, value) in remembered(&self.state(), name).withheld {
+            self.remark(format!(
+                "Warning: {name} keeps {key}=-1, because the source's last known value could delete records \
+                 at once. This puts it back: kavka configs --alter --topic {name} --add-config {key}={value}"
+            ));
         }
     }
 }

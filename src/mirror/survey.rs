@@ -250,7 +250,7 @@ impl Mirror {
                 |text: &str| judgement.add(Kind::Excluded, Part::Records, format!("{} {text}", name.topic));
             let mut stage = Stage::Growing;
             if topic.is_some_and(|it| matches!(it.phase, Phase::Opening { .. } | Phase::Promoted { .. })) {
-                let start = retention::start_at_promotion(&state, &name).unwrap_or(0);
+                let start = state.partition(&name).and_then(|it| it.copy_start).unwrap_or(0);
                 if copy.start > start.max(source.start) {
                     excuse("is promoted, and begins at a later offset than its source.");
                 }

@@ -72,6 +72,7 @@ pub(super) enum Kind {
     MirrorSilent,
     MirrorTopicStopped,
     MarkMissing,
+    MirrorIncomplete,
     PromotionUnfinished,
     HangingTransaction,
     OldTransaction,

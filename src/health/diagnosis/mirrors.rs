@@ -4,7 +4,9 @@ use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed, name, span};
 use crate::mirrors::{Activity, MirrorSummary, Mirrors};
-use kavka_cluster_client::mirror_state::{Phase, REACHING_THE_SOURCE, Report, STATE_TOPIC};
+use kavka_cluster_client::mirror_state::{
+    KEEPING_THE_COPY_COMPLETE, Phase, REACHING_THE_SOURCE, Report, STATE_TOPIC,
+};
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
 
 const PROMOTION_MS_MAX: i64 = 60_000;
@@ -20,6 +22,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     for mirror in &all.summaries() {
         findings.extend((mirror.state == Activity::Silent).then(|| silent(mirror)));
         findings.extend(unfinished_promotion(all, mirror));
+        findings.extend(incomplete(all, mirror));
         if let Some(report) = all.fresh_report(mirror.name) {
             findings.extend(reported(all, mirror, report));
             if !report.notes.is_empty() {
@@ -135,6 +138,25 @@ fn unfinished_promotion(all: &Mirrors, mirror: &MirrorSummary<'_>) -> Option<Fin
     Some(finding)
 }
 
+/// A loss outlasts the copier and the source, so an old report counts too.
+fn incomplete(all: &Mirrors, mirror: &MirrorSummary<'_>) -> Option<Finding> {
+    let report = all.state.reports.get(mirror.name)?;
+    let losses = report.failures.get(KEEPING_THE_COPY_COMPLETE)?;
+    if mirror.promoted_topics == mirror.topics {
+        return None;
+    }
+    let title = format!("The copy of the mirror {} is not complete.", name(mirror.name));
+    let mut finding = Finding::new(Kind::MirrorIncomplete, Level::Trouble, title, losses.as_str());
+    for cure in &report.cures {
+        finding = finding.step(cure);
+    }
+    let direction = if mirror.is_reversed { " --reverse" } else { "" };
+    let finding = finding
+        .step("Keep the source until this passes. It lists all that is missing, and changes nothing:")
+        .command(format!("kavka mirror verify FILE{direction}"));
+    Some(finding)
+}
+
 /// What a running mirror says of itself.
 fn reported(all: &Mirrors, mirror: &MirrorSummary<'_>, report: &Report) -> Vec<Finding> {
     if let Some(cause) = report.failures.get(REACHING_THE_SOURCE)
@@ -153,7 +175,11 @@ fn reported(all: &Mirrors, mirror: &MirrorSummary<'_>, report: &Report) -> Vec<F
         let title = format!("The mirror {} {what}.", name(mirror.name));
         findings.push(Finding::new(kind, Level::Advice, title, effect).step(step));
     };
-    for (job, cause) in &report.failures {
+    for (job, cause) in report
+        .failures
+        .iter()
+        .filter(|(job, _)| job.as_str() != KEEPING_THE_COPY_COMPLETE)
+    {
         let step = match mirror.topics > 0 && mirror.promoted_topics == mirror.topics {
             true => "All its topics are promoted, so end its process if the source is no longer used.",
             false => {

@@ -122,6 +122,28 @@ fn report_counts_while_it_is_fresh_and_a_loss_for_a_day() {
 }
 
 #[test]
+fn incomplete_copy_is_trouble_until_it_is_promoted() {
+    let with_loss = |mut all: Mirrors| {
+        let report = all.state.reports.get_mut(MIRROR).unwrap();
+        report
+            .failures
+            .insert(KEEPING_THE_COPY_COMPLETE.into(), "It lacks records.".into());
+        report.cures.push("Copy it anew.".into());
+        all
+    };
+    let [finding] = &diagnosis(with_loss(mirrors(Phase::Copying, true, 0)))[..] else {
+        panic!()
+    };
+    assert_eq!(finding.level, Level::Trouble);
+    assert_eq!(finding.advice[0].text, "Copy it anew.");
+    assert_eq!(
+        kinds(with_loss(mirrors(Phase::Copying, true, 60_000))),
+        [Kind::MirrorSilent, Kind::MirrorIncomplete]
+    );
+    assert!(kinds(with_loss(mirrors(PROMOTED, false, 0))).is_empty());
+}
+
+#[test]
 fn stopped_topic_gets_harmless_cures_first_and_commands_for_itself_alone() {
     let phase = Phase::Stopped {
         reason: "Gone.\n  echo".into(),

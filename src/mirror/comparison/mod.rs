@@ -12,7 +12,7 @@ use crate::configs::{self, COPIED_KEYS, Retention, is_compacted};
 use crate::error::At;
 use crate::reading::records::{Content, RecordWalk};
 use crate::reading::{Place, may_be, offsets, partitions_of};
-use crate::retention::{STALE_POLICY, remembered};
+use crate::retention::remembered;
 use crate::{Mirror, MirrorError, MirrorResult};
 use compaction::Doubts;
 use kavka_cluster_client::mirror_state::{Phase, TopicEntry};
@@ -208,8 +208,7 @@ impl Mirror {
         // Half of the time is left for the difference between the clocks.
         let horizon_ms = tombstones_ms.map(|ms| self.clock.now_ms().saturating_sub(ms / 2));
         Ok(Cleaning {
-            is_at_source: tombstones_ms.is_some()
-                || remembered(&self.state(), name).contains_key(STALE_POLICY),
+            is_at_source: tombstones_ms.is_some() || remembered(&self.state(), name).had_stale_policy,
             horizon_here_ms: horizon_ms.filter(|_| may_compact),
             may_leave_no_trace: promoted_ms.is_some() && promoted_ms <= horizon_ms,
         })

@@ -38,7 +38,7 @@ use crate::reading::Place;
 use crate::schemas::COPYING_SCHEMAS;
 use crate::{Mirror, MirrorError, MirrorResult};
 use kavka_cluster_client::mirror_state::{
-    Change, MirrorEntry, Phase, REACHING_THE_SOURCE, State, TopicEntry,
+    Change, KEEPING_THE_COPY_COMPLETE, MirrorEntry, Phase, REACHING_THE_SOURCE, State, TopicEntry,
 };
 pub(crate) use routes::places;
 
@@ -109,7 +109,13 @@ impl Mirror {
                     .cloned()
                     .unwrap_or_default();
                 report.at_ms = self.clock.now_ms();
-                report.failures = [(REACHING_THE_SOURCE.to_owned(), error.to_string())].into();
+                // A forced promotion must still learn of a loss.
+                report
+                    .failures
+                    .retain(|job, _| job.as_str() == KEEPING_THE_COPY_COMPLETE);
+                report
+                    .failures
+                    .insert(REACHING_THE_SOURCE.to_owned(), error.to_string());
                 Ok(vec![Change::put(&self.settings.name, &report)])
             };
             self.store.update(&report).await?;

@@ -11,7 +11,9 @@ use crate::MirrorResult;
 use crate::completeness::{Judgement, Kind, Part};
 use crate::following::Goal;
 use crate::survey::Survey;
-use kavka_cluster_client::mirror_state::{Change, Phase, Report, State, TopicReport};
+use kavka_cluster_client::mirror_state::{
+    Change, KEEPING_THE_COPY_COMPLETE, Phase, Report, State, TopicReport,
+};
 use kavka_shell::units::{bytes, counted, duration};
 
 /// This keeps a report below a hundred kilobytes.
@@ -57,18 +59,18 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// Returns the failures and the notes of a report. A loss is a failure, so that alerts see it too.
-    fn failures_and_notes(&self) -> (BTreeMap<String, String>, Vec<String>) {
+    /// Returns the failures of a report, and all findings. A loss is a failure, so that alerts see it too.
+    fn failures_and_findings(&self) -> (BTreeMap<String, String>, Judgement) {
         let (mut failures, mut all) = (self.jobs.failures.borrow().clone(), Judgement::default());
         self.findings
             .borrow()
             .values()
             .for_each(|it| all.merge(it.clone()));
         if !all.is_complete() {
-            let sentences = [all.summary(Kind::is_loss), self.mirror.cures(&all)].concat();
-            failures.insert("keeping the copy complete".to_owned(), sentences.join(" "));
+            let losses = all.summary(Kind::is_loss).join(" ");
+            failures.insert(KEEPING_THE_COPY_COMPLETE.to_owned(), losses);
         }
-        (failures, all.notes())
+        (failures, all)
     }
 
     pub(super) async fn report(&self, memory: &mut ReportMemory) -> MirrorResult {
@@ -82,13 +84,14 @@ impl Copier<'_> {
         );
         topics.retain(|(_, it)| *it != TopicReport::default());
         topics.sort_by_key(|(_, it)| Reverse((it.is_near_retention, it.obstacle.is_some(), it.lag)));
-        let (failures, notes) = self.failures_and_notes();
+        let (failures, findings) = self.failures_and_findings();
         let report = Report {
             at_ms: mirror.clock.now_ms(),
             lag,
             checkpoint_ms: self.positions_ms.get(),
             topics: topics.into_iter().take(TOPICS_MAX).collect(),
-            notes,
+            notes: findings.notes(),
+            cures: mirror.cures(&findings),
             failures,
             left_out: self
                 .left_out

@@ -378,7 +378,7 @@ impl Copier<'_> {
         let remember = |state: &State| {
             let retentions = changes.iter().filter_map(|(name, _, entry)| {
                 let (_, values) = claims.get(name.as_str())?;
-                retention::remember(state, entry.id.as_ref()?, retention::limits_in(values))
+                retention::remember(state, entry.id.as_ref()?, &retention::entry_of(values))
             });
             Ok(retentions.collect())
         };

@@ -12,7 +12,7 @@ use crate::error::{At, refuse};
 use crate::matching::{LastCopied, Tail, end_of, match_tails};
 use crate::positions::TopicIds;
 use crate::reading::{Place, about, offsets};
-use crate::retention::{STALE_POLICY, remembered};
+use crate::retention::remembered;
 use crate::survey::Survey;
 use crate::{Mirror, MirrorResult, history};
 use kavka_cluster_client::Metadata;
@@ -93,7 +93,7 @@ impl Mirror {
         let mut judgement = self.judge_logs(survey, &|name| topics.contains_key(name)).await?;
         for name in topics
             .keys()
-            .filter(|name| remembered(&self.state(), name).contains_key(STALE_POLICY))
+            .filter(|name| remembered(&self.state(), name).had_stale_policy)
         {
             let Some(entry) = self.state().topics.get(name).cloned() else {
                 continue;

@@ -47,7 +47,7 @@ impl Mirror {
                 name.clone(),
                 limits(
                     &state.topics.get(name)?.max_message_bytes,
-                    &remembered(&state, name),
+                    &remembered(&state, name).configs,
                 ),
             ))
         });

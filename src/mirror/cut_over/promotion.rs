@@ -21,7 +21,6 @@ use crate::error::{At, refuse};
 use crate::matching::end_of;
 use crate::positions::{COMMIT_SECONDS, TopicIds};
 use crate::reading::{answer_for, id_of, partitions_of};
-use crate::retention::remember_starts;
 use crate::survey::spans;
 use crate::{Mirror, MirrorError, MirrorResult, Patterns};
 use kavka_cluster_client::Metadata;
@@ -365,9 +364,9 @@ impl Mirror {
         };
         let record = |state: &State| {
             let mut changes = advance(state, topics, &opening, |phase| *phase == Phase::Sealing)?;
-            changes.extend(remember_starts(state, topics, logs));
             for (name, log) in logs {
                 let mut entry = state.partition(name).cloned().unwrap_or_default();
+                entry.copy_start = Some(log.log_start);
                 entry.copy_end = Some(end_of(log));
                 entry.aborted_from = (log.decided_end < log.log_end).then_some(log.decided_end);
                 changes.push(Change::put(

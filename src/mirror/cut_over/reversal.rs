@@ -15,8 +15,7 @@ use crate::reading::{Place, answer_for, id_of, offsets, partitions_of, some_offs
 use crate::retention;
 use crate::{Mirror, MirrorError, MirrorResult, Settings, history};
 use kavka_cluster_client::mirror_state::{
-    Change, CopyEnd, EpochStart, PartitionEntry, Phase, RetentionEntry, STATE_TOPIC, SourceEnd, State,
-    TopicEntry,
+    Change, CopyEnd, EpochStart, PartitionEntry, Phase, STATE_TOPIC, SourceEnd, State, TopicEntry,
 };
 use kavka_cluster_client::{ByPartition, Metadata, Topic};
 use kavka_concepts::TopicPartition;
@@ -263,9 +262,7 @@ impl Mirror {
                     refuse!("Another process is changing {name}.");
                 };
                 changes.extend(claim.id.iter().flat_map(|id| removal_of_parts(state, id)));
-                let retention = RetentionEntry {
-                    configs: retention::limits_in(&configs[name]),
-                };
+                let retention = retention::entry_of(&configs[name]);
                 changes.extend(claim.id.iter().map(|id| Change::put(id, &retention)));
                 changes.push(Change::put(name, claim));
             }
