@@ -65,7 +65,7 @@ pub enum Route<'a> {
 #[derive(Debug, Clone)]
 pub struct Cluster {
     settings: Arc<ClientSettings>,
-    nodes: Arc<Mutex<Nodes>>,
+    pub(super) nodes: Arc<Mutex<Nodes>>,
     /// See [`Self::only_at`].
     only_address: Option<Address>,
     /// See [`Self::with_wording`].
@@ -482,7 +482,6 @@ impl Cluster {
 
     /// Waits out the `pause` before the next login, unless another call gives its connection back earlier.
     async fn await_idle_peer(&self, address: &Address, pause: Duration) {
-        self.nodes.lock().are_logins_limited = true;
         let began = Instant::now();
         while began.elapsed() < pause && !self.nodes.lock().has_idle(address) {
             tokio::time::sleep(IDLE_PEER_POLL).await;
@@ -504,7 +503,7 @@ impl Cluster {
     }
 
     /// Words the error for the user. After a retriable one, it also forgets what it knew of that address.
-    fn note_failure(&self, address: &Address, failure: PeerError) -> ClusterError {
+    pub(super) fn note_failure(&self, address: &Address, failure: PeerError) -> ClusterError {
         let mut nodes = self.nodes.lock();
         if failure.error.is_retriable() && failure.login_pause().is_none() {
             nodes.forget(address);

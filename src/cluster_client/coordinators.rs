@@ -77,13 +77,33 @@ impl Cluster {
         take_group(&mut results.await, group)
     }
 
-    async fn find_coordinators(&self, mut groups: &[&str]) -> ClusterResult<ByGroup<Node>> {
-        let mut found = ByGroup::new();
-        while let [first, others @ ..] = groups {
-            let request = |version| find_request(version, CoordinatorKind::Group, first, others);
-            let response = self.call(Route::Any, request, Ok).await?;
-            groups = if has_one_answer(&response) { others } else { &[] };
-            found.extend(nodes_of(&coordinators_in(response, first)));
+    /// It always asks, because a deposed coordinator that is cut off still answers with its old offsets. A
+    /// commit cannot succeed there, so commits use what this has found.
+    async fn find_coordinators(&self, groups: &[&str]) -> ClusterResult<ByGroup<Node>> {
+        let [first, others @ ..] = groups else {
+            return Ok(ByGroup::new());
+        };
+        let request = |version| find_request(version, CoordinatorKind::Group, first, others);
+        let response = self.call(Route::Any, request, Ok).await?;
+        let lacks_others = has_one_answer(&response) && !others.is_empty();
+        let mut found = nodes_of(&coordinators_in(response, first));
+        if lacks_others {
+            let request = |version: i16, index: usize| {
+                find_request(version, CoordinatorKind::Group, others[index], &[])
+            };
+            match self.send_each(i16::MAX, Route::Any, others.len(), request).await {
+                Ok(responses) => {
+                    for (group, response) in others.iter().zip(responses) {
+                        found.extend(nodes_of(&coordinators_in(response, group)));
+                    }
+                }
+                Err(error) => found.extend(all_failed::<Node>(others, &error)),
+            }
+        }
+        for (group, node) in &found {
+            self.nodes
+                .lock()
+                .set_coordinator(CoordinatorKind::Group, group, node.clone().ok());
         }
         Ok(found)
     }
@@ -123,37 +143,55 @@ impl Cluster {
         &self,
         max_version: i16,
         node: &Node,
-        mut groups: &[&str],
+        groups: &[&str],
         build: &impl Fn(i16, Vec<GroupId>) -> R,
         read: &impl Fn(R::Response, &Node) -> ByGroup<T>,
     ) -> ByGroup<T> {
-        let mut answers = ByGroup::new();
-        while let [first, others @ ..] = groups {
-            let mut takes_one = false;
-            let request = |version| {
-                takes_one =
-                    R::KEY == ApiKey::OffsetFetch.code() && version < FIRST_OFFSET_FETCH_WITH_MANY_GROUPS;
-                let asked = if takes_one { &groups[..1] } else { groups };
-                build(version, asked.iter().map(|group| GroupId(text(group))).collect())
-            };
-            let response = self.send_once(max_version, Route::Node(node.id), request).await;
-            let mut results = response.map(|response| read(response, node));
-            if takes_one && let Ok(results) = &mut results {
-                // Such a response does not name its group.
-                answers.insert((*first).to_owned(), take_group(results, ""));
-                groups = others;
-                continue;
+        let (route, mut asked) = (Route::Node(node.id), groups.len());
+        let mut takes_one = false;
+        let request = |version: i16| {
+            takes_one = R::KEY == ApiKey::OffsetFetch.code() && version < FIRST_OFFSET_FETCH_WITH_MANY_GROUPS;
+            if takes_one {
+                asked = 1;
             }
-            for group in std::mem::take(&mut groups) {
-                let answer = match &mut results {
-                    Ok(results) => take_group(results, group),
-                    Err(error) => Err(error.clone()),
-                };
-                answers.insert((*group).to_owned(), answer);
+            build(
+                version,
+                groups[..asked].iter().map(|group| GroupId(text(group))).collect(),
+            )
+        };
+        let mut results = match self.send_once(max_version, route, request).await {
+            Ok(response) => read(response, node),
+            Err(error) => return all_failed(groups, &error),
+        };
+        let mut answers = ByGroup::<T>::new();
+        for &group in &groups[..asked] {
+            // A response for one group does not name it.
+            let name = if takes_one { "" } else { group };
+            answers.insert(group.to_owned(), take_group(&mut results, name));
+        }
+        let others = &groups[asked..];
+        if R::KEY == ApiKey::OffsetFetch.code() && !others.is_empty() {
+            let request = |version: i16, index: usize| build(version, vec![GroupId(text(others[index]))]);
+            let max_version = FIRST_OFFSET_FETCH_WITH_MANY_GROUPS - 1;
+            match self.send_each(max_version, route, others.len(), request).await {
+                Ok(responses) => {
+                    for (&group, response) in others.iter().zip(responses) {
+                        answers.insert(group.to_owned(), take_group(&mut read(response, node), ""));
+                    }
+                }
+                Err(error) => answers.extend(all_failed::<T>(others, &error)),
             }
         }
         answers
     }
+}
+
+fn all_failed<T>(groups: &[&str], error: &ClusterError) -> ByGroup<T> {
+    let mut results = ByGroup::<T>::new();
+    for &group in groups {
+        results.insert(group.to_owned(), Err(error.clone()));
+    }
+    results
 }
 
 pub fn take_group<T>(results: &mut ByGroup<T>, group: &str) -> ClusterResult<T> {

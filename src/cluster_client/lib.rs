@@ -8,6 +8,7 @@
 //! internal_retention   whether retention may delete that state, or other records that a cluster needs
 //! leaders, settle      requests to the leaders of partitions; the wait until all brokers show a change
 //! coordinators         requests to the coordinators of many groups
+//! pipelining           many small requests to one node
 //! cluster, retry       routes a request to its node, and repeats it until a deadline
 //! delays               tells the user why a client has been retrying for a while
 //! nodes                what is known about the nodes, and the idle connections to them
@@ -29,6 +30,7 @@ mod leaders;
 mod metadata;
 pub mod mirror_state;
 mod nodes;
+mod pipelining;
 pub mod producer;
 mod retry;
 mod settings;

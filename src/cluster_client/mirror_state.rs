@@ -63,6 +63,8 @@ tables! {
     mirrors: MirrorEntry = "mirror",
     /// By the mirror's name.
     reports: Report = "report",
+    /// By the mirror's name.
+    outputs: OutputEntry = "outputs",
     /// By the topic's name.
     topics: TopicEntry = "topic",
     /// By the topic's id in this cluster, a slash and the partition's index.
@@ -146,6 +148,16 @@ pub struct MirrorEntry {
     pub source_cluster_id: String,
     /// True if the commands for this mirror need `--reverse`.
     pub is_reversed: bool,
+    /// When the newest safe positions were read at the source.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub safe_ms: Option<i64>,
+}
+
+/// The topics to which groups may have written before their safe positions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutputEntry {
+    /// By the topic's name, the id of the copy that has got those records, if one has.
+    pub copies: BTreeMap<String, Option<String>>,
 }
 
 /// What a copier says of itself every five seconds.
@@ -201,6 +213,9 @@ pub struct TopicEntry {
     pub phase: Phase,
     /// The latest loss that did not stop the topic.
     pub loss: Option<Loss>,
+    /// True if the topic is stopped because the source has deleted it, and the copy had caught up by then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub had_caught_up: bool,
 }
 
 impl TopicEntry {
@@ -294,6 +309,9 @@ pub struct Position {
     pub previous: Option<i64>,
     /// The last offset, with its metadata, that was published while no topic was stopped.
     pub safe: Option<(i64, String)>,
+    /// The offset that a promotion could not commit or has withheld. The next one tries again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owed: Option<(i64, String)>,
 }
 
 /// The configs by which the source deletes, as they were last read. The copy gets them at its promotion.

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::{CoordinatorKind, Node};
-use kavka_client::{Address, Peer};
+use kavka_client::{Address, Peer, Pipeline};
 use kavka_collections::stable_sort::StableSort;
 
-const IDLE_PEERS_OF_A_NODE_MAX: usize = 8;
-/// A node that limits the rate of logins makes a closed connection expensive to replace.
-const IDLE_PEERS_WITH_LIMITED_LOGINS_MAX: usize = 64;
+/// A connection is made only if all others to its node are busy, so a client has no more than it has once
+/// needed at a time. With a low limit, a mirror of many brokers would close and open some all the time.
+const IDLE_PEERS_OF_A_NODE_MAX: usize = 64;
 /// `close_spare_connections` leaves this many for each node.
 const IDLE_PEERS_AFTER_BURST_MAX: usize = 2;
 /// When this many coordinators are cached, all are forgotten, which bounds the memory of the cache.
@@ -24,9 +24,10 @@ pub(super) struct Nodes {
     /// The nodes whose metadata listed no brokers, the latest one last. They are asked after all others.
     demoted: Vec<Address>,
     pub(super) has_had_contact: bool,
-    pub(super) are_logins_limited: bool,
     coordinators: HashMap<(CoordinatorKind, String), Node>,
     idle: HashMap<Address, Vec<Peer>>,
+    /// These are idle too.
+    pub(super) pipelines: HashMap<Address, Pipeline>,
 }
 
 impl Nodes {
@@ -69,6 +70,7 @@ impl Nodes {
         self.preferred.take_if(|each| each == address);
         self.coordinators.retain(|_, node| node.address != *address);
         self.idle.remove(address);
+        self.pipelines.remove(address);
     }
 
     pub(super) fn coordinator(&self, kind: CoordinatorKind, key: &str) -> Option<Node> {
@@ -94,12 +96,8 @@ impl Nodes {
     }
 
     pub(super) fn keep_idle(&mut self, peer: Peer) {
-        let idle_max = match self.are_logins_limited {
-            true => IDLE_PEERS_WITH_LIMITED_LOGINS_MAX,
-            false => IDLE_PEERS_OF_A_NODE_MAX,
-        };
         let idle = self.idle.entry(peer.address().clone()).or_default();
-        if idle.len() < idle_max {
+        if idle.len() < IDLE_PEERS_OF_A_NODE_MAX {
             idle.push(peer);
         }
     }

@@ -19,7 +19,7 @@ pub(super) struct Asked {
     /// The port of the fake node.
     pub(super) port: u16,
     /// How many requests came before it on its connection, apart from ApiVersions.
-    number: usize,
+    pub(super) number: usize,
     version: i16,
 }
 

@@ -234,7 +234,8 @@ impl Cluster {
                 offsets.iter().map(|(partition, ..)| partition.clone()),
             ))
         };
-        self.call_coordinator(LAST_VERSION_WITH_TOPIC_NAMES, group, request, read)
+        let route = Route::Coordinator(CoordinatorKind::Group, group);
+        self.call_up_to(LAST_VERSION_WITH_TOPIC_NAMES, route, request, read)
             .await
     }
 
@@ -338,8 +339,8 @@ fn topics_to_fetch(partitions: &[TopicPartition]) -> Vec<OffsetFetchRequestTopic
     topics.collect()
 }
 
-/// An old version must be given only one group.
-fn offset_fetch_request(
+/// An old version asks only for the last of `groups`.
+pub(super) fn offset_fetch_request(
     version: i16,
     mut groups: Vec<OffsetFetchRequestGroup>,
     require_stable: bool,
@@ -363,7 +364,7 @@ fn offset_fetch_request(
 }
 
 /// The answer of an old version becomes a group without a name.
-fn groups_in(response: OffsetFetchResponse) -> Vec<OffsetFetchResponseGroup> {
+pub(super) fn groups_in(response: OffsetFetchResponse) -> Vec<OffsetFetchResponseGroup> {
     if !response.groups.is_empty() {
         return response.groups;
     }

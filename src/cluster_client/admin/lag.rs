@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::{join_all, try_join};
 
+use super::groups::{groups_in, offset_fetch_request};
 use super::offsets::IsolationLevel;
+use crate::coordinators::FIRST_OFFSET_FETCH_WITH_MANY_GROUPS;
 use crate::{ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Node, Route, check};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::TopicPartition;
@@ -13,7 +16,7 @@ use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::list_groups_response::ListedGroup;
 use kavka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kavka_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
-use kavka_protocol::messages::{ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest};
+use kavka_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 
 const GROUPS_PER_REQUEST: usize = 100;
@@ -143,15 +146,32 @@ impl Cluster {
         &self,
         groups: &[ListedGroup],
     ) -> ClusterResult<Vec<OffsetFetchResponseGroup>> {
-        let request = |_| {
-            let all_offsets = OffsetFetchRequestGroup::default().with_topics(None);
-            let wanted = groups
-                .iter()
-                .map(|group| all_offsets.clone().with_group_id(group.group_id.clone()));
-            OffsetFetchRequest::default().with_groups(wanted.collect())
+        let wanted = |index: usize| {
+            OffsetFetchRequestGroup::default()
+                .with_topics(None)
+                .with_group_id(groups[index].group_id.clone())
         };
-        let response = self.call_up_to(LAST_VERSION_WITH_TOPIC_NAMES, Route::Any, request, Ok);
-        Ok(response.await?.groups)
+        let (is_old, require_stable) = (AtomicBool::new(false), false);
+        let request = |version: i16| {
+            is_old.store(version < FIRST_OFFSET_FETCH_WITH_MANY_GROUPS, Ordering::Relaxed);
+            offset_fetch_request(version, (0..groups.len()).map(wanted).collect(), require_stable)
+        };
+        let response = self
+            .call_up_to(LAST_VERSION_WITH_TOPIC_NAMES, Route::Any, request, Ok)
+            .await?;
+        if !is_old.load(Ordering::Relaxed) {
+            return Ok(response.groups);
+        }
+        // An old broker has answered for only one of the groups.
+        let request =
+            |version: i16, index: usize| offset_fetch_request(version, vec![wanted(index)], require_stable);
+        let responses = self
+            .send_each(LAST_VERSION_WITH_TOPIC_NAMES, Route::Any, groups.len(), request)
+            .await?;
+        let answers = responses.into_iter().flat_map(groups_in).zip(groups);
+        Ok(answers
+            .map(|(answer, group)| answer.with_group_id(group.group_id.clone()))
+            .collect())
     }
 
     /// The groups with the most lag come first. `is_reachable` gets the id of a leader, and says whether to

@@ -72,7 +72,7 @@ fn answer_about_groups(asked: &Asked) -> Option<BytesMut> {
             asked.answer(DescribeGroupsResponse::default().with_groups(groups.collect()))
         }
         ApiKey::OffsetFetch => {
-            // The metadata tells the test what was asked.
+            // The metadata tells the test what was asked, and the epoch how much its connection has carried.
             let request: OffsetFetchRequest = asked.decode();
             let topics = request.topics.map(|topics| topics.len());
             let echo = format!(
@@ -82,6 +82,7 @@ fn answer_about_groups(asked: &Asked) -> Option<BytesMut> {
             );
             let partition = offset_fetch_response::OffsetFetchResponsePartition::default()
                 .with_committed_offset(5)
+                .with_committed_leader_epoch(asked.number as i32)
                 .with_metadata(Some(text(&echo)));
             let topic = offset_fetch_response::OffsetFetchResponseTopic::default()
                 .with_name(topic_name("t"))
@@ -175,4 +176,23 @@ async fn each_group_gets_its_own_answer() {
             Ok(())
         );
     }
+}
+
+#[tokio::test]
+async fn many_groups_share_one_pipeline() {
+    let cluster = cluster(KAFKA_2_8).await;
+    let groups = Vec::from_iter((100..350).map(|number| number.to_string()));
+    let mut numbers = Vec::new();
+    for (group, offsets) in cluster.offsets_of_groups(&groups).await {
+        let commit = offsets.unwrap().remove(0).1.unwrap();
+        assert_eq!(commit.metadata, format!("{group} None false"));
+        numbers.push(commit.leader_epoch);
+    }
+    // Only the first group is asked for by itself. The pipeline has carried a login and 249 look-ups.
+    assert!(numbers[0] < 10);
+    assert_eq!(numbers[1..], Vec::from_iter(251..500));
+    let commits = cluster
+        .commits_of_all_groups(&cluster.nodes().await.unwrap())
+        .await;
+    assert!(commits.failures.is_empty(), "{commits:?}");
 }

@@ -21,6 +21,7 @@ fn mirrors(phase: Phase, is_marked: bool, now_ms: i64) -> Mirrors {
         owner: 1,
         source_cluster_id: "source".into(),
         is_reversed: true,
+        safe_ms: None,
     };
     let topic = TopicEntry {
         mirror: MIRROR.into(),
@@ -30,6 +31,7 @@ fn mirrors(phase: Phase, is_marked: bool, now_ms: i64) -> Mirrors {
         reversals: 0,
         phase,
         loss: None,
+        had_caught_up: false,
     };
     all.state.mirrors.insert(MIRROR.into(), mirror);
     all.state.reports.insert(MIRROR.into(), Report::default());

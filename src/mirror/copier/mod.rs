@@ -137,6 +137,11 @@ impl Mirror {
             owner: fastrand::u64(..1 << 53),
             source_cluster_id,
             is_reversed: self.settings.is_reversed,
+            safe_ms: self
+                .state()
+                .mirrors
+                .get(&self.settings.name)
+                .and_then(|it| it.safe_ms),
         };
         let name = &self.settings.name;
         let claim = |state: &State| {

@@ -271,6 +271,7 @@ impl Copier<'_> {
                             .map_or(0, |it| it.reversals.saturating_add(1)),
                         phase: Phase::Copying,
                         loss: None,
+                        had_caught_up: false,
                     };
                     claims.push((name.clone(), None, claim));
                     wanted.push((name, original, configs));

@@ -245,6 +245,7 @@ impl Mirror {
                 reversals: theirs.reversals.saturating_add(1),
                 phase: Phase::Returning,
                 loss: None,
+                had_caught_up: false,
             };
             Some((name.clone(), claim))
         }));

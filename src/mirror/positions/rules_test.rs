@@ -28,7 +28,7 @@ fn here(found: &[i64]) -> GroupHere {
     let stored = Position {
         offset: Some(50),
         previous: Some(40),
-        safe: None,
+        ..Position::default()
     };
     GroupHere::new(offsets(found), |_| Some(&stored))
 }
