@@ -6,6 +6,7 @@ use futures_util::future::{LocalBoxFuture, join, join_all};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::error::{At, refuse};
+use crate::positions::Outputs;
 use crate::settings::Selection;
 use crate::{Mirror, MirrorResult, Patterns, SIDE_BY_SIDE};
 use kavka_cluster_client::admin::copies::CopySupport;
@@ -221,7 +222,12 @@ impl Mirror {
                 return Ok(Vec::new());
             }
             let parts = entry.id.iter().flat_map(|id| removal_of_parts(state, id));
-            Ok(parts.chain([Change::remove::<TopicEntry>(name)]).collect())
+            // A forced promotion must still know that positions rest on this copy.
+            let outputs = Outputs::of(state, &entry.mirror).changes();
+            Ok(parts
+                .chain(outputs)
+                .chain([Change::remove::<TopicEntry>(name)])
+                .collect())
         };
         self.store.update(&remove).await
     }

@@ -56,6 +56,7 @@ impl Mirror {
                 self.list_losses(name, entry, &upstream).await?;
             }
             let address = kavka_shell::units::listed(&self.settings.destination.client.bootstrap);
+            self.remark("Note: Until the new copies have caught up, a forced promotion puts all groups at the log's start.");
             if !executes {
                 self.say(format!("Nothing was changed. --execute deletes these topics at {address}, with their groups' positions."));
                 return Ok(());

@@ -54,6 +54,21 @@ fn commit_with_metadata(node: &Node, group: &str, index: i32, length: usize) {
     });
 }
 
+fn deny_reading(node: &Node, topic: &str) {
+    change(node, "add", "topic", &format!("ANONYMOUS@{topic}"));
+    run(
+        node,
+        &format!("acls --add --deny-principal User:ANONYMOUS --operation Read --topic {topic}"),
+    );
+}
+
+/// Creates a topic that stays in its first copy.
+fn create_unreadable(node: &Node, topic: &str) {
+    create_topics(node, topic);
+    produce(node, topic, "a").unwrap();
+    deny_reading(node, topic);
+}
+
 #[test]
 fn topic_that_waits_keeps_no_group_from_its_floor_and_no_log_from_its_start() {
     let (old, new) = (Node::start(&OPEN_UNLESS_DENIED), Node::start(&[]));
@@ -61,11 +76,7 @@ fn topic_that_waits_keeps_no_group_from_its_floor_and_no_log_from_its_start() {
     produce(&old, "orders", "a b c d").unwrap();
     produce(&old, "views", "a").unwrap();
     commit(&old, "billing", 3);
-    change(&old, "add", "topic", "ANONYMOUS@views");
-    run(
-        &old,
-        "acls --add --deny-principal User:ANONYMOUS --operation Read --topic views",
-    );
+    deny_reading(&old, "views");
     let mut mirror = MirrorFile::new(&old, &new, "acls=none");
     mirror.start("run");
     wait_for(&new, "get-offsets --topic orders", "orders:0:4");
@@ -148,6 +159,9 @@ fn wide_odd_and_hidden_groups_hold_up_no_other() {
         &["group denied", "wordy has its offsets, but not their metadata"],
     );
     assert_eq!(offsets(&new, "wide"), [0; 8]);
+    change(&new, "remove", "group", "admin@denied");
+    mirror.expect("promote --topics orders --force", 0, &[]);
+    assert_eq!(offsets(&new, "denied"), [0; 8]);
     commit(&old, "later", 0);
     backup.expect(&old, "backup run --once", 1, &["older or missing: secret."]);
     backup.expect(
@@ -158,4 +172,63 @@ fn wide_odd_and_hidden_groups_hold_up_no_other() {
     );
     assert_eq!(offsets(&new, "wide"), [0; 16]);
     assert_eq!(offsets(&new, "later"), [0; 8]);
+}
+
+#[test]
+fn forced_promotion_does_not_run_ahead_of_a_drilled_or_newly_chosen_topic() {
+    let (old, new) = (Node::start(&OPEN_UNLESS_DENIED), Node::start(&[]));
+    let excluding = |topics| MirrorFile::new(&old, &new, &format!("acls=none\ntopics.exclude={topics}"));
+    create_unreadable(&old, "archive");
+    create_topics(&old, "orders views");
+    produce(&old, "orders", "a b c").unwrap();
+    produce(&old, "views", "a").unwrap();
+    commit(&old, "billing", 2);
+    commit(&old, "trial", 1);
+    let mut mirror = excluding("archive");
+    mirror.start("run");
+    await_offset(&new, "billing", 2);
+    mirror.expect("promote --topics views --force", 0, &[]);
+    produce(&old, "views", "b").unwrap();
+    commit(&old, "billing", 3);
+    mirror.wait_for("where they were when views was promoted");
+    mirror.kill();
+    commit(&new, "trial", 3);
+    deny_reading(&old, "views");
+    run(&new, "topics --delete --topic views");
+    create_unreadable(&old, "fresh");
+    let (mut mirror, promote) = (excluding("nothing"), "promote --topics orders --force");
+    mirror.start("run");
+    mirror.wait_for("begins to copy archive, fresh");
+    mirror.expect(
+        promote,
+        0,
+        &[
+            "The copy of archive, views is missing",
+            "trial has its own offset 3",
+        ],
+    );
+    assert_eq!(offsets(&new, "billing"), [0]);
+    excluding("archive,views").expect(promote, 0, &[]);
+    assert_eq!([offsets(&new, "billing"), offsets(&new, "trial")], [[2], [3]]);
+}
+
+#[test]
+fn restore_does_not_run_ahead_of_a_newly_chosen_topic_and_names_a_group_that_is_ahead() {
+    let [old, new] = [(); 2].map(|()| Node::start(&OPEN_UNLESS_DENIED));
+    create_unreadable(&old, "archive");
+    create_topics(&old, "orders");
+    produce(&old, "orders", "a b c").unwrap();
+    commit(&old, "billing", 2);
+    commit(&old, "hasty", 1);
+    let backup = Folder::new();
+    backup.expect(&old, "backup run --once --topics orders", 0, &[]);
+    create_unreadable(&old, "fresh");
+    backup.expect(&old, "backup run --once", 1, &[]);
+    change(&new, "add", "group", "admin@hasty");
+    backup.expect(&new, "restore", 1, &["lacks records of archive, which"]);
+    assert_eq!(offsets(&new, "billing"), [0]);
+    change(&new, "remove", "group", "admin@hasty");
+    commit(&new, "hasty", 3);
+    backup.expect(&new, "restore --accept-loss", 0, &["hasty has its own offset 3"]);
+    assert_eq!(offsets(&new, "billing"), [2]);
 }

@@ -106,6 +106,9 @@ pub struct Peak {
 #[serde(default)]
 pub struct Lacks {
     pub topics: BTreeMap<String, String>,
+    /// The new topics that had no records at the complete time, so that no position can run ahead of them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub young_topics: BTreeSet<String>,
     pub records: Option<String>,
     pub groups: Option<String>,
     /// The groups of which `groups` speaks.

@@ -1,4 +1,4 @@
-//! Reads the log ends that positions wait for, and finds the deleted topics that they need not wait for.
+//! Reads the log ends that positions wait for, and stores what is known of the output in each topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,25 +8,19 @@ use super::Copier;
 use crate::MirrorResult;
 use crate::clusters::confirm_leaders;
 use crate::error::At;
-use crate::positions::{Barrier, Holdup, LogEnd, Reached};
-use crate::reading::{about, may_be, partitions_of, some_offsets};
+use crate::positions::{Barrier, Holdup, LogEnd, Outputs, Reached, TopicIds, topics_with_records_by};
+use crate::reading::{about, answer_for, may_be, partitions_of, some_offsets};
 use kavka_cluster_client::Metadata;
-use kavka_cluster_client::mirror_state::{Phase, TopicEntry};
+use kavka_cluster_client::mirror_state::{Phase, State, TopicEntry};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::LATEST;
 
-/// The reason of a stopped topic ends with this, which tells later copiers too. So it must never change.
-const HAD_CAUGHT_UP: &str = " The copy had caught up before the deletion.";
 /// A deleted topic is stopped well within this time. An older sight of it proves nothing.
 const CAUGHT_UP_SECONDS: u32 = 45;
 
 /// The topics whose copies had all that their sources were known to have, and when that was last seen.
 pub(super) type CaughtUp = BTreeMap<String, Instant>;
-
-fn had_caught_up(entry: &TopicEntry) -> bool {
-    matches!(&entry.phase, Phase::Stopped { reason, .. } if reason.ends_with(HAD_CAUGHT_UP))
-}
 
 /// `named` must have been asked for this very topic. Only then does Kafka say if it is merely hidden.
 fn is_deleted(named: &Metadata, topic: &str, entry: &TopicEntry) -> bool {
@@ -78,15 +72,18 @@ impl Copier<'_> {
     pub(super) async fn store_caught_up(&self, caught_up: &CaughtUp) -> MirrorResult {
         let (mirror, mut changes) = (self.mirror, Vec::new());
         for (name, entry) in mirror.state().topics_of(&mirror.settings.name) {
-            let mut new = entry.clone();
-            if let Phase::Stopped {
-                reason,
-                is_source_gone: true,
-            } = &mut new.phase
-                && caught_up.contains_key(name)
-                && !had_caught_up(entry)
-            {
-                reason.push_str(HAD_CAUGHT_UP);
+            let is_source_gone = matches!(
+                entry.phase,
+                Phase::Stopped {
+                    is_source_gone: true,
+                    ..
+                }
+            );
+            if is_source_gone && caught_up.contains_key(name) && !entry.had_caught_up {
+                let new = TopicEntry {
+                    had_caught_up: true,
+                    ..entry.clone()
+                };
                 changes.push((name.clone(), Some(entry.clone()), new));
             }
         }
@@ -99,11 +96,93 @@ impl Copier<'_> {
         mirror.replace_topics(&changes).await
     }
 
+    /// Stores which of these new topics have records that the safe positions have not waited for.
+    pub(super) async fn note_older_records(&self, topics: &[&str], source: &Metadata) -> MirrorResult {
+        let (mirror, name) = (self.mirror, &self.mirror.settings.name);
+        let safe_ms = Outputs::of(&mirror.state(), name).safe_ms();
+        let old = match safe_ms {
+            Some(at_ms) => topics_with_records_by(&mirror.brief(&mirror.source), source, topics, at_ms).await,
+            None => Vec::new(),
+        };
+        let note = |state: &State| {
+            let mut outputs = Outputs::of(state, name);
+            old.iter().for_each(|topic| outputs.note_uncovered(topic));
+            Ok(outputs.changes())
+        };
+        mirror.store.update(&note).await
+    }
+
+    /// Stores which copies have passed `barrier`. Nothing may be awaited between `holdup` and this.
+    pub(super) async fn note_passed(&self, barrier: &Barrier, listed: &BTreeSet<String>) -> MirrorResult {
+        let settings = &self.mirror.settings;
+        let mut passed: TopicIds = self.mirror.copied_topics(&self.mirror.state());
+        for (topic, id) in &mut passed {
+            // The follower may still be that of a copy which was deleted.
+            if let Some(follower) = self
+                .following
+                .followers()
+                .get(&TopicPartition::new(topic.as_str(), 0))
+            {
+                *id = follower.copy_id().to_owned();
+            }
+        }
+        let note = |state: &State| {
+            let mut outputs = Outputs::of(state, &settings.name);
+            outputs.note_passed(barrier, listed, &passed, |topic| settings.has_topic(topic));
+            Ok(outputs.changes())
+        };
+        self.mirror.store.update(&note).await
+    }
+
+    /// Also returns the names of the source's topics.
+    pub(super) async fn read_barrier(
+        &self,
+        caught_up: &CaughtUp,
+    ) -> MirrorResult<(Barrier, BTreeSet<String>)> {
+        let source = self.mirror.source.metadata(None).await.at_source()?;
+        let mut barrier = self.read_ends(&source, caught_up).await?;
+        for name in self.outgrown_copies(&source).await? {
+            barrier
+                .ends
+                .insert(TopicPartition::new(name.topic, 0), LogEnd::UNREACHABLE);
+        }
+        Ok((
+            barrier,
+            source.known_topics().map(|(name, _)| name.to_owned()).collect(),
+        ))
+    }
+
+    /// The promoted partitions of which the source may have more than the copy, as during a drill.
+    async fn outgrown_copies(&self, source: &Metadata) -> MirrorResult<Vec<TopicPartition>> {
+        let (mirror, mut copy_ends) = (self.mirror, BTreeMap::new());
+        for (topic, entry) in mirror.state().topics_of(&mirror.settings.name) {
+            if let (Phase::Promoted { .. }, Ok(original)) = (&entry.phase, source.topic(topic))
+                && mirror.settings.has_topic(topic)
+                && !self.foreign_topics.borrow().contains(topic)
+            {
+                let is_same_topic = may_be(original, &entry.source_id);
+                for name in partitions_of(topic, original) {
+                    let end = if is_same_topic {
+                        mirror.state().copy_end(&name)
+                    } else {
+                        0
+                    };
+                    copy_ends.insert(name, end);
+                }
+            }
+        }
+        let mut names = Vec::from_iter(copy_ends.keys().cloned());
+        let ends = some_offsets(&mirror.brief(&mirror.source), &names, LATEST)
+            .await
+            .at_source()?;
+        names.retain(|name| !answer_for(&ends, name).is_ok_and(|end| end <= copy_ends[name]));
+        Ok(names)
+    }
+
     /// Topics that the mirror has yet to begin count too, and so do those that the source no longer lists.
-    pub(super) async fn read_barrier(&self, caught_up: &CaughtUp) -> MirrorResult<Barrier> {
+    async fn read_ends(&self, before: &Metadata, caught_up: &CaughtUp) -> MirrorResult<Barrier> {
         let mirror = self.mirror;
-        let before = mirror.source.metadata(None).await.at_source()?;
-        confirm_leaders(&mirror.source, &mirror.settings.selection, &before).await?;
+        confirm_leaders(&mirror.source, &mirror.settings.selection, before).await?;
         let is_chosen = |name: &str| {
             mirror.settings.has_topic(name)
                 && match mirror.state().topics.get(name) {
@@ -125,7 +204,7 @@ impl Copier<'_> {
         lost.retain(|name, entry| {
             let is_shown = |view: &Metadata| view.topic(name).is_ok_and(|it| may_be(it, &entry.source_id));
             let goes_on =
-                is_shown(&before) && is_shown(&after) && !matches!(entry.phase, Phase::Stopped { .. });
+                is_shown(before) && is_shown(&after) && !matches!(entry.phase, Phase::Stopped { .. });
             is_chosen(name) && !goes_on
         });
         let (mut barrier, mut written) = (Barrier::default(), BTreeSet::new());
@@ -147,7 +226,7 @@ impl Copier<'_> {
             // Say that `scratch` was copied to its end and then deleted. It lacks no output until somebody
             // creates it again and writes to it.
             let was_copied =
-                had_caught_up(entry) || (entry.phase == Phase::Copying && caught_up.contains_key(name));
+                entry.had_caught_up || (entry.phase == Phase::Copying && caught_up.contains_key(name));
             if !was_copied || !is_deleted(&named, name, entry) || written.contains(name.as_str()) {
                 barrier
                     .ends

@@ -33,7 +33,7 @@ use crate::configs::Retention;
 use crate::error::At;
 use crate::following::Following;
 use crate::jobs::Jobs;
-use crate::positions::TopicIds;
+use crate::positions::{COPYING_POSITIONS, TopicIds};
 use crate::reading::Place;
 use crate::schemas::COPYING_SCHEMAS;
 use crate::{Mirror, MirrorError, MirrorResult};
@@ -194,7 +194,7 @@ impl Copier<'_> {
             jobs.repeat("looking for topics", 10, async move || {
                 self.follow_topics(&mut topics).await
             }),
-            jobs.repeat("copying the positions", 1, async move || {
+            jobs.repeat(COPYING_POSITIONS, 1, async move || {
                 self.follow_positions(&mut positions).await
             }),
             jobs.repeat("watching the source's compaction", 1, async move || {

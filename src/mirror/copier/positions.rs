@@ -7,14 +7,15 @@ use tokio::time::Instant;
 
 use super::Copier;
 use super::barriers::CaughtUp;
-use crate::MirrorResult;
+use crate::check::some_of;
 use crate::completeness::{Judgement, Kind, Part};
-use crate::error::{At, refuse};
+use crate::error::At;
 use crate::positions::{
     self, Barrier, COMMIT_SECONDS, GROUPS_AT_ONCE, Group, GroupsHere, HIDDEN_GROUPS_SECONDS, HeldStarts,
-    Holdup, Positions, PositionsRead, RisenStart, Starts, TopicIds, Wait, offset_in,
+    Outputs, Positions, PositionsRead, RisenStart, Starts, TopicIds, Wait, offset_in,
 };
-use kavka_cluster_client::mirror_state::{Change, GroupEntry, Phase, State};
+use crate::{MirrorError, MirrorResult};
+use kavka_cluster_client::mirror_state::{Change, GroupEntry, MirrorEntry, Phase, State};
 
 const LOOK_SECONDS: u32 = 5;
 /// While positions wait, their barrier is read again so often, and the cause is reported.
@@ -73,6 +74,8 @@ struct Pending {
     /// Only the groups whose positions have changed.
     positions: Positions,
     barrier: Barrier,
+    /// The topics that the source had when the barrier was read.
+    listed: BTreeSet<String>,
     barrier_read: Instant,
     /// The source's log starts that had risen before the positions were read.
     starts: Starts,
@@ -86,7 +89,10 @@ enum Grade {
     Floor,
     /// A forced promotion takes these back.
     Provisional,
-    Safe,
+    /// They were read at this time.
+    Safe {
+        at_ms: i64,
+    },
 }
 
 /// What has become of the groups that were to get positions.
@@ -104,7 +110,9 @@ impl Copier<'_> {
             &mut memory.caught_up,
             memory.pending.as_ref().map(|it| &it.barrier),
         );
-        if memory.next_look <= Instant::now() || memory.look_outcome.is_err() {
+        // The groups of a new copy must be known before a promotion can take it.
+        let has_other_topics = self.mirror.copied_topics(&self.mirror.state()) != memory.topics;
+        if memory.next_look <= Instant::now() || has_other_topics || memory.look_outcome.is_err() {
             memory.look_outcome = Box::pin(self.look_at_groups(memory)).await;
             memory.next_look = Instant::now() + self.mirror.seconds(LOOK_SECONDS);
         }
@@ -113,11 +121,27 @@ impl Copier<'_> {
         }
         let mut findings = memory.hidden.clone();
         findings.merge(memory.undone.clone());
+        let uncovered = some_of(self.uncovered());
+        if !uncovered.is_empty() {
+            let text = format!(
+                "A forced promotion would put all groups at the log's start, because the copy of {uncovered} may \
+                 lack their output. That ends when the copy has caught up, or topics.exclude names it."
+            );
+            findings.add(Kind::Lag, Part::Groups, text);
+        }
         self.note_findings(Part::Groups, findings);
         memory
             .look_outcome
             .clone()
             .and(memory.publication_outcome.clone())
+    }
+
+    fn uncovered(&self) -> Vec<String> {
+        let (state, settings) = (self.mirror.state(), &self.mirror.settings);
+        let mut names =
+            Outputs::of(&state, &settings.name).uncovered(|name| state.topics.get(name)?.id.clone());
+        names.retain(|name| settings.has_topic(name));
+        names
     }
 
     /// No failure keeps the groups from their floors, or the logs from their starts.
@@ -167,8 +191,8 @@ impl Copier<'_> {
         });
         match &mut memory.pending {
             None => {
-                let barrier = match positions.is_empty() {
-                    true => Barrier::default(),
+                let (barrier, listed) = match positions.is_empty() && self.uncovered().is_empty() {
+                    true => Default::default(),
                     false => self.read_barrier(&memory.caught_up).await?,
                 };
                 memory.pending = Some(Pending {
@@ -176,19 +200,21 @@ impl Copier<'_> {
                     topics,
                     positions,
                     barrier,
+                    listed,
                     barrier_read: Instant::now(),
                     starts,
                     unread,
                 });
             }
             Some(pending) if pending.barrier_read.elapsed() >= mirror.seconds(OVERDUE_SECONDS) => {
-                let later = self.read_barrier(&memory.caught_up).await?;
+                let (later, _) = self.read_barrier(&memory.caught_up).await?;
                 pending
                     .barrier
                     .forget_vanished(&later, |topic| mirror.state().topics.contains_key(topic));
                 pending.barrier.lower_to(&later);
                 pending.barrier_read = Instant::now();
-                memory.publication_outcome = self.holdup(&pending.barrier).map_or(Ok(()), explain_delay);
+                let cause = self.holdup(&pending.barrier).and_then(|it| it.cause());
+                memory.publication_outcome = cause.map(MirrorError::Refused).map_or(Ok(()), Err);
             }
             Some(_) => {}
         }
@@ -206,14 +232,19 @@ impl Copier<'_> {
             .at_source()
     }
 
-    /// A forced promotion must know of these groups, or they would begin wherever their settings say.
+    /// A forced promotion must know of these groups, or they would begin wherever their settings say. A
+    /// position that the source has taken back needs no more output, so it is safe at once.
     async fn note_groups(&self, topics: &TopicIds, positions: &Positions) -> MirrorResult {
         let note = |state: &State| {
             Ok(positions::changes(
                 state,
                 &self.still_copied(state, topics),
                 positions,
-                |_, _, _, _| {},
+                |_, _, new, stored| {
+                    if let Some(safe) = stored.safe.as_mut().filter(|safe| safe.0 > new.0) {
+                        safe.clone_from(new);
+                    }
+                },
             ))
         };
         self.mirror.store.update(&note).await
@@ -225,18 +256,22 @@ impl Copier<'_> {
         copied
     }
 
-    async fn publish(&self, mut passed: Pending, memory: &mut PositionMemory) -> MirrorResult {
-        let (settings, mut grade, mut undone) = (&self.mirror.settings, Grade::Safe, Judgement::default());
-        for (name, entry) in self.mirror.state().topics_of(&settings.name) {
+    /// Also names the topics that keep the positions from being safe.
+    fn grade(&self, passed: &Pending) -> (Grade, Judgement) {
+        let (mut grade, mut undone) = (Grade::Safe { at_ms: passed.at_ms }, Judgement::default());
+        for (name, entry) in self.mirror.state().topics_of(&self.mirror.settings.name) {
             if passed.barrier.has_bypassed(name, entry) {
                 grade = Grade::Provisional;
-                if matches!(entry.phase, Phase::Stopped { .. }) {
-                    let text = format!(
-                        "A forced promotion would put all groups back to where they were when {name} stopped, because its \
-                         copy may lack their output. Copy it anew, or name it in topics.exclude."
-                    );
-                    undone.add(Kind::Lag, Part::Groups, text);
-                }
+                let event = match entry.phase {
+                    Phase::Stopped { .. } => "stopped",
+                    Phase::Promoted { .. } if passed.barrier.is_unreachable(name) => "was promoted",
+                    _ => continue,
+                };
+                let text = format!(
+                    "A forced promotion would put all groups back to where they were when {name} {event}, because its \
+                     copy may lack their output. Copy it anew, or name it in topics.exclude."
+                );
+                undone.add(Kind::Lag, Part::Groups, text);
             }
         }
         for name in self.left_out.borrow().keys() {
@@ -248,6 +283,15 @@ impl Copier<'_> {
                 );
                 undone.add(Kind::Lag, Part::Groups, text);
             }
+        }
+        (grade, undone)
+    }
+
+    async fn publish(&self, mut passed: Pending, memory: &mut PositionMemory) -> MirrorResult {
+        let (grade, mut undone) = self.grade(&passed);
+        // While nothing changes, no barrier is read.
+        if !passed.listed.is_empty() {
+            self.note_passed(&passed.barrier, &passed.listed).await?;
         }
         passed.barrier.limit(&mut passed.positions);
         positions::lift(
@@ -266,7 +310,7 @@ impl Copier<'_> {
         }
         memory.undone = undone;
         let outcome = passed.unread.and(delivery.outcome);
-        if grade == Grade::Safe {
+        if matches!(grade, Grade::Safe { .. }) {
             self.positions_ms.set(Some(passed.at_ms));
             if passed.topics == memory.topics {
                 memory.published.extend(delivery.done);
@@ -338,13 +382,23 @@ impl Copier<'_> {
             let mut changes = positions::changes(state, &copied, wanted, |group, name, new, stored| {
                 if offset_in(&commits, group, name).is_some() {
                     stored.previous = offset_in(&here.read.positions, group, name);
-                    stored.offset = Some(new.0);
+                    (stored.offset, stored.owed) = (Some(new.0), None);
                 }
-                if grade == Grade::Safe {
+                if matches!(grade, Grade::Safe { .. }) {
                     stored.safe = Some(new.clone());
                 }
             });
-            changes.extend(self.proof_of_ownership(state));
+            let name = &self.mirror.settings.name;
+            changes.extend(match (grade, state.mirrors.get(name)) {
+                (Grade::Safe { at_ms }, Some(entry)) => Some(Change::put(
+                    name,
+                    &MirrorEntry {
+                        safe_ms: Some(at_ms),
+                        ..entry.clone()
+                    },
+                )),
+                _ => self.proof_of_ownership(state),
+            });
             decided.replace((commits, Instant::now() + self.mirror.seconds(COMMIT_SECONDS)));
             Ok(changes)
         };
@@ -374,22 +428,7 @@ impl Copier<'_> {
             .update(&|_| Ok(keys.iter().map(|key| Change::remove::<GroupEntry>(key)).collect()))
             .await
     }
-}
 
-/// Lag is no failure, and is reported by itself.
-fn explain_delay(Holdup { name, wait, .. }: Holdup) -> MirrorResult {
-    match wait {
-        Wait::Lag => Ok(()),
-        Wait::OpenTransaction { first_offset } => {
-            refuse!("They wait for the transaction that is open in {name} since offset {first_offset}.")
-        }
-        Wait::Unmatched | Wait::Obstacle(_) | Wait::Unreachable => {
-            refuse!("They wait for {name}, which is not being copied.")
-        }
-    }
-}
-
-impl Copier<'_> {
     fn risen_starts(&self) -> Starts {
         let mut starts = Starts::new();
         for (name, it) in &*self.following.followers() {

@@ -92,6 +92,9 @@ impl Copier<'_> {
                 Relation::Returning => returning.push(name),
                 Relation::Taken(reason) => drop(left_out.insert(name.to_owned(), reason)),
                 Relation::CopiedFromHere => drop(self.foreign_topics.borrow_mut().insert(name.to_owned())),
+                Relation::Known if is_reversed(name, &mirror.state(), upstream) => {
+                    self.foreign_topics.borrow_mut().insert(name.to_owned());
+                }
                 Relation::Known => {}
             }
         }
@@ -227,7 +230,7 @@ impl Copier<'_> {
                     },
                     Some(original),
                 ) if entry.source_id.is_some() && !original.id.is_nil() => {
-                    new.phase = Phase::Copying;
+                    (new.phase, new.had_caught_up) = (Phase::Copying, false);
                 }
                 _ => {}
             }
@@ -256,6 +259,7 @@ impl Copier<'_> {
         left_out: &mut LeftOut,
     ) -> MirrorResult {
         let mirror = self.mirror;
+        self.note_older_records(names, source).await?;
         let (mut wanted, mut claims) = (Vec::new(), Vec::new());
         for (name, configs) in mirror.source_configs(names, upstream).await? {
             match (configs, source.topic(&name).at_source()) {

@@ -1,16 +1,50 @@
 //! Gives the groups their last positions at a promotion, and takes them over when a mirror is turned round.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
+
 use futures_util::{StreamExt, stream};
 
 use super::promotion::{Logs, advance};
 use super::reversal::Claims;
+use crate::check::some_of;
 use crate::completeness::{Judgement, Kind, Part};
 use crate::error::At;
-use crate::positions::{self, Group, GroupsHere, Positions, TopicIds, offset_in, stored_at};
+use crate::positions::{
+    self, Group, GroupPositions, GroupsHere, Outputs, Positions, Settlement, TopicIds, about_own_offset,
+    offset_in, stored_at,
+};
+use crate::reading::id_of;
+use crate::survey::spans;
 use crate::{Mirror, MirrorError, MirrorResult, SIDE_BY_SIDE};
-use kavka_cluster_client::mirror_state::{Change, Phase, State};
+use kavka_cluster_client::ByPartition;
+use kavka_cluster_client::mirror_state::{Change, Phase, Position, State};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
+
+/// The logs on which a promotion sets positions.
+enum Bounds<'a> {
+    Sealed(&'a Logs),
+    /// An earlier promotion has opened them, so applications may be running.
+    Open(ByPartition<Range<i64>>),
+}
+
+impl Bounds<'_> {
+    fn of(&self, name: &TopicPartition) -> Option<Range<i64>> {
+        match self {
+            Self::Sealed(logs) => logs.get(name).map(|it| it.log_start..it.log_end),
+            Self::Open(spans) => spans.get(name)?.clone().ok(),
+        }
+    }
+
+    /// Fails if another promotion has opened the sealed topics meanwhile.
+    fn fence(&self, state: &State, topics: &TopicIds) -> MirrorResult<Vec<Change>> {
+        match self {
+            Self::Sealed(_) => advance(state, topics, &Phase::Sealing, |_| false),
+            Self::Open(_) => Ok(Vec::new()),
+        }
+    }
+}
 
 fn add_failure(judgement: &mut Judgement, error: impl std::fmt::Display) {
     judgement.add(
@@ -18,6 +52,21 @@ fn add_failure(judgement: &mut Judgement, error: impl std::fmt::Display) {
         Part::Groups,
         format!("Some positions could not be set. {error}"),
     );
+}
+
+fn judge_failures(failures: &positions::Failures, wanted: &Positions) -> Judgement {
+    let mut judgement = Judgement::default();
+    for (group, error) in failures {
+        let offsets = wanted.get(group).into_iter().flatten();
+        let offsets =
+            Vec::from_iter(offsets.map(|(name, (offset, _))| format!("{offset} in {name}"))).join(", ");
+        let text = format!(
+            "{error} It should begin at the offsets {offsets}. Remove the cause, and run this command again before \
+             the group starts."
+        );
+        add_failure(&mut judgement, text);
+    }
+    judgement
 }
 
 impl Mirror {
@@ -30,91 +79,161 @@ impl Mirror {
     ) -> MirrorResult<Judgement> {
         // This comes first, because a commit can replace the only offset which shows that a group has moved.
         let mut judgement = Box::pin(self.settle_leftovers(topics, at_source)).await;
-        judgement.merge(Box::pin(self.set_positions(topics, at_source, logs)).await?);
+        judgement
+            .merge(Box::pin(self.set_positions(topics, at_source, at_source, &Bounds::Sealed(logs))).await?);
         Ok(judgement)
     }
 
     /// Gives the groups their safe positions. One that has none begins at the log's start.
     pub(super) async fn force_positions(&self, topics: &TopicIds, logs: &Logs) -> MirrorResult<Judgement> {
-        let mut wanted = Positions::new();
-        for (group, stored) in positions::stored(&self.state(), topics) {
-            if self.settings.has_group(&group.id) {
-                let safe = stored
-                    .into_iter()
-                    .map(|(name, it)| (name, it.safe.unwrap_or_default()));
-                wanted.insert(group, safe.collect());
-            }
-        }
-        self.destination
-            .persist(async || Box::pin(self.set_positions(topics, &wanted, logs)).await)
-            .await
+        let safe = self.stored_positions(topics, |it| Some(it.safe.unwrap_or_default()));
+        let set = async || Box::pin(self.set_covered_positions(topics, &safe, &Bounds::Sealed(logs))).await;
+        self.destination.persist(set).await
     }
 
+    /// Gives the groups the positions that an earlier promotion of these topics still owes them.
+    pub(super) async fn set_owed_positions(&self, topics: &TopicIds) -> MirrorResult<Judgement> {
+        let owed = self.stored_positions(topics, |it| it.owed);
+        if owed.is_empty() {
+            return Ok(Judgement::default());
+        }
+        self.remark(format!(
+            "An earlier promotion has left these groups without their last positions: {}.",
+            some_of(owed.keys().map(|it| it.id.clone()))
+        ));
+        let names = Vec::from_iter(BTreeSet::from_iter(
+            owed.values().flat_map(|it| it.keys().cloned()),
+        ));
+        let (spans, mut judgement) = (
+            spans(&self.destination, &names).await.at_destination()?,
+            Judgement::default(),
+        );
+        for error in spans.values().filter_map(|it| it.as_ref().err()) {
+            add_failure(&mut judgement, error);
+        }
+        judgement.merge(
+            self.set_covered_positions(topics, &owed, &Bounds::Open(spans))
+                .await?,
+        );
+        Ok(judgement)
+    }
+
+    fn stored_positions(&self, topics: &TopicIds, pick: fn(Position) -> Option<(i64, String)>) -> Positions {
+        let groups = positions::stored(&self.state(), topics)
+            .into_iter()
+            .map(|(group, stored)| {
+                let picked = stored
+                    .into_iter()
+                    .filter_map(|(name, it)| Some((name, pick(it)?)));
+                (group, GroupPositions::from_iter(picked))
+            });
+        groups
+            .filter(|(group, it)| self.settings.has_group(&group.id) && !it.is_empty())
+            .collect()
+    }
+
+    /// Sets the `last` positions, or the log starts while a topic is uncovered.
+    async fn set_covered_positions(
+        &self,
+        topics: &TopicIds,
+        last: &Positions,
+        bounds: &Bounds<'_>,
+    ) -> MirrorResult<Judgement> {
+        let copy = self.destination.metadata(None).await.at_destination()?;
+        let mut uncovered =
+            Outputs::of(&self.state(), &self.settings.name).uncovered(|name| id_of(copy.topic(name).ok()?));
+        uncovered.retain(|name| self.settings.has_topic(name));
+        let wanted = match uncovered.is_empty() {
+            true => last.clone(),
+            false => positions::floors(last, |_| Some(0)),
+        };
+        if wanted != *last {
+            self.remark(format!(
+                "Warning: The copy of {} is missing or had not caught up, so it may lack the output of any group. The \
+                 groups therefore begin at the log's start, and process records again. To give them their last \
+                 positions instead, name it in topics.exclude, and run this command again before they start.",
+                some_of(uncovered)
+            ));
+        }
+        Box::pin(self.set_positions(topics, &wanted, last, bounds)).await
+    }
+
+    /// Commits `wanted`, and stores which of the `last` positions the groups are still owed.
     async fn set_positions(
         &self,
         topics: &TopicIds,
         wanted: &Positions,
-        logs: &Logs,
+        last: &Positions,
+        bounds: &Bounds<'_>,
     ) -> MirrorResult<Judgement> {
         let here = self
             .groups_here(&Vec::from_iter(wanted.keys().cloned()), topics)
             .await;
-        let (mut commits, mut judgement) = (Positions::new(), Judgement::default());
+        let mut commits = Positions::new();
         for (group, wanted) in wanted {
             let Some(here) = here.group(group, &self.state(), topics) else {
                 continue;
             };
-            let settlement = here.settle(wanted, |name| logs.get(name).map(|it| it.log_start..it.log_end));
-            for (name, found) in &settlement.kept {
-                let (id, theirs) = (&group.id, wanted[name].0);
-                self.say(format!(
-                    "The group {id} keeps its own offset {found} of {name}. The source had {theirs}."
-                ));
-                if stored_at(&self.state(), topics, group, name).is_none_or(|it| it.offset.is_none()) {
-                    self.remark(format!(
-                        "Warning: The group {id} began to read {name} before it had a position from the mirror, so it may \
-                         have skipped records from offset {theirs} on."
-                    ));
-                }
-            }
+            let settlement = match bounds {
+                Bounds::Sealed(_) => here.settle(wanted, |name| bounds.of(name)),
+                Bounds::Open(_) => here.settle_late(wanted, |name| bounds.of(name)),
+            };
+            self.tell_of_kept(group, wanted, &last[group], &settlement);
             if !settlement.commits.is_empty() {
                 commits.insert(group.clone(), settlement.commits);
             }
         }
-        // This fails if another promotion has opened the topics meanwhile.
-        let still_sealing = |state: &State| advance(state, topics, &Phase::Sealing, |_| false);
-        let note = |state: &State| {
-            let mut changes = still_sealing(state)?;
-            changes.extend(positions::changes(
-                state,
-                topics,
-                &commits,
-                |group, name, new, stored| {
-                    stored.previous = offset_in(&here.read.positions, group, name);
-                    stored.offset = Some(new.0);
-                },
-            ));
-            Ok(changes)
+        let note_commits = |state: &State| {
+            let changes = positions::changes(state, topics, &commits, |group, name, new, stored| {
+                stored.previous = offset_in(&here.read.positions, group, name);
+                stored.offset = Some(new.0);
+            });
+            Ok([bounds.fence(state, topics)?, changes].concat())
         };
-        self.store.update(&note).await?;
-        let fence = async || self.store.update(&still_sealing).await;
-        let failures = self.destination.commit_all(commits, fence).await?;
-        let unread = here
-            .read
-            .failed
-            .iter()
-            .map(|(group, error)| (group.clone(), MirrorError::Destination(group.error(error))));
-        // Once the topics are open, no command sets positions on them, so the user needs all the numbers.
-        for (group, error) in failures.into_iter().chain(unread) {
-            let offsets = wanted.get(&group).into_iter().flatten();
-            let offsets =
-                Vec::from_iter(offsets.map(|(name, (offset, _))| format!("{offset} in {name}"))).join(", ");
-            add_failure(
-                &mut judgement,
-                format!("{error} It should begin at the offsets {offsets}."),
-            );
+        self.store.update(&note_commits).await?;
+        let fence = async || self.store.update(&|state| bounds.fence(state, topics)).await;
+        let mut failures = self.destination.commit_all(commits, fence).await?;
+        for (group, error) in &here.read.failed {
+            failures.insert(group.clone(), MirrorError::Destination(group.error(error)));
         }
-        Ok(judgement)
+        let note_owed = |state: &State| {
+            let changes =
+                positions::changes(state, topics, last, |group, name, (offset, metadata), stored| {
+                    let Some(log) = bounds.of(name) else { return };
+                    let has_failed = failures.contains_key(group);
+                    let is_withheld = offset_in(wanted, group, name) < Some(*offset);
+                    stored.owed =
+                        (has_failed || is_withheld).then(|| (log.end.min(*offset), metadata.clone()));
+                    if is_withheld && !has_failed {
+                        // If the group reads up to that offset again, it is the group's own.
+                        stored.previous = None;
+                    }
+                });
+            Ok([bounds.fence(state, topics)?, changes].concat())
+        };
+        self.store.update(&note_owed).await?;
+        Ok(judge_failures(&failures, wanted))
+    }
+
+    fn tell_of_kept(
+        &self,
+        group: &Group,
+        wanted: &GroupPositions,
+        last: &GroupPositions,
+        settlement: &Settlement,
+    ) {
+        for (name, found) in &settlement.kept {
+            let (id, theirs) = (&group.id, last[name].0);
+            self.say(format!(
+                "The group {id} keeps its own offset {found} of {name}. The source had {theirs}."
+            ));
+        }
+        if let Some((name, found)) = settlement.kept.first() {
+            self.remark(format!(
+                "Warning: {}",
+                about_own_offset(group, name, *found, wanted[name].0)
+            ));
+        }
     }
 
     /// A group counts as unreadable only after the time that a fail-over may take.
@@ -214,8 +333,10 @@ impl Mirror {
             .retain(|_, error| error.code() != ErrorCode::GroupAuthorizationFailed);
         let old = old.whole().at_destination()?;
         // A forced promotion may have left their output behind, so only what it has taken over is safe.
-        let taken_over =
-            |group: &Group, name: &TopicPartition| stored_at(upstream, &promoted, group, name)?.safe.clone();
+        let taken_over = |group: &Group, name: &TopicPartition| {
+            let stored = stored_at(upstream, &promoted, group, name)?;
+            stored.safe.clone().filter(|_| stored.owed.is_none())
+        };
         Ok(positions::changes(
             &self.state(),
             &topics,

@@ -94,6 +94,7 @@ impl Mirror {
             };
             let copied = with(|phase| !matches!(phase, Phase::Opening { .. } | Phase::Promoted { .. }));
             let mut unfinished = with(|phase| !matches!(phase, Phase::Promoted { .. }));
+            let opened = with(|phase| matches!(phase, Phase::Opening { .. } | Phase::Promoted { .. }));
             let mut judgement = Judgement::default();
             match (copied.is_empty(), promotion.is_forced) {
                 (true, _) => {}
@@ -107,11 +108,21 @@ impl Mirror {
             failures.extend(self.open(unfinished).await.or_else(|error| {
                 refuse!("{error}\nThe promotion is not finished. Run this command again.")
             })?);
+            let on_loss = if promotion.is_forced {
+                OnLoss::Accept
+            } else {
+                self.settings.on_loss
+            };
+            let owed = self
+                .destination
+                .persist(async || Box::pin(self.set_owed_positions(&opened)).await)
+                .await;
+            let owed = owed.and_then(|it| it.conclude(on_loss, &self.print_remark));
             if !promotion.is_forced && failures.is_empty() {
                 Box::pin(self.check_nothing_left(&promotion.topics, &judgement)).await?;
             }
             chosen.retain(|name, _| !failures.contains_key(name));
-            self.tell_of_outcome(&chosen, &failures)
+            self.tell_of_outcome(&chosen, &failures).and(owed)
         })
     }
 

@@ -154,12 +154,7 @@ impl Mirror {
         positions: &Positions,
         topics: &TopicIds,
     ) -> MirrorResult {
-        // An old broker lists no states.
-        let active = || {
-            listed
-                .iter()
-                .filter(|it| !["empty", "dead"].contains(&it.state.to_lowercase().as_str()))
-        };
+        let active = || listed.iter().filter(|it| positions::may_have_members(it));
         let ids = |kinds: &[&str]| {
             Vec::from_iter(
                 active()
@@ -205,6 +200,12 @@ impl Mirror {
                 );
             }
             if copied[name] < ends[name] {
+                self.store.refresh().await?;
+                let state = self.state();
+                let report = state.reports.get(&self.settings.name);
+                if let Some(obstacle) = report.and_then(|it| it.topics.get(&*name.topic)?.obstacle.as_ref()) {
+                    refuse!("{name} is not copied to its end yet. The copier has last reported: {obstacle}");
+                }
                 refuse!(
                     "{name} is not copied to its end yet. {} must be running.",
                     self.settings.command("run")

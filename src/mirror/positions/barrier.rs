@@ -19,7 +19,7 @@ pub(crate) struct LogEnd {
 }
 
 impl LogEnd {
-    /// The end of a topic that is stopped, hidden or made anew.
+    /// The end of a topic that is stopped, hidden, made anew, or promoted without its last records.
     pub const UNREACHABLE: Self = Self {
         offset: i64::MAX,
         epoch: -1,
@@ -58,6 +58,27 @@ pub(crate) struct Holdup {
 #[derive(Debug, Default)]
 pub(crate) struct Barrier {
     pub ends: BTreeMap<TopicPartition, LogEnd>,
+}
+
+impl Holdup {
+    /// Says what the positions wait for, unless that is mere lag.
+    pub fn cause(&self) -> Option<String> {
+        let name = &self.name;
+        let cause = match &self.wait {
+            Wait::Lag => return None,
+            Wait::OpenTransaction { first_offset } => {
+                return Some(format!(
+                    "They wait for the transaction that is open in {name} since offset {first_offset}."
+                ));
+            }
+            Wait::Obstacle(obstacle) => obstacle.as_str(),
+            Wait::Unmatched | Wait::Unreachable => "It is not being copied.",
+        };
+        Some(format!(
+            "They wait for {name}, which may hold the output of any group. {cause} If you can do without \
+             that topic, name it in topics.exclude."
+        ))
+    }
 }
 
 impl Reached {
@@ -134,6 +155,14 @@ impl Barrier {
         }
     }
 
+    pub fn has_topic(&self, topic: &str) -> bool {
+        self.ends.contains_key(&TopicPartition::new(topic, 0))
+    }
+
+    pub fn is_unreachable(&self, topic: &str) -> bool {
+        self.ends.get(&TopicPartition::new(topic, 0)) == Some(&LogEnd::UNREACHABLE)
+    }
+
     pub fn has_records_of(&self, topic: &str) -> bool {
         let names = TopicPartition::new(topic, 0)..TopicPartition::new(topic, i32::MAX);
         self.ends.range(names).any(|(_, end)| end.offset > 0)
@@ -143,7 +172,7 @@ impl Barrier {
     pub fn has_bypassed(&self, topic: &str, entry: &TopicEntry) -> bool {
         match entry.phase {
             Phase::Copying if entry.id.is_some() => false,
-            _ => self.ends.contains_key(&TopicPartition::new(topic, 0)),
+            _ => self.has_topic(topic),
         }
     }
 }

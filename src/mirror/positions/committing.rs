@@ -7,9 +7,9 @@ use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
 use super::{Failures, Group, GroupPositions, Positions};
-use crate::destination::Destination;
+use crate::MirrorResult;
+use crate::destination::{Destination, FAIL_OVER_SECONDS, may_pass};
 use crate::error::{At, refuse};
-use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::{ByPartition, ClusterResult};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
@@ -19,19 +19,15 @@ use kavka_protocol::ErrorCode;
 pub(crate) const COMMIT_SECONDS: u32 = 2;
 /// So many groups can be committed well within that time.
 pub(crate) const GROUPS_AT_ONCE: usize = 200;
+const COMMITS_IN_FLIGHT: usize = 16;
 /// A promotion or a restore that was paused for this long must make sure that no other has finished.
 const FENCE_SECONDS: u32 = 10;
-const FAIL_OVER_SECONDS: u32 = 30;
 /// A commit becomes one batch, which by default may have 1 MiB.
 const COMMIT_BYTES_MAX: usize = 512 << 10;
 /// What the record of an offset takes at most, beside its group, topic and metadata.
 const RECORD_OVERHEAD: usize = 80;
 
 type Commit = (TopicPartition, i64, String);
-
-fn is_retriable(error: &MirrorError) -> bool {
-    matches!(error, MirrorError::Destination(error) if error.code().is_retriable())
-}
 
 /// The coordinator of Kafka 4 answers a batch that is too large with UNKNOWN_SERVER_ERROR.
 fn may_be_too_large(code: ErrorCode) -> bool {
@@ -59,7 +55,7 @@ impl Destination {
                 self.persist(&fence).await?;
                 let mut failed = self.commit(groups, deadline).await;
                 for (group, offsets) in groups {
-                    match failed.get(group).is_some_and(is_retriable) {
+                    match failed.get(group).is_some_and(may_pass) {
                         true => drop(positions.insert(group.clone(), offsets.clone())),
                         false => last_progress = Instant::now(),
                     }
@@ -86,7 +82,7 @@ impl Destination {
             });
             guarded.await.err().map(|error| (group.clone(), error))
         });
-        let failures: Vec<_> = commits.buffer_unordered(SIDE_BY_SIDE).collect().await;
+        let failures: Vec<_> = commits.buffer_unordered(COMMITS_IN_FLIGHT).collect().await;
         failures.into_iter().flatten().collect()
     }
 

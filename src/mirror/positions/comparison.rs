@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 
 use tokio::time::{Instant, sleep};
 
-use super::{GroupsHere, Positions, PositionsRead, TopicIds, hidden_groups, offset_in, read, stored};
+use super::{
+    COPYING_POSITIONS, GroupsHere, Positions, PositionsRead, TopicIds, about_own_offset, hidden_groups,
+    offset_in, read, stored,
+};
 use crate::completeness::{Judgement, Kind, Part};
 use crate::error::At;
 use crate::reading::{answer_for, some_offsets};
@@ -40,14 +43,24 @@ impl Mirror {
         self.store.refresh().await?;
         let latest = read(&self.source, &groups, topics).await.positions;
         for (group, positions) in earlier {
-            let risk = here.group(group, &self.state(), topics).and_then(|here| {
-                positions.iter().find_map(|(name, (offset, _))| {
-                    let at_source = offset_in(&latest, group, name).unwrap_or(*offset);
-                    Some((
-                        name,
-                        here.risk_of_skipping(name, at_source, answer_for(&starts, name).unwrap_or(0))?,
-                    ))
-                })
+            let Some(here) = here.group(group, &self.state(), topics) else {
+                continue;
+            };
+            let mut at_source = positions
+                .iter()
+                .map(|(name, it)| (name, offset_in(&latest, group, name).unwrap_or(it.0)));
+            let ahead = at_source.clone().find_map(|(name, offset)| {
+                let own = here
+                    .offset(name)
+                    .filter(|own| *own > offset && here.is_foreign(name))?;
+                Some(about_own_offset(group, name, own, offset))
+            });
+            if let Some(text) = ahead {
+                risks.add(Kind::Excluded, Part::Groups, text);
+            }
+            let risk = at_source.find_map(|(name, offset)| {
+                let start = answer_for(&starts, name).unwrap_or(0);
+                Some((name, here.risk_of_skipping(name, offset, start)?))
             });
             if let Some((name, what)) = risk {
                 let id = &group.id;
@@ -68,6 +81,19 @@ impl Mirror {
             return Ok(Judgement::default());
         }
         let mut judgement = self.judge_uncopied_groups(&topics).await?;
+        let report = self
+            .state()
+            .reports
+            .get(&self.settings.name)
+            .cloned()
+            .unwrap_or_default();
+        if let Some(cause) = report.failures.get(COPYING_POSITIONS) {
+            judgement.add(
+                Kind::Lag,
+                Part::Groups,
+                format!("The mirror fails in {COPYING_POSITIONS}. {cause}"),
+            );
+        }
         let known = stored(&self.state(), &topics).into_keys().collect();
         let source = self
             .settings

@@ -4,6 +4,7 @@
 //! barrier      when positions that were read may be published (pure)
 //! standing     what a group is at the destination; what is committed, kept or deleted (pure)
 //! log_starts   when a copy drops what its source has dropped, and the floors that follow from that (pure)
+//! outputs      which topics may hold output that the safe positions run ahead of (pure)
 //! entries      the positions in the mirror's state (pure)
 //! reading      lists groups, reads their positions, and finds out whether some may be hidden
 //! committing   commits positions, with a result for each group
@@ -23,6 +24,7 @@ mod committing;
 mod comparison;
 mod entries;
 mod log_starts;
+mod outputs;
 mod reading;
 #[cfg(test)]
 mod rules_test;
@@ -39,10 +41,14 @@ use kavka_cluster_client::ClusterError;
 use kavka_cluster_client::admin::groups::ListedGroup;
 use kavka_concepts::TopicPartition;
 pub(crate) use log_starts::{HeldStarts, RisenStart, Starts, floors, lift};
+pub(crate) use outputs::Outputs;
 pub(crate) use reading::{
-    GroupsHere, HIDDEN_GROUPS_SECONDS, PositionsRead, hidden_groups, read, read_stable,
+    GroupsHere, HIDDEN_GROUPS_SECONDS, PositionsRead, hidden_groups, may_have_members, read, read_stable,
+    topics_with_records_by,
 };
-pub(crate) use standing::GroupHere;
+pub(crate) use standing::{GroupHere, Settlement, about_own_offset};
+
+pub(crate) const COPYING_POSITIONS: &str = "copying the positions";
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Group {

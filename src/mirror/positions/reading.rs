@@ -6,12 +6,13 @@ use super::{Group, GroupHere, GroupPositions, Positions, TopicIds, stored_at};
 use crate::check::some_of;
 use crate::completeness::{Judgement, Kind, Part};
 use crate::error::At;
+use crate::reading::{answer_for, partitions_of, some_offsets};
 use crate::settings::Selection;
 use crate::{Mirror, MirrorResult};
 use kavka_cluster_client::admin::acls::ALL_ACLS;
 use kavka_cluster_client::admin::groups::{CommittedOffset, GroupOffsets, ListedGroup};
 use kavka_cluster_client::mirror_state::State;
-use kavka_cluster_client::{ByGroup, Cluster, ClusterError, ClusterResult, Route};
+use kavka_cluster_client::{ByGroup, Cluster, ClusterError, ClusterResult, Metadata, Route};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
@@ -70,12 +71,46 @@ impl GroupsHere {
         let (mut listed, _) = Box::pin(cluster.list_reachable_groups())
             .await
             .unwrap_or_default();
-        listed.retain(|it| !["empty", "dead"].contains(&it.state.to_lowercase().as_str()));
+        listed.retain(may_have_members);
         Self {
             read: read(cluster, groups, topics).await,
             running: listed.into_iter().map(|it| it.group_id).collect(),
         }
     }
+}
+
+/// An old broker lists no states.
+pub(crate) fn may_have_members(group: &ListedGroup) -> bool {
+    !["empty", "dead"].contains(&group.state.to_lowercase().as_str())
+}
+
+/// Those of `topics` that may have had records at `at_ms`, to judge by their first timestamps. That tells a
+/// topic that was just chosen or has just become visible from one that was just created.
+pub(crate) async fn topics_with_records_by<'t>(
+    cluster: &Cluster,
+    metadata: &Metadata,
+    topics: &[&'t str],
+    at_ms: i64,
+) -> Vec<&'t str> {
+    let partitions = |topic: &str| {
+        metadata
+            .topic(topic)
+            .map(|it| partitions_of(topic, it))
+            .unwrap_or_default()
+    };
+    let names = Vec::from_iter(topics.iter().flat_map(|topic| partitions(topic)));
+    let first_from = async |time_ms: i64| some_offsets(cluster, &names, time_ms).await.unwrap_or_default();
+    // In this order, a first record that arrives between the two answers does not seem old.
+    let first = first_from(0).await;
+    let later = first_from(at_ms.max(0)).await;
+    let is_young = |name: &TopicPartition| {
+        answer_for(&first, name).is_ok_and(|offset| offset < 0 || answer_for(&later, name) == Ok(offset))
+    };
+    topics
+        .iter()
+        .copied()
+        .filter(|topic| !partitions(topic).iter().all(is_young))
+        .collect()
 }
 
 /// Without Describe on the cluster, a list of groups silently lacks those that the user may not describe.

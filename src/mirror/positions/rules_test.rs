@@ -1,7 +1,7 @@
 //! Tests the pure rules on positions.
 
 use super::*;
-use kavka_cluster_client::mirror_state::Position;
+use kavka_cluster_client::mirror_state::{Phase, Position, State, TopicEntry};
 
 fn orders(index: i32) -> TopicPartition {
     TopicPartition::new("orders", index)
@@ -197,4 +197,65 @@ fn position_that_is_absent_deleted_or_taken_back_could_skip_records() {
             "{found:?}"
         );
     }
+}
+
+#[test]
+fn second_promotion_replaces_no_offset_of_the_group_itself() {
+    let settlement = here(&[60, 50, 30]).settle_late(&offsets(&[45; 4]), |_| Some(0..100));
+    assert_eq!(settlement.kept, [(orders(0), 60)]);
+    assert_eq!(settlement.commits, offsets(&[-1, 45, -1, 45]));
+}
+
+#[test]
+fn delay_is_explained_with_its_cures() {
+    let cause = |wait| {
+        Holdup {
+            name: orders(0),
+            wait,
+            offsets_left: 1,
+        }
+        .cause()
+    };
+    assert_eq!(cause(Wait::Lag), None);
+    let silence = crate::reading::silence(&orders(0), 7).to_string();
+    let text = cause(Wait::Obstacle(silence)).unwrap();
+    assert!(text.contains("--accept-gaps orders") && text.contains("topics.exclude"));
+}
+
+#[test]
+fn topic_is_uncovered_until_its_present_copy_has_passed_a_barrier() {
+    let entry = TopicEntry {
+        mirror: "old".into(),
+        source_id: None,
+        id: Some("first".into()),
+        max_message_bytes: String::new(),
+        reversals: 0,
+        phase: Phase::Copying,
+        loss: None,
+        had_caught_up: false,
+    };
+    let state = State {
+        topics: [("orders".into(), entry)].into(),
+        ..State::default()
+    };
+    let (listed, passed) = (
+        ["orders".to_owned()].into(),
+        [("orders".to_owned(), "second".to_owned())].into(),
+    );
+    let is_covered = |outputs: &Outputs<'_>| {
+        [None, Some("first"), Some("second")].map(|id| outputs.uncovered(|_| id.map(String::from)).is_empty())
+    };
+    let mut outputs = Outputs::of(&state, "old");
+    assert_eq!(is_covered(&outputs), [false, true, false], "as 0.2.0 has left it");
+    outputs.note_passed(&barrier(&[5], 0), &listed, &TopicIds::new(), |_| true);
+    assert_eq!(is_covered(&outputs), [false, true, false], "not awaited");
+    outputs.note_passed(&barrier(&[5], 0), &listed, &passed, |_| true);
+    assert_eq!(is_covered(&outputs), [false, false, true], "copied anew");
+    outputs.note_passed(&Barrier::default(), &listed, &passed, |_| false);
+    assert_eq!(is_covered(&outputs), [false; 3], "excluded for a while");
+    outputs.note_passed(&barrier(&[0], 0), &listed, &passed, |_| true);
+    assert_eq!(is_covered(&outputs), [true; 3], "empty");
+    outputs.note_uncovered("orders");
+    outputs.note_passed(&Barrier::default(), &[].into(), &TopicIds::new(), |_| true);
+    assert_eq!(is_covered(&outputs), [true; 3], "deleted at the source");
 }

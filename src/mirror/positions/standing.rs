@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::GroupPositions;
+use super::{Group, GroupPositions};
 use kavka_cluster_client::mirror_state::Position;
 use kavka_concepts::TopicPartition;
 use kavka_io::switches::{Rule, is_off};
@@ -36,6 +36,17 @@ pub(crate) struct Settlement {
     pub commits: GroupPositions,
     /// The group's own offsets, where it has read further at the destination.
     pub kept: Vec<(TopicPartition, i64)>,
+}
+
+/// Nothing shows whether a group has processed the records up to its own offset.
+pub(crate) fn about_own_offset(group: &Group, name: &TopicPartition, own: i64, wanted: i64) -> String {
+    format!(
+        "The group {} has its own offset {own} of {name}, in place of {wanted}. If that is from a trial read, or \
+         the group began without a position, it skips the records in between. `kavka {}-groups \
+         --reset-offsets` moves it back.",
+        group.id,
+        if group.is_share_group { "share" } else { "consumer" }
+    )
 }
 
 fn chosen(from: &GroupPositions, is_chosen: impl Fn(&TopicPartition, i64) -> bool) -> GroupPositions {
@@ -137,6 +148,21 @@ impl GroupHere {
             }
         }
         settlement
+    }
+
+    /// Like `settle`, for logs that are open. An offset that somebody else has committed stays in any case.
+    pub fn settle_late(
+        &self,
+        wanted: &GroupPositions,
+        log: impl Fn(&TopicPartition) -> Option<Range<i64>>,
+    ) -> Settlement {
+        let mut settlement = self.settle(wanted, log);
+        settlement.commits.retain(|name, _| !self.is_foreign(name));
+        settlement
+    }
+
+    pub fn is_foreign(&self, name: &TopicPartition) -> bool {
+        self.foreign.contains(name)
     }
 
     /// The mirror's commits for which the source has no position any more.

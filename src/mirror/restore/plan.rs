@@ -12,6 +12,7 @@ use crate::completeness::{Judgement, Kind, Part, Stage};
 use crate::configs;
 use crate::error::{At, refuse};
 use crate::fitness::{Durability, MIN_ISR, weaker_durability};
+use crate::positions::may_have_members;
 use crate::reading::may_be;
 use crate::settings::is_reserved;
 use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
@@ -50,6 +51,7 @@ impl Restore<'_> {
         self.check_names(&catalog)?;
         catalog.check_size()?;
         let mut targets = self.read_targets(&checkpoint, &catalog).await?;
+        self.note_first_copies(&checkpoint, &catalog, &targets);
         self.choose_groups(&mut targets);
         self.apply_settings(&mut targets).await?;
         self.judge(&checkpoint, &catalog, &targets, &partial_copies);
@@ -360,9 +362,7 @@ impl Restore<'_> {
             return Ok(());
         }
         let mut groups = self.destination.list_groups().await.at_destination()?;
-        groups.retain(|it| {
-            wanted.contains(&it.group_id) && !["empty", "dead"].contains(&it.state.to_lowercase().as_str())
-        });
+        groups.retain(|it| wanted.contains(&it.group_id) && may_have_members(it));
         if !groups.is_empty() {
             refuse!(
                 "These groups have members, so they cannot get their positions: {}. Stop them, or use --exclude-groups or --no-groups.",

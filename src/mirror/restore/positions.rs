@@ -12,9 +12,10 @@ use super::{Restore, Target};
 use crate::backup::format::{Catalog, Checkpoint, Manifest};
 use crate::check::some_of;
 use crate::completeness::{Kind, OnLoss, Part};
+use crate::destination::may_pass;
 use crate::error::At;
-use crate::positions::{self, Positions, TopicIds};
-use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
+use crate::positions::{self, Positions, TopicIds, about_own_offset, offset_in};
+use crate::{MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::mirror_state::RestorePhase;
 use kavka_shell::time::iso;
 
@@ -70,6 +71,20 @@ fn unless_lost<T>(read: MirrorResult<T>) -> MirrorResult<Option<T>> {
 }
 
 impl Restore<'_> {
+    /// Notes the topics that were chosen after the positions were read, and whose older records are lacking.
+    pub(super) fn note_first_copies(&self, taken: &Checkpoint, catalog: &Catalog, targets: &[Target]) {
+        let manifests = targets.iter().map(|it| &it.manifest);
+        let begun = manifests.filter(|it| it.first_bytes.is_none() && !it.has_caught_up());
+        let left_out = catalog.lacks.topics.keys().filter(|name| {
+            self.settings.selection.matches_topic(name) && !catalog.topics.contains_key(*name)
+        });
+        for name in begun.map(|it| &it.topic).chain(left_out) {
+            if taken.complete_ms.is_some() && !catalog.lacks.young_topics.contains(name) {
+                self.shortfalls.borrow_mut().entry(name.clone()).or_default();
+            }
+        }
+    }
+
     /// The manifest that `catalog` has for this very generation of a topic.
     async fn manifest_in(
         &self,
@@ -128,7 +143,14 @@ impl Restore<'_> {
                 && !it.manifest.groups.is_empty()
                 && shortfalls.keys().any(|topic| *topic != it.manifest.topic)
         }));
-        if affected.is_empty() || self.settings.on_loss == OnLoss::Accept {
+        if affected.is_empty() {
+            return Ok(());
+        }
+        if self.settings.on_loss == OnLoss::Accept {
+            self.backup.remark(format!(
+                "Warning: With --accept-loss, the groups get their last positions, although the restore may lack their output in {}.",
+                some_of(shortfalls.into_keys())
+            ));
             return Ok(());
         }
         let found = self.time_before(taken, &shortfalls).await?;
@@ -174,6 +196,14 @@ impl Restore<'_> {
             wanted.remove(&group);
         }
         wanted.retain(|group, positions| {
+            let ahead = positions.iter().find_map(|(name, (offset, _))| {
+                let own = offset_in(&found.positions, group, name)?;
+                (own > *offset && unfinished.contains(&*name.topic))
+                    .then(|| about_own_offset(group, name, own, *offset))
+            });
+            if let Some(text) = ahead {
+                self.backup.remark(format!("Warning: {text}"));
+            }
             positions.retain(
                 |name, _| match found.positions.get(group).and_then(|it| it.get(name)) {
                     Some((_, metadata)) => may_advance && metadata == SET_BACK,
@@ -206,7 +236,7 @@ impl Restore<'_> {
         let fence = async || self.advance(&copied, RestorePhase::Copying).await;
         for (group, error) in self.destination.commit_all(positions, fence).await? {
             // Nobody means to accept the loss of what an outage only delays.
-            if matches!(&error, MirrorError::Destination(cause) if cause.code().is_retriable()) {
+            if may_pass(&error) {
                 let read = targets
                     .iter()
                     .filter(|it| it.manifest.groups.contains_key(&group.id));

@@ -15,6 +15,7 @@ use crate::configs;
 use crate::error::{At, refuse};
 use crate::positions::{
     Barrier, Group, HIDDEN_GROUPS_SECONDS, Holdup, LogEnd, Positions, Reached, TopicIds, Wait, hidden_groups,
+    topics_with_records_by,
 };
 use crate::reading::{Offsets, answer_for, may_be, offsets, partitions_of};
 use crate::{MirrorError, MirrorResult};
@@ -136,6 +137,27 @@ impl Recorder<'_> {
         }
     }
 
+    /// Any other topic in its first copy may hold output from before the stored positions.
+    pub(super) async fn note_young_topics(&self, names: &[&str], metadata: &Metadata) {
+        let is_new = |name: &&str| {
+            self.ledger
+                .borrow()
+                .topics
+                .get(*name)
+                .is_none_or(|it| it.manifest.first_bytes.is_none())
+        };
+        let new = Vec::from_iter(names.iter().copied().filter(is_new));
+        let Some(complete_ms) = self.ledger.borrow().complete_ms.filter(|_| !new.is_empty()) else {
+            return;
+        };
+        let old = topics_with_records_by(&self.brief, metadata, &new, complete_ms).await;
+        let young = &mut self.ledger.borrow_mut().young_topics;
+        young.extend(new.into_iter().map(str::to_owned));
+        for name in old {
+            young.remove(name);
+        }
+    }
+
     async fn look_for_hidden_groups(&self) -> MirrorResult {
         let notes = hidden_groups(&self.brief).await.at_source()?.notes();
         if self.hidden_groups.replace(notes.clone()) != notes {
@@ -184,6 +206,10 @@ impl Recorder<'_> {
             ))),
         };
         self.jobs.note(READING_GROUPS, denied);
+        ledger.young_topics.retain(|name| {
+            !published.topics.contains_key(name)
+                && (ledger.topics.contains_key(name) || ledger.left_out.contains_key(name))
+        });
         ledger.unread_groups.clone_from(&published.unread);
         (ledger.complete_ms, ledger.holdup) = (Some(at_ms), None);
         ledger.wants_checkpoint |= !self.has_completed.replace(true);

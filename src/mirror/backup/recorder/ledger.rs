@@ -23,6 +23,8 @@ pub(super) struct Ledger {
     /// The chosen topics whose configs cannot be read, and why.
     pub left_out: BTreeMap<String, String>,
     pub unread_groups: BTreeSet<String>,
+    /// See `Lacks::young_topics`.
+    pub young_topics: BTreeSet<String>,
     pub being_restored: BTreeSet<String>,
     /// It rises when a partition gets another leader or generation.
     pub version: u64,

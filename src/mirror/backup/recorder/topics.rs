@@ -209,6 +209,7 @@ impl Recorder<'_> {
 
     /// Begins the topics that are new.
     async fn read_configs(&self, names: &[&str], before: &Metadata, state: &mut State) -> MirrorResult {
+        self.note_young_topics(names, before).await;
         let resources = Vec::from_iter(names.iter().copied().map(ConfigResource::topic));
         let described = self.brief.describe_configs(&resources, None).await.at_source()?;
         let mut min_isrs = BTreeMap::new();

@@ -46,6 +46,7 @@ impl Recorder<'_> {
             topics: ledger.left_out.clone(),
             records: ledger.loss.clone().map(|(_, text)| text),
             groups: self.failure_in(READING_GROUPS),
+            young_topics: ledger.young_topics.clone(),
             unread_groups: ledger.unread_groups.clone(),
             hidden_groups: self.hidden_groups.borrow().first().cloned(),
             schemas: self.failure_in(READING_SUBJECTS),
@@ -56,6 +57,7 @@ impl Recorder<'_> {
         if !self.has_completed.get() {
             lacks.topics.extend(before.topics);
             lacks.groups = lacks.groups.or(before.groups);
+            lacks.young_topics.extend(before.young_topics);
             lacks.unread_groups.extend(before.unread_groups);
             lacks.hidden_groups = lacks.hidden_groups.or(before.hidden_groups);
         }
