@@ -1,6 +1,7 @@
 //! `check` names what cannot be copied, and guesses how long the first copy takes. It writes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
@@ -8,22 +9,21 @@ use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
 use crate::clusters::confirm_leaders;
-use crate::completeness::{Judgement, Kind, Part, Stage, TopicFate};
+use crate::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate};
 use crate::configs::{COPIED_KEYS, TOPICS_AT_ONCE, TopicConfigs, Values, is_refusal};
 use crate::cut_over::reversal::{Relation, relation};
 use crate::error::{At, refuse};
 use crate::fitness::sizes_on_disk;
 use crate::positions::{self, Group, TopicIds};
 use crate::reading::session::fetch_alone;
-use crate::reading::{Place, offsets, partitions_of};
-use crate::survey::Survey;
+use crate::reading::{Place, answer_for, partitions_of};
+use crate::survey::{Survey, spans};
 use crate::{Mirror, MirrorError, MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::mirror_state::{Phase, State};
-use kavka_cluster_client::{Cluster, Metadata, Route};
+use kavka_cluster_client::{ByPartition, Cluster, Metadata, Route};
 use kavka_concepts::ConfigResource;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::DescribeClusterRequest;
-use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 use kavka_record::Batches;
 use kavka_shell::units::{bytes, counted, duration, listed};
 
@@ -37,8 +37,7 @@ const DISAGREEMENT_SECONDS: u32 = 5;
 
 #[derive(Default)]
 pub(crate) struct Remarks {
-    /// These make `check` fail.
-    pub problems: Vec<String>,
+    /// These tell what a copy will be like, on stdout.
     pub notes: Vec<String>,
     pub judgement: Judgement,
 }
@@ -85,8 +84,12 @@ impl Mirror {
                 copy.brokers.len()
             ));
             self.check_rights(&mut remarks).await?;
-            remarks.problems.extend(self.disagreement_on_leaders().await?);
-            remarks.judgement = Box::pin(self.judge_copy_so_far(&survey)).await?;
+            remarks
+                .judgement
+                .obstacles(Part::Groups, self.disagreement_on_leaders().await?);
+            remarks
+                .judgement
+                .merge(Box::pin(self.judge_copy_so_far(&survey)).await?);
             let mut sizes = Box::pin(self.check_topics(&survey, &mut remarks)).await?;
             let topics = TopicIds::from_iter(sizes.keys().map(|name| (name.clone(), String::new())));
             let groups = Vec::from_iter(
@@ -100,8 +103,8 @@ impl Mirror {
             );
             let read = positions::read(&self.source, &groups, &topics).await;
             remarks
-                .problems
-                .extend(read.check().at_source().err().map(|error| error.to_string()));
+                .judgement
+                .obstacles(Part::Groups, read.check().at_source().err());
             remarks
                 .judgement
                 .merge(self.judge_uncopied_groups(&topics).await?);
@@ -132,8 +135,10 @@ impl Mirror {
             .notes
             .iter()
             .for_each(|note| self.say(format!("Note: {note}")));
-        remarks
-            .problems
+        let judgement = &remarks.judgement;
+        let obstacles = judgement.clone().only(|kind| kind == Kind::Obstacle);
+        obstacles
+            .losses()
             .iter()
             .for_each(|problem| self.say(format!("Problem: {problem}")));
         self.warn_of_own_retention();
@@ -141,20 +146,29 @@ impl Mirror {
         lack_of_room
             .iter()
             .for_each(|text| self.remark(format!("Warning: {text}")));
-        let verdict = self.conclude(&remarks.judgement);
-        if !remarks.problems.is_empty() {
+        let verdict = judgement
+            .clone()
+            .without(&obstacles)
+            .conclude(self.settings.on_loss, &self.print_remark);
+        let problems = match self.settings.on_loss {
+            OnLoss::Fail => judgement.losses().len(),
+            OnLoss::Accept => obstacles.losses().len(),
+        };
+        if problems > 0 {
+            self.cures(judgement).iter().for_each(|cure| self.remark(cure));
+            let about_losses = verdict.err().map(|error| format!(" {error}")).unwrap_or_default();
             refuse!(
-                "The check has found {}.",
-                counted(remarks.problems.len(), "problem")
+                "The check has found {}.{about_losses}",
+                counted(problems, "problem")
             );
         }
-        if verdict.is_ok() && lack_of_room.is_none() {
+        if lack_of_room.is_none() {
             self.say(format!(
                 "Nothing stands in the way of {}.",
                 self.settings.command("run")
             ));
         }
-        verdict
+        Ok(())
     }
 
     async fn judge_copy_so_far(&self, survey: &Survey) -> MirrorResult<Judgement> {
@@ -162,19 +176,28 @@ impl Mirror {
             self.settings.selection.topic_patterns(),
             self.copied_topics(&self.state()),
         );
-        let mut judgement = self.judge_logs(survey, &|name| copied.contains_key(name)).await?;
+        let mut judgement = self
+            .judge_logs(survey, &|name| self.settings.has_topic(name))
+            .await?;
         judgement.merge(self.judge_choice(&survey.source, patterns).await?);
-        for (name, _) in self
-            .fates(survey, patterns)
-            .iter()
-            .filter(|(_, it)| **it == TopicFate::CopyDeleted)
-        {
-            // The copier begins it anew, unless another topic has taken its name.
-            let fate = survey
-                .copy
-                .topic(name)
-                .map_or(TopicFate::NotBegun, |_| TopicFate::CopyDeleted);
-            judgement.topic(name, &fate, Stage::Growing);
+        for (name, fate) in self.fates(survey, patterns) {
+            match fate {
+                // The copier begins it anew, unless another topic has taken its name.
+                TopicFate::CopyDeleted if survey.copy.topic(&name).is_err() => {
+                    judgement.topic(&name, &TopicFate::NotBegun, Stage::Growing)
+                }
+                TopicFate::CopyDeleted => judgement.topic(&name, &fate, Stage::Growing),
+                // No copier has noticed it yet.
+                TopicFate::Stopped(_) if copied.contains_key(&name) => {
+                    judgement.topic(&name, &fate, Stage::Growing)
+                }
+                _ => {}
+            }
+        }
+        for name in self.unmarked_copies(&survey.copy).await? {
+            if self.settings.has_topic(&name) {
+                judgement.lost_mark(Kind::Obstacle, &name);
+            }
         }
         Ok(judgement)
     }
@@ -207,10 +230,8 @@ impl Mirror {
             & MAY_ALTER
             == 0
         {
-            remarks.problems.push(
-                "The mirror's user lacks Alter on the destination's cluster, which each append needs."
-                    .to_owned(),
-            );
+            let text = "The mirror's user lacks Alter on the destination's cluster, which each append needs.";
+            remarks.judgement.add(Kind::Obstacle, Part::Records, text);
         }
         Ok(())
     }
@@ -233,10 +254,16 @@ impl Mirror {
                     (name.starts_with('_') && self.settings.selection.topic_patterns().matches(name))
                         .then_some(name),
                 ),
-                (Relation::Taken(reason), _) => remarks.problems.push(format!("{name}: {reason}")),
-                (Relation::Known, Some(Phase::Stopped { reason, .. })) => {
-                    remarks.problems.push(format!("{name} is stopped. {reason}"))
+                (Relation::Taken(reason), _) => {
+                    remarks
+                        .judgement
+                        .add(Kind::Obstacle, Part::Topics, format!("{name}: {reason}"))
                 }
+                (Relation::Known, Some(Phase::Stopped { reason, .. })) => remarks.judgement.add(
+                    Kind::Obstacle,
+                    Part::Topics,
+                    format!("{name} is stopped. {reason}"),
+                ),
                 (Relation::Known, Some(Phase::Promoted { .. })) => remarks
                     .notes
                     .push(format!("{name} is promoted, and no longer copied.")),
@@ -256,7 +283,8 @@ impl Mirror {
                 .filter(|name| self.settings.has_topic(name)),
         );
         let unmatched = self.settings.selection.topic_patterns().unmatched(&chosen);
-        remarks.problems.extend(
+        remarks.judgement.obstacles(
+            Part::Topics,
             unmatched.map(|it| {
                 format!("'{it}' in topics matches no topic that the mirror's user can see and copy.")
             }),
@@ -286,11 +314,17 @@ impl Mirror {
         });
         let (mut sizes, mut ignored_keys) = (BTreeMap::new(), BTreeSet::new());
         for names in names.chunks(TOPICS_AT_ONCE) {
+            let partitions = names
+                .iter()
+                .flat_map(|name| source.topic(name).map(|it| partitions_of(name, it)))
+                .flatten();
+            let with_leader = Vec::from_iter(partitions.filter(|it| Place::of(source, it).is_ok()));
+            let logs = spans(&self.source, &with_leader).await.at_source()?;
             let checks =
                 stream::iter(self.source_configs(names, upstream).await?).map(async |(name, configs)| {
                     let replicas = copy.topic(&name).is_err().then_some(replicas);
                     (
-                        async { self.check_topic(&name, source, configs?, replicas).await }.await,
+                        async { self.check_topic(&name, source, &logs, configs?, replicas).await }.await,
                         name,
                     )
                 });
@@ -302,23 +336,14 @@ impl Mirror {
                             .iter()
                             .for_each(|it| remarks.judgement.add(Kind::Replaced, Part::Configs, it));
                     }
-                    Err(error) => remarks.problems.push(format!("{name}: {error}")),
+                    Err(error) => {
+                        remarks
+                            .judgement
+                            .add(Kind::Obstacle, Part::Topics, format!("{name}: {error}"))
+                    }
                 }
             }
-            let resources = Vec::from_iter(names.iter().map(|name| ConfigResource::topic(name)));
-            let entries = self
-                .source
-                .describe_configs(&resources, None)
-                .await
-                .at_source()?
-                .into_values()
-                .flatten()
-                .flatten();
-            ignored_keys.extend(
-                entries
-                    .filter(|it| it.config_source == SET_ON_TOPIC)
-                    .map(|it| it.name.to_string()),
-            );
+            ignored_keys.extend(self.keys_set_on(names).await?);
         }
         ignored_keys.retain(|key| {
             !COPIED_KEYS.contains(&key.as_str()) && !self.settings.topic_configs.contains_key(key)
@@ -332,12 +357,21 @@ impl Mirror {
         Ok(sizes)
     }
 
+    async fn keys_set_on(&self, topics: &[&str]) -> MirrorResult<BTreeSet<String>> {
+        let resources = Vec::from_iter(topics.iter().map(|name| ConfigResource::topic(name)));
+        let described = self.source.describe_configs(&resources, None).await.at_source()?;
+        let entries = described.into_values().flatten().flatten();
+        let own = entries.filter(|it| it.config_source == SET_ON_TOPIC);
+        Ok(own.map(|it| it.name.to_string()).collect())
+    }
+
     /// Tries to read the topic, and whether it could be created with that many `replicas`. Also returns a
     /// sentence for each config that the destination refuses.
     async fn check_topic(
         &self,
         name: &str,
         source: &Metadata,
+        logs: &ByPartition<Range<i64>>,
         mut configs: TopicConfigs,
         replicas: Option<i16>,
     ) -> MirrorResult<(Size, Vec<String>)> {
@@ -361,17 +395,23 @@ impl Mirror {
             }
             tried.at_destination()?;
         }
-        let starts = offsets(&self.source, &names, EARLIEST).await.at_source()?;
-        let ends = offsets(&self.source, &names, LATEST).await.at_source()?;
-        let length = |place: &Place| ends[&place.name].saturating_sub(starts[&place.name]);
+        let logs = names
+            .iter()
+            .map(|name| answer_for(logs, name).map(|span| (name, span)));
+        let logs = logs.collect::<Result<BTreeMap<_, _>, _>>().at_source()?;
+        let length = |place: &Place| logs[&place.name].end.saturating_sub(logs[&place.name].start);
         let mut size = Size {
             offsets: places.iter().map(length).fold(0, i64::saturating_add),
             tombstones_ms: configs.retention.tombstones_ms,
             ..Size::default()
         };
         if let Some(place) = places.into_iter().max_by_key(length) {
-            let start = starts[&place.name];
-            let (read, end) = self.sample(&place, start).await?;
+            let start = logs[&place.name].start;
+            let (read, end) = match self.sample(&place, start).await {
+                // The log start has risen since it was read.
+                Err(MirrorError::Source(error)) if error.code() == ErrorCode::OffsetOutOfRange => (0, start),
+                sample => sample?,
+            };
             size.bytes = (read as f64 / end.saturating_sub(start).max(1) as f64 * size.offsets as f64) as u64;
             size.largest = Some((place, start));
         }
@@ -438,12 +478,13 @@ impl Mirror {
                 .filter(|ms| (*ms as u128) < 4 * time.as_millis().max(30_000))
             {
                 let is_too_short = size.offsets > 0 && (ms as u128) < 2 * time.as_millis();
-                let list = if is_too_short {
-                    &mut remarks.problems
-                } else {
-                    &mut remarks.notes
-                };
-                list.push(format!("{name} stops if its copy is behind for half of delete.retention.ms={ms}. Raise that at the source."));
+                let text = format!(
+                    "{name} stops if its copy is behind for half of delete.retention.ms={ms}. Raise that at the source."
+                );
+                match is_too_short {
+                    true => remarks.judgement.add(Kind::Obstacle, Part::Records, text),
+                    false => remarks.notes.push(text),
+                }
             }
         }
     }

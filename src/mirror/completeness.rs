@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use crate::MirrorResult;
 use crate::error::refuse;
+use kavka_cluster_client::mirror_state::Phase;
 use kavka_concepts::TopicPartition;
 use kavka_io::switches::{Rule, is_off};
 
@@ -33,6 +34,8 @@ pub(crate) enum Kind {
     LeftOut,
     /// The user chose it, but it could not be read, so nobody knows whether the copy has it.
     Unseen,
+    /// It would keep something from being copied. Only `check` looks for these, and no flag accepts one.
+    Obstacle,
     /// It is on its way.
     Lag,
     /// The user did not choose it.
@@ -46,7 +49,10 @@ pub(crate) enum Kind {
 
 impl Kind {
     pub fn is_loss(self) -> bool {
-        matches!(self, Self::Missing | Self::LeftOut | Self::Unseen)
+        matches!(
+            self,
+            Self::Missing | Self::LeftOut | Self::Unseen | Self::Obstacle
+        )
     }
 }
 
@@ -75,6 +81,25 @@ pub enum OnLoss {
     Accept,
 }
 
+/// How the user makes a topic complete.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Cure {
+    Run,
+    Mark,
+    Recopy,
+    Resend,
+}
+
+impl Cure {
+    /// A promoted topic may have the only copy of newer records, so it must not be deleted.
+    pub fn of_records(phase: &Phase) -> Self {
+        match phase {
+            Phase::Opening { .. } | Phase::Promoted { .. } => Self::Resend,
+            _ => Self::Recopy,
+        }
+    }
+}
+
 /// What has become of a topic that the user chose, unless it is simply being copied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum TopicFate {
@@ -89,6 +114,8 @@ pub(crate) enum TopicFate {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Judgement {
     findings: BTreeMap<(Kind, Part), BTreeSet<String>>,
+    /// The topics that need each cure.
+    cures: BTreeMap<Cure, BTreeSet<String>>,
 }
 
 fn offsets_in(range: &Range<i64>) -> String {
@@ -105,6 +132,27 @@ impl Judgement {
     /// `text` is one or more whole sentences that name their subject.
     pub fn add(&mut self, kind: Kind, part: Part, text: impl Into<String>) {
         self.findings.entry((kind, part)).or_default().insert(text.into());
+    }
+
+    pub fn obstacles(&mut self, part: Part, texts: impl IntoIterator<Item = impl ToString>) {
+        for text in texts {
+            self.add(Kind::Obstacle, part, text.to_string());
+        }
+    }
+
+    pub fn advise(&mut self, cure: Cure, topic: &str) {
+        self.cures.entry(cure).or_default().insert(topic.to_owned());
+    }
+
+    pub fn cures(&self) -> &BTreeMap<Cure, BTreeSet<String>> {
+        &self.cures
+    }
+
+    pub fn lost_mark(&mut self, kind: Kind, topic: &str) {
+        let text =
+            format!("The copy of {topic} has lost its mark, so producers can write, and nothing is copied.");
+        self.add(kind, Part::Topics, text);
+        self.advise(Cure::Mark, topic);
     }
 
     pub fn topic(&mut self, name: &str, fate: &TopicFate, stage: Stage) {
@@ -169,6 +217,9 @@ impl Judgement {
         for (key, texts) in other.findings {
             self.findings.entry(key).or_default().extend(texts);
         }
+        for (cure, topics) in other.cures {
+            self.cures.entry(cure).or_default().extend(topics);
+        }
     }
 
     pub fn only(mut self, is_wanted: impl Fn(Kind) -> bool) -> Self {
@@ -186,10 +237,6 @@ impl Judgement {
 
     pub fn is_complete(&self) -> bool {
         !self.findings.keys().any(|(kind, _)| kind.is_loss())
-    }
-
-    pub fn has_loss_of(&self, part: Part) -> bool {
-        self.findings.keys().any(|it| it.0.is_loss() && it.1 == part)
     }
 
     /// Every loss, since nobody can accept one that is not named.

@@ -53,7 +53,7 @@ pub(crate) enum AclChoice {
     None,
     /// Those that open nothing but the mirrored topics and their groups.
     Mirrored,
-    /// The file does not say. This is like `Mirrored`, but records do not wait if no ACL can be copied.
+    /// The file does not say. This is like `Mirrored`, but records may go without ACLs that cannot be copied.
     Unstated,
     All,
 }

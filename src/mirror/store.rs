@@ -11,6 +11,7 @@ use futures_util::future::LocalBoxFuture;
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
+use crate::acls::guards::CURE_OF_LOCKOUT;
 use crate::error::At;
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::admin::topics::NewTopic;
@@ -232,5 +233,9 @@ impl Store {
 }
 
 fn about_state(error: ClusterError) -> ClusterError {
-    ClusterError::api(error.code(), format!("{STATE_TOPIC}: {error}"))
+    let text = match error.code() {
+        ErrorCode::TopicAuthorizationFailed => format!("{STATE_TOPIC}: {error} {CURE_OF_LOCKOUT}"),
+        _ => format!("{STATE_TOPIC}: {error}"),
+    };
+    ClusterError::api(error.code(), text)
 }

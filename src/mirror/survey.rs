@@ -5,17 +5,18 @@ use std::ops::Range;
 
 use crate::check::some_of;
 use crate::clusters::read_upstream;
-use crate::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate, lacking_beginning};
+use crate::completeness::{Cure, Judgement, Kind, OnLoss, Part, Stage, TopicFate, lacking_beginning};
 use crate::cut_over::reversal::{Relation, relation};
 use crate::error::At;
 use crate::fitness::sizes_on_disk;
-use crate::reading::{Offsets, answer_for, may_be, offsets, partitions_of, some_offsets};
+use crate::reading::{Offsets, answer_for, may_be, partitions_of, some_offsets};
 use crate::retention::{self, BY_SIZE, BY_TIME};
 use crate::settings::is_reserved;
 use crate::{Mirror, MirrorResult, Patterns};
 use kavka_cluster_client::mirror_state::{Phase, State};
 use kavka_cluster_client::{ByPartition, Cluster, ClusterResult, Metadata};
 use kavka_concepts::TopicPartition;
+use kavka_concepts::copy_append::{MARK, MARK_KEY};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 
@@ -117,6 +118,9 @@ impl Mirror {
         let mut judgement = self.judge_logs(survey, &|name| patterns.matches(name)).await?;
         for (name, fate) in self.fates(survey, patterns) {
             judgement.topic(&name, &fate, Stage::Final);
+            if matches!(fate, TopicFate::NotBegun | TopicFate::CopyDeleted) {
+                judgement.advise(Cure::Run, &name);
+            }
         }
         judgement.merge(self.judge_choice(&survey.source, patterns).await?);
         Ok(judgement)
@@ -196,11 +200,9 @@ impl Mirror {
         let mut first_kept = Offsets::new();
         if let Some(ms) = retention::limit(own, BY_TIME) {
             let oldest_ms = self.clock.now_ms().saturating_sub(ms).max(0);
-            first_kept = offsets(&self.source, names, oldest_ms).await.at_source()?;
-            first_kept
-                .values_mut()
-                .filter(|it| **it < 0)
-                .for_each(|it| *it = i64::MAX);
+            for (name, offset) in some_offsets(&self.source, names, oldest_ms).await.at_source()? {
+                first_kept.extend(offset.map(|it| (name, if it < 0 { i64::MAX } else { it })));
+            }
         }
         if let Some(bytes) = retention::limit(own, BY_SIZE) {
             // Retention leaves at least its limit, though compaction may then take some. Nobody tells the
@@ -223,12 +225,62 @@ impl Mirror {
         Ok(first_kept)
     }
 
+    /// The topics that are being copied, and whose mark somebody has removed.
+    pub(crate) async fn unmarked_copies(&self, copy: &Metadata) -> MirrorResult<BTreeSet<String>> {
+        let mut before = self.copied_topics(&self.state());
+        before.retain(|name, id| copy.topic(name).is_ok_and(|it| may_be(it, &Some(id.clone()))));
+        let names = Vec::from_iter(before.keys().map(String::as_str));
+        let mut marks = self.destination.marks(&names).await.at_destination()?;
+        // A promotion may have removed the mark meanwhile.
+        self.store.refresh().await?;
+        let copied = self.copied_topics(&self.state());
+        marks.retain(|name, is_marked| !*is_marked && copied.get(name) == before.get(name));
+        Ok(marks.into_keys().collect())
+    }
+
+    /// Finds the copies that have more partitions than their sources. A promoted topic is free to grow.
+    async fn judge_partition_counts(
+        &self,
+        survey: &Survey,
+        names: &[TopicPartition],
+    ) -> MirrorResult<Judgement> {
+        let excess = |source: &Metadata, name: &str| {
+            let theirs = source.topic(name).ok()?.partitions.len();
+            let ours = survey.copy.topic(name).ok()?.partitions.len();
+            let is_copied = matches!(
+                self.state().topics.get(name)?.phase,
+                Phase::Copying | Phase::Sealing
+            );
+            (is_copied && ours > theirs).then_some((ours, theirs))
+        };
+        let topics = names.iter().filter(|it| it.partition == 0).map(|it| &*it.topic);
+        let grown = Vec::from_iter(topics.filter(|name| excess(&survey.source, name).is_some()));
+        let mut judgement = Judgement::default();
+        if grown.is_empty() {
+            return Ok(judgement);
+        }
+        // Both sides may have grown between the two answers of the survey.
+        let source = self.source.metadata(Some(&grown)).await.at_source()?;
+        for name in grown {
+            if let Some((ours, theirs)) = excess(&source, name) {
+                let text = format!(
+                    "The copy of {name} has {ours} partitions and its source has {theirs}, so new records would \
+                     go to other partitions than the earlier ones of their keys."
+                );
+                judgement.add(Kind::Missing, Part::Topics, text);
+                judgement.advise(Cure::Recopy, name);
+            }
+        }
+        Ok(judgement)
+    }
+
     pub(crate) async fn judge_logs(
         &self,
         survey: &Survey,
         is_wanted: &dyn Fn(&str) -> bool,
     ) -> MirrorResult<Judgement> {
-        let (names, mut judgement) = (self.comparable(survey, is_wanted), Judgement::default());
+        let names = self.comparable(survey, is_wanted);
+        let mut judgement = self.judge_partition_counts(survey, &names).await?;
         let created = Vec::from_iter(
             names
                 .iter()
@@ -260,7 +312,12 @@ impl Mirror {
                 excuse("keeps fewer records than its source, by the retention in the mirror's file.");
                 copy.start = source.start;
             }
-            judgement.log(&name, source, copy, stage);
+            let mut of_log = Judgement::default();
+            of_log.log(&name, source.clone(), copy, stage);
+            if let Some(topic) = topic.filter(|_| source.start >= 0 && !of_log.is_complete()) {
+                judgement.advise(Cure::of_records(&topic.phase), &name.topic);
+            }
+            judgement.merge(of_log);
             if let Some(loss) = topic
                 .and_then(|it| it.loss.as_ref())
                 .filter(|_| stage == Stage::Growing)
@@ -274,18 +331,24 @@ impl Mirror {
     /// How the user gets what is missing.
     pub(crate) fn cures(&self, judgement: &Judgement) -> Vec<String> {
         let (run, recopy) = (self.settings.command("run"), self.settings.command("recopy"));
-        let cures = [
-            (
-                Part::Topics,
-                format!("A topic is begun only while {run} is running."),
-            ),
-            (
-                Part::Records,
-                format!("{recopy} copies a topic anew if --topics has its exact name."),
-            ),
-        ];
-        let needed = cures.into_iter().filter(|(part, _)| judgement.has_loss_of(*part));
-        needed.map(|(_, cure)| cure).collect()
+        let sentences = judgement.cures().iter().map(|(cure, topics)| {
+let topics = some_of(topics.iter().cloned());
+match cure {
+Cure::Run => format!("A topic is begun only while {run} is running."),
+Cure::Mark => format!(
+                    "If no producer has written to {topics} at the destination, set {MARK_KEY}={MARK} there again."
+),
+Cure::Recopy => format!(
+                    "To copy {topics} anew, give the exact names to {recopy}. It first lists the records that \
+                     only the copy has, and --execute then deletes the copy."
+),
+Cure::Resend => format!(
+                    "Nothing is copied to {topics} after the promotion. Move any producer that still writes to \
+                     the source, and send the missing records again."
+),
+}
+});
+        sentences.collect()
     }
 
     /// Names all findings, and fails at a loss that the user has not accepted.

@@ -4,8 +4,8 @@ use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, sleep};
 
 use crate::check::some_of;
-use crate::comparison::Extent;
-use crate::completeness::{Judgement, Part, Stage, TopicFate};
+use crate::comparison::{Comparisons, Extent};
+use crate::completeness::{Cure, Judgement, Kind, Part, Stage, TopicFate};
 use crate::survey::Survey;
 use crate::{Mirror, MirrorResult, Patterns};
 use kavka_cluster_client::mirror_state::{Phase, TopicEntry};
@@ -27,10 +27,19 @@ impl Mirror {
                 some_of(topics.keys().cloned())
             ));
             let mut judgement = Box::pin(self.judge(&survey, patterns)).await?;
-            for (name, entry) in &topics {
-                let compared = self.verify_topic(name, entry, &mut judgement).await;
-                judgement.seen(Part::Records, name, compared);
-            }
+            let unmarked = self.unmarked_copies(&survey.copy).await?;
+            let mut tell = |name: &str, compared: MirrorResult<Comparisons>| {
+                let Some(compared) = judgement.seen(Part::Records, name, compared) else {
+                    return;
+                };
+                if unmarked.contains(name) {
+                    // Waiting does not end the lag of such a topic.
+                    let lags = compared.iter().any(|(_, it)| it.lag > 0);
+                    judgement.lost_mark(if lags { Kind::Missing } else { Kind::Lag }, name);
+                }
+                self.tell_of_topic(name, &topics[name], compared, &mut judgement);
+            };
+            Box::pin(self.compare_topics(&topics, Extent::UpToPromotion, &mut tell)).await?;
             for (name, fate) in self.fates(&survey, patterns) {
                 if let TopicFate::LeftOut(reason) = fate {
                     self.say(format!("{name}: it is left out. {reason}"));
@@ -69,9 +78,17 @@ impl Mirror {
         }
     }
 
-    async fn verify_topic(&self, name: &str, entry: &TopicEntry, judgement: &mut Judgement) -> MirrorResult {
+    fn tell_of_topic(
+        &self,
+        name: &str,
+        entry: &TopicEntry,
+        compared: Comparisons,
+        judgement: &mut Judgement,
+    ) {
         let (mut equal, mut cleaned, mut lag, mut faults) = (0, 0, 0, Vec::new());
-        for (partition, it) in self.compare_topic(name, entry, Extent::UpToPromotion).await? {
+        let mut deleted = 0;
+        for (partition, it) in compared {
+            deleted = it.deleted_here.saturating_add(deleted);
             (equal, lag) = (equal + it.equal, it.lag.saturating_add(lag));
             cleaned = it
                 .cleaned_here
@@ -79,10 +96,22 @@ impl Mirror {
                 .saturating_add(cleaned);
             faults.extend(it.judge(&partition, judgement));
         }
+        if !faults.is_empty()
+            && !matches!(
+                entry.phase,
+                Phase::Stopped {
+                    is_source_gone: true,
+                    ..
+                }
+            )
+        {
+            judgement.advise(Cure::of_records(&entry.phase), name);
+        }
         let mut line = format!("{name}: {} equal", counted(equal, "record"));
         line.extend(
             (cleaned > 0).then(|| format!(", {cleaned} removed by retention or compaction on one side only")),
         );
+        line.extend((deleted > 0).then(|| format!(", {deleted} deleted at the destination only")));
         match &entry.phase {
             Phase::Stopped { reason, .. } => {
                 judgement.topic(name, &TopicFate::Stopped(reason.clone()), Stage::Growing);
@@ -94,6 +123,5 @@ impl Mirror {
         line.extend((lag > 0).then(|| format!(", {lag} more at the source")));
         self.say(line + ".");
         faults.iter().for_each(|fault| self.say(format!("  {fault}")));
-        Ok(())
     }
 }

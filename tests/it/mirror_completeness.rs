@@ -6,10 +6,13 @@ use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
 use kavka::record::{BatchBuilder, BatchOptions};
 
 use crate::copy_append::Copier;
+use crate::diagnosis::Operator;
+use crate::metrics;
 use crate::mirror::{produce, run, values, wait_for};
 use crate::support::client::Client;
 use crate::support::mirror::MirrorFile;
 use crate::support::node::Node;
+use crate::support::ports::Port;
 use crate::support::topic;
 
 /// Creates a topic with four records of different keys, which are an hour old.
@@ -92,7 +95,12 @@ fn copy_that_lacks_records_is_promoted_only_on_request() {
     mirror.expect(
         "verify",
         1,
-        &[lack, "lacks 1 offset from 5 to 5", "--accept-loss"],
+        &[
+            lack,
+            "lacks 1 offset from 5 to 5",
+            "orders: 1 record equal, 3 deleted at the destination only.",
+            "--accept-loss",
+        ],
     );
     mirror.expect("verify --accept-loss", 0, &[lack]);
     mirror.expect("check", 1, &[lack]);
@@ -102,6 +110,7 @@ fn copy_that_lacks_records_is_promoted_only_on_request() {
     mirror.start("run");
     mirror.expect("promote --topics orders", 1, &[lack, "Nothing was promoted"]);
     wait_for(&new, "status --output text", "orders-0");
+    Operator::at(&new).sees("mirror_incomplete", "orders-0");
     assert_eq!(values(&new, "other"), "a b c d");
     mirror.expect("recopy --topics other", 1, &["None of these"]);
     mirror.kill();
@@ -176,7 +185,14 @@ fn forced_promotion_passes_odd_topics_and_a_drill_leaves_a_copy() {
     wait_for(&new, "get-offsets --topic big", "big:0:4");
 
     produce(&old, "aged", "uncopied").unwrap();
-    mirror.expect("verify --topics aged", 1, &["beyond the end of the copy"]);
+    for line in ["verify --topics aged", "check"] {
+        let printed = mirror.expect(
+            line,
+            1,
+            &["beyond the end of the copy", "send the missing records again"],
+        );
+        assert!(!printed.contains("recopy"), "{printed}");
+    }
     mirror.kill();
     mirror.start("reverse");
     wait_for(&old, "status --output text", "has stopped the topic aged");
@@ -196,4 +212,88 @@ fn copy_of_a_copy_gets_the_true_retention() {
     });
     last.expect("promote --force --topics orders", 0, &[]);
     wait_for_config(&third, "orders", "retention.ms=77000000");
+}
+
+#[test]
+fn added_partition_lost_mark_and_lost_tombstone_are_noticed() {
+    let [old, new] = [(); 2].map(|()| Node::start(&[]));
+    fill(&old, "orders", &[]);
+    fill(&old, "other", &[]);
+    fill(&old, "owners", &[("cleanup.policy", "compact")]);
+    let mut mirror = MirrorFile::new(&old, &new, "");
+    mirror.start("run");
+    wait_for(
+        &new,
+        "get-offsets --topic o.*",
+        "orders:0:4\nother:0:4\nowners:0:4",
+    );
+    mirror.kill();
+
+    run(&new, "topics --alter --topic orders --partitions 2");
+    configure(&new, "other", "max.message.bytes=5000");
+    let (grown, unmarked) = ("orders has 2 partitions", "other has lost its mark");
+    mirror.expect("check", 1, &[grown, unmarked, "2 problems"]);
+    mirror.expect("check --accept-loss", 1, &["1 problem."]);
+    mirror.expect("verify --topics orders", 1, &[grown, "recopy"]);
+    mirror.expect("recopy --topics orders --execute", 0, &["orders is deleted"]);
+    mirror.expect("verify --topics other", 0, &[unmarked]);
+    produce(&old, "other", "e").unwrap();
+    mirror.expect("verify --topics other", 1, &[unmarked, "max.message.bytes=27"]);
+
+    // The copy passes over two old tombstones, and has a record with the key of the first.
+    let tombstone = |base_offset, key: &[u8]| {
+        let mut batch = BatchBuilder::new(BatchOptions {
+            base_offset,
+            ..BatchOptions::default()
+        });
+        batch.append(1, Some(key), None, &[]);
+        batch.build().unwrap()
+    };
+    for key in [b"x", b"a", b"y", b"z"] {
+        topic::produce(
+            &mut Client::connect(old.address()),
+            "owners",
+            0,
+            tombstone(0, key),
+        )
+        .unwrap();
+    }
+    let mut copier = Copier::new(new.address(), "owners");
+    copier.take_ticket().unwrap();
+    copier.copy(&[tombstone(4, b"x"), tombstone(7, b"z")]).unwrap();
+    mirror.expect("verify --topics owners", 1, &["lacks 1 offset from 5 to 5"]);
+}
+
+#[test]
+fn verify_needs_no_request_for_each_partition() {
+    const PARTITIONS: i32 = 60;
+    let page = Port::free();
+    let old = Node::start(&[("kavka.metrics.listener", &format!("127.0.0.1:{page}"))]);
+    let (new, mut client) = (Node::start(&[]), Client::connect(old.address()));
+    topic::create(&mut client, "orders", PARTITIONS, &[]);
+    for index in 0..PARTITIONS {
+        topic::produce(&mut client, "orders", index, topic::batch(None, &["a".into()])).unwrap();
+    }
+    let mut mirror = MirrorFile::new(&old, &new, "");
+    mirror.start("run");
+    let ends = String::from_iter((0..PARTITIONS).map(|index| format!("orders:{index}:1\n")));
+    wait_for(&new, "get-offsets --topic orders", &ends);
+    mirror.kill();
+    let requests = || -> i32 {
+        let text = metrics::page(page.number());
+        let is_counted = |line: &&str| {
+            ["FetchConsumer", "ListOffsets", "Metadata"]
+                .iter()
+                .any(|it| line.contains(&format!("requests_total{{request=\"{it}\"")))
+        };
+        let counts = text
+            .lines()
+            .filter(is_counted)
+            .filter_map(|line| line.rsplit(' ').next());
+        counts.map(|it| it.parse::<f64>().unwrap() as i32).sum()
+    };
+    let before = requests();
+    mirror.expect("verify", 0, &["60 records equal"]);
+    let count = requests() - before;
+    assert!((1..PARTITIONS).contains(&count), "{count} requests");
 }

@@ -1,5 +1,8 @@
 //! A mirror and a backup with ACLs that get in their way, another vendor's registry, and mistaken input.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+
 use crate::backup::Folder;
 use crate::backup_schemas::proxy;
 use crate::mirror_acls::{SECURED, change, create_topics, wait_for_acls};
@@ -56,6 +59,30 @@ fn records_wait_for_their_acls_and_a_lockout_holds_up_only_its_topic() {
     mirror.kill();
     wait_for_acls(&node, "1234@closed ANONYMOUS@orders");
     assert!(!has_records(&node, "closed"));
+}
+
+#[test]
+fn revoked_acl_is_named_and_holds_up_no_topic_unless_acls_were_asked_for() {
+    let (source, node) = (Node::start(&SECURED), Node::start(&SECURED));
+    create_topics(&source, "orders");
+    change(&source, "add", "topic", "app@orders");
+    let mut mirror = MirrorFile::new(&source, &node, "");
+    mirror.start("run");
+    wait_for_acls(&node, "app@orders");
+    mirror.kill();
+    change(&source, "remove", "topic", "app@orders");
+    change(&node, "add", "topic", "guest@o+");
+    let extra = [
+        "rights on TOPIC orders that the source has revoked",
+        "does not delete them: TOPIC o*.",
+    ];
+    mirror.expect("verify", 0, &extra);
+
+    create_topics(&source, "later");
+    crate::mirror::produce(&source, "later", "a").unwrap();
+    mirror.start("run");
+    wait_until("later is copied", || has_records(&node, "later"));
+    mirror.wait_for("shows no ACL at all");
 }
 
 #[test]
@@ -120,6 +147,45 @@ fn subjects_beyond_the_end_of_a_list_are_found_and_compared() {
     register(&to, "shop.Shared", "Rival");
     paging.expect("verify", 1, &["shop.Shared is not copied", "--accept-loss"]);
     paging.expect("verify --accept-loss", 0, &["shop.Shared is not copied"]);
+}
+
+/// It lists ten subjects of other topics, and forbids all that are asked for by name.
+fn forbidding_registry() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let subjects = format!(
+        "{:?}",
+        Vec::from_iter((0..10).map(|index| format!("app{index}-value")))
+    );
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let lines = BufReader::new(&client).lines().map_while(Result::ok);
+            let request = String::from_iter(lines.take_while(|line| !line.is_empty()));
+            let (status, body) = if request.starts_with("GET /subjects?") {
+                ("200 OK", subjects.as_str())
+            } else if request.starts_with("GET /subjects/") {
+                ("403 Forbidden", "")
+            } else {
+                ("404 Not Found", "")
+            };
+            let head = format!("Connection: close\r\nContent-Length: {}", body.len());
+            let _ = write!(client, "HTTP/1.1 {status}\r\n{head}\r\n\r\n{body}");
+        }
+    });
+    url
+}
+
+#[test]
+fn guessed_subject_that_is_forbidden_fails_nothing() {
+    let (source, (node, to), url) = (Node::start(&[]), node_with_registry(&[]), forbidding_registry());
+    create_topics(&source, "orders");
+    let settings =
+        format!("source.schema.registry.url={url}\ndestination.schema.registry.url=http://127.0.0.1:{to}");
+    let note = ["lists exactly 10 subjects"];
+    MirrorFile::new(&source, &node, &settings).expect("check", 0, &note);
+    let line = format!("backup run --once --topics orders --schema-registry {url}");
+    let printed = Folder::new().expect(&source, &line, 0, &note);
+    assert!(!printed.contains("orders-value"), "{printed}");
 }
 
 #[test]

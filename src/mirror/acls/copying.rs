@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 
 use tokio::time::{Instant, sleep};
 
+use super::guards::may_allow_everyone;
 use super::order::{Uncreated, change_in_order};
 use super::rules::{self, Acls, Plan, allows};
 use super::{ACLS_AT_ONCE, AclError, key_of, resources_of};
 use crate::check::some_of;
+use crate::destination::{FAIL_OVER_SECONDS, may_pass};
 use crate::positions::TopicIds;
 use crate::settings::AclChoice;
 use crate::{Mirror, MirrorError, MirrorResult};
@@ -36,6 +38,8 @@ pub(crate) struct AclMemory {
     /// The source's ACLs, and two numbers that change with the mirrored topics and groups.
     seen: (Acls, u64, usize),
     last_pass: Pass,
+    /// Since when each look has failed.
+    failing_since: Option<Instant>,
 }
 
 /// What one attempt to copy the ACLs has left undone.
@@ -76,16 +80,29 @@ impl Mirror {
         let looked = Box::pin(self.look_at_acls(memory)).await;
         let pause = *looked.as_ref().unwrap_or(&LOOK_SECONDS);
         memory.next_look = Some(Instant::now() + self.seconds(pause));
+        memory.failing_since = looked
+            .is_err()
+            .then(|| memory.failing_since.unwrap_or_else(Instant::now));
+        let has_outlasted_fail_over = memory
+            .failing_since
+            .is_some_and(|it| it.elapsed() >= self.seconds(FAIL_OVER_SECONDS));
         let failure = match looked {
             Ok(_) => {
                 let pass = &memory.last_pass;
-                topics.retain(|name, _| !pass.lacking_topics.contains(name));
+                if !pass.lacking_topics.is_empty() && self.insists_on_acls().await {
+                    topics.retain(|name, _| !pass.lacking_topics.contains(name));
+                }
                 pass.omission.clone().or(pass.lockout.clone())
             }
-            Err(error @ (AclError::Hidden | AclError::NoAuthorizer)) if !self.insists_on_acls() => {
-                Some(error.into())
+            Err(error) => {
+                let has_lost_authorizer = matches!(error, AclError::NoAuthorizer) && self.has_made_acls();
+                let error = MirrorError::from(error);
+                let may_end_soon = may_pass(&error) && !has_outlasted_fail_over;
+                if may_end_soon || has_lost_authorizer || self.insists_on_acls().await {
+                    return Err(self.with_waiting_topics(error, gate));
+                }
+                Some(error)
             }
-            Err(error) => return Err(self.with_waiting_topics(error.into(), gate)),
         };
         if topics.iter().any(|(name, id)| self.awaits_acls(gate, name, id)) {
             needs_routes.set(true);
@@ -94,12 +111,14 @@ impl Mirror {
         failure.map_or(Ok(()), |error| Err(self.with_waiting_topics(error, gate)))
     }
 
-    /// If this is false and no ACL can be copied at all, the records go without.
-    fn insists_on_acls(&self) -> bool {
-        self.settings.acls != AclChoice::Unstated || self.has_made_acls()
+    /// If this is false, the records go without the ACLs that cannot be copied. A user who has not asked for
+    /// ACLs still relies on them if they are all that closes the other copies.
+    async fn insists_on_acls(&self) -> bool {
+        self.settings.acls != AclChoice::Unstated
+            || (self.has_made_acls() && may_allow_everyone(&self.destination).await)
     }
 
-    fn has_made_acls(&self) -> bool {
+    pub(super) fn has_made_acls(&self) -> bool {
         self.state()
             .acls
             .values()

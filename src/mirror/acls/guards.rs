@@ -8,6 +8,7 @@ use super::rules::{Acls, CLUSTER, EVERYBODY, GROUP, Resources, TOPIC, allows, nu
 use crate::check::some_of;
 use crate::error::{At, refuse};
 use crate::{Mirror, MirrorResult};
+use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_cluster_client::{Cluster, ClusterResult, Route, topic_name};
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_protocol::ErrorCode;
@@ -15,7 +16,10 @@ use kavka_protocol::messages::MetadataRequest;
 use kavka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kavka_security::acl::{AccessControlEntry, AclOperation};
 
-pub(crate) const KEPT_OFF_STATE: &str = "These ACLs are created only for the copied topics, because they could shut this user out of _kavka_mirrors";
+pub(crate) const KEPT_OFF_STATE: &str = "These ACLs are created only for the copied topics, because they, or a DENY \
+    that limits them, could shut this user out of _kavka_mirrors";
+pub(crate) const CURE_OF_LOCKOUT: &str = "Put this user in super.users. Or grant it its rights, and remove any DENY \
+    that applies to it, also where that was copied from.";
 const NEEDED_ON_TOPICS: i32 = 1 << AclOperation::Write as i32
     | 1 << AclOperation::Delete as i32
     | 1 << AclOperation::AlterConfigs as i32;
@@ -95,11 +99,16 @@ pub(crate) fn naming(text: &str, names: BTreeSet<String>) -> Option<String> {
 
 /// What a mirror and a restore say before they create the `new` ACLs.
 pub(crate) fn warnings(new: &Acls, topics_at_risk: BTreeSet<String>) -> impl Iterator<Item = String> + use<> {
-    let shutting_out = naming(
-        "Unless this user is in the destination's super.users, the new ACLs may shut it out of these topics, \
-         which then wait while the others go on",
-        topics_at_risk,
-    );
+    let risk = match topics_at_risk.contains(STATE_TOPIC) {
+        true => Some(format!(
+            "The new ACLs may shut this user out of {STATE_TOPIC}, which would hold up all topics."
+        )),
+        false => naming(
+            "The new ACLs may shut this user out of these topics, which then wait while the others go on",
+            topics_at_risk,
+        ),
+    };
+    let shutting_out = risk.map(|risk| format!("{risk} {CURE_OF_LOCKOUT}"));
     let numeric = naming(
         "These principals are numbers, which is how Confluent Cloud may show its accounts, so their ACLs \
          apply only to users who have those numbers as names",
@@ -181,8 +190,7 @@ impl Mirror {
         });
         if !closed.is_empty() {
             refuse!(
-                "With the copied ACLs, the mirror's user lacks Write, Delete or AlterConfigs on {}. Grant them at the \
-                 destination, and remove any DENY for that user at the source. Or put it in super.users.",
+                "With the copied ACLs, the mirror's user lacks Write, Delete or AlterConfigs on {}. {CURE_OF_LOCKOUT}",
                 some_of(closed.iter().flat_map(|it| &it.name).map(|name| name.to_string()))
             );
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::guards::{self, naming};
-use super::rules::{self, Acls, GROUP, Reach, TOPIC, denies, is_wide, touches};
+use super::rules::{self, Acls, GROUP, Reach, TOPIC, allows, denies, is_wide, touches};
 use super::{COPYING_ACLS, Survey, resources_of};
 use crate::check::{Remarks, some_of};
 use crate::completeness::{Judgement, Kind, Part};
@@ -57,7 +57,9 @@ impl Mirror {
     /// Compares the ACLs of topics that are still being copied, and of their groups.
     pub(crate) async fn judge_acls(&self, topics: &TopicIds, judgement: &mut Judgement) {
         let compared = async {
-            let source = self.source_acls().await?.unwrap_or_default();
+            let Some(source) = self.source_acls().await? else {
+                return Ok(());
+            };
             self.compare_acls(&source, topics, self.shortfall_of(COPYING_ACLS), judgement)
                 .await
         }
@@ -72,7 +74,7 @@ impl Mirror {
         shortfall: Kind,
         judgement: &mut Judgement,
     ) -> MirrorResult {
-        if source.is_empty() {
+        if source.is_empty() && !self.has_made_acls() {
             return Ok(());
         }
         let survey = self.survey_acls(source, self.reach(Some(topics))).await?;
@@ -83,6 +85,7 @@ impl Mirror {
                 format!("The destination lacks ACLs on {resource}."),
             );
         }
+        self.judge_extra_grants(source, &survey, shortfall, judgement);
         for exclusion in self.acl_exclusions(source, &survey) {
             judgement.add(Kind::Excluded, Part::Acls, exclusion);
         }
@@ -90,6 +93,37 @@ impl Mirror {
             judgement.add(Kind::LeftOut, Part::Acls, error.to_string());
         }
         Ok(())
+    }
+
+    /// Names the ALLOWs that only the destination has.
+    fn judge_extra_grants(&self, source: &Acls, survey: &Survey, shortfall: Kind, judgement: &mut Judgement) {
+        let Survey {
+            reach,
+            wanted,
+            here,
+            owners,
+            ..
+        } = survey;
+        let to_delete =
+            Acls::from_iter(rules::plan(&self.settings.name, reach, wanted, here, owners).to_delete);
+        let extra = here.difference(wanted).filter(|acl| allows(acl));
+        let (revoked, mut staying): (Vec<_>, Vec<_>) = extra.partition(|acl| to_delete.contains(*acl));
+        for resource in resources_of(revoked.into_iter()) {
+            let text =
+                format!("The destination still grants rights on {resource} that the source has revoked.");
+            judgement.add(shortfall, Part::Acls, text);
+        }
+        let own = self.own_principal();
+        staying.retain(|acl| {
+            let is_as_at_source = source.contains(*acl) && !survey.kept_off_state.contains(*acl);
+            !is_as_at_source && touches(acl, &reach.followed) && Some(&*acl.principal) != own.as_deref()
+        });
+        if let Some(text) = naming(
+            "These ACLs of the destination may grant more than the source does, and the mirror does not delete them",
+            resources_of(staying.into_iter()),
+        ) {
+            judgement.add(Kind::Excluded, Part::Acls, text);
+        }
     }
 
     /// Names the ACLs that the mirror's settings do not choose.
@@ -150,9 +184,7 @@ impl Mirror {
                 .extend(names.iter().map(|name| (kind, name.as_str().into())));
         }
         let checked = self.tell_of_acls(reach, &mut remarks.notes).await;
-        remarks
-            .problems
-            .extend(checked.err().map(|error| error.to_string()));
+        remarks.judgement.obstacles(Part::Acls, checked.err());
     }
 
     async fn tell_of_acls(&self, reach: Reach, notes: &mut Vec<String>) -> MirrorResult {

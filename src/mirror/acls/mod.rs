@@ -179,7 +179,8 @@ impl Mirror {
         let mut kept_off_state = Acls::new();
         let wanted = if self.copies_all_acls() {
             let mut wanted = reach.all_of(source);
-            kept_off_state = rules::keep_off_state(&mut wanted, &here, &reach.followed, is_open_without_acls);
+            let copies = &reach.followed | &reach.paused;
+            kept_off_state = rules::keep_off_state(&mut wanted, &here, &copies, is_open_without_acls)?;
             cluster_verdict = self.check_cluster_acls(&wanted, &here, is_open_without_acls);
             wanted
                 .retain(|acl| cluster_verdict.is_ok() || acl.resource_type != CLUSTER || here.contains(acl));

@@ -105,7 +105,8 @@ pub(super) fn overlap(one: &AccessControlEntry, other: &AccessControlEntry) -> b
 }
 
 /// The topics on which the `new` ACLs may take away the rights of `user`, who may be unknown. A DENY can do
-/// that, and so can the first ACL of a topic that is open to all while it has none.
+/// that, and so can the first ACL of a topic that is open to all while it has none. The mirrors' state
+/// is among them if it is at risk too.
 pub(crate) fn topics_at_risk(
     new: &Acls,
     here: &Acls,
@@ -113,6 +114,7 @@ pub(crate) fn topics_at_risk(
     user: Option<&str>,
     is_open_without_acls: bool,
 ) -> BTreeSet<String> {
+    let resources = &(resources | &state_topic());
     let may_hit = |acl: &&AccessControlEntry| {
         !allows(acl) && user.is_none_or(|user| [user, EVERYBODY].contains(&&*acl.principal))
     };
@@ -123,27 +125,66 @@ pub(crate) fn topics_at_risk(
     topics
 }
 
-/// Narrows the new ACLs that would close the mirrors' state, and with it hold up all topics. Returns them. An
-/// example is a DENY for everybody on the prefix `_`. A wildcard stays, since it applies to each copy anyway.
+fn state_topic() -> Resources {
+    Resources::from([(TOPIC, STATE_TOPIC.into())])
+}
+
+/// True if `denial` may take away something that `grant` gives. Other rights imply the two to describe.
+fn limits(denial: &AccessControlEntry, grant: &AccessControlEntry) -> bool {
+    let principals = [&*denial.principal, &*grant.principal];
+    let may_share_operation = [codes::ALL_OPERATIONS, denial.operation].contains(&grant.operation)
+        || denies(denial, AclOperation::Describe)
+        || denies(denial, AclOperation::DescribeConfigs);
+    !allows(denial)
+        && allows(grant)
+        && overlap(denial, grant)
+        && may_share_operation
+        && (principals[0] == principals[1] || principals.contains(&EVERYBODY))
+}
+
+/// Narrows the new ACLs that would close the mirrors' state, and with it hold up all topics. A wildcard is
+/// not narrowed for that, since it applies to each copy anyway. Returns all that it has narrowed.
+///
+/// An ALLOW is narrowed with the DENY that limits it. For example, without a DENY for everybody on the prefix
+/// `_`, an ALLOW on `*` would open `_schemas`.
 pub(crate) fn keep_off_state(
     wanted: &mut Acls,
     here: &Acls,
     copies: &Resources,
     is_open_without_acls: bool,
-) -> Acls {
-    let state = Resources::from([(TOPIC, STATE_TOPIC.into())]);
+) -> MirrorResult<Acls> {
+    let (state, count_max) = (state_topic(), wanted.len() + NARROWED_MAX);
     let is_wildcard = |acl: &AccessControlEntry| &*acl.resource_name == "*";
-    let mut lasting = here.iter().chain(wanted.iter().filter(|acl| is_wildcard(acl)));
-    let is_first = is_open_without_acls && !lasting.any(|acl| touches(acl, &state));
-    let closes = |acl: &&AccessControlEntry| {
-        touches(acl, &state)
-            && !is_wildcard(acl)
-            && (is_first || (!allows(acl) && &*acl.principal == EVERYBODY))
-    };
-    let closing = Acls::from_iter(wanted.difference(here).filter(closes).cloned());
-    wanted.retain(|acl| !closing.contains(acl));
-    wanted.extend(closing.iter().flat_map(|acl| narrowed(acl, copies)));
-    closing
+    let mut removed = Acls::new();
+    // Once a wildcard is gone, another ACL may be the first on the state.
+    loop {
+        let mut lasting = here.iter().chain(wanted.iter().filter(|acl| is_wildcard(acl)));
+        let is_first = is_open_without_acls && !lasting.any(|acl| touches(acl, &state));
+        let closes = |acl: &&AccessControlEntry| {
+            touches(acl, &state)
+                && !is_wildcard(acl)
+                && (is_first || (!allows(acl) && &*acl.principal == EVERYBODY))
+        };
+        let closing = Acls::from_iter(wanted.difference(here).filter(closes).cloned());
+        if closing.is_empty() {
+            break;
+        }
+        let unlimited = wanted
+            .iter()
+            .filter(|acl| closing.iter().any(|it| limits(it, acl)));
+        removed.extend(unlimited.chain(&closing).cloned());
+        wanted.retain(|acl| !removed.contains(acl));
+    }
+    for acl in &removed {
+        wanted.extend(narrowed(acl, copies));
+        if wanted.len() > count_max {
+            refuse!(
+                "It would take over {NARROWED_MAX} ACLs for single topics to keep the prefixes off {STATE_TOPIC}. \
+                 Put this user in the destination's super.users, and create the ACLs on those prefixes yourself."
+            );
+        }
+    }
+    Ok(&removed - &*wanted)
 }
 
 /// Confluent Cloud may show a service account by an internal number, under which nobody logs in.

@@ -135,12 +135,43 @@ fn acl_that_would_close_the_state_is_narrowed() {
     let copies = topics_named(&["_a".to_owned()]);
     for (principal, source, is_open, expected) in [
         (EVERYBODY, "!_+ !b+", false, "!_a !b+"),
+        (EVERYBODY, "!_+ * _schemas _c+ b+", false, "!_a _a b+"),
+        ("User:app", "!_+ _schemas b", true, "!_a b"),
         ("User:app", "!_+ _kavka_mirrors", false, "!_+ _kavka_mirrors"),
         ("User:app", "_+ _kavka_mirrors", true, "_a"),
         ("User:app", "* !_+", true, "* !_+"),
     ] {
         let mut wanted = on_topics(principal, source);
-        keep_off_state(&mut wanted, &Acls::new(), &copies, is_open);
+        keep_off_state(&mut wanted, &Acls::new(), &copies, is_open).unwrap();
         assert_eq!(wanted, on_topics(principal, expected), "{source}");
     }
+}
+
+#[test]
+fn deny_limits_only_the_grants_of_its_users_and_operations() {
+    use AclOperation::{Describe, Read, Write};
+    let grant = on_topics("User:app", "*").pop_first().unwrap();
+    for (principal, operation, expected) in [
+        (EVERYBODY, Read, true),
+        (EVERYBODY, Describe, true),
+        (EVERYBODY, Write, false),
+        ("User:eve", Read, false),
+    ] {
+        let mut denial = on_topics(principal, "!_+").pop_first().unwrap();
+        denial.operation = operation as i8;
+        assert_eq!(limits(&denial, &grant), expected, "{denial:?}");
+    }
+}
+
+#[test]
+fn wildcard_that_may_close_the_state_is_named_with_its_cure() {
+    let (new, topics) = (on_topics(EVERYBODY, "!*"), topics_named(&["a".to_owned()]));
+    let is_open = false;
+    let at_risk = topics_at_risk(&new, &Acls::new(), &topics, None, is_open);
+    let text = String::from_iter(crate::acls::guards::warnings(&new, at_risk));
+    assert!(
+        text.contains("all topics") && text.contains("super.users"),
+        "{text}"
+    );
+    assert!(!text.contains("others go on"), "{text}");
 }

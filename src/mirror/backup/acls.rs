@@ -225,7 +225,7 @@ impl AclPlan {
             plan.spare_local_groups(backup, checkpoint, settings).await?;
         }
         plan.guard_own_access(backup, &settings.destination, &here, targets)
-            .await;
+            .await?;
         backup.say(match plan.0.len() {
             0 => "The cluster gets no new ACL.".to_owned(),
             count => format!(
@@ -280,7 +280,7 @@ impl AclPlan {
         cluster: &Cluster,
         here: &rules::Acls,
         targets: &[Target],
-    ) {
+    ) -> MirrorResult {
         let is_open = may_allow_everyone(cluster).await;
         let is_first = is_open && !here.iter().any(|acl| acl.resource_type == CLUSTER);
         if self
@@ -303,7 +303,7 @@ impl AclPlan {
             self.0.retain(|acl| acl.resource_type != CLUSTER);
         }
         let topics = rules::topics_named(targets.iter().map(|it| &it.name));
-        let narrowed = rules::keep_off_state(&mut self.0, here, &topics, is_open);
+        let narrowed = rules::keep_off_state(&mut self.0, here, &topics, is_open)?;
         let at_risk = rules::topics_at_risk(&self.0, here, &topics, None, is_open);
         for warning in warnings(&self.0, at_risk).chain(naming(KEPT_OFF_STATE, resources_of(narrowed.iter())))
         {
@@ -316,6 +316,7 @@ impl AclPlan {
         {
             backup.say("If the new ACLs shut out this user, run the restore again as one of super.users, or mend them and leave out --acls.");
         }
+        Ok(())
     }
 
     /// Returns the targets that must get no records, because the cluster has refused one of their ACLs.

@@ -2,13 +2,23 @@
 //!
 //! A cleaner removes a record if a later one has its key, if its transaction was aborted, or if it has no
 //! key. It also removes an old tombstone, and a marker whose transaction has no records left. So a lacking
-//! record stays in doubt until the walk over the log meets its key again, or its abort marker.
+//! record stays in doubt until the walk over the log meets its key again, or its abort marker. An old
+//! tombstone goes only after the records that it deletes, so a second walk looks for those in the copy.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
 use crate::reading::records::Content;
 use kavka_record::control_record::ControlRecordType;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lack {
+    Record,
+    /// A cleaner may have removed it.
+    OldTombstone,
+    /// It is old too, but the copy still has a value for its key.
+    NeededTombstone,
+}
 
 pub(super) struct Doubts {
     capacity: usize,
@@ -16,7 +26,7 @@ pub(super) struct Doubts {
     tombstone_horizon_ms: i64,
     hasher: RandomState,
     /// The hash of the key and the offset of each record in doubt.
-    offsets: BTreeSet<(u64, i64)>,
+    offsets: BTreeMap<(u64, i64), Lack>,
     /// The same for the records in each producer's open transaction that are in doubt, or that would settle a
     /// doubt if they were committed, and their number.
     undecided: HashMap<i64, Vec<(u64, i64)>>,
@@ -32,7 +42,7 @@ impl Doubts {
             capacity,
             tombstone_horizon_ms,
             hasher: RandomState::new(),
-            offsets: BTreeSet::new(),
+            offsets: BTreeMap::new(),
             undecided: HashMap::new(),
             undecided_count: 0,
             need_marker: HashSet::new(),
@@ -83,7 +93,7 @@ impl Doubts {
     }
 
     fn replace_earlier(&mut self, hash: u64, offset: i64) {
-        while let Some(&earlier) = self.offsets.range((hash, i64::MIN)..(hash, offset)).next() {
+        while let Some((&earlier, _)) = self.offsets.range((hash, i64::MIN)..(hash, offset)).next() {
             self.offsets.remove(&earlier);
         }
     }
@@ -101,10 +111,46 @@ impl Doubts {
             self.lost_markers.push(record.offset);
         }
         let has_expired = record.value.is_none() && record.timestamp <= self.tombstone_horizon_ms;
-        if let Some(key) = record.key.as_ref().filter(|_| !content.is_marker && !has_expired) {
-            self.offsets.insert((self.hasher.hash_one(key), record.offset));
+        if let Some(key) = record.key.as_ref().filter(|_| !content.is_marker) {
+            let lack = if has_expired {
+                Lack::OldTombstone
+            } else {
+                Lack::Record
+            };
+            self.offsets
+                .insert((self.hasher.hash_one(key), record.offset), lack);
         }
         self.pass(content);
+    }
+
+    /// The second walk, if one is needed, ends at this offset.
+    pub fn last_old_tombstone(&self) -> Option<i64> {
+        let old = self
+            .offsets
+            .iter()
+            .filter(|(_, lack)| **lack == Lack::OldTombstone);
+        old.map(|((_, offset), _)| *offset).max()
+    }
+
+    /// Takes a record of the second walk.
+    pub fn copy_still_has(&mut self, content: &Content) {
+        let record = &content.record;
+        let Some(key) = record.key.as_ref().filter(|_| !content.is_marker) else {
+            return;
+        };
+        let hash = self.hasher.hash_one(key);
+        let next = self
+            .offsets
+            .range_mut((hash, record.offset)..=(hash, i64::MAX))
+            .next();
+        if let Some((_, lack)) = next
+            && *lack != Lack::Record
+        {
+            *lack = match record.value {
+                Some(_) => Lack::NeededTombstone,
+                None => Lack::OldTombstone,
+            };
+        }
     }
 
     /// The offsets that compaction does not explain, in ascending order.
@@ -112,7 +158,8 @@ impl Doubts {
         let mut offsets = Vec::from_iter(
             self.offsets
                 .into_iter()
-                .map(|(_, offset)| offset)
+                .filter(|(_, lack)| *lack != Lack::OldTombstone)
+                .map(|((_, offset), _)| offset)
                 .chain(self.lost_markers),
         );
         offsets.sort_unstable();
@@ -130,7 +177,7 @@ mod compaction_test {
     /// Each word is a record, whose time is its offset. The copy lacks those with a minus. `a=` is a
     /// tombstone, and the value `t` is part of a transaction.
     fn after(log: &str) -> Doubts {
-        let mut doubts = Doubts::new(3, 1);
+        let (mut doubts, mut copy) = (Doubts::new(3, 1), Vec::new());
         for (offset, word) in (0..).zip(log.split(' ')) {
             let (key, value) = match word.trim_start_matches('-') {
                 "commit" => (ControlRecordType::Commit.key().to_vec(), "t"),
@@ -153,7 +200,9 @@ mod compaction_test {
                 true => doubts.copy_lacks(&content),
                 false => doubts.copy_has(&content),
             }
+            copy.extend((!word.starts_with('-')).then_some(content));
         }
+        copy.iter().for_each(|it| doubts.copy_still_has(it));
         doubts
     }
 
@@ -163,6 +212,10 @@ mod compaction_test {
             ("-a=1 -a=2 a=3", vec![]),
             ("a=1 -a=2 -b=1 c=1", vec![1, 2]),
             ("-a=1 -a=", vec![]),
+            ("a=1 -a=", vec![1]),
+            ("a= -a=", vec![]),
+            ("b=1 -a=", vec![]),
+            ("a=1 -a= a=2", vec![]),
             ("a=1 b=1 -a=", vec![2]),
             ("-a=t -abort", vec![]),
             ("-a=t -a=1 abort", vec![1]),

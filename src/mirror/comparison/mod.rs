@@ -1,28 +1,34 @@
 //! Compares both sides record by record, for `verify` and before `recopy` deletes a topic.
 
 mod compaction;
+mod pairs;
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fmt;
+use std::mem::take;
 use std::ops::Range;
 
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 
 use crate::completeness::{Judgement, Kind, Part};
-use crate::configs::{self, COPIED_KEYS, Retention, is_compacted};
+use crate::destination::Failures;
 use crate::error::At;
 use crate::reading::records::{Content, RecordWalk};
-use crate::reading::{Place, may_be, offsets, partitions_of};
-use crate::retention::remembered;
+use crate::reading::{Place, offsets};
 use crate::{Mirror, MirrorError, MirrorResult};
 use compaction::Doubts;
-use kavka_cluster_client::mirror_state::{Phase, TopicEntry};
-use kavka_cluster_client::{Cluster, ClusterResult};
+use kavka_cluster_client::ClusterResult;
+use kavka_cluster_client::mirror_state::TopicEntry;
 use kavka_concepts::TopicPartition;
-use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 use kavka_shell::units::counted;
+use pairs::{Cleaning, PAIRS_AT_ONCE, Pair};
 
 const PARTITIONS_AT_ONCE: usize = 4;
+/// A leader may move, and retention may overtake the comparison.
+const RETRIES_MAX: usize = 4;
 /// This keeps the comparison of one partition at about 40 MB. A log with more doubts is walked again.
 const DOUBTS_MAX: usize = 800_000;
 /// So often a comparison follows a growing copy to its new end.
@@ -34,15 +40,8 @@ pub(crate) enum Extent {
     WholeLog,
 }
 
-/// What compaction may have removed from a topic.
-#[derive(Clone, Copy)]
-struct Cleaning {
-    is_at_source: bool,
-    /// If the copy may be compacted, its tombstones from before this time may have expired.
-    horizon_here_ms: Option<i64>,
-    /// The topic was promoted so long ago that its own tombstones may have removed records, and then expired.
-    may_leave_no_trace: bool,
-}
+type Topics = BTreeMap<String, TopicEntry>;
+pub(crate) type Comparisons = Vec<(TopicPartition, Comparison)>;
 
 /// Some offsets: how many, and from where to where.
 #[derive(Default)]
@@ -86,6 +85,8 @@ pub(crate) struct Comparison {
     /// Retention or compaction has removed these on one side so far.
     pub cleaned_at_source: Tally,
     pub cleaned_here: i64,
+    /// The source still has so many offsets before the start of the copy. The survey judges those.
+    pub deleted_here: i64,
     pub lag: i64,
 }
 
@@ -125,108 +126,89 @@ impl Comparison {
     }
 }
 
-/// A partition that does not exist has no place, and an empty range.
-async fn locate(
-    cluster: &Cluster,
-    name: &TopicPartition,
-    id: &Option<String>,
-) -> ClusterResult<(Option<Place>, Range<i64>)> {
-    let metadata = cluster.metadata(Some(&[&name.topic])).await?;
-    match Place::of(&metadata, name) {
-        Err(error) if error.code() != ErrorCode::UnknownTopicOrPartition => Err(error),
-        Ok(place) if may_be(metadata.topic(&name.topic)?, id) => {
-            let bound = async |which| {
-                offsets(cluster, std::slice::from_ref(name), which)
-                    .await
-                    .map(|it| it[name].max(0))
-            };
-            Ok((Some(place), bound(EARLIEST).await?..bound(LATEST).await?))
-        }
-        _ => Ok((None, 0..0)),
-    }
-}
-
 impl Mirror {
     pub(crate) async fn compare_topic(
         &self,
         name: &str,
         entry: &TopicEntry,
         extent: Extent,
-    ) -> MirrorResult<Vec<(TopicPartition, Comparison)>> {
-        let source = self.source.metadata(Some(&[name])).await.at_source()?;
-        let copy = self.destination.metadata(Some(&[name])).await.at_destination()?;
-        let cleaning = self.cleaning_of(name, entry).await?;
-        let sides = [source.topic(name), copy.topic(name)].into_iter().flatten();
-        let names = sides
-            .max_by_key(|it| it.partitions.len())
-            .map(|it| partitions_of(name, it));
-        let comparisons = stream::iter(names.unwrap_or_default()).map(async |name| {
-            let end = self
-                .state()
-                .partition(&name)
-                .and_then(|it| it.copy_end)
-                .filter(|_| extent == Extent::UpToPromotion);
-            let mut attempts_left = 3;
-            loop {
-                // A leader may move, and retention may overtake the comparison.
-                match Box::pin(self.compare(&name, entry, end.map_or(i64::MAX, |it| it.offset), cleaning))
-                    .await
-                {
-                    Err(MirrorError::Source(_) | MirrorError::Destination(_)) if attempts_left > 0 => {
-                        attempts_left -= 1
-                    }
-                    comparison => return Ok((name, comparison?)),
+    ) -> MirrorResult<Comparisons> {
+        let (topics, mut found) = (Topics::from([(name.to_owned(), entry.clone())]), Ok(Vec::new()));
+        Box::pin(self.compare_topics(&topics, extent, &mut |_, it| found = it)).await?;
+        found
+    }
+
+    /// Hands each topic to `tell` as soon as it is compared, in the order of their names.
+    pub(crate) async fn compare_topics(
+        &self,
+        topics: &Topics,
+        extent: Extent,
+        tell: &mut dyn FnMut(&str, MirrorResult<Comparisons>),
+    ) -> MirrorResult {
+        let wanted = Vec::from_iter(topics.keys().map(String::as_str));
+        let source = self.source.metadata(Some(&wanted)).await.at_source()?;
+        let copy = self.destination.metadata(Some(&wanted)).await.at_destination()?;
+        let count = |topic: &str| {
+            let sides = [source.topic(topic), copy.topic(topic)].into_iter().flatten();
+            sides.map(|it| it.partitions.len() as i32).fold(1, i32::max)
+        };
+        let names = Vec::from_iter(
+            wanted
+                .iter()
+                .flat_map(|&topic| (0..count(topic)).map(move |index| TopicPartition::new(topic, index))),
+        );
+        let (failures, mut of_topic) = (RefCell::new(Failures::new()), Vec::new());
+        for names in names.chunks(PAIRS_AT_ONCE) {
+            let pairs = self.pairs(names, topics, extent).await;
+            let comparisons = stream::iter(names.iter().zip(pairs)).map(async |(name, pair)| {
+                // The other partitions of a topic that has failed would only fail as slowly.
+                if failures.borrow().contains_key(&*name.topic) {
+                    return (name, None);
                 }
-                tokio::time::sleep(self.seconds(1)).await;
+                let compared = Box::pin(self.compare_with_retries(name, pair, topics, extent)).await;
+                let note = |error| failures.borrow_mut().insert(name.topic.to_string(), error);
+                (name, compared.map_err(note).ok())
+            });
+            let mut comparisons = comparisons.buffered(PARTITIONS_AT_ONCE);
+            while let Some((name, compared)) = comparisons.next().await {
+                of_topic.extend(compared.map(|it| (name.clone(), it)));
+                if name.partition + 1 == count(&name.topic) {
+                    let failure = failures.borrow_mut().remove(&*name.topic);
+                    tell(&name.topic, failure.map_or(Ok(take(&mut of_topic)), Err));
+                }
             }
-        });
-        futures_util::TryStreamExt::try_collect(comparisons.buffered(PARTITIONS_AT_ONCE)).await
+        }
+        Ok(())
     }
 
-    async fn cleaning_of(&self, name: &str, entry: &TopicEntry) -> MirrorResult<Cleaning> {
-        let read = async |cluster: &Cluster| {
-            let described = configs::describe(cluster, &[name], &COPIED_KEYS).await;
-            described.map(|all| all.into_values().flatten().next())
-        };
-        let theirs = read(&self.source).await.at_source()?;
-        let ours = read(&self.destination)
-            .await
-            .at_destination()?
-            .unwrap_or_default();
-        let theirs = theirs.unwrap_or_else(|| ours.clone());
-        let promoted_ms = match entry.phase {
-            Phase::Promoted { at_ms } => Some(at_ms),
-            _ => None,
-        };
-        // A policy that only the copy has is stale, unless the user has chosen it.
-        let may_compact =
-            is_compacted(&theirs) || is_compacted(&self.settings.topic_configs) || promoted_ms.is_some();
-        let tombstones_ms = [&theirs, &ours]
-            .into_iter()
-            .filter_map(|it| Retention::of(it).tombstones_ms)
-            .min();
-        // Half of the time is left for the difference between the clocks.
-        let horizon_ms = tombstones_ms.map(|ms| self.clock.now_ms().saturating_sub(ms / 2));
-        Ok(Cleaning {
-            is_at_source: tombstones_ms.is_some() || remembered(&self.state(), name).had_stale_policy,
-            horizon_here_ms: horizon_ms.filter(|_| may_compact),
-            may_leave_no_trace: promoted_ms.is_some() && promoted_ms <= horizon_ms,
-        })
-    }
-
-    async fn compare(
+    async fn compare_with_retries(
         &self,
         name: &TopicPartition,
-        entry: &TopicEntry,
-        end: i64,
-        cleaning: Cleaning,
+        pair: MirrorResult<Pair>,
+        topics: &Topics,
+        extent: Extent,
     ) -> MirrorResult<Comparison> {
-        // The destination is asked first, so that it cannot seem to be ahead.
-        let (copy, mut ours) = locate(&self.destination, name, &entry.id)
-            .await
-            .at_destination()?;
-        let (source, theirs) = locate(&self.source, name, &entry.source_id).await.at_source()?;
-        ours.end = ours.end.min(end);
+        let mut compared = async { self.compare(pair?).await }.await;
+        for retry in 0..RETRIES_MAX {
+            if !matches!(
+                compared,
+                Err(MirrorError::Source(_) | MirrorError::Destination(_))
+            ) {
+                break;
+            }
+            // The first pair may merely have waited too long for its turn.
+            if retry > 0 {
+                tokio::time::sleep(self.seconds(1)).await;
+            }
+            for pair in self.pairs(std::slice::from_ref(name), topics, extent).await {
+                compared = async { self.compare(pair?).await }.await;
+            }
+        }
+        compared
+    }
+
+    async fn compare(&self, mut pair: Pair) -> MirrorResult<Comparison> {
+        let [theirs, ours] = pair.spans.clone();
         let mut found = Comparison {
             lag: (theirs.end - ours.end.max(theirs.start)).max(0),
             ..Comparison::default()
@@ -234,12 +216,18 @@ impl Mirror {
         found
             .cleaned_at_source
             .add(ours.start..theirs.start.min(ours.end));
-        found.cleaned_here = (ours.start.min(theirs.end) - theirs.start).max(0);
-        if let (Some(source), Some(copy)) = (&source, &copy) {
-            let mut both = ours.start.max(theirs.start)..ours.end.min(theirs.end);
+        found.deleted_here = (ours.start.min(theirs.end) - theirs.start).max(0);
+        if let [Some(source), Some(copy)] = &pair.places {
+            let mut both = pair.shared_offsets();
             while !both.is_empty() {
                 both.start = self
-                    .compare_records([source, copy], &both, cleaning, &mut found)
+                    .compare_records(
+                        [source, copy],
+                        take(&mut pair.first_batches),
+                        &both,
+                        pair.cleaning,
+                        &mut found,
+                    )
                     .await?;
             }
         }
@@ -251,13 +239,16 @@ impl Mirror {
     async fn compare_records(
         &self,
         [source, copy]: [&Place; 2],
+        [first_originals, first_copies]: [Bytes; 2],
         both: &Range<i64>,
         cleaning: Cleaning,
         found: &mut Comparison,
     ) -> MirrorResult<i64> {
         let accepts_gap = cleaning.is_at_source && self.settings.accepted_gaps.matches(&source.name.topic);
-        let mut originals = RecordWalk::new(&self.source, source, both.clone(), accepts_gap);
-        let mut copies = RecordWalk::new(&self.destination, copy, both.clone(), cleaning.is_at_source);
+        let mut originals =
+            RecordWalk::new(&self.source, source, both.clone(), accepts_gap).beginning_with(first_originals);
+        let mut copies = RecordWalk::new(&self.destination, copy, both.clone(), cleaning.is_at_source)
+            .beginning_with(first_copies);
         let mut original = originals.next().await.at_source()?;
         let mut copied = copies.next().await.at_destination()?;
         let mut doubts = Doubts::new(DOUBTS_MAX, cleaning.horizon_here_ms.unwrap_or(i64::MIN));
@@ -286,6 +277,9 @@ impl Mirror {
             .pass_later_records(copy, both.end, cleaning, &mut doubts)
             .await
             .at_destination()?;
+        self.find_undeleted_records(copy, cleaning, &mut doubts)
+            .await
+            .at_destination()?;
         let unexplained = doubts.unexplained();
         if !cleaning.may_leave_no_trace || unexplained.len() as i64 > removed {
             found.cleaned_here -= unexplained.len() as i64;
@@ -294,6 +288,24 @@ impl Mirror {
                 .for_each(|offset| found.missing.add(offset..offset + 1));
         }
         Ok(compared_to)
+    }
+
+    /// Looks for the records that the copy's lacking tombstones should have deleted.
+    async fn find_undeleted_records(
+        &self,
+        copy: &Place,
+        cleaning: Cleaning,
+        doubts: &mut Doubts,
+    ) -> ClusterResult<()> {
+        let Some(end) = doubts.last_old_tombstone() else {
+            return Ok(());
+        };
+        let start = offsets(&self.destination, std::slice::from_ref(&copy.name), EARLIEST).await?[&copy.name];
+        let mut earlier = RecordWalk::new(&self.destination, copy, start..end, cleaning.is_at_source);
+        while let Some(content) = earlier.next().await? {
+            doubts.copy_still_has(&content);
+        }
+        Ok(())
     }
 
     /// The copy's cleaner also goes by the records that have arrived since the comparison began, or since the

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! topics        begins, grows and stops topics, and copies their configs
+//! new_topics    claims and creates the copy of a topic
 //! routes        follows the leaders of both sides
 //! appends       writes what `following/` has fetched
 //! admission     prepares a partition for its appends
@@ -14,6 +15,7 @@
 mod admission;
 mod appends;
 mod barriers;
+mod new_topics;
 mod positions;
 mod report;
 mod routes;

@@ -1,31 +1,23 @@
 //! Keeps the mirror's topics in step with the source's: begins, grows, stops and forgets them, and copies
 //! their configs.
-//!
-//! A topic is claimed in the state before it is created with the mark. So a topic of somebody else's is never
-//! adopted, whenever the copier dies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::{StreamExt, stream};
 use tokio::time::Instant;
 
 use super::Copier;
-use crate::check::some_of;
+use crate::MirrorResult;
 use crate::clusters::read_upstream;
 use crate::completeness::{Judgement, Part};
-use crate::configs::{self, TOPICS_AT_ONCE, Values};
+use crate::configs::TOPICS_AT_ONCE;
 use crate::cut_over::reversal::{Relation, relation};
-use crate::error::{At, refuse};
+use crate::error::At;
 use crate::reading::{about, id_of, may_be, partitions_of, some_offsets};
-use crate::retention;
 use crate::survey::is_reversed;
-use crate::{MirrorResult, SIDE_BY_SIDE};
-use kavka_cluster_client::admin::topics::{NewPartitions, NewTopic};
+use kavka_cluster_client::admin::topics::NewPartitions;
 use kavka_cluster_client::mirror_state::{Loss, Phase, State, TopicEntry};
 use kavka_cluster_client::{Metadata, Topic};
-use kavka_concepts::copy_append::{MARK, MARK_KEY};
 use kavka_io::switches::{Rule, is_off};
-use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::LATEST;
 
 #[derive(Default)]
@@ -38,7 +30,7 @@ pub(super) struct TopicMemory {
     has_switched_retention_off: bool,
 }
 
-type LeftOut = BTreeMap<String, String>;
+pub(super) type LeftOut = BTreeMap<String, String>;
 
 impl Copier<'_> {
     pub(super) async fn follow_topics(&self, memory: &mut TopicMemory) -> MirrorResult {
@@ -249,146 +241,6 @@ impl Copier<'_> {
             }
         }
         result
-    }
-
-    async fn begin(
-        &self,
-        names: &[&str],
-        [source, copy]: [&Metadata; 2],
-        upstream: &State,
-        left_out: &mut LeftOut,
-    ) -> MirrorResult {
-        let mirror = self.mirror;
-        self.note_older_records(names, source).await?;
-        let (mut wanted, mut claims) = (Vec::new(), Vec::new());
-        for (name, configs) in mirror.source_configs(names, upstream).await? {
-            match (configs, source.topic(&name).at_source()) {
-                (Ok(configs), Ok(original)) => {
-                    let claim = TopicEntry {
-                        mirror: mirror.settings.name.clone(),
-                        source_id: id_of(original),
-                        id: None,
-                        max_message_bytes: configs.max_message_bytes.clone(),
-                        reversals: upstream
-                            .topics
-                            .get(&name)
-                            .map_or(0, |it| it.reversals.saturating_add(1)),
-                        phase: Phase::Copying,
-                        loss: None,
-                        had_caught_up: false,
-                    };
-                    claims.push((name.clone(), None, claim));
-                    wanted.push((name, original, configs));
-                }
-                (Err(error), _) | (_, Err(error)) => drop(left_out.insert(name, error.to_string())),
-            }
-        }
-        mirror.replace_topics(&claims).await?;
-        let creations = stream::iter(&wanted).map(async |(name, original, configs)| {
-            (name, self.create(name, original, configs.values.clone()).await)
-        });
-        let mut created = BTreeMap::new();
-        for (name, result) in creations
-            .buffer_unordered(4 * SIDE_BY_SIDE)
-            .collect::<Vec<_>>()
-            .await
-        {
-            match result {
-                Ok(claim) => drop(created.insert(name.as_str(), claim)),
-                Err(error) => drop(left_out.insert(name.clone(), error.to_string())),
-            }
-        }
-        mirror.destination.settle().await;
-        let mut begun = Vec::from_iter(created.keys().copied());
-        self.confirm(created, left_out).await?;
-        begun.retain(|name| !left_out.contains_key(*name));
-        if begun.is_empty() {
-            return Ok(());
-        }
-        mirror.remark(format!(
-            "The mirror begins to copy {}.",
-            some_of(begun.iter().map(|it| it.to_string()))
-        ));
-        mirror.warn_of_weaker_durability(&begun, source, copy).await
-    }
-
-    /// Returns the claim under which the topic was created, and the configs that the destination takes.
-    async fn create(
-        &self,
-        name: &str,
-        original: &Topic,
-        mut values: Values,
-    ) -> MirrorResult<(TopicEntry, Values)> {
-        let mirror = self.mirror;
-        let claim = mirror.state().topics.get(name).cloned();
-        let Some(claim) = claim.filter(|it| it.mirror == mirror.settings.name && it.id.is_none()) else {
-            refuse!("Another mirror has just begun to copy it.");
-        };
-        let marked = configs::limits(MARK, &mirror.retention_while_marked());
-        let topic = |values: &Values| NewTopic {
-            name: name.to_owned(),
-            partitions: Some(original.partitions.len() as i32),
-            replication_factor: mirror
-                .settings
-                .replication_factor
-                .or(mirror.store.replication_factor()),
-            configs: values.clone().into_iter().chain(marked.clone()).collect(),
-            ..NewTopic::default()
-        };
-        let mut created = mirror.destination.create_topic(&topic(&values)).await;
-        if created.as_ref().is_err_and(configs::is_refusal) {
-            // The next pass over the configs names what is refused.
-            mirror.fit_source_configs(name, &mut values).await?;
-            created = mirror.destination.create_topic(&topic(&values)).await;
-        }
-        match created {
-            Err(error) if error.code() != ErrorCode::TopicAlreadyExists => Err(error).at_destination(),
-            _ => Ok((claim, values)),
-        }
-    }
-
-    /// Stores the ids of the claimed topics that have the mark.
-    async fn confirm(
-        &self,
-        claims: BTreeMap<&str, (TopicEntry, Values)>,
-        left_out: &mut LeftOut,
-    ) -> MirrorResult {
-        let (mirror, names) = (self.mirror, Vec::from_iter(claims.keys().copied()));
-        let copy = mirror.destination.metadata(Some(&names)).await.at_destination()?;
-        let mut changes = Vec::new();
-        for (name, values) in configs::describe(&mirror.destination, &names, &[MARK_KEY])
-            .await
-            .at_destination()?
-        {
-            match (values, copy.topic(&name), claims.get(name.as_str())) {
-                (Ok(values), Ok(here), Some((claim, _))) if configs::is_marked(&values) => {
-                    changes.push((
-                        name,
-                        Some(claim.clone()),
-                        TopicEntry {
-                            id: id_of(here),
-                            ..claim.clone()
-                        },
-                    ));
-                }
-                (Err(error), ..) | (_, Err(error), _) => {
-                    drop(left_out.insert(name, format!("At the destination: {error}")))
-                }
-                _ => drop(left_out.insert(
-                    name,
-                    "Somebody else has created it at the destination.".to_owned(),
-                )),
-            }
-        }
-        let remember = |state: &State| {
-            let retentions = changes.iter().filter_map(|(name, _, entry)| {
-                let (_, values) = claims.get(name.as_str())?;
-                retention::remember(state, entry.id.as_ref()?, &retention::entry_of(values))
-            });
-            Ok(retentions.collect())
-        };
-        mirror.store.update(&remember).await?;
-        mirror.replace_topics(&changes).await
     }
 
     /// Unless the pass `is_full`, it takes only the topics that wait for it.

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::{StreamExt, TryStreamExt, stream};
+
 use super::promotion::{Logs, takes_no_copies};
 use super::rest::Standstill;
-use crate::comparison::Extent;
-use crate::completeness::Judgement;
-use crate::configs::TOPICS_AT_ONCE;
+use crate::comparison::{Comparisons, Extent};
+use crate::completeness::{Cure, Judgement, Part};
+use crate::configs::{TOPICS_AT_ONCE, TopicConfigs};
 use crate::copier::places;
 use crate::error::{At, refuse};
 use crate::matching::{LastCopied, Tail, end_of, match_tails};
@@ -14,7 +16,7 @@ use crate::positions::TopicIds;
 use crate::reading::{Place, about, offsets};
 use crate::retention::remembered;
 use crate::survey::Survey;
-use crate::{Mirror, MirrorResult, history};
+use crate::{Mirror, MirrorResult, SIDE_BY_SIDE, history};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::Phase;
 use kavka_concepts::copy_append::CopyAppend;
@@ -29,82 +31,91 @@ impl Mirror {
         logs: &Logs,
     ) -> MirrorResult<Judgement> {
         let (survey, mut judgement) = (self.survey().await?, Judgement::default());
-        let Survey {
-            source,
-            copy,
-            upstream,
-        } = &survey;
-        for names in Vec::from_iter(topics.keys().map(String::as_str)).chunks(TOPICS_AT_ONCE) {
-            let described = self.source_configs(names, upstream).await?.into_iter();
-            let configs = described
-                .map(|(name, it)| Ok((name, it?)))
-                .collect::<MirrorResult<BTreeMap<_, _>>>()?;
-            let mut tails = Vec::new();
-            for (name, log) in logs {
-                let state = self.state();
-                let (Some(configs), Some(entry)) =
-                    (configs.get(&*name.topic), state.topics.get(&*name.topic))
-                else {
-                    continue;
-                };
-                if log.log_end != standstill.ends.get(name).copied().unwrap_or(0)
-                    || log.decided_end < log.log_end
-                {
-                    refuse!(
-                        "The copy of {name} does not end where the source does, or has a transaction open, which \
-                         --force would abort."
-                    );
-                }
-                if log.log_end > 0 {
-                    let (source, copy) = places(entry, name, source, copy)?;
-                    let source_epoch = state
-                        .partition(name)
-                        .and_then(|it| history::source_epoch(it, end_of(log)));
-                    tails.push(Tail {
-                        source,
-                        copy: LastCopied::At(&self.destination, copy),
-                        end: log.log_end,
-                        skipped_to: state.partition(name).map_or(0, |it| it.skipped_to),
-                        accepts_gap: self.settings.accepted_gaps.matches(&name.topic),
-                        source_epoch,
-                        is_compacted: configs.retention.tombstones_ms.is_some(),
-                    });
-                }
-            }
-            match_tails(&self.source, &tails)
-                .await
-                .into_values()
-                .collect::<MirrorResult>()?;
-            judgement.merge(self.apply_configs(configs, &Phase::Sealing).await?);
+        let names = Vec::from_iter(topics.keys().map(String::as_str));
+        let readings = stream::iter(names.chunks(TOPICS_AT_ONCE))
+            .map(|names| self.source_configs(names, &survey.upstream));
+        let described: Vec<_> = readings.buffered(SIDE_BY_SIDE).try_collect().await?;
+        let configs = described.into_iter().flatten().map(|(name, it)| Ok((name, it?)));
+        let configs = configs.collect::<MirrorResult<BTreeMap<_, _>>>()?;
+        Box::pin(self.match_sealed(&survey, &configs, standstill, logs)).await?;
+        let changes = stream::iter(configs)
+            .chunks(TOPICS_AT_ONCE)
+            .map(|some| self.apply_configs(some.into_iter().collect(), &Phase::Sealing));
+        for refusals in changes.buffered(SIDE_BY_SIDE).collect::<Vec<_>>().await {
+            judgement.merge(refusals?);
         }
         judgement.merge(Box::pin(self.judge_sealed(&survey, topics)).await?);
         // The next step would move the groups past records that are missing.
         self.fail_at_loss(&judgement)?;
         judgement.merge(self.settle_positions(topics, &standstill.positions, logs).await?);
-        self.raise_starts(copy, standstill).await?;
+        self.raise_starts(&survey.copy, standstill).await?;
         Box::pin(self.copy_last_acls(topics, &mut judgement)).await?;
         Box::pin(self.copy_last_schemas(topics, &mut judgement)).await?;
         standstill.check_unchanged(&self.standstill(topics).await?)?;
         Ok(judgement)
     }
 
+    async fn match_sealed(
+        &self,
+        Survey { source, copy, .. }: &Survey,
+        configs: &BTreeMap<String, TopicConfigs>,
+        standstill: &Standstill,
+        logs: &Logs,
+    ) -> MirrorResult {
+        let mut tails = Vec::new();
+        for (name, log) in logs {
+            let state = self.state();
+            let (Some(configs), Some(entry)) = (configs.get(&*name.topic), state.topics.get(&*name.topic))
+            else {
+                continue;
+            };
+            if log.log_end != standstill.ends.get(name).copied().unwrap_or(0) || log.decided_end < log.log_end
+            {
+                refuse!(
+                    "The copy of {name} does not end where the source does, or has a transaction open, which \
+                     --force would abort."
+                );
+            }
+            if log.log_end > 0 {
+                let (source, copy) = places(entry, name, source, copy)?;
+                let source_epoch = state
+                    .partition(name)
+                    .and_then(|it| history::source_epoch(it, end_of(log)));
+                tails.push(Tail {
+                    source,
+                    copy: LastCopied::At(&self.destination, copy),
+                    end: log.log_end,
+                    skipped_to: state.partition(name).map_or(0, |it| it.skipped_to),
+                    accepts_gap: self.settings.accepted_gaps.matches(&name.topic),
+                    source_epoch,
+                    is_compacted: configs.retention.tombstones_ms.is_some(),
+                });
+            }
+        }
+        match_tails(&self.source, &tails).await.into_values().collect()
+    }
+
     /// The ends of a log do not show what a stale `cleanup.policy` has removed, so this reads such a topic.
     async fn judge_sealed(&self, survey: &Survey, topics: &TopicIds) -> MirrorResult<Judgement> {
         let mut judgement = self.judge_logs(survey, &|name| topics.contains_key(name)).await?;
-        for name in topics
-            .keys()
-            .filter(|name| remembered(&self.state(), name).had_stale_policy)
-        {
-            let Some(entry) = self.state().topics.get(name).cloned() else {
-                continue;
-            };
+        let mut stale = self.state().topics.clone();
+        stale.retain(|name, _| topics.contains_key(name) && remembered(&self.state(), name).had_stale_policy);
+        if stale.is_empty() {
+            return Ok(judgement);
+        }
+        for name in stale.keys() {
             self.remark(format!(
                 "{name} was compacted here for longer than at the source, so its records are compared."
             ));
-            for (partition, it) in self.compare_topic(name, &entry, Extent::WholeLog).await? {
-                it.judge(&partition, &mut judgement);
-            }
         }
+        let mut tell = |name: &str, compared: MirrorResult<Comparisons>| {
+            for (partition, it) in judgement.seen(Part::Records, name, compared).unwrap_or_default() {
+                if !it.judge(&partition, &mut judgement).is_empty() {
+                    judgement.advise(Cure::Recopy, name);
+                }
+            }
+        };
+        self.compare_topics(&stale, Extent::WholeLog, &mut tell).await?;
         Ok(judgement)
     }
 

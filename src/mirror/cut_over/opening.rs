@@ -1,5 +1,7 @@
 //! The last step of a promotion: it removes the mark, and aborts the copied transactions that are open.
 
+use futures_util::{StreamExt, stream};
+
 use super::promotion::takes_no_copies;
 use crate::configs::{about_refusal, limits};
 use crate::destination::{Destination, Failures, first_of};
@@ -7,7 +9,7 @@ use crate::error::At;
 use crate::positions::TopicIds;
 use crate::reading::{Offsets, about, answer_for, some_offsets};
 use crate::retention::remembered;
-use crate::{Mirror, MirrorError, MirrorResult};
+use crate::{Mirror, MirrorError, MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::admin::configs::ConfigChange;
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_cluster_client::admin::transactions::AbortMarker;
@@ -147,24 +149,26 @@ impl Destination {
             .describe_producers(names, None)
             .await
             .at_destination()?;
-        for name in names {
-            for producer in or_note(answer_for(&producers, name), name, &mut failures).unwrap_or_default() {
+        let abort = async |name: &TopicPartition| {
+            for producer in answer_for(&producers, name)? {
                 if producer.producer_id.0 >= PRODUCER_ID_SHIFT && producer.current_txn_start_offset >= 0 {
                     let marker = AbortMarker {
                         producer_id: producer.producer_id.0,
                         producer_epoch: producer.producer_epoch as i16,
                         coordinator_epoch: producer.coordinator_epoch.max(0),
                     };
-                    let written = self.cluster.write_abort_marker(name, marker).await;
-                    if or_note(written, name, &mut failures).is_none() {
-                        break;
-                    }
+                    self.cluster.write_abort_marker(name, marker).await?;
                     say(&format!(
                         "Aborted the transaction that was open in {name} since offset {}.",
                         producer.current_txn_start_offset
                     ));
                 }
             }
+            ClusterResult::Ok(())
+        };
+        let aborts = stream::iter(names).map(async |name| (name, abort(name).await));
+        for (name, aborted) in aborts.buffer_unordered(SIDE_BY_SIDE).collect::<Vec<_>>().await {
+            or_note(aborted, name, &mut failures);
         }
         // The marker of an earlier attempt may be in the leader's log alone, and go with it.
         let level = IsolationLevel::ReadCommitted;

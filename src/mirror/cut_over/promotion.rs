@@ -21,6 +21,7 @@ use crate::error::{At, refuse};
 use crate::matching::end_of;
 use crate::positions::{COMMIT_SECONDS, TopicIds};
 use crate::reading::{answer_for, id_of, partitions_of};
+use crate::retention::remembered;
 use crate::survey::spans;
 use crate::{Mirror, MirrorError, MirrorResult, Patterns};
 use kavka_cluster_client::Metadata;
@@ -150,6 +151,15 @@ impl Mirror {
         }
         absent.retain(|name, _| promotion.topics.names(name) || chosen.is_empty());
         if promotion.is_forced {
+            for name in chosen
+                .keys()
+                .filter(|it| remembered(&self.state(), it).had_stale_policy)
+            {
+                let text = format!(
+                    "{name} was compacted here for longer than at the source, so it may lack records."
+                );
+                judgement.add(Kind::Unseen, Part::Records, text);
+            }
             // Without the source, the copier's last report is all that is known.
             if let Some(report) = self.state().reports.get(&self.settings.name) {
                 report

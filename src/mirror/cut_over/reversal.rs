@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::{StreamExt, stream};
+
 use crate::clusters::removal_of_parts;
 use crate::configs::{self, COPIED_KEYS, Retention, Values, limits};
 use crate::destination::first_of;
@@ -13,7 +15,7 @@ use crate::error::{At, refuse, stop};
 use crate::matching::{LastCopied, Tail, end_of, match_tails};
 use crate::reading::{Place, answer_for, id_of, offsets, partitions_of, some_offsets};
 use crate::retention;
-use crate::{Mirror, MirrorError, MirrorResult, Settings, history};
+use crate::{Mirror, MirrorError, MirrorResult, SIDE_BY_SIDE, Settings, history};
 use kavka_cluster_client::mirror_state::{
     Change, CopyEnd, EpochStart, PartitionEntry, Phase, STATE_TOPIC, SourceEnd, State, TopicEntry,
 };
@@ -151,16 +153,15 @@ impl Mirror {
         let all = Vec::from_iter(unused().flat_map(|topic| sides.partitions(topic)));
         let logs = self.destination.take_tickets(copy, &all).await?;
         let (mut changes, mut unmarked) = (self.adopt_positions(&claims, upstream).await?, BTreeMap::new());
-        for (topic, claim) in &claims {
-            let matched = match in_use.contains(topic) {
-                true => Err(MirrorError::Stop(format!(
-                    "{topic} has taken records here since the other cluster was promoted."
-                ))),
-                false => {
-                    self.match_marked(topic, &sides, &logs, Retention::of(&configs[topic]))
-                        .await
-                }
-            };
+        let matches = stream::iter(claims.keys()).map(async |topic| {
+            if in_use.contains(topic) {
+                stop!("{topic} has taken records here since the other cluster was promoted.");
+            }
+            self.match_marked(topic, &sides, &logs, Retention::of(&configs[topic]))
+                .await
+        });
+        let matches: Vec<_> = matches.buffered(SIDE_BY_SIDE).collect().await;
+        for ((topic, claim), matched) in claims.iter().zip(matches) {
             let phase = match matched {
                 Ok(entries) => {
                     changes.extend(entries);

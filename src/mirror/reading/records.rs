@@ -64,6 +64,12 @@ impl<'a> RecordWalk<'a> {
         }
     }
 
+    /// `fetched` is the answer to a fetch at the first wanted offset, which the walk then need not make.
+    pub fn beginning_with(mut self, fetched: Bytes) -> Self {
+        self.decoder.fetched = fetched;
+        self
+    }
+
     /// The batch of the record that was just returned.
     pub fn batch(&self) -> Option<&BatchHeader> {
         Some(self.decoder.records.as_ref()?.header())

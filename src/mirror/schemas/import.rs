@@ -32,20 +32,24 @@ pub(super) struct Difference {
     to_delete: Vec<u32>,
     config: SubjectConfig,
     config_here: SubjectConfig,
+    /// It is read with the rest, so that `write` needs no request for a subject that is up to date.
+    is_importing: bool,
 }
 
 /// It serves one pass over some subjects.
 pub(super) struct Importer<'a> {
     mirror: &'a Mirror,
     registries: &'a Registries,
+    guessed: &'a BTreeSet<String>,
     /// For each context, the destination's floor and the source's highest id.
     floors: RefCell<BTreeMap<String, (u32, u32)>>,
     present: RefCell<BTreeSet<(String, i64)>>,
 }
 
 impl<'a> Importer<'a> {
-    pub fn new(mirror: &'a Mirror, registries: &'a Registries) -> Self {
+    pub fn new(mirror: &'a Mirror, registries: &'a Registries, guessed: &'a BTreeSet<String>) -> Self {
         Self {
+            guessed,
             mirror,
             registries,
             floors: RefCell::default(),
@@ -56,7 +60,12 @@ impl<'a> Importer<'a> {
     /// It only reads.
     pub async fn compare(&self, subject: &str, known: Option<u64>) -> MirrorResult<Comparison> {
         let Registries { source, destination } = self.registries;
-        let versions = source.all_versions(subject).await.at_source()?;
+        let was_imported = self.mirror.state().subjects.contains_key(subject);
+        let mut versions = source.all_versions(subject).await;
+        if self.guessed.contains(subject) && !was_imported {
+            versions = unless_hidden(versions);
+        }
+        let versions = versions.at_source()?;
         if versions.is_empty() {
             return Ok(Comparison::NoVersions);
         }
@@ -72,6 +81,11 @@ impl<'a> Importer<'a> {
             fingerprint,
             config,
             config_here,
+            is_importing: was_imported
+                && destination
+                    .own_mode(subject)
+                    .await
+                    .is_ok_and(|it| it.as_deref() == Some("IMPORT")),
             ..Difference::default()
         };
         for (&number, &is_live) in &versions {
@@ -128,7 +142,9 @@ impl<'a> Importer<'a> {
         self.raise_floor(context_and_name(subject).0, difference.highest_id)
             .await?;
         if is_held(&self.mirror.state(), subject) {
-            self.begin_import(subject).await?;
+            if !difference.is_importing {
+                self.begin_import(subject).await?;
+            }
         } else if !is_shared(&self.mirror.state(), subject) {
             // Its topic was promoted during the pass.
             return Ok(());

@@ -91,8 +91,8 @@ impl Mirror {
         topics: &BTreeSet<String>,
         purpose: Purpose,
     ) -> MirrorResult<(Listing, Visits)> {
-        let (importer, mut visits) = (Importer::new(self, registries), Visits::new());
         let listing = self.chosen_subjects(registries, topics).await?;
+        let (importer, mut visits) = (Importer::new(self, registries, &listing.guessed), Visits::new());
         if purpose == Purpose::Copy {
             importer.raise_floor("", 0).await?;
         }
@@ -124,9 +124,7 @@ impl Mirror {
 
     pub(crate) async fn check_schemas(&self, topics: &BTreeSet<String>, remarks: &mut Remarks) {
         let checked = self.tell_of_schemas(topics, remarks).await;
-        remarks
-            .problems
-            .extend(checked.err().map(|error| error.to_string()));
+        remarks.judgement.obstacles(Part::Schemas, checked.err());
     }
 
     async fn tell_of_schemas(&self, topics: &BTreeSet<String>, remarks: &mut Remarks) -> MirrorResult {
@@ -159,7 +157,7 @@ impl Mirror {
         let failures = visits
             .into_iter()
             .filter_map(|(name, it)| Some(format!("The subject {name}: {}", it.failure?)));
-        remarks.problems.extend(failures);
+        remarks.judgement.obstacles(Part::Schemas, failures);
         Ok(())
     }
 }

@@ -11,8 +11,9 @@ pub(crate) struct Listing {
     pub names: BTreeSet<String>,
     /// The length of the registry's list, if that may have been cut short.
     cut_at: Option<usize>,
-    /// Those of `names` that the list does not have. They may not exist.
-    guessed: BTreeSet<String>,
+    /// Those of `names` that the list does not have. They may not exist, and a registry may answer with 403
+    /// for those too.
+    pub guessed: BTreeSet<String>,
 }
 
 impl Listing {
@@ -42,7 +43,8 @@ impl Listing {
         if let Some(count) = self.cut_at {
             let text = format!(
                 "The schema registry lists exactly {count} subjects, which may be its limit. Beyond those, \
-                 only TOPIC-key, TOPIC-value and what they refer to are found. If it has more, raise that limit."
+                 only TOPIC-key, TOPIC-value and what they refer to are found, if this user may read them. \
+                 If it has more, raise that limit."
             );
             judgement.add(Kind::MayBeHidden, Part::Schemas, text);
         }

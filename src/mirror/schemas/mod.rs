@@ -287,8 +287,8 @@ impl Mirror {
                 visits.clear();
                 return Ok(());
             }
-            let importer = Importer::new(self, registries);
             let listing = self.chosen_subjects(registries, &topics).await?;
+            let importer = Importer::new(self, registries, &listing.guessed);
             if *passes == 0 {
                 importer.raise_floor("", 0).await?;
             }

@@ -36,6 +36,8 @@ pub(crate) struct SchemaReader {
     manifests: BTreeMap<String, Object>,
     /// They name what the registry did not show at the last reading.
     notes: Vec<String>,
+    /// The subjects of which nothing shows that they exist.
+    guessed: BTreeSet<String>,
 }
 
 /// It outlasts a reading that runs out of time, so the next one does not begin anew.
@@ -69,8 +71,13 @@ async fn fetch(
     registry: &RegistryClient,
     name: &str,
     known: Option<BTreeMap<u32, bool>>,
+    guessed: &BTreeSet<String>,
 ) -> MirrorResult<Option<Subject>> {
-    let numbers = registry.all_versions(name).await.at_source()?;
+    let mut numbers = registry.all_versions(name).await;
+    if guessed.contains(name) {
+        numbers = unless_hidden(numbers);
+    }
+    let numbers = numbers.at_source()?;
     if numbers.is_empty() || known.as_ref() == Some(&numbers) {
         return Ok(None);
     }
@@ -134,6 +141,9 @@ impl SchemaReader {
             refuse!("The schema registry does not answer.")
         };
         let listing = listed?;
+        self.guessed = listing.guessed.clone();
+        self.guessed
+            .retain(|name| !self.document.subjects.contains_key(name));
         let is_shared = |name: &str| may_be_shared(name) && !catalog.topics.contains_key(topic_of(name));
         let mut chosen = self.with_vanished(listing.names.clone(), backup, catalog);
         chosen.retain(|name| {
@@ -273,6 +283,7 @@ impl SchemaReader {
                         .get(&target)
                         .is_none_or(|it| !it.versions.contains_key(&number))
                         && sought.insert((target.clone(), number));
+                    self.guessed.remove(&target);
                     self.visits.entry(target.clone()).or_default().may_differ |= is_sought;
                     if chosen.insert(target.clone()) || is_sought {
                         next.insert(target);
@@ -309,8 +320,9 @@ impl SchemaReader {
         }
         due.sort_by_key(|(_, known)| known.is_some());
         let mut bytes: usize = subjects.values().map(Subject::bytes).sum();
+        let guessed = &self.guessed;
         let mut results = stream::iter(due)
-            .map(|(name, known)| async move { (name, fetch(registry, name, known).await) })
+            .map(|(name, known)| async move { (name, fetch(registry, name, known, guessed).await) })
             .buffer_unordered(SIDE_BY_SIDE);
         while let Some((name, result)) = results.next().await {
             let visit = self.visits.entry(name.clone()).or_default();
