@@ -5,14 +5,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::{StreamExt, stream};
+
 use crate::configs::{self, POLICY, Values, is_marked, number};
 use crate::destination::{Failures, first_of};
 use crate::error::At;
 use crate::fitness::sizes_on_disk;
 use crate::positions::TopicIds;
 use crate::reading::{answer_for, partitions_of, some_offsets};
-use crate::{Mirror, MirrorResult};
+use crate::{Mirror, MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::mirror_state::{Change, Phase, RetentionEntry, State};
+use kavka_cluster_client::{Cluster, Metadata};
+use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::MARK_KEY;
 
 pub(crate) const BY_TIME: &str = "retention.ms";
@@ -58,6 +62,48 @@ pub(crate) fn unmask(values: &mut Values, topic: &str, state: &State) {
             }
         }
     }
+}
+
+/// The topics and keys whose `wanted` limit would delete at once, or may because a broker does not tell.
+pub(crate) async fn reached_limits(
+    cluster: &Cluster,
+    copy: &Metadata,
+    wanted: &BTreeMap<String, Values>,
+    sizes: &BTreeMap<TopicPartition, u64>,
+    now_ms: i64,
+) -> MirrorResult<BTreeSet<(String, &'static str)>> {
+    let (mut by_time, mut reached) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+    for (name, values) in wanted {
+        let deletes = values.get(POLICY).is_none_or(|it| it.contains("delete"));
+        let Some(topic) = copy.topic(name).ok().filter(|_| deletes) else {
+            continue;
+        };
+        if let Some(ms) = limit(values, BY_TIME) {
+            by_time.entry(ms).or_default().extend(partitions_of(name, topic));
+        }
+        if let Some(bytes) = limit(values, BY_SIZE)
+            && partitions_of(name, topic).any(|it| sizes.get(&it).is_none_or(|size| *size >= bytes as u64))
+        {
+            reached.insert((name.clone(), BY_SIZE));
+        }
+    }
+    let all = Vec::from_iter(by_time.values().flatten().cloned());
+    let first = some_offsets(cluster, &all, 0).await.at_destination()?;
+    let searches = stream::iter(by_time).map(async |(ms, names)| {
+        (
+            some_offsets(cluster, &names, now_ms.saturating_sub(ms).max(0)).await,
+            names,
+        )
+    });
+    for (first_kept, names) in searches.buffered(SIDE_BY_SIDE).collect::<Vec<_>>().await {
+        let first_kept = first_kept.at_destination()?;
+        for name in names {
+            if !answer_for(&first, &name).is_ok_and(|it| answer_for(&first_kept, &name) == Ok(it)) {
+                reached.insert((name.topic.to_string(), BY_TIME));
+            }
+        }
+    }
+    Ok(reached)
 }
 
 impl Mirror {
@@ -122,13 +168,21 @@ impl Mirror {
     /// A forced promotion cannot ask the source, so it leaves off each limit that could delete at once.
     pub(crate) async fn withhold_stale_retention(&self, topics: &TopicIds) -> MirrorResult {
         let (found, _) = self.switch_retention_off(topics).await?;
-        let deletes = |name: &&String| {
-            let policy = found.get(*name).and_then(|it| it.get(POLICY));
-            policy.is_none_or(|it| it.contains("delete"))
+        let (cluster, own) = (self.brief(&self.destination), &self.settings.topic_configs);
+        let wanted = BTreeMap::from_iter(topics.keys().map(|name| {
+            let mut values = remembered(&self.state(), name).configs;
+            values.retain(|key, _| !own.contains_key(key));
+            let policy = found.get(name).and_then(|it| it.get(POLICY));
+            values.extend(policy.map(|it| (POLICY.to_owned(), it.clone())));
+            (name.clone(), values)
+        }));
+        let copy = cluster.metadata(None).await.at_destination()?;
+        let needs_sizes = wanted.values().any(|it| limit(it, BY_SIZE).is_some());
+        let sizes = match needs_sizes && !own.contains_key("remote.storage.enable") {
+            true => sizes_on_disk(&cluster, &copy.brokers).await,
+            false => BTreeMap::new(),
         };
-        let reached = self
-            .reached_limits(topics.keys().filter(deletes).collect())
-            .await?;
+        let reached = reached_limits(&cluster, &copy, &wanted, &sizes, self.clock.now_ms()).await?;
         let withhold = |state: &State| {
             let changes = topics.iter().filter_map(|(name, id)| {
                 let mut entry = remembered(state, name);
@@ -147,50 +201,6 @@ impl Mirror {
             Ok(changes.collect())
         };
         self.store.update(&withhold).await
-    }
-
-    /// The topics and keys whose remembered limit is reached, or may be because a broker does not tell.
-    async fn reached_limits(&self, topics: Vec<&String>) -> MirrorResult<BTreeSet<(String, &'static str)>> {
-        let (cluster, own) = (self.brief(&self.destination), &self.settings.topic_configs);
-        let copy = cluster.metadata(None).await.at_destination()?;
-        let with_limit = |key: &str| {
-            let mut partitions = BTreeMap::<_, Vec<_>>::new();
-            for name in topics.iter().filter(|_| !own.contains_key(key)) {
-                if let (Some(limit), Ok(topic)) = (
-                    limit(&remembered(&self.state(), name).configs, key),
-                    copy.topic(name),
-                ) {
-                    partitions
-                        .entry(limit)
-                        .or_default()
-                        .extend(partitions_of(name, topic));
-                }
-            }
-            partitions
-        };
-        let (by_time, by_size, mut reached) = (with_limit(BY_TIME), with_limit(BY_SIZE), BTreeSet::new());
-        let all = Vec::from_iter(by_time.values().flatten().cloned());
-        let first = some_offsets(&cluster, &all, 0).await.at_destination()?;
-        for (ms, names) in by_time {
-            let oldest_ms = self.clock.now_ms().saturating_sub(ms).max(0);
-            let first_kept = some_offsets(&cluster, &names, oldest_ms).await.at_destination()?;
-            for name in names {
-                if !answer_for(&first, &name).is_ok_and(|it| answer_for(&first_kept, &name) == Ok(it)) {
-                    reached.insert((name.topic.to_string(), BY_TIME));
-                }
-            }
-        }
-        let sizes = match by_size.is_empty() || own.contains_key("remote.storage.enable") {
-            true => BTreeMap::new(),
-            false => sizes_on_disk(&cluster, &copy.brokers).await,
-        };
-        for (bytes, names) in by_size {
-            let large = names
-                .iter()
-                .filter(|it| sizes.get(it).is_none_or(|size| *size >= bytes as u64));
-            reached.extend(large.map(|it| (it.topic.to_string(), BY_SIZE)));
-        }
-        Ok(reached)
     }
 
     pub(crate) fn warn_of_withheld_retention(&self, name: &str) {

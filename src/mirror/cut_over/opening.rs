@@ -1,10 +1,12 @@
 //! The last step of a promotion: it removes the mark, and aborts the copied transactions that are open.
 
+use std::collections::BTreeMap;
+
 use futures_util::{StreamExt, stream};
 
 use super::promotion::takes_no_copies;
-use crate::configs::{about_refusal, limits};
-use crate::destination::{Destination, Failures, first_of};
+use crate::configs::{Values, about_refusal, limits};
+use crate::destination::{Destination, Failures};
 use crate::error::At;
 use crate::positions::TopicIds;
 use crate::reading::{Offsets, about, answer_for, some_offsets};
@@ -53,16 +55,9 @@ impl Mirror {
                 ),
             ))
         });
-        let mut unset = self.destination.set_configs(&wanted.collect()).await?;
-        for (name, key, error) in unset.refused {
-            self.remark(format!("Warning: {}", about_refusal(&name, &key, &error)));
-            if key == MARK_KEY {
-                let removal = vec![(name.clone(), ConfigChange::Delete(key))];
-                let error = self.destination.alter_topics(removal).await.err();
-                unset.failures.extend(error.map(|error| (name, error)));
-            }
-        }
-        Ok(unset.failures)
+        self.destination
+            .unmark(&wanted.collect(), &|line| self.remark(line))
+            .await
     }
 
     async fn try_to_open(&self, topics: &TopicIds) -> MirrorResult<Failures> {
@@ -106,12 +101,33 @@ impl Mirror {
 }
 
 impl Destination {
-    /// Fails until each leader has seen that the mark is gone, and no copied transaction is open.
-    pub async fn await_open(&self, copy: &Metadata, copy_ends: &Offsets, say: &dyn Fn(&str)) -> MirrorResult {
-        first_of(self.unopened(copy, copy_ends, say).await?)
+    /// Sets the `wanted` configs. Where they have no valid value to replace the mark, it is deleted.
+    pub async fn unmark(
+        &self,
+        wanted: &BTreeMap<String, Values>,
+        remark: &dyn Fn(&str),
+    ) -> MirrorResult<Failures> {
+        let mut unset = self.set_configs(wanted).await?;
+        let mut marked = Vec::from_iter(
+            wanted
+                .keys()
+                .filter(|it| !wanted[*it].contains_key(MARK_KEY))
+                .cloned(),
+        );
+        for (name, key, error) in unset.refused {
+            remark(&format!("Warning: {}", about_refusal(&name, &key, &error)));
+            marked.extend((key == MARK_KEY).then_some(name));
+        }
+        marked.retain(|name| !unset.failures.contains_key(name));
+        for name in marked {
+            let removal = vec![(name.clone(), ConfigChange::Delete(MARK_KEY.to_owned()))];
+            let error = self.alter_topics(removal).await.err();
+            unset.failures.extend(error.map(|error| (name, error)));
+        }
+        Ok(unset.failures)
     }
 
-    /// Like `await_open`, but returns the failure of each topic.
+    /// A topic fails until each leader has seen that the mark is gone, and no copied transaction is open.
     pub async fn unopened(
         &self,
         copy: &Metadata,

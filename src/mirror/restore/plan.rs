@@ -302,21 +302,22 @@ impl Restore<'_> {
 
     /// Refuses each topic that exists, unless a restore of the same manifest has made it.
     async fn find_begun(&self, targets: &mut [Target], here: &Metadata) -> MirrorResult {
-        let mut existing = Vec::new();
+        let claimed = targets.iter().map(|it| it.name.as_str()).filter(|name| {
+            let state = self.store.state();
+            here.topic(name).is_ok() && state.restores.get(*name).is_some_and(|it| it.id.is_none())
+        });
+        let (marked, mut existing) = (self.marked_among(&Vec::from_iter(claimed)).await?, Vec::new());
         for target in targets {
             let (name, Ok(found)) = (&target.name, here.topic(&target.name)) else {
                 continue;
             };
-            let mut entry = self
+            let entry = self
                 .store
                 .state()
                 .restores
                 .get(name)
-                .filter(|it| may_be(found, &it.id))
+                .filter(|it| may_be(found, &it.id) && (it.id.is_some() || marked.contains(name)))
                 .cloned();
-            if entry.as_ref().is_some_and(|it| it.id.is_none()) && !self.are_marked(&[name]).await? {
-                entry = None;
-            }
             match entry {
                 Some(entry) if entry.manifest == target.entry.manifest => {
                     self.backup.say(match entry.phase {

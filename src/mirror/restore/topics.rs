@@ -8,19 +8,17 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{Restore, Target};
 use crate::completeness::OnLoss;
-use crate::configs::{self, Retention, TOPICS_AT_ONCE};
+use crate::configs::{self, TOPICS_AT_ONCE, Values};
+use crate::destination::Failures;
 use crate::error::{At, refuse};
 use crate::reading::{Offsets, Place, about, id_of, may_be, offsets};
-use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
+use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE, retention};
 use kavka_cluster_client::Metadata;
-use kavka_cluster_client::admin::configs::ConfigChange;
 use kavka_cluster_client::admin::topics::NewTopic;
 use kavka_cluster_client::mirror_state::{Change, RestoreEntry, RestorePhase, State};
 use kavka_concepts::copy_append::{CopyAppend, MARK, MARK_KEY};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::LATEST;
-
-const RETENTION_KEYS: [&str; 2] = ["retention.ms", "retention.bytes"];
 
 /// Takes a step for all topics at once. If the cluster refuses that, it halves them until it has found those
 /// that are refused, and returns them.
@@ -106,7 +104,7 @@ impl Restore<'_> {
         // The records keep their times, so retention could delete them at once.
         topic
             .configs
-            .extend(RETENTION_KEYS.map(|key| (key.to_owned(), "-1".to_owned())));
+            .extend(retention::KEYS.map(|key| (key.to_owned(), retention::OFF.to_owned())));
         match self.destination.create_topic(&topic).await {
             Err(error) if error.code() != ErrorCode::TopicAlreadyExists => {
                 Err(about(name, &error)).at_destination()
@@ -115,13 +113,15 @@ impl Restore<'_> {
         }
     }
 
-    pub(super) async fn are_marked(&self, names: &[&str]) -> MirrorResult<bool> {
-        let described = configs::describe(&self.destination, names, &[MARK_KEY])
+    pub(super) async fn marked_among(&self, names: &[&str]) -> MirrorResult<BTreeSet<String>> {
+        let mut marked = BTreeSet::new();
+        for (name, values) in configs::describe(&self.destination, names, &[MARK_KEY])
             .await
-            .at_destination()?;
-        described.into_values().try_fold(true, |all, values| {
-            Ok(all && configs::is_marked(&values.at_destination()?))
-        })
+            .at_destination()?
+        {
+            marked.extend(configs::is_marked(&values.at_destination()?).then_some(name));
+        }
+        Ok(marked)
     }
 
     /// Stores the ids of the claimed topics, if they have the mark, no records and no other owner.
@@ -129,7 +129,7 @@ impl Restore<'_> {
         let names = Vec::from_iter(targets.iter().map(|it| it.name.as_str()));
         let here = self.destination.metadata(Some(&names)).await.at_destination()?;
         let partitions = Vec::from_iter(targets.iter().flat_map(|it| it.partitions()));
-        if !self.are_marked(&names).await?
+        if self.marked_among(&names).await?.len() < names.len()
             || offsets(&self.destination, &partitions, LATEST)
                 .await
                 .at_destination()?
@@ -213,18 +213,15 @@ impl Restore<'_> {
         let has_all_groups = Box::pin(self.commit_positions(targets)).await?;
         let mut all = Vec::from_iter(targets.iter().filter(|it| it.entry.phase != RestorePhase::Done));
         self.advance(&all, RestorePhase::Opening).await?;
-        let checks = stream::iter(&all).map(|it| {
-            self.destination
-                .persist(async move || self.last_configs(it).await)
-        });
-        let changes: Vec<_> = checks.buffered(SIDE_BY_SIDE).try_collect().await?;
-        let changes = BTreeMap::from_iter(all.iter().map(|it| it.name.clone()).zip(changes));
-        let unmark = async |some: &[&Target]| {
-            let changes = Vec::from_iter(some.iter().flat_map(|it| changes[&it.name].clone()));
-            self.unmark(some, changes).await
+        let wanted = Box::pin(self.destination.persist(async || self.last_configs(&all).await)).await?;
+        let mut closed = all.clone();
+        let attempt = async || {
+            let failures = self.unmark(&closed, &wanted).await?;
+            closed.retain(|it| failures.contains_key(&it.name));
+            Ok(((), failures))
         };
-        for (target, error) in refusals_in(&all, unmark).await? {
-            self.set_aside(&target.name, error)?;
+        for (name, error) in Box::pin(self.destination.persist_by_topic(attempt)).await?.1 {
+            self.set_aside(&name, error)?;
         }
         let needs_no_retry = has_all_groups || self.settings.on_loss == OnLoss::Accept;
         all.retain(|it| {
@@ -233,19 +230,26 @@ impl Restore<'_> {
         self.advance(&all, RestorePhase::Done).await
     }
 
-    async fn unmark(&self, targets: &[&Target], changes: Vec<(String, ConfigChange)>) -> MirrorResult {
-        let ends = Offsets::from_iter(targets.iter().flat_map(|it| {
+    async fn unmark(&self, targets: &[&Target], wanted: &BTreeMap<String, Values>) -> MirrorResult<Failures> {
+        let here = self.locate(targets).await?;
+        let wanted = targets
+            .iter()
+            .filter_map(|it| Some((it.name.clone(), wanted.get(&it.name)?.clone())));
+        let mut failures = self
+            .destination
+            .unmark(&wanted.collect(), &self.backup.print_remark)
+            .await?;
+        let unmarked = targets.iter().filter(|it| !failures.contains_key(&it.name));
+        let ends = Offsets::from_iter(unmarked.flat_map(|it| {
             it.partitions()
                 .zip(it.manifest.partitions.iter().map(|it| it.end))
         }));
-        let unmark = async || {
-            let here = self.locate(targets).await?;
-            self.destination.alter_topics(changes.clone()).await?;
+        failures.extend(
             self.destination
-                .await_open(&here, &ends, &self.backup.print)
-                .await
-        };
-        Box::pin(self.destination.persist(unmark)).await
+                .unopened(&here, &ends, &self.backup.print)
+                .await?,
+        );
+        Ok(failures)
     }
 
     /// This also proves that each log still ends where its manifest does.
@@ -269,54 +273,37 @@ impl Restore<'_> {
     }
 
     /// What replaces the mark, and the retention if it deletes nothing now or the user has asked for it.
-    async fn last_configs(&self, target: &Target) -> MirrorResult<Vec<(String, ConfigChange)>> {
-        let (name, values, mut withheld) = (&target.name, &target.manifest.configs, BTreeSet::new());
-        // An earlier run has opened it, and its owner may have changed its configs since.
-        if !target.is_copying() && !self.are_marked(&[name.as_str()]).await? {
-            return Ok(Vec::new());
+    async fn last_configs(&self, targets: &[&Target]) -> MirrorResult<BTreeMap<String, Values>> {
+        // If an earlier run has opened a topic, its owner may have changed its configs since.
+        let resumed = targets
+            .iter()
+            .filter(|it| !it.is_copying())
+            .map(|it| it.name.as_str());
+        let marked = self.marked_among(&Vec::from_iter(resumed)).await?;
+        let (mut wanted, mut sizes) = (BTreeMap::new(), BTreeMap::new());
+        for target in targets
+            .iter()
+            .filter(|it| it.is_copying() || marked.contains(&it.name))
+        {
+            wanted.insert(target.name.clone(), target.manifest.configs.clone());
+            let largest = target.manifest.sizes().max().unwrap_or(0);
+            sizes.extend(target.partitions().map(|name| (name, largest)));
         }
-        let [by_time, by_size] = RETENTION_KEYS;
-        if let Some(ms) = Retention::of(values).records_ms {
-            let (names, limit_ms) = (
-                Vec::from_iter(target.partitions()),
-                self.backup.clock.now_ms().saturating_sub(ms).max(0),
-            );
-            if offsets(&self.destination, &names, 0).await.at_destination()?
-                != offsets(&self.destination, &names, limit_ms)
-                    .await
-                    .at_destination()?
-            {
-                withheld.insert(by_time);
+        let (here, now_ms) = (self.locate(targets).await?, self.backup.clock.now_ms());
+        for (name, key) in
+            retention::reached_limits(&self.destination, &here, &wanted, &sizes, now_ms).await?
+        {
+            let is_asked_for = self.settings.applies_retention || self.settings.configs.contains_key(key);
+            if !is_asked_for && let Some(value) = wanted.get_mut(&name).and_then(|it| it.remove(key)) {
+                self.backup.say(format!(
+                    "Warning: {name} keeps {key}=-1, because its own could delete restored records. This puts it back: kavka configs --alter --topic {name} --add-config {key}={}",
+                    value.trim()
+                ));
             }
         }
-        let limit = configs::number(values, by_size).filter(|_| {
-            values
-                .get("cleanup.policy")
-                .is_none_or(|it| it.contains("delete"))
-        });
-        if limit
-            .and_then(|it| u64::try_from(it).ok())
-            .is_some_and(|limit| target.manifest.sizes().any(|size| size >= limit))
-        {
-            withheld.insert(by_size);
+        for values in wanted.values_mut() {
+            values.retain(|key, _| key == MARK_KEY || retention::KEYS.contains(&key.as_str()));
         }
-        withheld.retain(|key| !self.settings.applies_retention && !self.settings.configs.contains_key(*key));
-        for key in &withheld {
-            self.backup.say(format!(
-                "Warning: {name} keeps {key}=-1, because its own could delete restored records. This puts it back: kavka configs --alter --topic {name} --add-config {key}={}",
-                values[*key].trim()
-            ));
-        }
-        let change = |key: &str| match values.get(key) {
-            Some(value) => ConfigChange::Set(key.to_owned(), value.clone()),
-            None => ConfigChange::Delete(key.to_owned()),
-        };
-        let keys = RETENTION_KEYS
-            .into_iter()
-            .filter(|key| values.contains_key(*key) && !withheld.contains(key));
-        Ok(keys
-            .chain([MARK_KEY])
-            .map(|key| (name.clone(), change(key)))
-            .collect())
+        Ok(wanted)
     }
 }
