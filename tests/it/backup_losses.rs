@@ -373,3 +373,30 @@ fn denied_topic_or_group_holds_up_no_other() {
     });
     second.expect(None, "backup verify", 1, &["may not read it"]);
 }
+
+#[test]
+fn second_run_notices_what_the_restored_topics_have_lost() {
+    let (mut node, backup) = node_with_orders(&[]);
+    backup.add(&node, "a");
+    let object = backup.add(&node, "b");
+    backup.expect(&node, "restore --rename orders=short", 0, &[]);
+    fs::rename(&object, object.with_extension("away")).unwrap();
+    backup.expect(&node, "restore --rename orders=purged", 1, &[]);
+    fs::rename(object.with_extension("away"), &object).unwrap();
+    node.kill();
+    fs::write(node.data().join("short-0/00000000000000000000.log"), "").unwrap();
+    node.start_again();
+    let file = backup.0.path().join("purge.json");
+    let purge = json!({ "version": 1, "partitions": [{ "topic": "purged", "partition": 0, "offset": 1 }] });
+    fs::write(&file, purge.to_string()).unwrap();
+    run(
+        &node,
+        &format!("delete-records --offset-json-file {}", file.display()),
+    );
+    for (name, last) in [("short", 1), ("purged", 0)] {
+        let line = format!("restore --rename orders={name}");
+        let loss = format!("{name}-0 has lost the restored offsets 0 to {last}");
+        backup.expect(&node, &line, 1, &[&loss]);
+        backup.expect(&node, &format!("{line} --accept-loss"), 0, &[&loss]);
+    }
+}

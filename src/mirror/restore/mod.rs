@@ -7,6 +7,7 @@
 //! fitting   replaces the configs that the cluster refuses
 //! topics    claims and creates the topics, and in the end makes them writable
 //! records   appends the records
+//! logs      compares the restored logs with the backup's
 //! positions commits the positions of the groups
 //! ```
 //!
@@ -16,6 +17,7 @@
 
 pub(crate) mod command;
 mod fitting;
+mod logs;
 mod plan;
 mod positions;
 mod records;
@@ -40,9 +42,11 @@ use crate::{MirrorError, MirrorResult, Selection};
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::mirror_state::{RestoreEntry, RestorePhase};
 use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
 use kavka_registry::client::RegistryClient;
 use kavka_shell::time::iso;
 use kavka_shell::units::counted;
+use logs::Moment;
 use positions::Shortfalls;
 
 pub struct Restoration {
@@ -125,6 +129,8 @@ impl Backup {
                 restore.check_not_expired(&checkpoint).await?;
             }
             if settings.is_dry_run {
+                targets.retain(|it| !it.is_copying());
+                restore.compare_logs(&targets, Moment::BeforeOpening).await?;
                 self.say("Nothing was changed.");
                 return restore.conclude(&checkpoint).map(|()| checkpoint);
             }
@@ -140,11 +146,7 @@ impl Backup {
                 }
                 restore.drop_unfinished(&mut targets);
                 Box::pin(schemas.apply(settings, judgement)).await?;
-                Box::pin(restore.create(&mut targets)).await?;
-                Box::pin(restore.copy(&checkpoint, &targets)).await?;
-                restore.drop_unfinished(&mut targets);
-                Box::pin(restore.avoid_shortfalls(&checkpoint, &mut targets)).await?;
-                Box::pin(restore.open(&targets)).await
+                Box::pin(restore.bring_back(&checkpoint, &mut targets)).await
             };
             steps.await.or_else(|error| {
                 refuse!("{error}\nThe restore is not finished. It goes on when it is run again.")
@@ -172,11 +174,22 @@ impl Backup {
 }
 
 impl Restore<'_> {
-    /// Lets the other topics go on without this one. An error that may pass, such as an outage of the
-    /// cluster, is no fault of one topic, and ends the run.
+    async fn bring_back(&self, checkpoint: &Checkpoint, targets: &mut Vec<Target>) -> MirrorResult {
+        Box::pin(self.create(targets)).await?;
+        Box::pin(self.copy(checkpoint, targets)).await?;
+        self.drop_unfinished(targets);
+        self.compare_logs(targets, Moment::BeforeOpening).await?;
+        self.drop_unfinished(targets);
+        Box::pin(self.avoid_shortfalls(checkpoint, targets)).await?;
+        Box::pin(self.open(targets)).await?;
+        self.drop_unfinished(targets);
+        self.compare_logs(targets, Moment::AfterOpening).await
+    }
+
+    /// Lets the other topics go on without this one. An outage of the cluster ends the run instead.
     fn set_aside(&self, name: &str, error: MirrorError) -> MirrorResult {
         match error {
-            MirrorError::Destination(ref cause) if cause.code().is_retriable() => return Err(error),
+            MirrorError::Destination(ref cause) if is_outage(cause.code()) => return Err(error),
             MirrorError::Fatal(_) => return Err(error),
             MirrorError::Stop(damage) => {
                 self.backup.say(damage);
@@ -238,6 +251,16 @@ impl Restore<'_> {
         }
         verdict
     }
+}
+
+/// A topic can lack its leader or its replicas for as long as one broker is down, while the others work.
+fn is_outage(code: ErrorCode) -> bool {
+    let of_one_topic = [
+        ErrorCode::LeaderNotAvailable,
+        ErrorCode::NotEnoughReplicas,
+        ErrorCode::KafkaStorageError,
+    ];
+    code.is_retriable() && !of_one_topic.contains(&code)
 }
 
 fn expiry_advice(at_ms: i64) -> String {

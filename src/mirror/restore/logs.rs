@@ -1,0 +1,96 @@
+//! Compares both ends of the restored logs with the backup's.
+//!
+//! The state says only that a topic was whole once. An unclean election or DeleteRecords may have taken
+//! records from it since, also while this run was busy with other topics.
+
+use std::ops::Range;
+
+use super::{Restore, Target};
+use crate::completeness::{Kind, OnLoss, Part};
+use crate::destination::Failures;
+use crate::error::At;
+use crate::reading::{answer_for, some_offsets};
+use crate::{MirrorError, MirrorResult};
+use kavka_cluster_client::ClusterResult;
+use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
+
+/// A target with the offsets that each of its logs has.
+type Logs<'t> = (&'t Target, Vec<Range<i64>>);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Moment {
+    BeforeOpening,
+    AfterOpening,
+}
+
+impl Restore<'_> {
+    /// Sets aside each topic that has lost records, unless the user accepts that.
+    pub(super) async fn compare_logs(&self, targets: &[Target], moment: Moment) -> MirrorResult {
+        let read = async || self.read_logs(targets).await;
+        let (found, failures) = Box::pin(self.destination.persist_by_topic(read)).await?;
+        for (target, logs) in found {
+            let is_marked = target.is_copying() && moment == Moment::BeforeOpening;
+            for (index, (log, wanted)) in logs.iter().zip(&target.manifest.partitions).enumerate() {
+                let deleted = wanted.start..log.start.min(wanted.end);
+                if is_marked {
+                    // Its end is checked by the last append, and the next run can still fill it.
+                    self.note_loss(target, index, deleted);
+                    continue;
+                }
+                self.note_loss(target, index, log.end.max(wanted.start)..wanted.end);
+                if !deleted.is_empty() {
+                    let text = format!(
+                        "The cluster has deleted records of {} since its restore. A restore with --rename brings them back.",
+                        target.name
+                    );
+                    self.judgement
+                        .borrow_mut()
+                        .add(Kind::DeletedAtSource, Part::Records, text);
+                }
+            }
+        }
+        failures
+            .into_iter()
+            .try_for_each(|(name, error)| self.set_aside(&name, error))
+    }
+
+    async fn read_logs<'t>(&self, targets: &'t [Target]) -> MirrorResult<(Vec<Logs<'t>>, Failures)> {
+        let names = Vec::from_iter(targets.iter().flat_map(|it| it.partitions()));
+        let starts = some_offsets(&self.destination, &names, EARLIEST)
+            .await
+            .at_destination()?;
+        let ends = some_offsets(&self.destination, &names, LATEST)
+            .await
+            .at_destination()?;
+        let (mut found, mut failures) = (Vec::new(), Failures::new());
+        for target in targets {
+            let logs = target
+                .partitions()
+                .map(|name| Ok(answer_for(&starts, &name)?..answer_for(&ends, &name)?));
+            match logs.collect::<ClusterResult<Vec<_>>>() {
+                Ok(logs) => found.push((target, logs)),
+                Err(error) => drop(failures.insert(target.name.clone(), MirrorError::Destination(error))),
+            }
+        }
+        Ok((found, failures))
+    }
+
+    fn note_loss(&self, target: &Target, index: usize, offsets: Range<i64>) {
+        if offsets.is_empty() {
+            return;
+        }
+        let text = format!(
+            "{} has lost the restored offsets {} to {}. Delete the topic and run the restore again, or add --accept-loss.",
+            target.partition(index),
+            offsets.start,
+            offsets.end - 1
+        );
+        self.judgement
+            .borrow_mut()
+            .add(Kind::Missing, Part::Records, text);
+        self.note_shortfall(target, std::iter::once((index, offsets.start)));
+        if self.settings.on_loss == OnLoss::Fail {
+            self.unfinished.borrow_mut().insert(target.name.clone());
+        }
+    }
+}
