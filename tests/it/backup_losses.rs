@@ -188,12 +188,29 @@ fn partial_copy_excuses_no_first_copy_and_no_group_passes_it() {
 #[test]
 fn backup_that_was_never_complete_passes_only_on_request() {
     let (node, backup) = node_with_orders(&[]);
+    create_topics(&node, "other");
+    commit(&node, "shop", 0);
     backup.add(&node, "a");
     edit_checkpoints(&backup, |it| it["complete_ms"] = Value::Null);
+    backup.expect(
+        &node,
+        "restore --topics other --rename other=a",
+        0,
+        &["never complete"],
+    );
+    backup.expect(
+        &node,
+        "restore --topics orders --rename orders=b",
+        1,
+        &["log start: shop"],
+    );
     backup.expect(None, "backup list", 0, &["never complete"]);
     for (node, line) in [
         (None, "backup verify"),
-        (Some(&node), "restore --rename orders=old"),
+        (
+            Some(&node),
+            "restore --rename orders=old --rename other=a --no-groups",
+        ),
     ] {
         backup.expect(node, line, 1, &["never complete", "--accept-loss"]);
         backup.expect(node, &format!("{line} --accept-loss"), 0, &["never complete"]);

@@ -285,6 +285,10 @@ fn single_backup_fails_if_a_subject_cannot_be_read_and_still_has_the_others() {
     let told = "goes with them. The subject hidden-value cannot be read";
     backup.expect(&node, &with(hiding, "backup run --once"), 1, &[told]);
     assert!(!files_with(&backup, "Shown").is_empty() && files_with(&backup, "Withheld").is_empty());
+    for (name, code) in [("orders", 0), ("hidden", 1)] {
+        let line = format!("restore --topics {name} --rename {name}=old --dry-run");
+        backup.expect(&node, &with(&port, &line), code, &["Nothing was changed"]);
+    }
     backup.expect(&node, &with(&port, "backup run --once"), 0, &[]);
     assert!(!files_with(&backup, "Withheld").is_empty());
 }

@@ -57,6 +57,15 @@ impl Acl {
         }
     }
 
+    /// The pattern type may be a vendor's, so the name is taken as a prefix.
+    fn may_concern(&self, targets: &[Target]) -> bool {
+        let prefix = self.resource_name.split('*').next().unwrap_or_default();
+        let mut names = targets
+            .iter()
+            .flat_map(|it| it.manifest.groups.keys().chain([&it.manifest.topic, &it.name]));
+        names.any(|name| name.starts_with(prefix))
+    }
+
     /// Returns `None` for a kind that kavka does not know, such as a vendor's.
     fn entry(&self) -> Option<AccessControlEntry> {
         let code = |name: &str, name_of: fn(i8) -> &'static str| {
@@ -188,19 +197,13 @@ impl AclPlan {
         let Acls {
             unavailable,
             has_all_topics,
-            acls,
+            mut acls,
         } = document.or_else(|error| refuse!("{error}\nOnly a restore with --acls needs that object."))?;
         if acls.is_empty() {
-            backup.say(
-                format!(
-                    "Warning: The backup has no ACLs. {:.200}",
-                    unavailable.unwrap_or_default()
-                )
-                .trim_end(),
-            );
+            let why = unavailable.unwrap_or_default();
+            backup.say(format!("Warning: The backup has no ACLs. {why:.200}").trim_end());
             return Ok(Self::default());
         }
-        let source = known_entries(&acls, &mut judgement.borrow_mut());
         let here = match settings.destination.describe_acls(ALL_ACLS).await {
             Err(error) if error.code() == ErrorCode::SecurityDisabled => {
                 refuse!(
@@ -214,6 +217,8 @@ impl AclPlan {
             && targets.len() == checkpoint.topic_count
             && settings.renames.is_empty()
             && settings.selection.begins_with_all();
+        acls.retain(|it| is_whole || it.entry().is_some() || it.may_concern(targets));
+        let source = known_entries(&acls, &mut judgement.borrow_mut());
         let mut plan = Self(if is_whole {
             source
         } else {

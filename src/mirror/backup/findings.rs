@@ -1,8 +1,12 @@
 //! Tells the judgement of completeness what one checkpoint lacks. Pure.
 
 use super::format::{Catalog, Checkpoint, Manifest};
+use crate::check::some_of;
 use crate::completeness::{Judgement, Kind, Part, Stage, TopicFate};
 use kavka_shell::time::iso;
+
+/// For so long, the first copy of a topic that was just created is only lag.
+const NEW_TOPIC_MS: i64 = 60_000;
 
 /// What the user wants of a checkpoint.
 pub(crate) struct Wanted<'a> {
@@ -29,7 +33,12 @@ impl Judgement {
                     "Up to {}, the backup was never complete. {holdup}",
                     iso(checkpoint.at_ms)
                 );
-                judgement.add(Kind::Missing, Part::Records, text.trim_end());
+                // The cause may lie in a topic that is not wanted. Then the manifests decide.
+                let count = catalog.topics.keys().filter(|name| (wanted.topics)(name)).count();
+                let wants_all =
+                    count >= checkpoint.topic_count && lacks.topics.keys().all(|name| (wanted.topics)(name));
+                let kind = if wants_all { Kind::Missing } else { Kind::Lag };
+                judgement.add(kind, Part::Records, text.trim_end());
             }
             Some(at_ms) if !holdup.is_empty() => {
                 let text = format!("What was written after {} may be missing. {holdup}", iso(at_ms));
@@ -73,9 +82,24 @@ impl Judgement {
     }
 
     /// A topic that has once been complete only lags, as when it has just got a new partition.
-    pub(crate) fn manifest(&mut self, manifest: &Manifest, stage: Stage) {
+    pub(crate) fn manifest(&mut self, checkpoint: &Checkpoint, manifest: &Manifest, stage: Stage) {
+        if checkpoint.complete_ms.is_none() && !manifest.groups.is_empty() {
+            let text = format!(
+                "The backup had no positions on {} yet, so these groups begin at its log start: {}.",
+                manifest.topic,
+                some_of(manifest.groups.keys().cloned())
+            );
+            self.add(Kind::Missing, Part::Groups, text);
+        }
         if !manifest.has_caught_up() {
-            let kind = manifest.first_bytes.map_or(stage.shortfall(), |_| Kind::Lag);
+            let is_new = !manifest.may_have_backlog
+                && checkpoint.complete_ms.is_some_and(|ms| ms < manifest.begun_ms)
+                && checkpoint.at_ms.saturating_sub(manifest.begun_ms) < NEW_TOPIC_MS;
+            let kind = if is_new || manifest.first_bytes.is_some() {
+                Kind::Lag
+            } else {
+                stage.shortfall()
+            };
             let text = format!("The backup had only a part of {} by then.", manifest.topic);
             self.add(kind, Part::Records, text);
         }
@@ -102,8 +126,32 @@ mod findings_test {
             partitions: vec![Partition::default()],
             ..Manifest::default()
         };
-        judgement.manifest(&first_copy, Stage::Final);
+        judgement.manifest(&checkpoint, &first_copy, Stage::Final);
         assert!(!judgement.is_complete());
+    }
+
+    #[test]
+    fn first_copy_is_lag_only_if_the_topic_was_just_created() {
+        for (at_ms, may_have_backlog, is_lag) in [
+            (3, false, true),
+            (3, true, false),
+            (2 * NEW_TOPIC_MS, false, false),
+        ] {
+            let checkpoint = Checkpoint {
+                at_ms,
+                complete_ms: Some(1),
+                ..Checkpoint::default()
+            };
+            let manifest = Manifest {
+                begun_ms: 2,
+                may_have_backlog,
+                partitions: vec![Partition::default()],
+                ..Manifest::default()
+            };
+            let mut judgement = Judgement::default();
+            judgement.manifest(&checkpoint, &manifest, Stage::Final);
+            assert_eq!(judgement.is_complete(), is_lag, "{judgement:?}");
+        }
     }
 
     #[test]

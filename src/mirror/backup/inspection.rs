@@ -122,7 +122,10 @@ impl Backup {
         let reads = stream::iter(&catalog.topics).map(|(name, it)| self.read_manifest(name, it.restorable()));
         let mut reads = reads.buffer_unordered(SIDE_BY_SIDE);
         while let Some(manifest) = reads.try_next().await? {
-            judgement.manifest(&manifest, Stage::Final);
+            judgement.manifest(checkpoint, &manifest, Stage::Final);
+        }
+        if let Some(object) = &checkpoint.schemas {
+            self.read_document::<Schemas>(object).await?.judge(&mut judgement);
         }
         if let Some(warning) = checkpoint.last_copy_warning() {
             judgement.add(Kind::DeletedAtSource, Part::Topics, warning);

@@ -10,7 +10,7 @@ use super::format::{Checkpoint, ClockJump};
 use kavka_shell::time::iso;
 
 const JUMP_MIN: Duration = Duration::from_secs(60);
-/// A gap that repeats is the schedule of a cron job, if it is at most a month.
+/// A gap that repeats is the schedule of a cron job. One that is longer than this must repeat twice.
 const SCHEDULE_MS_MAX: i64 = 32 * 24 * 3_600_000;
 pub(super) const WAY_ON: &str = "`kavka backup run --force-expiry` lets them expire.";
 
@@ -48,13 +48,19 @@ impl Keeping {
         let repeats = |jump: ClockJump| jump.gap_ms.abs_diff(gap_ms) <= gap_ms.unsigned_abs() / 4;
         // A job that runs on Mondays and Wednesdays has gaps of two lengths, which take turns.
         let covers = |jump: ClockJump| (gap_ms..=SCHEDULE_MS_MAX).contains(&jump.gap_ms);
+        let is_short = gap_ms <= SCHEDULE_MS_MAX;
+        let is_schedule =
+            |jump: ClockJump| repeats(jump) && (is_short || jump.uncounted_ms / 3 >= gap_ms / 2);
         if gap_ms <= self.usual_gap_ms_max
             || self.recent_jump(last).is_some_and(covers)
-            || (gap_ms <= SCHEDULE_MS_MAX && last.clock_jump.is_some_and(repeats))
+            || last.clock_jump.is_some_and(is_schedule)
         {
             return last.clock_jump;
         }
-        let earlier_ms = self.recent_jump(last).map_or(0, |it| it.uncounted_ms);
+        // If all long gaps added up, nothing would ever expire of a backup that runs now and then.
+        let earlier_ms = self
+            .recent_jump(last)
+            .map_or(0, |it| if is_short { it.uncounted_ms } else { it.gap_ms });
         Some(ClockJump {
             at_ms,
             gap_ms,
@@ -136,6 +142,12 @@ mod keeping_test {
     fn daily_and_weekly_schedules_are_no_jumps() {
         assert_eq!(kept_after(0..=70), (40, false));
         assert_eq!(kept_after((0..=70).step_by(7)), (40, false));
+    }
+
+    #[test]
+    fn runs_that_are_months_apart_still_expire() {
+        assert_eq!(kept_after([0, 90, 181, 273]), (243, false));
+        assert_eq!(kept_after([0, 40, 140, 180, 280, 320]), (150, true));
     }
 
     #[test]

@@ -179,7 +179,8 @@ impl Restore<'_> {
         let wanted = Wanted {
             topics: &|name| settings.selection.matches_topic(name),
             groups: settings.has_groups.then_some(has_group),
-            has_schemas: settings.registry.is_some(),
+            // Where there are schemas, their plan judges just the subjects that these topics need.
+            has_schemas: settings.registry.is_some() && checkpoint.schemas.is_none(),
         };
         judgement.merge(Judgement::of_checkpoint(checkpoint, catalog, &wanted));
         for Target { manifest, .. } in targets {
@@ -188,7 +189,7 @@ impl Restore<'_> {
             } else {
                 Stage::Final
             };
-            judgement.manifest(manifest, stage);
+            judgement.manifest(checkpoint, manifest, stage);
         }
         let trimmed = targets
             .iter()

@@ -268,7 +268,7 @@ impl Recorder<'_> {
             .get(&name)
             .filter(|it| it.phase < RestorePhase::Done && may_be(found, &it.id));
         let is_mirrored = state.topics.get(&name).is_some_and(|it| it.id == id_of(found));
-        ledger.left_out.remove(&name);
+        let was_left_out = ledger.left_out.remove(&name).is_some();
         if restore.is_some() && !is_mirrored && values.as_ref().is_ok_and(configs::is_marked) {
             ledger.being_restored.insert(name);
             return;
@@ -278,10 +278,20 @@ impl Recorder<'_> {
             retention::unmask(values, &name, state);
         }
         match values.and_then(|values| TopicConfigs::of(values, state.topics.get(&name), &Values::new())) {
+            // The broker that was asked has not heard of a new topic yet.
+            Err(MirrorError::Source(error))
+                if error.code() == ErrorCode::UnknownTopicOrPartition
+                    && !was_left_out
+                    && self.has_completed.get() =>
+            {
+                self.needs_survey.set(true)
+            }
             Err(error) => drop(ledger.left_out.insert(name, error.to_string())),
             Ok(mut configs) => {
                 let topic = ledger.topics.entry(name).or_insert_with_key(|name| {
-                    Topic::new(name, id_of(found), fastrand::u64(..), self.now_ms())
+                    let mut topic = Topic::new(name, id_of(found), fastrand::u64(..), self.now_ms());
+                    topic.manifest.may_have_backlog = was_left_out || !self.has_completed.get();
+                    topic
                 });
                 if topic.end.is_none() && may_be(found, &topic.manifest.id) {
                     topic.manifest.min_isr = min_isr;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use plan::SchemaPlan;
 pub(crate) use reader::SchemaReader;
 
+use crate::completeness::{Judgement, Kind, Part};
 use kavka_registry::client::SchemaText;
 use kavka_registry::copying::{SubjectConfig, context_and_name};
 
@@ -35,7 +36,22 @@ struct Version {
     schema: SchemaText,
 }
 
+impl Subject {
+    fn judge(&self, name: &str, judgement: &mut Judgement) {
+        if self.is_outdated {
+            let text = format!("The backup could not read the subject {name}, so it may lack versions.");
+            judgement.add(Kind::Unseen, Part::Schemas, text);
+        }
+    }
+}
+
 impl Schemas {
+    pub fn judge(&self, judgement: &mut Judgement) {
+        self.subjects
+            .iter()
+            .for_each(|(name, it)| it.judge(name, judgement));
+    }
+
     /// For each context, the highest of its ids.
     fn highest_ids(&self) -> BTreeMap<String, u32> {
         let mut ids = BTreeMap::new();

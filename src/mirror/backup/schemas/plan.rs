@@ -170,10 +170,8 @@ impl SchemaPlan {
             match &settings.registry {
                 _ if choice.subjects.is_empty() => Ok(()),
                 Some(registry) => {
-                    for (name, _) in choice.subjects.iter().filter(|(_, it)| it.is_outdated) {
-                        let text =
-                            format!("The backup could not read the subject {name}, so it may lack versions.");
-                        judgement.borrow_mut().add(Kind::Unseen, Part::Schemas, text);
+                    for (name, subject) in &choice.subjects {
+                        subject.judge(name, &mut judgement.borrow_mut());
                     }
                     plan.compare(backup, registry, choice).await
                 }
