@@ -82,7 +82,7 @@ pub(crate) async fn reached_limits(
             by_time.entry(ms).or_default().extend(partitions_of(name, topic));
         }
         if let Some(bytes) = limit(values, BY_SIZE)
-            && partitions_of(name, topic).any(|it| sizes.get(&it).is_none_or(|size| *size >= bytes as u64))
+            && partitions_of(name, topic).iter().any(|it| sizes.get(it).is_none_or(|size| *size >= bytes as u64))
         {
             reached.insert((name.clone(), BY_SIZE));
         }

@@ -2,6 +2,7 @@
 
 use crate::backup::Folder;
 use crate::backup_schemas::damage;
+use crate::mirror::run;
 use crate::mirror_acls::{SECURED, change, commit, create_topics, wait_for_acls};
 use crate::support::node::Node;
 
@@ -114,4 +115,17 @@ fn backup_keeps_the_acls_that_it_may_no_longer_read() {
     backup.expect(&source, "backup run --once", 1, &["reading the ACLs"]);
     backup.expect(&node, "restore --acls", 0, &[]);
     wait_for_acls(&node, "!eve@other");
+}
+
+#[test]
+fn last_time_of_an_emptied_cluster_keeps_its_acls() {
+    let (node, backup) = (Node::start(&SECURED), Folder::new());
+    create_topics(&node, "orders");
+    change(&node, "add", "topic", "!eve@orders");
+    backup.add(&node, "a");
+    run(&node, "topics --delete --topic orders");
+    change(&node, "remove", "topic", "!eve@orders");
+    backup.expect(&node, "backup run --once", 0, &[]);
+    backup.expect(&node, "restore --acls", 0, &["may have been emptied"]);
+    wait_for_acls(&node, "!eve@orders");
 }

@@ -6,6 +6,7 @@
 //! completion   reads the positions, and publishes them when all that was written before is fetched
 //! writing      uploads objects and checkpoints, and is the only job that adds to the store
 //! losses       notes what the cluster has lost, and what a restore has brought back
+//! survival     keeps an emptied cluster's ACLs and schemas away from the old one's records
 //! verdict      says what the backup lacks
 //! report       tells the cluster and Prometheus how old the backup is
 //! ledger       what all those share: how far each partition is, and the records that wait (pure)
@@ -16,6 +17,7 @@ mod intake;
 mod ledger;
 mod losses;
 mod report;
+mod survival;
 mod topics;
 mod verdict;
 mod writing;
@@ -297,15 +299,13 @@ impl Recorder<'_> {
         sleep(self.backup.second / 10).await;
     }
 
-    /// The last checkpoint must not wait long for a cluster that is lost, nor take anything from another.
+    /// The last checkpoint must not wait long for a cluster that is lost.
     async fn unless_stopping<T>(&self, read: LocalBoxFuture<'_, MirrorResult<T>>) -> MirrorResult<T> {
         let stopped = async {
             while !self.is_stopping.get() {
                 self.pause().await;
             }
-            if !self.is_source_replaced.get() {
-                sleep(self.backup.seconds(3)).await;
-            }
+            sleep(self.backup.seconds(3)).await;
         };
         tokio::select! {
             biased;

@@ -82,6 +82,16 @@ impl Recorder<'_> {
         lacks
     }
 
+    /// The last time of a vanished cluster still lacks all that the one before it did.
+    pub(super) fn add_lacks_of_last_copy(&self, lacks: &mut Lacks) {
+        lacks.newer_acls = self.failure_in(READING_ACLS).or(lacks.newer_acls.take());
+        if self.settings.registry.is_some() {
+            let text =
+                "If the registry was lost with the cluster, the schemas of the last records may be missing.";
+            lacks.newer_schemas = self.failure_in(READING_SCHEMAS).or(Some(text.to_owned()));
+        }
+    }
+
     /// Keeps the findings for `kavka status`, and prints the new ones.
     pub(super) fn note_findings(&self, checkpoint: &Checkpoint, catalog: &Catalog) {
         // The line of each checkpoint and the report both tell already how far the backup lags.

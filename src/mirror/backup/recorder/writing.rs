@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::ledger::Topic;
 use super::losses::Losses;
+use super::survival::{Document, Evidence};
 use super::verdict::{READING_ACLS, READING_SCHEMAS, READING_SUBJECTS};
 use super::{COMPLETING, READING_GROUPS, Recorder};
 use crate::backup::acls::read_acls;
@@ -316,7 +317,7 @@ impl<'a> Writer<'a> {
         self.catalog.check_size()
     }
 
-    async fn read_schemas(&mut self) -> MirrorResult<Option<String>> {
+    async fn read_schemas(&mut self) -> Document {
         let (recorder, backup) = (self.recorder, self.recorder.backup);
         let began = Instant::now();
         let schemas = recorder
@@ -340,7 +341,7 @@ impl<'a> Writer<'a> {
     async fn write_beside(
         &self,
         job: &str,
-        read: MirrorResult<Option<String>>,
+        read: Document,
         old: Option<&Object>,
     ) -> MirrorResult<Option<Object>> {
         self.recorder
@@ -364,19 +365,24 @@ impl<'a> Writer<'a> {
     }
 
     /// The schemas are read after the records, which may need the newest.
-    async fn write_schemas_and_acls(&mut self, checkpoint: &mut Checkpoint) -> MirrorResult {
+    async fn write_schemas_and_acls(
+        &mut self,
+        checkpoint: &mut Checkpoint,
+        evidence: &Evidence,
+    ) -> MirrorResult {
         let (recorder, schemas) = (self.recorder, self.read_schemas().await);
-        if let Err(error) = &schemas {
-            checkpoint
-                .holdup
-                .get_or_insert(format!("The schemas are older. {:.1000}", error.to_string()));
-        }
         let acls = read_acls(
             &recorder.brief,
             &recorder.settings.selection,
             checkpoint.acls.is_some(),
         );
         let acls = recorder.unless_stopping(Box::pin(acls)).await;
+        let (acls, schemas) = recorder.unless_emptied(checkpoint, evidence, acls, schemas).await;
+        if let Err(error) = &schemas {
+            checkpoint
+                .holdup
+                .get_or_insert(format!("The schemas are older. {:.1000}", error.to_string()));
+        }
         checkpoint.acls = self
             .write_beside(READING_ACLS, acls, checkpoint.acls.as_ref())
             .await?;
@@ -408,9 +414,7 @@ impl<'a> Writer<'a> {
         }
         let lines = recorder.note_endings(&mut self.catalog.endings, self.number, at_ms);
         let (extent, manifests) = (recorder.extent_of_loss(&self.catalog), self.take_snapshot());
-        let has_records = manifests
-            .iter()
-            .any(|it| it.partitions.iter().any(|it| it.end > 0));
+        let evidence = Evidence::new(extent, &manifests);
         self.losses
             .note_peaks(&mut self.catalog, &manifests, last, checkpoint.oldest);
         self.write_topics(manifests).await?;
@@ -423,12 +427,14 @@ impl<'a> Writer<'a> {
                 checkpoint.complete_ms,
             )
             .await;
-        checkpoint.holds_last_copy =
-            guards_expiry && endings.iter().any(|it| it.is_last_copy || !has_records);
-        // The last time of a vanished cluster must not get the schemas and ACLs of the empty one.
-        if !has_new_disks || last.is_none() {
-            self.write_schemas_and_acls(&mut checkpoint).await?;
-            self.catalog.lacks = recorder.lacks(&checkpoint, std::mem::take(&mut self.catalog.lacks));
+        checkpoint.holds_last_copy = guards_expiry
+            && endings
+                .iter()
+                .any(|it| it.is_last_copy || !evidence.has_records());
+        self.write_schemas_and_acls(&mut checkpoint, &evidence).await?;
+        match last.filter(|_| has_new_disks) {
+            Some(_) => recorder.add_lacks_of_last_copy(&mut self.catalog.lacks),
+            None => self.catalog.lacks = recorder.lacks(&checkpoint, std::mem::take(&mut self.catalog.lacks)),
         }
         checkpoint.topic_count = self.ids.len();
         checkpoint.catalog = self

@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 pub(crate) use plan::SchemaPlan;
 pub(crate) use reader::SchemaReader;
 
+use crate::MirrorResult;
 use crate::completeness::{Judgement, Kind, Part};
+use crate::error::refuse;
 use kavka_registry::client::SchemaText;
 use kavka_registry::copying::{SubjectConfig, context_and_name};
 
@@ -52,6 +54,31 @@ impl Schemas {
             .for_each(|(name, it)| it.judge(name, judgement));
     }
 
+    /// Adds the versions of `newer`, and removes nothing. It fails if the registry has begun anew, so that an
+    /// id or a version now means another schema.
+    pub fn extended_by(mut self, newer: Self) -> MirrorResult<Self> {
+        let (mut texts, mut ids) = (BTreeMap::new(), BTreeMap::new());
+        for (name, subject) in self.subjects.iter().chain(&newer.subjects) {
+            for (number, Version { id, schema, .. }) in &subject.versions {
+                let text = texts.insert((context_and_name(name).0, id), &schema.text);
+                if text.is_some_and(|it| *it != schema.text)
+                    || ids.insert((name, number), id).is_some_and(|it| it != id)
+                {
+                    refuse!("The registry has begun anew, so this time keeps the schemas of the one before.");
+                }
+            }
+        }
+        for (name, mut subject) in newer.subjects {
+            let (versions, is_outdated) = (std::mem::take(&mut subject.versions), subject.is_outdated);
+            let kept = self.subjects.entry(name).or_insert(subject);
+            kept.is_outdated |= is_outdated;
+            for (number, version) in versions {
+                kept.versions.entry(number).or_insert(version);
+            }
+        }
+        Ok(self)
+    }
+
     /// For each context, the highest of its ids.
     fn highest_ids(&self) -> BTreeMap<String, u32> {
         let mut ids = BTreeMap::new();
@@ -61,5 +88,32 @@ impl Schemas {
             *highest = subject.versions.values().map(|it| it.id).fold(*highest, u32::max);
         }
         ids
+    }
+}
+
+#[cfg(test)]
+mod schemas_test {
+    use serde_json::json;
+
+    use super::*;
+
+    fn only(subject: &str, id: u32, text: &str) -> Schemas {
+        let versions = json!({ "1": { "id": id, "is_deleted": false, "schema": text } });
+        let entry = json!({ "is_shared": false, "is_outdated": false, "config": {}, "versions": versions });
+        serde_json::from_str(&json!({ "subjects": { subject: entry } }).to_string()).unwrap()
+    }
+
+    #[test]
+    fn registry_that_has_begun_anew_adds_nothing() {
+        let count = |newer| {
+            only("a", 1, "int")
+                .extended_by(newer)
+                .ok()
+                .map(|it| it.subjects.len())
+        };
+        assert_eq!(count(Schemas::default()), Some(1));
+        assert_eq!(count(only("b", 2, "long")), Some(2));
+        assert_eq!(count(only("b", 1, "long")), None);
+        assert_eq!(count(only("a", 2, "long")), None);
     }
 }
