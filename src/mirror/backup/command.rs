@@ -253,6 +253,7 @@ pub fn open(call: &Call, writes: bool) -> ToolResult<Backup> {
         print: printer(std::io::stdout, writes),
         print_remark: printer(std::io::stderr, writes),
         second: Duration::from_secs(1),
+        budgets: Default::default(),
     })
 }
 

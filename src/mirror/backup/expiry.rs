@@ -1,7 +1,10 @@
 //! Deletes the checkpoints that no longer count, and then the objects that only they have needed.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::Backup;
 use super::format::{CLUSTER, Catalog, Checkpoint, Key, Object, Piece, TOPICS, checkpoint_key};
@@ -9,7 +12,8 @@ use super::walk::Walk;
 use crate::MirrorResult;
 use crate::error::refuse;
 
-const KEYS_IN_MEMORY: usize = 100_000;
+const TOPICS_AT_ONCE: usize = 32;
+const KEYS_IN_MEMORY: usize = 1024;
 const DELETIONS_AT_ONCE: usize = 32;
 
 /// What the oldest checkpoint needs.
@@ -53,24 +57,18 @@ impl Backup {
         }
         let needs = self.needs_of(&oldest).await?;
         for folder in [TOPICS, CLUSTER] {
-            loop {
-                // They are sorted, because a directory syncs once for neighbours.
-                let mut keys = BTreeSet::new();
-                self.visit_keys(folder, &mut |key| {
-                    if Key::parse(key).is_some_and(|it| it.number <= last_number && !needs.has(&it)) {
-                        keys.insert(key.to_owned());
-                    }
-                    keys.len() < KEYS_IN_MEMORY
-                })
-                .await?;
-                let keys = Vec::from_iter(keys);
-                for keys in keys.chunks(DELETIONS_AT_ONCE) {
-                    self.delete_unless_locked(keys).await?;
+            let mut keys = BTreeSet::new();
+            self.visit_keys(folder, async |key| {
+                if Key::parse(key).is_some_and(|it| it.number <= last_number && !needs.has(&it)) {
+                    keys.insert(key.to_owned());
                 }
-                if keys.len() < KEYS_IN_MEMORY {
-                    break;
+                if keys.len() >= KEYS_IN_MEMORY {
+                    self.delete_all(std::mem::take(&mut keys)).await?;
                 }
-            }
+                Ok(())
+            })
+            .await?;
+            self.delete_all(keys).await?;
         }
         match needs.doubted.first() {
             Some(folder) => {
@@ -78,6 +76,14 @@ impl Backup {
             }
             None => refusal,
         }
+    }
+
+    /// They are sorted, because a directory syncs once for neighbours.
+    async fn delete_all(&self, keys: BTreeSet<String>) -> MirrorResult {
+        for keys in Vec::from_iter(keys).chunks(DELETIONS_AT_ONCE) {
+            self.delete_unless_locked(keys).await?;
+        }
+        Ok(())
     }
 
     async fn delete_unless_locked(&self, keys: &[String]) -> MirrorResult {
@@ -109,29 +115,40 @@ impl Backup {
             .chain(&checkpoint.schemas)
             .chain([&checkpoint.catalog])
             .for_each(|it| needs.add(it));
-        for (topic, entry) in &catalog.topics {
-            for object in entry.manifests() {
-                needs.add(object);
-                let mut note = |piece: &Piece| {
-                    needs.add(&piece.object);
-                    piece.level > 0
-                };
-                // A walk that reads no records stops only at damage.
-                let walked = match self.read_manifest(topic, object).await {
-                    Ok(manifest) => {
-                        Walk::new(self, &manifest, manifest.starts())
-                            .next(&mut note)
-                            .await
-                    }
-                    Err(error) => Err(error),
-                };
-                match walked {
-                    Ok(None) => {}
-                    Err(error) if !error.is_loss() => return Err(error),
-                    _ => drop(needs.doubted.insert(object.parts()?.folder.to_owned())),
-                }
-            }
+        let needs = RefCell::new(needs);
+        let manifests = catalog
+            .topics
+            .iter()
+            .flat_map(|(topic, entry)| entry.manifests().map(move |it| (topic, it)));
+        let walks = stream::iter(manifests).map(|(topic, object)| self.add_needs(topic, object, &needs));
+        walks.buffer_unordered(TOPICS_AT_ONCE).try_collect::<()>().await?;
+        Ok(needs.take())
+    }
+
+    async fn add_needs(&self, topic: &str, object: &Object, needs: &RefCell<Needs>) -> MirrorResult {
+        needs.borrow_mut().add(object);
+        let note = |piece: &Piece| {
+            needs.borrow_mut().add(&piece.object);
+            piece.level > 0
+        };
+        // A walk that reads no records stops only at damage.
+        let walked = match self.read_manifest(topic, object).await {
+            Ok(manifest) => Walk::new(self, &manifest, manifest.starts(), &note)
+                .next()
+                .await
+                .map(|it| it.map(drop)),
+            Err(error) => Err(error),
+        };
+        match walked {
+            Ok(None) => {}
+            Err(error) if !error.is_loss() => return Err(error),
+            _ => drop(
+                needs
+                    .borrow_mut()
+                    .doubted
+                    .insert(object.parts()?.folder.to_owned()),
+            ),
         }
-        Ok(needs)
+        Ok(())
     }
 }

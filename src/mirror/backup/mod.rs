@@ -3,7 +3,8 @@
 //! ```text
 //! command         the command line
 //! recorder/       the process that writes a backup
-//! inspection      lists and verifies
+//! inspection      lists the times
+//! verification    reads and checks all objects
 //! findings        what a checkpoint lacks (pure)
 //! keeping         which times may expire (pure)
 //! expiry          deletes what no kept time needs
@@ -11,6 +12,7 @@
 //! timeline        finds the checkpoint of a time
 //! walk            goes through the objects that hold the records of one topic
 //! objects         reads and writes objects, with time limits and hashes
+//! budgets         bounds the open requests, and the records that are read ahead
 //! format, runs    the documents and their keys; the objects with records (pure)
 //! ```
 //!
@@ -23,6 +25,7 @@
 //! most 7, is never needed again. Deleting it is safe at any time, whatever other processes do.
 
 pub(crate) mod acls;
+pub(crate) mod budgets;
 pub(crate) mod command;
 mod expiry;
 pub(crate) mod findings;
@@ -33,16 +36,20 @@ mod inspection;
 mod keeping;
 mod objects;
 mod recorder;
+#[cfg(test)]
+mod round_trips_test;
 pub(crate) mod runs;
 pub(crate) mod schemas;
 #[cfg(any(test, feature = "testing"))]
 pub mod test_support;
 pub(crate) mod timeline;
+mod verification;
 pub(crate) mod walk;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use budgets::Budgets;
 pub use format::Checkpoint;
 pub use recorder::Recording;
 
@@ -63,6 +70,7 @@ pub struct Backup {
     pub print_remark: Print,
     /// All fixed periods are multiples of this. The simulation shortens it.
     pub second: Duration,
+    pub budgets: Budgets,
 }
 
 impl Backup {

@@ -49,7 +49,10 @@ impl Backup {
         // Damage may have happened on the way, so it is believed only the third time.
         let mut doubts = 0..2;
         loop {
-            match timeout(limit, attempt()).await.unwrap_or_else(|_| Err(silence())) {
+            let share = self.budgets.requests.take(1).await;
+            let result = timeout(limit, attempt()).await.unwrap_or_else(|_| Err(silence()));
+            drop(share);
+            match result {
                 Err(StoreError::Unavailable(_)) if self.may_retry(&mut first_failure) => {
                     sleep(self.second).await
                 }
@@ -196,29 +199,36 @@ impl Backup {
         Ok(self.call(0, &|| self.bucket.delete(&paths)).await?)
     }
 
-    /// Hands each key below `folder` to `visit`, until that returns false. A listing that fails begins anew,
-    /// so a key may come several times.
-    pub(super) async fn visit_keys(&self, folder: &str, visit: &mut dyn FnMut(&str) -> bool) -> MirrorResult {
+    /// Hands each key below `folder` to `visit`. A listing that fails begins anew, so a key may come twice.
+    pub(super) async fn visit_keys(
+        &self,
+        folder: &str,
+        mut visit: impl AsyncFnMut(&str) -> MirrorResult,
+    ) -> MirrorResult {
         let mut first_failure = None;
         loop {
-            match self.list_once(folder, visit).await {
-                Err(StoreError::Unavailable(_)) if self.may_retry(&mut first_failure) => {
+            match self.list_once(folder, &mut visit).await {
+                Err(MirrorError::Store(StoreError::Unavailable(_))) if self.may_retry(&mut first_failure) => {
                     sleep(self.second).await
                 }
-                result => return Ok(result?),
+                result => return result,
             }
         }
     }
 
-    async fn list_once(&self, folder: &str, visit: &mut dyn FnMut(&str) -> bool) -> StoreResult<()> {
+    async fn list_once(
+        &self,
+        folder: &str,
+        visit: &mut impl AsyncFnMut(&str) -> MirrorResult,
+    ) -> MirrorResult {
         let folder = self.prefix.clone() + folder;
         let mut paths = self.bucket.list(&folder);
         while let Some(path) = timeout(self.seconds(CALL_SECONDS), paths.next())
             .await
             .map_err(|_| silence())?
         {
-            if !path?.strip_prefix(&self.prefix).is_none_or(&mut *visit) {
-                break;
+            if let Some(key) = path?.strip_prefix(&self.prefix) {
+                visit(key).await?;
             }
         }
         Ok(())
@@ -227,4 +237,4 @@ impl Backup {
 
 #[cfg(test)]
 #[path = "objects_test.rs"]
-mod objects_test;
+pub(super) mod objects_test;

@@ -63,7 +63,7 @@ impl Bucket for Locked {
     }
 }
 
-fn backup_in(bucket: impl Bucket) -> Backup {
+pub fn backup_in(bucket: impl Bucket) -> Backup {
     Backup {
         url: String::new(),
         bucket: Arc::new(bucket),
@@ -72,6 +72,7 @@ fn backup_in(bucket: impl Bucket) -> Backup {
         print: Box::new(|_| {}),
         print_remark: Box::new(|_| {}),
         second: Duration::from_millis(20),
+        budgets: Default::default(),
     }
 }
 

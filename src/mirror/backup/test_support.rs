@@ -75,6 +75,7 @@ pub fn read_edited(mut input: &[u8]) -> String {
         print: Box::new(move |line| lines.borrow_mut().push(line.to_owned())),
         print_remark: Box::new(|_| {}),
         second: Duration::from_secs(1),
+        budgets: Default::default(),
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()

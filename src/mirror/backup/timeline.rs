@@ -22,9 +22,9 @@ impl Backup {
     /// The numbers of all checkpoints that exist, in rising order.
     pub(super) async fn checkpoint_numbers(&self) -> MirrorResult<Vec<u64>> {
         let mut numbers = std::collections::BTreeSet::new();
-        self.visit_keys(CHECKPOINTS, &mut |key| {
+        self.visit_keys(CHECKPOINTS, async |key| {
             numbers.extend(checkpoint_number(key));
-            true
+            Ok(())
         })
         .await?;
         Ok(Vec::from_iter(numbers))

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{Restore, Target};
+use crate::backup::budgets::REQUESTS_AT_ONCE;
 use crate::backup::findings::Wanted;
 use crate::backup::format::{Catalog, Checkpoint, Object};
 use crate::check::some_of;
@@ -70,7 +71,9 @@ impl Restore<'_> {
             Err(error) => self.leave_out(target, error),
             Ok(()) => Ok(()),
         });
-        fits.buffer_unordered(SIDE_BY_SIDE).try_collect::<()>().await?;
+        fits.buffer_unordered(4 * SIDE_BY_SIDE)
+            .try_collect::<()>()
+            .await?;
         self.drop_unfinished(&mut targets);
         if targets.is_empty() {
             self.conclude(&checkpoint)?;
@@ -96,12 +99,15 @@ impl Restore<'_> {
     async fn read_targets(&self, checkpoint: &Checkpoint, catalog: &Catalog) -> MirrorResult<Vec<Target>> {
         let reads = stream::iter(&catalog.topics)
             .map(async |(name, it)| (name, self.target(name, it.restorable(), checkpoint.at_ms).await));
-        let (mut reads, mut targets) = (reads.buffered(SIDE_BY_SIDE), Vec::new());
-        while let Some((name, read)) = reads.next().await {
+        let (reads, mut targets): (Vec<_>, _) =
+            (reads.buffered(REQUESTS_AT_ONCE).collect().await, Vec::new());
+        if reads.iter().any(|(_, read)| read.is_err()) {
+            self.check_not_expired(checkpoint).await?;
+        }
+        for (name, read) in reads {
             let Err(error) = read.map(|target| targets.push(target)) else {
                 continue;
             };
-            self.check_not_expired(checkpoint).await?;
             self.shortfalls.borrow_mut().entry(name.clone()).or_default();
             match error.is_loss() {
                 true if self.settings.skips_damaged => self.backup.say(format!(

@@ -1,4 +1,4 @@
-//! Appends the records of a backup. While one object is appended, the next is read.
+//! Appends the records of a backup. While one wave of objects is appended, the next is read.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -21,8 +21,9 @@ use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
 use kavka_protocol::ErrorCode;
 use kavka_shell::units::bytes;
 
-/// Each holds about four objects in memory.
-const TOPICS_AT_ONCE: usize = 4;
+/// Each topic that is being filled can have a connection to each broker.
+const CONNECTIONS_MAX: usize = 96;
+const TOPICS_AT_ONCE_MIN: usize = 4;
 /// A topic gives up after so long without an append.
 const PATIENCE_SECONDS: u32 = 60;
 
@@ -55,18 +56,21 @@ impl Restore<'_> {
             knows_earlier_gaps: Cell::new(false),
             failing_since: Cell::new(None),
         }));
+        let brokers = self.destination.nodes().await.at_destination()?.len();
         let mut results = stream::iter(&fillings)
-            .map(async |it| (it, it.run().await))
-            .buffer_unordered(TOPICS_AT_ONCE);
+            .map(async |filling| {
+                let Err(error) = filling.run().await else {
+                    return Ok(());
+                };
+                self.check_not_expired(checkpoint).await?;
+                self.note_shortfall(filling.target, filling.ends.iter().map(Cell::get).enumerate());
+                self.set_aside(&filling.target.name, error)
+            })
+            .buffer_unordered((CONNECTIONS_MAX / brokers.max(1)).max(TOPICS_AT_ONCE_MIN));
         let mut next_line = Instant::now() + self.backup.seconds(2);
         loop {
             match tokio::time::timeout_at(next_line, results.next()).await {
-                Ok(Some((filling, Err(error)))) => {
-                    self.check_not_expired(checkpoint).await?;
-                    self.note_shortfall(filling.target, filling.ends.iter().map(Cell::get).enumerate());
-                    self.set_aside(&filling.target.name, error)?;
-                }
-                Ok(Some((_, Ok(())))) => {}
+                Ok(Some(result)) => result?,
                 Ok(None) => return Ok(()),
                 Err(_) => {
                     self.tell_of_progress(&fillings);
@@ -140,44 +144,40 @@ impl Filling<'_> {
         if self.target.entry.has_gaps && !self.knows_earlier_gaps.get() {
             self.find_earlier_gaps().await?;
         }
-        let mut walk = Walk::new(
-            self.restore.backup,
-            manifest,
-            self.ends.iter().map(Cell::get).collect(),
-        );
-        let all = &mut |_: &Piece| true;
-        let mut next = walk.next(all).await?;
-        while let Some(Step { spans, copies }) = next {
-            let skipped = spans
-                .iter()
-                .filter(|_| copies.is_err())
-                .map(|it| it.end - it.start)
-                .fold(0, i64::saturating_add);
-            let copies = match copies {
-                Ok(copies) => copies,
-                Err(damage) => Box::pin(self.skip(&here, &spans, damage)).await?,
-            };
-            let (read, appended) = join(walk.next(all), self.append(&here, &spans, copies)).await;
+        let from = self.ends.iter().map(Cell::get).collect();
+        let mut walk = Walk::new(self.restore.backup, manifest, from, &|_| true);
+        let mut next = walk.next().await?;
+        while let Some(step) = next {
+            let (read, appended) = join(walk.next(), self.take(&here, step)).await;
             appended?;
-            self.restore
-                .skipped_offsets
-                .update(|sum| sum.saturating_add(skipped));
             next = read?;
         }
+        Ok(())
+    }
+
+    async fn take(&self, here: &Metadata, step: Step<'_>) -> MirrorResult {
+        let damage = match step.copies {
+            Ok(copies) => return self.append(here, &step.spans, copies).await,
+            Err(damage) => damage,
+        };
+        let fillers = Box::pin(self.skip(here, &step.spans, damage)).await?;
+        self.append(here, &step.spans, fillers).await?;
+        let counts = step.spans.iter().map(|it| it.end - it.start);
+        self.restore
+            .skipped_offsets
+            .update(|sum| counts.fold(sum, i64::saturating_add));
         Ok(())
     }
 
     /// An earlier run may have skipped objects before it died, and only reading them again tells which.
     async fn find_earlier_gaps(&self) -> MirrorResult {
         let (backup, manifest) = (self.restore.backup, &self.target.manifest);
-        let mut walk = Walk::new(backup, manifest, manifest.starts());
         let is_passed = |span: &Span| {
             span.start.max(manifest.partitions[span.partition].start) < self.ends[span.partition].get()
         };
-        while let Some(step) = walk
-            .next(&mut |piece: &Piece| piece.spans.iter().any(is_passed))
-            .await?
-        {
+        let is_read = |piece: &Piece| piece.spans.iter().any(is_passed);
+        let mut walk = Walk::new(backup, manifest, manifest.starts(), &is_read);
+        while let Some(step) = walk.next().await? {
             if let Err(damage) = step.copies {
                 backup.say(format!("Warning: {damage} An earlier run may have skipped them."));
                 self.note_gaps(&step.spans);

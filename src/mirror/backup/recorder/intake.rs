@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::Recorder;
 use super::ledger::Cause;
-use crate::backup::format::{Catalog, Manifest, Partition};
+use crate::backup::format::{Catalog, Manifest, Partition, Piece};
 use crate::backup::runs::Run;
 use crate::backup::walk::Walk;
 use crate::error::{refuse, stop};
@@ -73,9 +73,14 @@ impl StoredLogs for Recorder<'_> {
             let index = name.partition as usize;
             let mut from = Vec::from_iter(manifest.partitions.iter().map(|it| it.end));
             from[index] = offset.max(manifest.partitions[index].start);
-            let step = Walk::new(self.backup, &manifest, from)
-                .next(&mut |_| true)
-                .await?;
+            let first = from[index];
+            let has_first = |piece: &Piece| {
+                piece
+                    .spans
+                    .iter()
+                    .any(|it| it.partition == index && it.start <= first)
+            };
+            let step = Walk::new(self.backup, &manifest, from, &has_first).next().await?;
             match step.map_or(Ok(Vec::new()), |it| it.copies) {
                 Ok(mut copies) => Ok(copies.pop().unwrap_or_default().bytes.freeze()),
                 Err(damage) => stop!("The backup of {name} cannot be compared with the source. {damage}"),

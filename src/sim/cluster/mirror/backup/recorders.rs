@@ -90,6 +90,7 @@ impl Sites {
                 print,
                 print_remark,
                 second: SECOND,
+                budgets: Default::default(),
             };
             run(&backup, Cluster::new(ClientSettings::new(&properties).unwrap())).await
         });

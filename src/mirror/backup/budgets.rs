@@ -1,0 +1,47 @@
+//! Bounds what one process asks of the store at once. Whoever asks first is served first, so no topic
+//! starves.
+//!
+//! A future that is not polled keeps its share. So a stream of reads must be finished or dropped before its
+//! consumer reads anything else.
+
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// Each request has a socket, and some systems give a process only 256 descriptors.
+pub(crate) const REQUESTS_AT_ONCE: usize = 128;
+/// Records are in memory up to three times on their way from an object into a request.
+const RECORD_BYTES: usize = 40 << 20;
+
+pub(super) type Share<'a> = Option<SemaphorePermit<'a>>;
+
+pub(super) struct Budget {
+    free: Semaphore,
+    total: usize,
+}
+
+pub struct Budgets {
+    pub(super) requests: Budget,
+    pub(super) record_bytes: Budget,
+}
+
+impl Budget {
+    pub fn new(total: usize) -> Self {
+        Self {
+            free: Semaphore::new(total),
+            total,
+        }
+    }
+
+    /// Whoever needs more than the whole budget gets all of it.
+    pub async fn take(&self, amount: usize) -> Share<'_> {
+        self.free.acquire_many(amount.min(self.total) as u32).await.ok()
+    }
+}
+
+impl Default for Budgets {
+    fn default() -> Self {
+        Self {
+            requests: Budget::new(REQUESTS_AT_ONCE),
+            record_bytes: Budget::new(RECORD_BYTES),
+        }
+    }
+}
