@@ -6,6 +6,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{Schemas, Subject};
@@ -117,6 +118,19 @@ impl<'a> Choice<'a> {
         });
         Ok(())
     }
+}
+
+/// After a failure it still waits for the calls under way, which could otherwise overtake later ones.
+async fn for_each<T>(
+    items: impl IntoIterator<Item = T>,
+    call: impl AsyncFn(T) -> MirrorResult,
+) -> MirrorResult {
+    let mut items = items.into_iter().peekable();
+    while items.peek().is_some() {
+        let calls = items.by_ref().take(SIDE_BY_SIDE).map(|item| call(item));
+        join_all(calls).await.into_iter().collect::<MirrorResult>()?;
+    }
+    Ok(())
 }
 
 /// Fails if the subject has a mode of its own, which an import would replace.
@@ -285,12 +299,9 @@ impl SchemaPlan {
         .await?;
         let imported = self.import(registry, judgement).await;
         // Producers need these subjects even if the import has failed.
-        let ended = async {
-            for name in self.subjects.keys() {
-                registry.end_import(name).await.at_destination()?;
-            }
-            Ok(())
-        };
+        let ended = for_each(self.subjects.keys(), async |name| {
+            registry.end_import(name).await.at_destination()
+        });
         imported.and(ended.await)?;
         self.change_entries(&|name, _| Change::remove::<SubjectEntry>(name))
             .await?;
@@ -308,7 +319,7 @@ impl SchemaPlan {
 
     /// A version that the registry refuses does not keep out the others, nor any topic.
     async fn import(&self, registry: &RegistryClient, judgement: &RefCell<Judgement>) -> MirrorResult {
-        for (name, (entry, _)) in &self.subjects {
+        for_each(&self.subjects, async |(name, (entry, _))| {
             registry.begin_import(name).await.at_destination()?;
             if entry.sets_config {
                 // The registry would change the texts, and then not know them under another subject.
@@ -317,42 +328,72 @@ impl SchemaPlan {
                     .await
                     .at_destination()?;
             }
-        }
-        for Wanted { version: it, .. } in self.versions.iter().filter(|it| it.is_missing) {
-            match registry.import(it).await.at_destination() {
-                Err(MirrorError::Refused(why)) => {
-                    let text = format!("Version {} of {} is refused. {why}", it.version, it.subject);
-                    judgement.borrow_mut().add(Kind::LeftOut, Part::Schemas, text);
+            Ok(())
+        })
+        .await?;
+        for round in self.rounds(|it| it.is_missing) {
+            for_each(round, async |it| {
+                match registry.import(it).await.at_destination() {
+                    Err(MirrorError::Refused(why)) => {
+                        let text = format!("Version {} of {} is refused. {why}", it.version, it.subject);
+                        judgement.borrow_mut().add(Kind::LeftOut, Part::Schemas, text);
+                        Ok(())
+                    }
+                    imported => imported,
                 }
-                imported => imported?,
-            }
+            })
+            .await?;
         }
+        let must_go = |Wanted {
+                           version: it,
+                           is_deleted,
+                           ..
+                       }: &Wanted| {
+            let entry = self.subjects.get(&it.subject);
+            *is_deleted && entry.is_some_and(|(entry, _)| entry.to_delete.contains(&it.version))
+        };
         // A version can be deleted only after those that refer to it.
-        for Wanted { version: it, .. } in self.versions.iter().rev().filter(|it| it.is_deleted) {
-            if self
-                .subjects
-                .get(&it.subject)
-                .is_some_and(|(entry, _)| entry.to_delete.contains(&it.version))
-            {
+        for round in self.rounds(must_go).into_iter().rev() {
+            for_each(round, async |it| {
                 match registry.delete(&it.subject, Some(it.version), false).await {
-                    Err(
-                        RegistryCallError::Refused { status: 404, .. }
-                        | RegistryCallError::Refused {
-                            code: STILL_REFERRED_TO,
-                            ..
-                        },
-                    ) => {}
-                    deleted => drop(deleted.at_destination()?),
+                    Err(RegistryCallError::Refused { status, code, .. })
+                        if status == 404 || code == STILL_REFERRED_TO =>
+                    {
+                        Ok(())
+                    }
+                    deleted => deleted.map(drop).at_destination(),
                 }
-            }
+            })
+            .await?;
         }
-        for (name, (_, config)) in self.subjects.iter().filter(|(_, (it, _))| it.sets_config) {
+        let configured = self.subjects.iter().filter(|(_, (it, _))| it.sets_config);
+        for_each(configured, async |(name, (_, config))| {
             registry
                 .replace_config(name, config.clone())
                 .await
-                .at_destination()?;
+                .at_destination()
+        })
+        .await
+    }
+
+    /// A version comes in a later round than those before it in its subject, and those that it refers to.
+    fn rounds(&self, is_taken: impl Fn(&Wanted) -> bool) -> Vec<Vec<&SubjectVersion>> {
+        let (mut rounds, mut last_rounds) =
+            (BTreeMap::<usize, Vec<_>>::new(), BTreeMap::<String, usize>::new());
+        for wanted in &self.versions {
+            let it = &wanted.version;
+            let mut round = last_rounds.get(&it.subject).map_or(0, |last| last + 1);
+            for reference in it.schema.references() {
+                let referred = last_rounds.get(&reference.subject_seen_from(&it.subject));
+                round = round.max(referred.map_or(0, |last| last + 1));
+            }
+            last_rounds.insert(it.subject.clone(), round);
+            rounds
+                .entry(round)
+                .or_default()
+                .extend(is_taken(wanted).then_some(it));
         }
-        Ok(())
+        rounds.into_values().collect()
     }
 
     /// Keeps a new registry from giving out the ids that a later restore of the other topics needs.
