@@ -36,6 +36,8 @@ const EXAMPLE: &str = "Examples:
   kavka restore --from s3://bucket/prod --topics orders
 docs/backup.md says what a restore promises.";
 const OBJECT_BYTES: usize = 8 << 20;
+/// In a small container, the drafts get a quarter of its memory instead.
+const DRAFT_BYTES_MAX: u64 = 256 << 20;
 const MINUTE: Duration = Duration::from_secs(60);
 /// Each flag has the key that a mirror has for it, and its help.
 const SELECTION: [(&str, &str, &str); 4] = [
@@ -342,6 +344,7 @@ async fn record(call: &Call) -> ToolResult {
         bytes_per_second,
         metrics_listener: flags.text("metrics-listener")?.map(str::to_owned),
         object_bytes: OBJECT_BYTES,
+        draft_bytes: DRAFT_BYTES_MAX.min(kavka_io::memory::usable_bytes() / 4) as usize,
     };
     Ok(open(call, true)?
         .run(&recording, Box::pin(async { drop(await_signal().await) }))

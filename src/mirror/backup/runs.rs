@@ -88,6 +88,21 @@ impl Run {
 }
 
 impl Draft {
+    /// Returns by how much its memory has grown. Doubling would waste up to half of that memory.
+    pub fn make_room(&mut self, run: &Run, object_bytes: usize) -> usize {
+        let (needed, before) = (self.bytes.len() + run.size(), self.bytes.capacity());
+        if needed > before {
+            // A busy topic will fill the object, and each further step would copy it again.
+            let wanted = if needed > object_bytes / 4 {
+                object_bytes
+            } else {
+                before + before / 8
+            };
+            self.bytes.reserve_exact(wanted.max(needed) - self.bytes.len());
+        }
+        self.bytes.capacity() - before
+    }
+
     /// It copies the batches, because a slice would keep the whole response in memory.
     pub fn push(&mut self, partition: usize, start: i64, run: &Run) {
         self.bytes.put_u32(partition as u32);

@@ -14,8 +14,10 @@ use crate::{MirrorError, MirrorResult};
 use kavka_concepts::TopicPartition;
 use kavka_io::switches::{Rule, is_off};
 
-/// The records of so many objects may be in memory. Half of them may be in drafts that still grow.
-const OBJECTS_IN_MEMORY: usize = 8;
+/// The shares of the drafts' memory for those that still grow, and for those that wait for their upload. The
+/// rest is for the fetches that are under way when the ledger becomes full.
+const GROWING_PERCENT: usize = 72;
+const READY_PERCENT: usize = 20;
 
 #[derive(Default)]
 pub(super) struct Ledger {
@@ -37,10 +39,11 @@ pub(super) struct Ledger {
     pub wants_checkpoint: bool,
     /// The drafts that are ready, each with its generation's folder.
     pub ready: Vec<(String, Draft)>,
-    /// The bytes of all drafts until they are uploaded, and of those that still grow.
-    pub held_bytes: usize,
+    /// The memory of the drafts that are ready or being uploaded, and of those that still grow.
+    pub ready_bytes: usize,
     growing_bytes: usize,
     object_bytes: usize,
+    draft_bytes: usize,
 }
 
 #[derive(Default)]
@@ -185,15 +188,16 @@ impl Topic {
 }
 
 impl Ledger {
-    pub fn new(object_bytes: usize) -> Self {
+    pub fn new(object_bytes: usize, draft_bytes: usize) -> Self {
         Self {
             object_bytes,
+            draft_bytes,
             ..Self::default()
         }
     }
 
     pub fn is_full(&self) -> bool {
-        self.held_bytes >= OBJECTS_IN_MEMORY * self.object_bytes
+        self.ready_bytes > self.draft_bytes / 100 * READY_PERCENT
     }
 
     /// Each has the folder of its generation.
@@ -274,30 +278,26 @@ impl Ledger {
         }
         let is_too_large = topic.draft.bytes.len() + run.size() > object_bytes;
         let full = is_too_large.then(|| (topic.manifest.folder.clone(), std::mem::take(&mut topic.draft)));
-        if topic.draft.bytes.len() + run.size() > object_bytes / 4 {
-            // Growing by steps would copy it again, and could double its memory.
-            topic
-                .draft
-                .bytes
-                .reserve_exact(object_bytes.max(run.size()) - topic.draft.bytes.len());
-        }
+        let growth = topic.draft.make_room(run, object_bytes);
         topic.draft.push(index, offset, run);
         topic.manifest.bytes = topic.manifest.bytes.saturating_add(run.batches.len() as u64);
         let partition = &mut topic.manifest.partitions[index];
         (partition.end, partition.last_batch) = (run.end, run.last_batch);
-        self.held_bytes += run.size();
-        self.growing_bytes += run.size();
+        self.growing_bytes += growth;
         self.make_ready(full);
-        if self.growing_bytes > OBJECTS_IN_MEMORY / 2 * object_bytes {
-            let largest = self.topics.values().map(|it| it.draft.bytes.len()).max();
+        if self.growing_bytes > self.draft_bytes / 100 * GROWING_PERCENT {
+            let largest = self.topics.values().map(|it| it.draft.bytes.capacity()).max();
             self.close_drafts(largest.unwrap_or(0) / 2);
         }
         Ok(())
     }
 
-    /// Makes the drafts ready that have more than so many bytes.
+    /// Makes the drafts ready that take more than so many bytes of memory.
     pub fn close_drafts(&mut self, bytes: usize) {
-        let topics = self.topics.values_mut().filter(|it| it.draft.bytes.len() > bytes);
+        let topics = self
+            .topics
+            .values_mut()
+            .filter(|it| it.draft.bytes.capacity() > bytes);
         let drafts =
             Vec::from_iter(topics.map(|it| (it.manifest.folder.clone(), std::mem::take(&mut it.draft))));
         self.make_ready(drafts);
@@ -305,7 +305,8 @@ impl Ledger {
 
     fn make_ready(&mut self, drafts: impl IntoIterator<Item = (String, Draft)>) {
         for (folder, draft) in drafts.into_iter().filter(|(_, it)| !it.bytes.is_empty()) {
-            self.growing_bytes -= draft.bytes.len();
+            self.growing_bytes -= draft.bytes.capacity();
+            self.ready_bytes += draft.bytes.capacity();
             self.ready.push((folder, draft));
         }
     }
@@ -334,5 +335,55 @@ impl Ledger {
                 (self.version, self.renewals) = (self.version + 1, self.renewals + 1);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod ledger_test {
+    use super::*;
+
+    /// This is a tenth of 1,000 topics that take 5 MB a second, with a tenth of the memory.
+    #[test]
+    fn minute_of_many_topics_makes_two_objects_each_within_the_memory() {
+        let (mut ledger, mut objects) = (Ledger::new(8 << 20, (256 << 20) / 10), 0);
+        let routes = Vec::from_iter((0..100).map(|index| {
+            let name = index.to_string();
+            let source = Place {
+                name: TopicPartition::new(name.as_str(), 0),
+                topic_id: uuid::Uuid::nil(),
+                leader: 1,
+                epoch: 0,
+            };
+            ledger
+                .topics
+                .entry(name)
+                .or_default()
+                .set_places(vec![Ok(source.clone())]);
+            Route {
+                source,
+                copy: 0,
+                track: (1, None),
+            }
+        }));
+        for second in 1..=60 {
+            let run = Run {
+                batches: vec![0; 5100].into(),
+                ..Run::of_gap(second)
+            };
+            for route in &routes {
+                ledger.append(route, &run, 0).unwrap();
+                let drafts = ledger
+                    .topics
+                    .values()
+                    .map(|it| &it.draft)
+                    .chain(ledger.ready.iter().map(|it| &it.1));
+                assert!(drafts.map(|it| it.bytes.capacity()).sum::<usize>() <= ledger.draft_bytes);
+                if ledger.is_full() {
+                    (objects, ledger.ready_bytes) = (objects + ledger.ready.drain(..).count(), 0);
+                }
+            }
+        }
+        ledger.close_drafts(0);
+        assert_eq!((objects + ledger.ready.len(), ledger.growing_bytes), (200, 0));
     }
 }

@@ -74,6 +74,8 @@ pub struct Recording {
     pub metrics_listener: Option<String>,
     /// Only a single fetch can make an object larger than this.
     pub object_bytes: usize,
+    /// The memory for records that are not uploaded yet. With less, many topics get more and smaller objects.
+    pub draft_bytes: usize,
 }
 
 struct Recorder<'a> {
@@ -123,7 +125,7 @@ impl Backup {
                 cluster_id: cluster_id(source).await.at_source()?,
                 jobs: Jobs::new("backup", self.second, &self.print),
                 following: Following::new(brief, self.clock.clone(), self.second, settings.bytes_per_second),
-                ledger: RefCell::new(Ledger::new(settings.object_bytes)),
+                ledger: RefCell::new(Ledger::new(settings.object_bytes, settings.draft_bytes)),
                 reporter: Default::default(),
                 newest: RefCell::default(),
                 notes: RefCell::default(),

@@ -27,7 +27,7 @@ use kavka_io::switches::{Rule, is_off};
 use kavka_shell::time::iso;
 use kavka_shell::units::{bytes, counted};
 
-const OBJECTS_AT_ONCE: usize = 16;
+const OBJECTS_AT_ONCE: usize = 64;
 
 pub(super) struct Writer<'a> {
     recorder: &'a Recorder<'a>,
@@ -214,8 +214,9 @@ impl<'a> Writer<'a> {
         let (recorder, mut all) = (self.recorder, std::mem::take(&mut self.pieces));
         let ready = std::mem::take(&mut recorder.ledger.borrow_mut().ready);
         let uploads = stream::iter(ready).map(async |(folder, draft)| {
+            let memory = draft.bytes.capacity();
             let object = self.upload(&folder, "records", draft.bytes.into()).await?;
-            recorder.ledger.borrow_mut().held_bytes -= object.bytes;
+            recorder.ledger.borrow_mut().ready_bytes -= memory;
             recorder.has_room.notify_waiters();
             MirrorResult::Ok((
                 folder,

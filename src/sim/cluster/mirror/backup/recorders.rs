@@ -129,6 +129,7 @@ impl Sites {
                 bytes_per_second,
                 metrics_listener: None,
                 object_bytes: all.object_bytes,
+                draft_bytes: 16 * all.object_bytes,
             };
             backup.run(&recording, Box::pin(all.stop.notified())).await?;
             let newest = all.store.0.lock().times.last().cloned().unwrap();
