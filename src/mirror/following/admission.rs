@@ -33,11 +33,10 @@ impl<S: Sink> Track<'_, S> {
         let shortest_pause = second / ROUNDS_IN_A_SECOND_MAX;
         let (mut pause, mut last_round) = (shortest_pause, Instant::now());
         loop {
-            let attempts = self.begin_attempts();
-            if attempts.is_empty() {
+            let Some(attempts) = self.begin_attempts() else {
                 self.following.has_changed.notified().await;
                 continue;
-            }
+            };
             if last_round.elapsed() > second * CALM_SECONDS {
                 pause = shortest_pause;
             }
@@ -53,14 +52,17 @@ impl<S: Sink> Track<'_, S> {
         }
     }
 
-    fn begin_attempts(&self) -> Vec<Attempt<S::Target>> {
+    /// Returns `None` if no partition waits. One that backs off stays for a later round.
+    fn begin_attempts(&self) -> Option<Vec<Attempt<S::Target>>> {
         let table = &mut *self.following.table.borrow_mut();
-        let names = table.waiting.get_mut(&self.id).map(std::mem::take);
-        names
-            .iter()
-            .flatten()
-            .filter_map(|name| table.followers.get_mut(name)?.begin_attempt())
-            .collect()
+        let (names, mut attempts) = (table.waiting.get_mut(&self.id)?, Vec::new());
+        names.retain(|name| {
+            table.followers.get_mut(name).is_some_and(|follower| {
+                attempts.extend(follower.begin_attempt());
+                follower.is_waiting()
+            })
+        });
+        (!attempts.is_empty() || !names.is_empty()).then_some(attempts)
     }
 
     async fn admit(

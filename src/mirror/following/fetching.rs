@@ -132,6 +132,10 @@ impl<S: Sink> Track<'_, S> {
             else {
                 continue;
             };
+            let bytes = match &news {
+                Ok(News::Batches(batches)) => batches.len(),
+                _ => 0,
+            };
             match news.and_then(|news| self.sink.take(member, offset, news, asked_ms)) {
                 Ok((next_offset, load)) => {
                     if next_offset > offset {
@@ -142,7 +146,10 @@ impl<S: Sink> Track<'_, S> {
                     }
                     loads.extend(load);
                 }
-                Err(error) => failures.push((member.attempt.clone(), error)),
+                Err(error) => {
+                    self.following.during(&member.attempt, |it| it.on_refusal(bytes));
+                    failures.push((member.attempt.clone(), error));
+                }
             }
         }
         (has_advanced, failures)

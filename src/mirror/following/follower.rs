@@ -21,6 +21,10 @@ use kavka_concepts::TopicPartition;
 /// A gap that the user accepts is passed after so many probes in a row have found nothing.
 const PROBES_OF_A_GAP: u32 = 3;
 
+/// From this size on, it is worth waiting before refused batches are fetched again.
+const COSTLY_BYTES: usize = 1 << 20;
+const BACK_OFF_ROUNDS_MAX: u32 = 32;
+
 /// The leader at the source, and the one at the destination if that is a cluster.
 pub(crate) type TrackId = (i32, Option<i32>);
 
@@ -89,6 +93,9 @@ pub(crate) struct Follower<T> {
     allowed_start: i64,
     /// An end of the source that the copy has not reached, and when it was seen.
     goal: Option<(i64, i64)>,
+    /// How many rounds of attempts it had to sit out after the last refusal, and how many of them are left.
+    back_off_rounds: u32,
+    rounds_left: u32,
 }
 
 impl<T> Route<T> {
@@ -108,6 +115,8 @@ impl<T: Clone + PartialEq> Follower<T> {
             source_end: None,
             allowed_start: 0,
             goal: None,
+            back_off_rounds: 0,
+            rounds_left: 0,
         }
     }
 
@@ -197,6 +206,10 @@ impl<T: Clone + PartialEq> Follower<T> {
         let Stage::Waiting(route) = &self.stage else {
             return None;
         };
+        if self.rounds_left > 0 {
+            self.rounds_left -= 1;
+            return None;
+        }
         let attempt = Rc::new(route.clone());
         self.stage = Stage::Matching(attempt.clone());
         Some(attempt)
@@ -213,6 +226,14 @@ impl<T: Clone + PartialEq> Follower<T> {
             flow: Flow::Moving,
         };
         (self.stage, self.copied) = (Stage::Fetching(attempt.clone(), fetching), copied);
+    }
+
+    /// The sink has refused so many bytes, and the next fetch would bring them again.
+    pub(super) fn on_refusal(&mut self, bytes: usize) {
+        if bytes >= COSTLY_BYTES {
+            self.back_off_rounds = (2 * self.back_off_rounds).clamp(2, BACK_OFF_ROUNDS_MAX);
+            self.rounds_left = self.back_off_rounds;
+        }
     }
 
     pub(super) fn on_failure(&mut self, error: MirrorError) {
@@ -244,6 +265,7 @@ impl<T: Clone + PartialEq> Follower<T> {
             "a copy never goes back within an attempt"
         );
         (fetching.offset, fetching.flow) = (next_offset, Flow::Moving);
+        self.back_off_rounds = 0;
     }
 
     pub fn on_copied(&mut self, copied: Copied) {

@@ -132,3 +132,14 @@ fn copy_that_always_lags_reaches_older_ends() {
         [pending(1), pending(1), Goal::Reached { seen_ms: 1 }, pending(3)]
     );
 }
+
+#[test]
+fn large_batch_that_is_refused_is_fetched_ever_less_often() {
+    let (mut follower, _) = fetching_at_10();
+    let rounds = [1, 100, 100, 100, 100, 100, 100].map(|size| {
+        follower.on_refusal(size << 16);
+        follower.on_failure(error());
+        (0..100).find(|_| follower.begin_attempt().is_some()).unwrap()
+    });
+    assert_eq!(rounds, [0, 2, 4, 8, 16, 32, 32]);
+}
