@@ -5,9 +5,6 @@ use crate::check::some_of;
 use crate::completeness::{Judgement, Kind, Part, Stage, TopicFate};
 use kavka_shell::time::iso;
 
-/// For so long, the first copy of a topic that was just created is only lag.
-const NEW_TOPIC_MS: i64 = 60_000;
-
 /// What the user wants of a checkpoint.
 pub(crate) struct Wanted<'a> {
     pub topics: &'a dyn Fn(&str) -> bool,
@@ -81,8 +78,15 @@ impl Judgement {
         judgement
     }
 
-    /// A topic that has once been complete only lags, as when it has just got a new partition.
-    pub(crate) fn manifest(&mut self, checkpoint: &Checkpoint, manifest: &Manifest, stage: Stage) {
+    /// A topic that has once been complete only lags, as when it has just got a new partition. So does one
+    /// that had no records at the complete time.
+    pub(crate) fn manifest(
+        &mut self,
+        checkpoint: &Checkpoint,
+        catalog: &Catalog,
+        manifest: &Manifest,
+        stage: Stage,
+    ) {
         if checkpoint.complete_ms.is_none() && !manifest.groups.is_empty() {
             let text = format!(
                 "The backup had no positions on {} yet, so these groups begin at its log start: {}.",
@@ -92,9 +96,7 @@ impl Judgement {
             self.add(Kind::Missing, Part::Groups, text);
         }
         if !manifest.has_caught_up() {
-            let is_new = !manifest.may_have_backlog
-                && checkpoint.complete_ms.is_some_and(|ms| ms < manifest.begun_ms)
-                && checkpoint.at_ms.saturating_sub(manifest.begun_ms) < NEW_TOPIC_MS;
+            let is_new = catalog.lacks.young_topics.contains(&manifest.topic);
             let kind = if is_new || manifest.first_bytes.is_some() {
                 Kind::Lag
             } else {
@@ -126,32 +128,12 @@ mod findings_test {
             partitions: vec![Partition::default()],
             ..Manifest::default()
         };
-        judgement.manifest(&checkpoint, &first_copy, Stage::Final);
+        let mut with_new_topic = Catalog::default();
+        with_new_topic.lacks.young_topics.insert(first_copy.topic.clone());
+        judgement.manifest(&checkpoint, &with_new_topic, &first_copy, Stage::Final);
+        assert!(judgement.is_complete());
+        judgement.manifest(&checkpoint, &Catalog::default(), &first_copy, Stage::Final);
         assert!(!judgement.is_complete());
-    }
-
-    #[test]
-    fn first_copy_is_lag_only_if_the_topic_was_just_created() {
-        for (at_ms, may_have_backlog, is_lag) in [
-            (3, false, true),
-            (3, true, false),
-            (2 * NEW_TOPIC_MS, false, false),
-        ] {
-            let checkpoint = Checkpoint {
-                at_ms,
-                complete_ms: Some(1),
-                ..Checkpoint::default()
-            };
-            let manifest = Manifest {
-                begun_ms: 2,
-                may_have_backlog,
-                partitions: vec![Partition::default()],
-                ..Manifest::default()
-            };
-            let mut judgement = Judgement::default();
-            judgement.manifest(&checkpoint, &manifest, Stage::Final);
-            assert_eq!(judgement.is_complete(), is_lag, "{judgement:?}");
-        }
     }
 
     #[test]

@@ -149,9 +149,6 @@ pub struct Manifest {
     /// Each generation has its own.
     pub folder: String,
     pub begun_ms: i64,
-    /// False if a running backup has seen the topic appear.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub may_have_backlog: bool,
     pub replicas: i16,
     /// The `min.insync.replicas` that was in force, even if it was the brokers' default.
     #[serde(default, skip_serializing_if = "is_default")]

@@ -58,7 +58,7 @@ impl Backup {
         });
         let mut reads = reads.buffer_unordered(REQUESTS_AT_ONCE);
         while let Some(manifest) = reads.try_next().await? {
-            judgement.manifest(checkpoint, &manifest, Stage::Final);
+            judgement.manifest(checkpoint, &catalog, &manifest, Stage::Final);
         }
         if let Some(object) = &checkpoint.schemas {
             self.read_document::<Schemas>(object).await?.judge(&mut judgement);

@@ -195,7 +195,7 @@ impl Restore<'_> {
             } else {
                 Stage::Final
             };
-            judgement.manifest(checkpoint, manifest, stage);
+            judgement.manifest(checkpoint, catalog, manifest, stage);
         }
         let trimmed = targets
             .iter()

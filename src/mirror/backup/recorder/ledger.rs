@@ -171,7 +171,7 @@ impl Topic {
         (new.manifest.replicas, new.manifest.configs, new.manifest.groups) =
             (old.replicas, old.configs.clone(), old.groups.clone());
         (new.retention, new.may_be_slow) = (self.retention, cause == Cause::TooSlow);
-        (new.manifest.min_isr, new.manifest.may_have_backlog) = (old.min_isr, true);
+        new.manifest.min_isr = old.min_isr;
         new.cursors.resize(self.cursors.len(), Cursor::default());
         new.set_places(self.places.clone());
         if cause == Cause::Diverged {

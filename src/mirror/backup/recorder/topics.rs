@@ -289,9 +289,7 @@ impl Recorder<'_> {
             Err(error) => drop(ledger.left_out.insert(name, error.to_string())),
             Ok(mut configs) => {
                 let topic = ledger.topics.entry(name).or_insert_with_key(|name| {
-                    let mut topic = Topic::new(name, id_of(found), fastrand::u64(..), self.now_ms());
-                    topic.manifest.may_have_backlog = was_left_out || !self.has_completed.get();
-                    topic
+                    Topic::new(name, id_of(found), fastrand::u64(..), self.now_ms())
                 });
                 if topic.end.is_none() && may_be(found, &topic.manifest.id) {
                     topic.manifest.min_isr = min_isr;
