@@ -46,7 +46,6 @@ impl Copier<'_> {
                         phase: Phase::Copying,
                         loss: None,
                         had_caught_up: false,
-                        had_caught_up: false,
                     };
                     claims.push((name.clone(), None, claim));
                     wanted.push((name, original, configs));
