@@ -49,6 +49,8 @@ pub struct SiteFacts {
     names: Rc<BTreeSet<TopicPartition>>,
     metadata_offset: i64,
     ever_stopped: BTreeSet<String>,
+    /// True if a drill has promoted the output without the input.
+    pub was_output_drilled: bool,
     /// The copies from which the operator has deleted records, or which the operator has given a retention.
     pub trimmed: BTreeSet<&'static str>,
     /// Until when each topic or group has had a DENY.
@@ -363,8 +365,9 @@ impl Judge {
     }
 
     fn check_published(&self, link: Link, news: &News) {
-        // While the output is stopped, positions are published without it, but a promotion takes them back.
-        let needs_output = !self.sites[link.to].ever_stopped.contains(OUTPUT.name);
+        // While the output is not copied, positions are published without it. A promotion takes them back.
+        let site = &self.sites[link.to];
+        let needs_output = !site.ever_stopped.contains(OUTPUT.name) && !site.was_output_drilled;
         if matches!(
             self.phase(link.to, INPUT.name),
             Some(Phase::Copying | Phase::Sealing)

@@ -26,10 +26,16 @@ pub struct MovedGroup {
 impl Sites {
     /// Promotes some topics while the source goes on, writes to them, and deletes them again.
     pub fn hold_drill(&mut self, link: Link) {
-        // An application is tried with all its topics, so the output does not go without the input.
-        let topics: &[Topic] = pick(&[&[INPUT][..], &[COMPACTED], &[TRIMMED], &[OUTPUT, INPUT]]);
+        let topics: &[Topic] = pick(&[
+            &[INPUT][..],
+            &[COMPACTED],
+            &[TRIMMED],
+            &[OUTPUT],
+            &[OUTPUT, INPUT],
+        ]);
         let names = Vec::from_iter(topics.iter().map(|it| it.name)).join(",");
         note(format_args!("a drill begins with {names}"));
+        self.judge.sites[link.to].was_output_drilled = names == OUTPUT.name;
         let (began_ms, is_forced) = (now_ms(), true);
         while !self.attempt_promotion(link, &names, is_forced).is_success() {
             assert!(

@@ -137,6 +137,26 @@ impl Sites {
         let Some(complete_ms) = time.complete_ms else {
             panic!("{FALSE_SUCCESS}: {time} was never complete: {output:?}");
         };
+        self.check_has_group(time, complete_ms, has_groups, output);
+    }
+
+    /// A restore of some topics has succeeded, although another kept `time` from being complete. They must
+    /// have all that they had when the backup began.
+    pub fn check_whole_topics(&self, time: &Time, is_wanted: impl Fn(&str) -> bool, output: &Output) {
+        let began_ms = self.recorders().began_ms;
+        for name in self.partitions(0).iter().filter(|it| is_wanted(&it.topic)) {
+            if let Some(last) = last_before(self.judge.ledger(0, name), began_ms) {
+                let has_it = self.stored_log(time, name).is_some_and(|it| it.has_passed(last));
+                assert!(
+                    has_it,
+                    "{FALSE_SUCCESS}: {time} lacks records of {name}: {output:?}"
+                );
+            }
+        }
+        self.check_has_group(time, began_ms, is_wanted(INPUT.name), output);
+    }
+
+    fn check_has_group(&self, time: &Time, complete_ms: i64, has_groups: bool, output: &Output) {
         // The other group commits in transactions, whose offsets count only later.
         let commits = self.judge.commits(0, GROUP, INPUT);
         let is_due = commits

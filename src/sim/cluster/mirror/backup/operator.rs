@@ -17,6 +17,8 @@ use kavka_mirror::restore::Restoration;
 use kavka_mirror::{MirrorError, MirrorResult, OnLoss};
 use kavka_remote::store::StoreError;
 
+pub const LOST_END: &str = "has lost the restored offsets";
+
 /// What the operator wants restored.
 #[derive(Clone)]
 pub struct Wish {
@@ -156,6 +158,15 @@ impl Sites {
             .extend(names.map(|it| (it.clone(), end_ms)));
     }
 
+    /// The operator accepts what the backup lacks or the cluster has lost, but not what a fault only delays.
+    fn has_lasting_loss(&self, wish: &Wish, output: &Output) -> bool {
+        let has_lost_end = self.partitions(wish.site).iter().any(|name| {
+            output.says(&format!("{name} {LOST_END}")) && self.judge.ledger(wish.site, name).lost_ms.is_some()
+        });
+        (has_lost_end || (output.ends_with_error("--accept-loss") && self.may_lack_something(&wish.time)))
+            && now_ms() > self.faults.end_ms.max(self.judge.disturbed_until_ms)
+    }
+
     /// Repeats the command, which is struck too, until it has succeeded. Returns false if it never can.
     pub fn restore(&mut self, wish: &Wish) -> bool {
         let (began_ms, mut strikes, mut output) = (now_ms(), 0..pick(&[0, 1, 3]), Output::default());
@@ -185,13 +196,17 @@ impl Sites {
                 "no progress: the restore ends with {:?}",
                 output.result
             );
-            // The operator accepts what the backup lacks, but not what a fault of the cluster keeps out.
-            self.accepts_loss |= output.ends_with_error("--accept-loss")
-                && self.may_lack_something(&wish.time)
-                && now_ms() > self.faults.end_ms.max(self.judge.disturbed_until_ms);
+            self.accepts_loss |= self.has_lasting_loss(wish, &output);
             self.run_for(fastrand::i64(1..200));
         }
-        if !std::mem::take(&mut self.accepts_loss) {
+        if std::mem::take(&mut self.accepts_loss) {
+            self.recorders()
+                .accepted_losses
+                .borrow_mut()
+                .push_str(&output.remarks);
+        } else if wish.time.complete_ms.is_none() && wish.names.len() < wish.time.topics.len() {
+            self.check_whole_topics(&wish.time, |it| wish.names.contains_key(it), &output);
+        } else {
             self.check_whole_time(&wish.time, wish.names.contains_key(INPUT.name), &output);
         }
         self.note_restore(wish, now_ms());

@@ -28,6 +28,10 @@ pub struct Recorders {
     pub single_percent: Cell<u8>,
     /// When each restore into the source has ended, by the topic's name.
     pub restored_ms: RefCell<BTreeMap<String, i64>>,
+    /// What the restores have printed on stderr when they succeeded with `--accept-loss`.
+    pub accepted_losses: RefCell<String>,
+    /// No recorder has started before this.
+    pub began_ms: i64,
     pub has_own_faults: bool,
     pub are_wanted: Cell<bool>,
     interval: Duration,
@@ -44,6 +48,8 @@ impl Recorders {
             store: Store::new(pick(&[None, Some(100), Some(500), Some(1500), Some(3000)])),
             single_percent: Cell::new(pick(&[0, 0, 60, 100])),
             restored_ms: RefCell::default(),
+            accepted_losses: RefCell::default(),
+            began_ms: 0,
             has_own_faults: fastrand::u8(..5) > 0,
             are_wanted: Cell::new(true),
             interval: SECOND * pick(&[2, 4, 8]),

@@ -6,7 +6,7 @@ use super::super::judge::NO_POSITION;
 use super::super::ledger::{Entry, Kind};
 use super::super::sites::{SiteId, Sites};
 use super::super::verdicts::table;
-use super::operator::Wish;
+use super::operator::{LOST_END, Wish};
 use super::times::StoredLog;
 use crate::cluster::workloads::producers::COMPACTED;
 use crate::cluster::workloads::transactions::INPUT;
@@ -54,7 +54,12 @@ impl Sites {
         let filled_ms = all.iter().filter_map(|it| self.filled_ms(it)).max().unwrap_or(0);
         for it in &all {
             // What the cluster loses after it has acknowledged all records is lost as any producer's is.
-            let is_intact = self.judge.ledger(site, &it.name).lost_ms < Some(filled_ms);
+            let is_intact = self.judge.ledger(site, &it.name).lost_ms < Some(filled_ms)
+                && !self
+                    .recorders()
+                    .accepted_losses
+                    .borrow()
+                    .contains(&format!("{} {LOST_END}", it.name));
             if self.judge.ledger(site, &it.name).lost_ms.is_some() {
                 note(format_args!(
                     "{} has lost records, before it was filled: {is_intact}",
