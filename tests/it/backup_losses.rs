@@ -319,6 +319,8 @@ fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
     );
     assert_eq!(position(&node, "shop", "late"), 1);
     fs::rename(&away, object).unwrap();
+    backup.expect(&node, "restore --rename orders=later --rename output=out", 0, &[]);
+    assert_eq!(position(&node, "shop", "later"), 1);
     backup.expect(&node, "restore", 0, &["Restored 2 topics"]);
     assert_eq!(
         (position(&node, "shop", "orders"), &*values(&node, "output")),

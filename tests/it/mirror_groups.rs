@@ -179,7 +179,9 @@ fn forced_promotion_does_not_run_ahead_of_a_drilled_or_newly_chosen_topic() {
     let (old, new) = (Node::start(&OPEN_UNLESS_DENIED), Node::start(&[]));
     let excluding = |topics| MirrorFile::new(&old, &new, &format!("acls=none\ntopics.exclude={topics}"));
     create_unreadable(&old, "archive");
-    create_topics(&old, "orders views");
+    create_topics(&old, "orders taken views");
+    create_topics(&new, "taken");
+    produce(&old, "taken", "a").unwrap();
     produce(&old, "orders", "a b c").unwrap();
     produce(&old, "views", "a").unwrap();
     commit(&old, "billing", 2);
@@ -203,13 +205,15 @@ fn forced_promotion_does_not_run_ahead_of_a_drilled_or_newly_chosen_topic() {
         promote,
         0,
         &[
-            "The copy of archive, views is missing",
+            "The copy of archive, taken, views is missing",
             "trial has its own offset 3",
         ],
     );
     assert_eq!(offsets(&new, "billing"), [0]);
-    excluding("archive,views").expect(promote, 0, &[]);
+    excluding("archive,taken,views").expect(promote, 0, &[]);
     assert_eq!([offsets(&new, "billing"), offsets(&new, "trial")], [[2], [3]]);
+    commit(&old, "unseen", 1);
+    mirror.expect("verify --topics orders", 1, &["unseen is at offset 1"]);
 }
 
 #[test]

@@ -36,6 +36,10 @@ impl Judgement {
                     count >= checkpoint.topic_count && lacks.topics.keys().all(|name| (wanted.topics)(name));
                 let kind = if wants_all { Kind::Missing } else { Kind::Lag };
                 judgement.add(kind, Part::Records, text.trim_end());
+                if wanted.groups.is_some() && !lacks.knows_groups {
+                    let text = "The backup had not read all groups yet, so some may get no positions.";
+                    judgement.add(Kind::Unseen, Part::Groups, text);
+                }
             }
             Some(at_ms) if !holdup.is_empty() => {
                 let text = format!("What was written after {} may be missing. {holdup}", iso(at_ms));
@@ -87,13 +91,19 @@ impl Judgement {
         manifest: &Manifest,
         stage: Stage,
     ) {
-        if checkpoint.complete_ms.is_none() && !manifest.groups.is_empty() {
+        let mut positions = manifest.groups.values().flat_map(|it| it.positions.values());
+        let awaits_positions = manifest.first_bytes.is_none() && positions.all(|it| it.0 == 0);
+        if (checkpoint.complete_ms.is_none() || awaits_positions) && !manifest.groups.is_empty() {
             let text = format!(
                 "The backup had no positions on {} yet, so these groups begin at its log start: {}.",
                 manifest.topic,
                 some_of(manifest.groups.keys().cloned())
             );
-            self.add(Kind::Missing, Part::Groups, text);
+            self.add(
+                checkpoint.complete_ms.map_or(Kind::Missing, |_| Kind::Lag),
+                Part::Groups,
+                text,
+            );
         }
         if !manifest.has_caught_up() {
             let is_new = catalog.lacks.young_topics.contains(&manifest.topic);
@@ -134,6 +144,22 @@ mod findings_test {
         assert!(judgement.is_complete());
         judgement.manifest(&checkpoint, &Catalog::default(), &first_copy, Stage::Final);
         assert!(!judgement.is_complete());
+    }
+
+    #[test]
+    fn groups_that_are_unknown_or_await_their_positions_are_named() {
+        let mut checkpoint = Checkpoint {
+            topic_count: 2,
+            ..Checkpoint::default()
+        };
+        let (mut catalog, mut manifest) = (Catalog::default(), Manifest::default());
+        assert!(!Judgement::of_checkpoint(&checkpoint, &catalog, &Wanted::ALL).is_complete());
+        catalog.lacks.knows_groups = true;
+        let mut judgement = Judgement::of_checkpoint(&checkpoint, &catalog, &Wanted::ALL);
+        checkpoint.complete_ms = Some(1);
+        manifest.groups.entry("billing".to_owned()).or_default();
+        judgement.manifest(&checkpoint, &catalog, &manifest, Stage::Final);
+        assert!(judgement.is_complete() && judgement.notes().concat().contains("billing"));
     }
 
     #[test]

@@ -113,6 +113,9 @@ pub struct Lacks {
     pub groups: Option<String>,
     /// The groups of which `groups` speaks.
     pub unread_groups: BTreeSet<String>,
+    /// True if the backup was never complete, but knows all groups.
+    #[serde(skip_serializing_if = "is_default")]
+    pub knows_groups: bool,
     pub hidden_groups: Option<String>,
     pub schemas: Option<String>,
     pub newer_schemas: Option<String>,

@@ -104,9 +104,31 @@ impl Copier<'_> {
             Some(at_ms) => topics_with_records_by(&mirror.brief(&mirror.source), source, topics, at_ms).await,
             None => Vec::new(),
         };
+        self.note_uncovered(&old).await
+    }
+
+    /// The same for topics that are left out. The safe positions stand still for one that is younger than
+    /// they are. For any other, no position but the log's start is covered.
+    pub(super) async fn note_left_out_records(
+        &self,
+        left_out: &BTreeMap<String, String>,
+        source: &Metadata,
+    ) -> MirrorResult {
+        let (mirror, known) = (self.mirror, BTreeSet::from_iter(self.uncovered()));
+        let is_new = |name: &&str| !known.contains(*name) && !mirror.state().topics.contains_key(*name);
+        let names = left_out.keys().map(String::as_str).filter(is_new);
+        let (shown, mut old): (Vec<&str>, Vec<&str>) = names.partition(|name| source.topic(name).is_ok());
+        let safe_ms = Outputs::of(&mirror.state(), &mirror.settings.name).safe_ms();
+        let at_ms = safe_ms.unwrap_or(mirror.clock.now_ms());
+        old.extend(topics_with_records_by(&mirror.brief(&mirror.source), source, &shown, at_ms).await);
+        self.note_uncovered(&old).await
+    }
+
+    async fn note_uncovered(&self, topics: &[&str]) -> MirrorResult {
+        let (mirror, name) = (self.mirror, &self.mirror.settings.name);
         let note = |state: &State| {
             let mut outputs = Outputs::of(state, name);
-            old.iter().for_each(|topic| outputs.note_uncovered(topic));
+            topics.iter().for_each(|topic| outputs.note_uncovered(topic));
             Ok(outputs.changes())
         };
         mirror.store.update(&note).await
@@ -134,7 +156,7 @@ impl Copier<'_> {
         self.mirror.store.update(&note).await
     }
 
-    /// Also returns the names of the source's topics.
+    /// Also returns the names of the source's topics, with those that it is known to hide.
     pub(super) async fn read_barrier(
         &self,
         caught_up: &CaughtUp,
@@ -146,10 +168,9 @@ impl Copier<'_> {
                 .ends
                 .insert(TopicPartition::new(name.topic, 0), LogEnd::UNREACHABLE);
         }
-        Ok((
-            barrier,
-            source.known_topics().map(|(name, _)| name.to_owned()).collect(),
-        ))
+        let mut listed = BTreeSet::from_iter(self.left_out.borrow().keys().cloned());
+        listed.extend(source.known_topics().map(|(name, _)| name.to_owned()));
+        Ok((barrier, listed))
     }
 
     /// The promoted partitions of which the source may have more than the copy, as during a drill.

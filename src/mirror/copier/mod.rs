@@ -56,7 +56,7 @@ struct Copier<'a> {
     /// What the jobs have last found the copy to lack.
     findings: RefCell<BTreeMap<Part, Judgement>>,
     left_out: RefCell<BTreeMap<String, String>>,
-    /// The source's topics whose names the destination uses for its own, or for another mirror's.
+    /// The source's topics that are copies of the destination's own.
     foreign_topics: RefCell<BTreeSet<String>>,
 }
 

@@ -136,7 +136,7 @@ impl Copier<'_> {
             .and(memory.publication_outcome.clone())
     }
 
-    fn uncovered(&self) -> Vec<String> {
+    pub(super) fn uncovered(&self) -> Vec<String> {
         let (state, settings) = (self.mirror.state(), &self.mirror.settings);
         let mut names =
             Outputs::of(&state, &settings.name).uncovered(|name| state.topics.get(name)?.id.clone());
@@ -274,8 +274,9 @@ impl Copier<'_> {
                 undone.add(Kind::Lag, Part::Groups, text);
             }
         }
+        let uncovered = BTreeSet::from_iter(self.uncovered());
         for name in self.left_out.borrow().keys() {
-            if !self.foreign_topics.borrow().contains(name) && passed.barrier.has_records_of(name) {
+            if !uncovered.contains(name) && passed.barrier.has_records_of(name) {
                 grade = Grade::Provisional;
                 let text = format!(
                     "A forced promotion would put all groups back to where they were before {name} was left out, \

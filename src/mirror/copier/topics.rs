@@ -90,7 +90,6 @@ impl Copier<'_> {
                 Relation::Known => {}
             }
         }
-        self.foreign_topics.borrow_mut().extend(left_out.keys().cloned());
         result = result.and(self.free_names(&left_out, &copy).await);
         for names in new.chunks(TOPICS_AT_ONCE) {
             result = result.and(Box::pin(self.begin(names, [&source, &copy], upstream, &mut left_out)).await);
@@ -98,6 +97,7 @@ impl Copier<'_> {
         for names in returning.chunks(TOPICS_AT_ONCE) {
             result = result.and(Box::pin(mirror.take_back(names, &source, &copy, upstream)).await);
         }
+        result = result.and(self.note_left_out_records(&left_out, &source).await);
         self.note_left_out(left_out);
         // Reading all configs is most of what an idle copier does, so many topics make it rarer.
         let period = mirror.seconds(25 + known.len() as u32 / 100);

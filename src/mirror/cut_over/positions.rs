@@ -5,10 +5,10 @@ use std::ops::Range;
 
 use futures_util::{StreamExt, stream};
 
-use super::promotion::{Logs, advance};
+use super::promotion::{Logs, Promotion, advance};
 use super::reversal::Claims;
 use crate::check::some_of;
-use crate::completeness::{Judgement, Kind, Part};
+use crate::completeness::{Judgement, Kind, OnLoss, Part};
 use crate::error::At;
 use crate::positions::{
     self, Group, GroupPositions, GroupsHere, Outputs, Positions, Settlement, TopicIds, about_own_offset,
@@ -91,8 +91,22 @@ impl Mirror {
         self.destination.persist(set).await
     }
 
+    /// Sees to the groups of the topics that an earlier promotion has opened.
+    pub(super) async fn finish_positions(&self, topics: &TopicIds, promotion: &Promotion) -> MirrorResult {
+        let set = async || Box::pin(self.set_owed_positions(topics)).await;
+        let mut judgement = self.destination.persist(set).await?;
+        if promotion.is_forced {
+            return judgement.conclude(OnLoss::Accept, &self.print_remark);
+        }
+        judgement.merge(
+            self.judge_promoted_groups(&|name| topics.contains_key(name))
+                .await?,
+        );
+        judgement.conclude(self.settings.on_loss, &self.print_remark)
+    }
+
     /// Gives the groups the positions that an earlier promotion of these topics still owes them.
-    pub(super) async fn set_owed_positions(&self, topics: &TopicIds) -> MirrorResult<Judgement> {
+    async fn set_owed_positions(&self, topics: &TopicIds) -> MirrorResult<Judgement> {
         let owed = self.stored_positions(topics, |it| it.owed);
         if owed.is_empty() {
             return Ok(Judgement::default());

@@ -109,16 +109,7 @@ impl Mirror {
             failures.extend(self.open(unfinished).await.or_else(|error| {
                 refuse!("{error}\nThe promotion is not finished. Run this command again.")
             })?);
-            let on_loss = if promotion.is_forced {
-                OnLoss::Accept
-            } else {
-                self.settings.on_loss
-            };
-            let owed = self
-                .destination
-                .persist(async || Box::pin(self.set_owed_positions(&opened)).await)
-                .await;
-            let owed = owed.and_then(|it| it.conclude(on_loss, &self.print_remark));
+            let owed = Box::pin(self.finish_positions(&opened, promotion)).await;
             if !promotion.is_forced && failures.is_empty() {
                 Box::pin(self.check_nothing_left(&promotion.topics, &judgement)).await?;
             }

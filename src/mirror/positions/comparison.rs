@@ -6,12 +6,14 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     COPYING_POSITIONS, GroupsHere, Positions, PositionsRead, TopicIds, about_own_offset, hidden_groups,
-    offset_in, read, stored,
+    offset_in, read, stored, stored_at,
 };
 use crate::completeness::{Judgement, Kind, Part};
 use crate::error::At;
 use crate::reading::{answer_for, some_offsets};
+use crate::survey::is_reversed;
 use crate::{Mirror, MirrorResult, Patterns};
+use kavka_cluster_client::mirror_state::Phase;
 use kavka_protocol::special_timestamps::EARLIEST;
 
 /// Within this time, a running copier gives a new group its positions or their floors.
@@ -73,14 +75,57 @@ impl Mirror {
         Ok((here.read, risks))
     }
 
+    /// Names the groups that have never got a position on one of these topics, although it is promoted. One
+    /// that a group has got is the destination's own to change or delete.
+    pub(crate) async fn judge_promoted_groups(
+        &self,
+        is_wanted: &dyn Fn(&str) -> bool,
+    ) -> MirrorResult<Judgement> {
+        let (mut topics, mut judgement) = (TopicIds::new(), Judgement::default());
+        for (name, entry) in self.state().topics_of(&self.settings.name) {
+            if matches!(entry.phase, Phase::Promoted { .. }) && is_wanted(name) {
+                topics.extend(entry.id.clone().map(|id| (name.clone(), id)));
+            }
+        }
+        if topics.is_empty() {
+            return Ok(judgement);
+        }
+        let upstream = self.survey().await?.upstream;
+        topics.retain(|name, _| !is_reversed(name, &self.state(), &upstream));
+        let source = self
+            .settings
+            .selection
+            .read_positions(&self.source, BTreeSet::new(), &topics);
+        let source = source.await.at_source()?;
+        judgement.seen(Part::Groups, "Some positions", source.check().at_source());
+        let groups = Vec::from_iter(source.positions.keys().cloned());
+        let here = read(&self.destination, &groups, &topics).await.positions;
+        for (group, positions) in &source.positions {
+            let lacking = positions.iter().find(|(name, _)| {
+                offset_in(&here, group, name).is_none()
+                    && stored_at(&self.state(), &topics, group, name).is_none_or(|it| it.owed.is_some())
+            });
+            if let Some((name, (offset, _))) = lacking {
+                let text = format!(
+                    "The group {} is at offset {offset} of {name} at the source, but has got no position on the \
+                     promoted topic, so it could skip records. Set its offsets before it starts.",
+                    group.id
+                );
+                judgement.add(Kind::Missing, Part::Groups, text);
+            }
+        }
+        Ok(judgement)
+    }
+
     /// An older position is lag, unless the group could skip records if it moved now.
     pub(crate) async fn compare_positions(&self, patterns: &Patterns) -> MirrorResult<Judgement> {
         let mut topics = self.copied_topics(&self.state());
         topics.retain(|name, _| patterns.matches(name));
+        let mut judgement = Box::pin(self.judge_promoted_groups(&|name| patterns.matches(name))).await?;
         if topics.is_empty() {
-            return Ok(Judgement::default());
+            return Ok(judgement);
         }
-        let mut judgement = self.judge_uncopied_groups(&topics).await?;
+        judgement.merge(self.judge_uncopied_groups(&topics).await?);
         let report = self
             .state()
             .reports

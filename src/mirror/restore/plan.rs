@@ -335,7 +335,8 @@ impl Restore<'_> {
                     });
                     if entry.has_gaps {
                         self.backup.remark(format!(
-                            "Warning: {name} lacks the damaged records that an earlier run has skipped."
+                            "Warning: {name} lacks the damaged records that an earlier run has skipped. If they \
+                             are repaired, delete the topic, and restore it again."
                         ));
                     }
                     target.entry = entry;

@@ -175,7 +175,8 @@ impl Restore<'_> {
     /// The positions that an earlier run has set back or could not commit, on topics that are writable.
     async fn outstanding_positions(&self, targets: &[Target]) -> MirrorResult<Positions> {
         let may_advance = self.settings.on_loss == OnLoss::Accept
-            || (self.shortfalls.borrow().is_empty() && targets.iter().any(Target::is_copying));
+            || (self.shortfalls.borrow().is_empty()
+                && targets.iter().any(|it| it.entry.phase != RestorePhase::Done));
         let open = || targets.iter().filter(|it| !it.is_copying());
         let unfinished = BTreeSet::from_iter(
             open()

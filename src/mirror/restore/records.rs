@@ -16,7 +16,9 @@ use crate::error::{At, refuse};
 use crate::reading::{Place, answer_for};
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Metadata;
-use kavka_cluster_client::mirror_state::{Change, RestoreEntry, RestorePhase, State};
+use kavka_cluster_client::mirror_state::{
+    Change, CopyEnd, PartitionEntry, RestoreEntry, RestorePhase, State,
+};
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
 use kavka_protocol::ErrorCode;
 use kavka_shell::units::bytes;
@@ -183,8 +185,22 @@ impl Filling<'_> {
                 self.note_gaps(&step.spans);
             }
         }
+        // An object that was repaired since has left its gap too.
+        let state = self.restore.store.state();
+        let gaps =
+            (0..manifest.partitions.len()).filter_map(|index| Some((index, self.first_gap(&state, index)?)));
+        self.restore.note_shortfall(self.target, gaps);
         self.knows_earlier_gaps.set(true);
         Ok(())
+    }
+
+    fn partition_key(&self, index: usize) -> String {
+        format!("{}/{index}", self.target.entry.id.as_deref().unwrap_or_default())
+    }
+
+    /// The state has this as the end of the partition's copy, since the log is a true copy only up to there.
+    fn first_gap(&self, state: &State, index: usize) -> Option<i64> {
+        Some(state.partitions.get(&self.partition_key(index))?.copy_end?.offset)
     }
 
     fn note_gaps(&self, spans: &[Span]) {
@@ -212,15 +228,26 @@ impl Filling<'_> {
                 .restores
                 .get(name)
                 .filter(|it| it.id == entry.id && !it.has_gaps);
-            Ok(Vec::from_iter(found.map(|it| {
-                Change::put(
-                    name,
-                    &RestoreEntry {
-                        has_gaps: true,
-                        ..it.clone()
-                    },
-                )
-            })))
+            let marked = found.map(|it| RestoreEntry {
+                has_gaps: true,
+                ..it.clone()
+            });
+            let mut changes = Vec::from_iter(marked.map(|it| Change::put(name, &it)));
+            for span in spans
+                .iter()
+                .filter(|it| self.first_gap(state, it.partition).is_none())
+            {
+                let copy_end = Some(CopyEnd {
+                    offset: span.start,
+                    epoch: -1,
+                });
+                let partition = PartitionEntry {
+                    copy_end,
+                    ..PartitionEntry::default()
+                };
+                changes.push(Change::put(&self.partition_key(span.partition), &partition));
+            }
+            Ok(changes)
         };
         self.restore.store.update(&remember).await?;
         self.note_gaps(spans);

@@ -224,8 +224,11 @@ impl Restore<'_> {
             self.set_aside(&name, error)?;
         }
         let needs_no_retry = has_all_groups || self.settings.on_loss == OnLoss::Accept;
+        // The group that has failed may be one that was to move forward on a topic of an earlier run.
+        let is_first_run = all.len() == targets.len();
         all.retain(|it| {
-            !self.unfinished.borrow().contains(&it.name) && (needs_no_retry || it.manifest.groups.is_empty())
+            !self.unfinished.borrow().contains(&it.name)
+                && (needs_no_retry || (is_first_run && it.manifest.groups.is_empty()))
         });
         self.advance(&all, RestorePhase::Done).await
     }

@@ -277,6 +277,7 @@ impl Recorder<'_> {
             .read_positions(&self.brief, known, &names)
             .await
             .at_source()?;
+        self.ledger.borrow_mut().knows_groups = read.check().is_ok() && !names.is_empty();
         let outage = read
             .errors()
             .find(|it| it.code() != ErrorCode::GroupAuthorizationFailed);

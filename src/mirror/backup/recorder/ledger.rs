@@ -25,6 +25,8 @@ pub(super) struct Ledger {
     /// The chosen topics whose configs cannot be read, and why.
     pub left_out: BTreeMap<String, String>,
     pub unread_groups: BTreeSet<String>,
+    /// True if the last reading had all groups.
+    pub knows_groups: bool,
     /// See `Lacks::young_topics`.
     pub young_topics: BTreeSet<String>,
     pub being_restored: BTreeSet<String>,

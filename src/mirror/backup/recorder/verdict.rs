@@ -46,6 +46,7 @@ impl Recorder<'_> {
             topics: ledger.left_out.clone(),
             records: ledger.loss.clone().map(|(_, text)| text),
             groups: self.failure_in(READING_GROUPS),
+            knows_groups: ledger.knows_groups && checkpoint.complete_ms.is_none(),
             young_topics: ledger.young_topics.clone(),
             unread_groups: ledger.unread_groups.clone(),
             hidden_groups: self.hidden_groups.borrow().first().cloned(),
@@ -84,6 +85,11 @@ impl Recorder<'_> {
 
     /// The last time of a vanished cluster still lacks all that the one before it did.
     pub(super) fn add_lacks_of_last_copy(&self, lacks: &mut Lacks) {
+        let ledger = self.ledger.borrow();
+        lacks.young_topics.extend(ledger.young_topics.iter().cloned());
+        lacks.unread_groups.extend(ledger.unread_groups.iter().cloned());
+        lacks.groups = self.failure_in(READING_GROUPS).or(lacks.groups.take());
+        lacks.records = ledger.loss.clone().map(|(_, text)| text).or(lacks.records.take());
         lacks.newer_acls = self.failure_in(READING_ACLS).or(lacks.newer_acls.take());
         if self.settings.registry.is_some() {
             let text =
