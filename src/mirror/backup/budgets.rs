@@ -10,6 +10,10 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 pub(crate) const REQUESTS_AT_ONCE: usize = 128;
 /// Records are in memory up to three times on their way from an object into a request.
 const RECORD_BYTES: usize = 40 << 20;
+/// More uploads at once would share a slow link until all of them time out.
+const UPLOAD_BYTES: usize = 16 << 20;
+/// A large object has more time, and a fast link needs several of them at once. So it counts only this much.
+pub(super) const UPLOAD_SHARE_MAX: usize = UPLOAD_BYTES / 8;
 
 pub(super) type Share<'a> = Option<SemaphorePermit<'a>>;
 
@@ -21,6 +25,7 @@ pub(super) struct Budget {
 pub struct Budgets {
     pub(super) requests: Budget,
     pub(super) record_bytes: Budget,
+    pub(super) upload_bytes: Budget,
 }
 
 impl Budget {
@@ -42,6 +47,7 @@ impl Default for Budgets {
         Self {
             requests: Budget::new(REQUESTS_AT_ONCE),
             record_bytes: Budget::new(RECORD_BYTES),
+            upload_bytes: Budget::new(UPLOAD_BYTES),
         }
     }
 }

@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Backup;
+use super::budgets::UPLOAD_SHARE_MAX;
 use super::format::{self, CHECKPOINT_BYTES_MAX, LABEL_KEY, Manifest, Object, damaged};
 use crate::{MirrorError, MirrorResult};
 use kavka_buckets::{StoreError, StoreResult};
@@ -139,6 +140,11 @@ impl Backup {
                 object.key
             )));
         }
+        let _share = self
+            .budgets
+            .upload_bytes
+            .take(bytes.len().min(UPLOAD_SHARE_MAX))
+            .await;
         self.check_mounted().await?;
         self.replace(&object.key, &bytes).await?;
         self.check_mounted().await.map(|()| object)

@@ -177,7 +177,11 @@ impl Sink for Recorder<'_> {
 
     async fn write(&self, _: Vec<Self::Load>) -> Failures<u64> {
         while self.ledger.borrow().is_full() {
+            let began = Instant::now();
             self.has_room.notified().await;
+            // Uploads that are slow but succeed must not use up the patience of a single backup.
+            self.last_progress
+                .update(|it| (it + began.elapsed()).min(Instant::now()));
         }
         Failures::new()
     }

@@ -42,6 +42,7 @@ use crate::{MirrorError, MirrorResult, Patterns, Selection};
 use kavka_buckets::StoreError;
 use kavka_cluster_client::Cluster;
 use kavka_cluster_client::mirror_state::{RestorePhase, State};
+use kavka_protocol::ErrorCode;
 use kavka_registry::client::RegistryClient;
 use ledger::Ledger;
 pub(super) use report::forget;
@@ -144,7 +145,11 @@ impl Backup {
             let stopped = async {
                 stop.await;
                 recorder.is_stopping.set(true);
-                sleep(self.seconds(20)).await;
+                // A slow link may need long for the last drafts, so it waits while uploads finish.
+                let mut seen = None;
+                while seen.replace(recorder.uploaded_bytes.get()) != seen {
+                    sleep(self.seconds(20)).await;
+                }
                 refuse!("The backup has ended without a last checkpoint.")
             };
             tokio::select! {
@@ -244,7 +249,7 @@ impl Recorder<'_> {
             return Ok(());
         };
         if !self.settings.forces_expiry
-            && let Some((at_ms, name)) = self.oldest_restore().await.filter(|it| it.0 < since_ms)
+            && let Some((at_ms, name)) = self.oldest_restore().await?.filter(|it| it.0 < since_ms)
         {
             self.backup.remark(format!(
                 "Note: No more times expire until {name} is restored or deleted."
@@ -260,13 +265,16 @@ impl Recorder<'_> {
     }
 
     /// The time and a topic of the oldest unfinished restore into the source, if the user may see that.
-    async fn oldest_restore(&self) -> Option<(i64, String)> {
-        let mut restores = State::read(&self.brief).await.ok()?.restores;
+    async fn oldest_restore(&self) -> MirrorResult<Option<(i64, String)>> {
+        let mut restores = match State::read(&self.brief).await {
+            Err(error) if error.code() == ErrorCode::TopicAuthorizationFailed => return Ok(None),
+            state => state.at_source()?.restores,
+        };
         restores.retain(|_, it| it.phase == RestorePhase::Copying && it.backup == self.backup.url);
         let names = Vec::from_iter(restores.keys().map(String::as_str));
-        let here = self.brief.metadata(Some(&names)).await.ok()?;
+        let here = self.brief.metadata(Some(&names)).await.at_source()?;
         restores.retain(|name, it| here.topic(name).is_ok_and(|found| may_be(found, &it.id)));
-        restores.into_iter().map(|(name, it)| (it.at_ms, name)).min()
+        Ok(restores.into_iter().map(|(name, it)| (it.at_ms, name)).min())
     }
 
     /// It lists the whole store, so it does its work only thirty times within `keep`.
