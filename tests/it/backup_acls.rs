@@ -2,7 +2,7 @@
 
 use crate::backup::Folder;
 use crate::backup_schemas::damage;
-use crate::mirror::run;
+use crate::mirror::{produce, run};
 use crate::mirror_acls::{SECURED, change, commit, create_topics, wait_for_acls};
 use crate::support::node::Node;
 
@@ -47,6 +47,10 @@ fn acls_come_back_only_on_request_and_only_for_what_is_restored() {
         0,
         &["no new ACL"],
     );
+
+    damage(&backup, r#""topic":"orders""#);
+    change(&node, "remove", "transactional-id", "app@pay");
+    backup.expect(&node, "restore --acls --skip-damaged", 0, &["gets 1 ACL"]);
 
     damage(&backup, "User:eve");
     let line = "restore --topics other --rename other=last";
@@ -128,4 +132,19 @@ fn last_time_of_an_emptied_cluster_keeps_its_acls() {
     backup.expect(&node, "backup run --once", 0, &[]);
     backup.expect(&node, "restore --acls", 0, &["may have been emptied"]);
     wait_for_acls(&node, "!eve@orders");
+}
+
+#[test]
+fn living_cluster_revokes_the_acls_of_the_only_chosen_topic() {
+    let (node, backup) = (Node::start(&SECURED), Folder::new());
+    create_topics(&node, "orders other");
+    produce(&node, "other", "a").unwrap();
+    produce(&node, "orders", "a").unwrap();
+    change(&node, "add", "topic", "app@orders eve@orders");
+    let once = "backup run --once --topics orders";
+    backup.expect(&node, once, 0, &[]);
+    change(&node, "remove", "topic", "eve@orders");
+    run(&node, "topics --delete --topic orders");
+    backup.expect(&node, once, 0, &[]);
+    backup.expect(&node, "restore --acls --dry-run", 0, &["no new ACL"]);
 }

@@ -212,9 +212,13 @@ impl AclPlan {
             }
             here => here.at_destination()?,
         };
+        let catalog: Catalog = backup.read_document(&checkpoint.catalog).await?;
         // Somebody who names the only topic of a backup has not asked for the ACLs of the whole cluster.
         let is_whole = has_all_topics
-            && targets.len() == checkpoint.topic_count
+            && catalog
+                .topics
+                .keys()
+                .all(|it| settings.selection.matches_topic(it))
             && settings.renames.is_empty()
             && settings.selection.begins_with_all();
         acls.retain(|it| is_whole || it.entry().is_some() || it.may_concern(targets));
@@ -227,7 +231,7 @@ impl AclPlan {
         plan.0.retain(|acl| !here.contains(acl));
         if !is_whole {
             backup.say("Only the ACLs of these topics and their groups are restored, and none of transactional ids or the cluster.");
-            plan.spare_local_groups(backup, checkpoint, settings).await?;
+            plan.spare_local_groups(backup, &catalog, settings).await?;
         }
         plan.guard_own_access(backup, &settings.destination, &here, targets)
             .await?;
@@ -245,10 +249,9 @@ impl AclPlan {
     async fn spare_local_groups(
         &mut self,
         backup: &Backup,
-        checkpoint: &Checkpoint,
+        catalog: &Catalog,
         settings: &Restoration,
     ) -> MirrorResult {
-        let catalog: Catalog = backup.read_document(&checkpoint.catalog).await?;
         let resources = self
             .0
             .iter()

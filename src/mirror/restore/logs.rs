@@ -33,7 +33,14 @@ impl Restore<'_> {
             for (index, (log, wanted)) in logs.iter().zip(&target.manifest.partitions).enumerate() {
                 let deleted = wanted.start..log.start.min(wanted.end);
                 if is_marked {
-                    // Its end is checked by the last append, and the next run can still fill it.
+                    if log.end < wanted.end {
+                        let text = format!(
+                            "{} has lost its end, which the next run fills again.",
+                            target.partition(index)
+                        );
+                        self.note_shortfall(target, std::iter::once((index, log.end)));
+                        self.set_aside(&target.name, MirrorError::Refused(text))?;
+                    }
                     self.note_loss(target, index, deleted);
                     continue;
                 }

@@ -10,6 +10,7 @@ use crate::backup::format::{CLUSTER, Checkpoint, Manifest, Object, decode, encod
 use crate::backup::schemas::Schemas;
 use crate::clusters::cluster_id;
 use crate::error::{At, refuse};
+use crate::positions::topics_with_records_by;
 use crate::reading::{answer_for, may_be, some_offsets};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::special_timestamps::LATEST;
@@ -20,6 +21,8 @@ pub(super) type Document = MirrorResult<Option<String>>;
 /// What shows whether the cluster is still the one whose records a checkpoint has.
 pub(super) struct Evidence {
     extent: Extent,
+    /// See `Recorder::mark_last_copies`.
+    pub has_new_disks: bool,
     /// One log of each topic that has had records, with the topic's id and the log's end.
     logs: Vec<(TopicPartition, Option<String>, i64)>,
 }
@@ -38,6 +41,7 @@ impl Evidence {
         });
         Self {
             extent,
+            has_new_disks: false,
             logs: logs.collect(),
         }
     }
@@ -56,7 +60,7 @@ fn changed<'d>(read: &'d Document, old: Option<&Object>) -> Option<&'d String> {
 }
 
 impl Recorder<'_> {
-    async fn check_survival(&self, evidence: &Evidence) -> MirrorResult {
+    async fn check_survival(&self, checkpoint: &Checkpoint, evidence: &Evidence) -> MirrorResult {
         if evidence.extent == Extent::NotEverything {
             let metadata = self.brief.metadata(None).await.at_source()?;
             let logs = evidence.logs.iter();
@@ -67,6 +71,19 @@ impl Recorder<'_> {
             let has_a_log = logs.any(|(name, _, end)| answer_for(&ends, name).is_ok_and(|it| it >= *end));
             if (has_a_log || !evidence.has_records())
                 && cluster_id(&self.brief).await.at_source()? == self.cluster_id
+            {
+                return Ok(());
+            }
+        } else if let Some(complete_ms) = checkpoint.complete_ms.filter(|_| !evidence.has_new_disks) {
+            // A living cluster may have lost just the few topics that are chosen.
+            let metadata = self.brief.metadata(None).await.at_source()?;
+            let names = metadata.known_topics().map(|(name, _)| name);
+            let others = Vec::from_iter(
+                names.filter(|it| !it.starts_with('_') && !self.settings.selection.has_topic(it)),
+            );
+            if !topics_with_records_by(&self.brief, &metadata, &others, complete_ms)
+                .await
+                .is_empty()
             {
                 return Ok(());
             }
@@ -88,7 +105,7 @@ impl Recorder<'_> {
             return (acls, schemas);
         }
         let Err(doubt) = self
-            .unless_stopping(Box::pin(self.check_survival(evidence)))
+            .unless_stopping(Box::pin(self.check_survival(checkpoint, evidence)))
             .await
         else {
             return (acls, schemas);

@@ -415,12 +415,12 @@ impl<'a> Writer<'a> {
         }
         let lines = recorder.note_endings(&mut self.catalog.endings, self.number, at_ms);
         let (extent, manifests) = (recorder.extent_of_loss(&self.catalog), self.take_snapshot());
-        let evidence = Evidence::new(extent, &manifests);
+        let mut evidence = Evidence::new(extent, &manifests);
         self.losses
             .note_peaks(&mut self.catalog, &manifests, last, checkpoint.oldest);
         self.write_topics(manifests).await?;
         let endings = &mut self.catalog.endings;
-        let has_new_disks = recorder
+        evidence.has_new_disks = recorder
             .mark_last_copies(
                 endings,
                 &self.losses.offset_counts,
@@ -433,7 +433,7 @@ impl<'a> Writer<'a> {
                 .iter()
                 .any(|it| it.is_last_copy || !evidence.has_records());
         self.write_schemas_and_acls(&mut checkpoint, &evidence).await?;
-        match last.filter(|_| has_new_disks) {
+        match last.filter(|_| evidence.has_new_disks) {
             Some(_) => recorder.add_lacks_of_last_copy(&mut self.catalog.lacks),
             None => self.catalog.lacks = recorder.lacks(&checkpoint, std::mem::take(&mut self.catalog.lacks)),
         }
