@@ -15,7 +15,7 @@ use crate::backup::Folder;
 use crate::mirror_acls::{create_topics, run};
 use crate::mirror_schemas::{ask, register, wait_until_equal};
 use crate::schema_registry::{Http, node_with_registry};
-use crate::support::node::{Node, PATIENCE, wait_up_to};
+use crate::support::node::{Node, PATIENCE, kavka_command, wait_up_to};
 use crate::support::ports::Port;
 use crate::support::topic;
 
@@ -284,6 +284,12 @@ fn single_backup_fails_if_a_subject_cannot_be_read_and_still_has_the_others() {
     });
     let told = "goes with them. The subject hidden-value cannot be read";
     backup.expect(&node, &with(hiding, "backup run --once"), 1, &[told]);
+    let status = kavka_command(&[])
+        .args(["status", &format!("--bootstrap-server={}", node.address())])
+        .output()
+        .unwrap();
+    let says_so = String::from_utf8_lossy(&status.stdout).contains("not complete");
+    assert!(says_so && status.status.code() == Some(2), "{status:?}");
     assert!(!files_with(&backup, "Shown").is_empty() && files_with(&backup, "Withheld").is_empty());
     for (name, code) in [("orders", 0), ("hidden", 1)] {
         let line = format!("restore --topics {name} --rename {name}=old --dry-run");

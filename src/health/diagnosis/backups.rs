@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed, name, span};
-use kavka_cluster_client::mirror_state::{BackupReport, LOSS_SHOWN_MS, RestoreEntry, RestorePhase};
+use kavka_cluster_client::mirror_state::{
+    BackupReport, KEEPING_THE_COPY_COMPLETE, LOSS_SHOWN_MS, RestoreEntry, RestorePhase,
+};
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
 use kavka_shell::time::iso;
 
@@ -62,6 +64,9 @@ fn old_or_failing(case: &Case<'_>, url: &str, report: &BackupReport) -> Option<F
     let (kind, level, what) = match report.is_too_old(all.now_ms) {
         true => (Kind::BackupTooOld, Level::Trouble, "is too old"),
         false if report.failures.is_empty() => return None,
+        false if report.failures.contains_key(KEEPING_THE_COPY_COMPLETE) => {
+            (Kind::BackupFails, Level::Trouble, "is not complete")
+        }
         false => (Kind::BackupFails, Level::Advice, "fails"),
     };
     let mut finding = Finding::new(kind, level, format!("{backup} {what}."), effect.join(" "));

@@ -6,9 +6,10 @@ use super::{CHOOSING, READING_GROUPS, Recorder};
 use crate::backup::findings::Wanted;
 use crate::backup::format::{Catalog, Checkpoint, Lacks};
 use crate::check::some_of;
-use crate::completeness::{Judgement, Kind, Part};
+use crate::completeness::{Judgement, Kind, OnLoss, Part};
 use crate::error::refuse;
 use crate::{MirrorError, MirrorResult};
+use kavka_cluster_client::mirror_state::KEEPING_THE_COPY_COMPLETE;
 use kavka_protocol::ErrorCode;
 
 pub(super) const READING_ACLS: &str = "reading the ACLs";
@@ -105,7 +106,13 @@ impl Recorder<'_> {
             complete_ms: Some(checkpoint.at_ms),
             ..Checkpoint::default()
         };
-        let mut notes = Judgement::of_checkpoint(&caught_up, catalog, &Wanted::ALL).summary(|_| true);
+        let judgement = Judgement::of_checkpoint(&caught_up, catalog, &Wanted::ALL);
+        let verdict = match judgement.is_complete() || self.settings.on_loss == OnLoss::Accept {
+            true => Ok(()),
+            false => Err(MirrorError::Refused(judgement.summary(Kind::is_loss).join(" "))),
+        };
+        self.jobs.note(KEEPING_THE_COPY_COMPLETE, verdict);
+        let mut notes = judgement.summary(|_| true);
         notes.extend(self.keeping.explain(checkpoint));
         let half_restored = some_of(self.ledger.borrow().being_restored.iter().cloned());
         if !half_restored.is_empty() {
