@@ -94,7 +94,7 @@ impl Store {
     }
 }
 
-/// Each checkpoint adds one offset to one topic. It also returns the last manifest, and the keys of the records.
+/// Each checkpoint adds one offset to one topic. It also returns the last manifest and the records' keys.
 fn long_backup() -> (Store, Backup, Manifest, Vec<String>) {
     let (store, folder, mut keys) = (Store::default(), generation_folder(1), Vec::new());
     let mut manifest = Manifest {

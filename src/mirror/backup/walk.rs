@@ -1,6 +1,6 @@
 //! Goes through the pieces of one topic in the order of their offsets, and checks that they leave no hole.
 //!
-//! A week has ten thousand objects for each topic. So they are read in *waves*: as many at once as would
+//! A week has ten thousand objects for each topic. So they are read in waves: as many at once as would
 //! make one large object.
 
 use std::collections::{BTreeMap, VecDeque};
