@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use futures_util::future::{LocalBoxFuture, join, join_all};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
+use crate::destination::{Failures, first_of};
 use crate::error::{At, refuse};
 use crate::positions::Outputs;
 use crate::settings::Selection;
-use crate::{Mirror, MirrorResult, Patterns, SIDE_BY_SIDE};
+use crate::{Mirror, MirrorError, MirrorResult, Patterns, SIDE_BY_SIDE};
 use kavka_cluster_client::admin::copies::CopySupport;
 use kavka_cluster_client::mirror_state::{
     Change, GroupEntry, PartitionEntry, RetentionEntry, STATE_TOPIC, State, TopicEntry, of_topic,
@@ -170,6 +171,15 @@ impl Mirror {
         &self,
         patterns: &Patterns,
     ) -> MirrorResult<BTreeMap<String, TopicEntry>> {
+        let (topics, unmatched) = self.matching_topics(patterns).await?;
+        first_of(unmatched).map(|()| topics)
+    }
+
+    /// Like `chosen_topics`, but if some topic matches, it returns the patterns that match none as failures.
+    pub(crate) async fn matching_topics(
+        &self,
+        patterns: &Patterns,
+    ) -> MirrorResult<(BTreeMap<String, TopicEntry>, Failures)> {
         self.destination.make_first_contact().await.at_destination()?;
         self.store.refresh().await?;
         let (state, name) = (self.state(), &self.settings.name);
@@ -198,13 +208,15 @@ impl Mirror {
         }
         let mut known = Vec::from_iter(topics.keys().chain(left_out.keys()).map(String::as_str));
         known.sort_unstable();
-        match patterns.unmatched(&known) {
-            None if !topics.is_empty() => Ok(topics),
-            pattern => refuse!(
-                "No topic of the mirror {name} matches '{}'.",
-                pattern.unwrap_or_default()
-            ),
+        let error = |pattern: &str| {
+            MirrorError::Refused(format!("No topic of the mirror {name} matches '{pattern}'."))
+        };
+        let unmatched = patterns.all_unmatched(&known);
+        if topics.is_empty() {
+            return Err(error(unmatched.first().copied().unwrap_or_default()));
         }
+        let failures = Failures::from_iter(unmatched.into_iter().map(|it| (it.to_owned(), error(it))));
+        Ok((topics, failures))
     }
 
     /// The copier begins a forgotten topic anew, if it is still chosen.

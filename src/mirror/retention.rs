@@ -56,7 +56,7 @@ pub(crate) fn entry_of(values: &Values) -> RetentionEntry {
 /// Puts the true retention into the configs of a marked copy. `state` is that of its own cluster.
 pub(crate) fn unmask(values: &mut Values, topic: &str, state: &State) {
     if is_marked(values) {
-        for (key, value) in remembered(state, topic).configs {
+        for (key, value) in limits_in(&remembered(state, topic).configs) {
             if limit(values, &key).is_none() {
                 values.insert(key, value);
             }
@@ -82,7 +82,9 @@ pub(crate) async fn reached_limits(
             by_time.entry(ms).or_default().extend(partitions_of(name, topic));
         }
         if let Some(bytes) = limit(values, BY_SIZE)
-            && partitions_of(name, topic).iter().any(|it| sizes.get(it).is_none_or(|size| *size >= bytes as u64))
+            && partitions_of(name, topic)
+                .iter()
+                .any(|it| sizes.get(it).is_none_or(|size| *size >= bytes as u64))
         {
             reached.insert((name.clone(), BY_SIZE));
         }
@@ -195,6 +197,11 @@ impl Mirror {
                         .withheld
                         .extend(former.filter(|it| it != OFF).map(|it| (key.to_owned(), it)));
                 }
+                // The last known policy may be stale too, which only a later `verify` can find out.
+                let policy = found.get(name).and_then(|it| it.get(POLICY));
+                entry
+                    .configs
+                    .extend(policy.map(|it| (POLICY.to_owned(), it.clone())));
                 entry.configs.extend(limits_in(&self.settings.topic_configs));
                 remember(state, id, &entry)
             });

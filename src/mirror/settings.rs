@@ -132,17 +132,20 @@ impl Patterns {
         self.names.iter().map(String::as_str)
     }
 
-    /// An entry that matches none of `names`, which are sorted.
-    pub(crate) fn unmatched(&self, names: &[&str]) -> Option<&str> {
-        let found = self
+    /// The entries that match none of `names`, which are sorted.
+    pub(crate) fn all_unmatched(&self, names: &[&str]) -> Vec<&str> {
+        let exact = self
+            .exact_names()
+            .filter(|name| names.binary_search(name).is_err());
+        let expressions = self
             .expressions
             .iter()
-            .find(|(_, regex)| !names.iter().any(|name| regex.is_match(name)));
-        let name = self
-            .names
-            .iter()
-            .find(|name| names.binary_search(&name.as_str()).is_err());
-        name.or(found.map(|(text, _)| text)).map(String::as_str)
+            .filter(|(_, regex)| !names.iter().any(|name| regex.is_match(name)));
+        exact.chain(expressions.map(|(text, _)| text.as_str())).collect()
+    }
+
+    pub(crate) fn unmatched(&self, names: &[&str]) -> Option<&str> {
+        self.all_unmatched(names).first().copied()
     }
 }
 

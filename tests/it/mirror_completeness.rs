@@ -194,6 +194,11 @@ fn forced_promotion_passes_odd_topics_and_a_drill_leaves_a_copy() {
         assert!(!printed.contains("recopy"), "{printed}");
     }
     mirror.kill();
+    // A copier looks at the promoted topics as soon as it starts.
+    mirror.start("run");
+    wait_for(&new, "status --output json", "ahead by 1 offset");
+    mirror.kill();
+    mirror.expect("promote --force --topics aged", 0, &["ahead by 1 offset"]);
     mirror.start("reverse");
     wait_for(&old, "status --output text", "has stopped the topic aged");
     assert_eq!(produce(&old, "aged", "production"), Ok(5));
@@ -262,6 +267,11 @@ fn added_partition_lost_mark_and_lost_tombstone_are_noticed() {
     copier.take_ticket().unwrap();
     copier.copy(&[tombstone(4, b"x"), tombstone(7, b"z")]).unwrap();
     mirror.expect("verify --topics owners", 1, &["lacks 1 offset from 5 to 5"]);
+
+    configure(&old, "owners", "cleanup.policy=delete");
+    let outcome = ["owners is promoted", "orders could not be promoted"];
+    mirror.expect("promote --force --topics orders,owners", 1, &outcome);
+    mirror.expect("verify --topics owners", 1, &["lacks 2 offsets from 5 to 6"]);
 }
 
 #[test]
@@ -276,8 +286,8 @@ fn verify_needs_no_request_for_each_partition() {
     }
     let mut mirror = MirrorFile::new(&old, &new, "");
     mirror.start("run");
-    let ends = String::from_iter((0..PARTITIONS).map(|index| format!("orders:{index}:1\n")));
-    wait_for(&new, "get-offsets --topic orders", &ends);
+    let line = "get-offsets --topic orders";
+    wait_for(&new, line, &run(&old, line));
     mirror.kill();
     let requests = || -> i32 {
         let text = metrics::page(page.number());

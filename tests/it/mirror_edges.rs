@@ -86,6 +86,16 @@ fn revoked_acl_is_named_and_holds_up_no_topic_unless_acls_were_asked_for() {
 }
 
 #[test]
+fn named_topic_that_is_hidden_is_reported_as_left_out() {
+    let (source, node) = (Node::start(&OPEN_WITHOUT_ACLS), Node::start(&[]));
+    create_topics(&source, "payments");
+    change(&source, "add", "topic", "app@payments");
+    let mut mirror = MirrorFile::new(&source, &node, "topics=payments\nacls=none");
+    mirror.start("run");
+    mirror.wait_for("payments is left out. The mirror's user may not describe it");
+}
+
+#[test]
 fn restored_acl_holds_up_only_its_topic() {
     let (source, node, backup) = (
         source_with_a_closed_topic(),

@@ -181,9 +181,11 @@ impl Mirror {
             Phase::Promoted { at_ms } => Some(at_ms),
             _ => None,
         };
+        let remembered = remembered(&self.state(), name);
+        let may_have_been_chosen = promoted_ms.is_some() && !is_compacted(&remembered.configs);
         // A policy that only the copy has is stale, unless the user has chosen it.
         let may_compact =
-            is_compacted(theirs) || is_compacted(&self.settings.topic_configs) || promoted_ms.is_some();
+            is_compacted(theirs) || is_compacted(&self.settings.topic_configs) || may_have_been_chosen;
         let tombstones_ms = [theirs, ours]
             .into_iter()
             .filter_map(|it| Retention::of(it).tombstones_ms)
@@ -191,7 +193,7 @@ impl Mirror {
         // Half of the time is left for the difference between the clocks.
         let horizon_ms = tombstones_ms.map(|ms| self.clock.now_ms().saturating_sub(ms / 2));
         Cleaning {
-            is_at_source: tombstones_ms.is_some() || remembered(&self.state(), name).had_stale_policy,
+            is_at_source: tombstones_ms.is_some() || remembered.had_stale_policy,
             horizon_here_ms: horizon_ms.filter(|_| may_compact),
             may_leave_no_trace: promoted_ms.is_some() && promoted_ms <= horizon_ms,
         }

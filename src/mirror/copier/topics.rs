@@ -17,8 +17,14 @@ use crate::survey::is_reversed;
 use kavka_cluster_client::admin::topics::NewPartitions;
 use kavka_cluster_client::mirror_state::{Loss, Phase, State, TopicEntry};
 use kavka_cluster_client::{Metadata, Topic};
+use kavka_concepts::TopicPartition;
 use kavka_io::switches::{Rule, is_off};
+use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::LATEST;
+use kavka_shell::units::counted;
+
+/// A loss after a promotion is reported again this often while it grows, so that it stays in `kavka status`.
+const LOSS_RENEWAL_MS: i64 = 3_600_000;
 
 #[derive(Default)]
 pub(super) struct TopicMemory {
@@ -91,6 +97,7 @@ impl Copier<'_> {
             }
         }
         result = result.and(self.free_names(&left_out, &copy).await);
+        result = result.and(self.find_hidden(&source, &mut left_out).await);
         for names in new.chunks(TOPICS_AT_ONCE) {
             result = result.and(Box::pin(self.begin(names, [&source, &copy], upstream, &mut left_out)).await);
         }
@@ -108,6 +115,31 @@ impl Copier<'_> {
             memory.last_full_pass = result.is_ok().then(Instant::now);
         }
         result
+    }
+
+    /// The source does not list a topic that the user may not describe, but says so if it is asked by name.
+    async fn find_hidden(&self, source: &Metadata, left_out: &mut LeftOut) -> MirrorResult {
+        let (mirror, settings) = (self.mirror, &self.mirror.settings);
+        let mut names = Vec::from_iter(settings.selection.topic_patterns().exact_names());
+        names.retain(|name| {
+            settings.has_topic(name)
+                && source.topic(name).is_err()
+                && !mirror.state().topics.contains_key(*name)
+        });
+        if names.is_empty() {
+            return Ok(());
+        }
+        let by_name = mirror.source.metadata(Some(&names)).await.at_source()?;
+        for name in names {
+            if by_name
+                .topic(name)
+                .is_err_and(|error| error.code() == ErrorCode::TopicAuthorizationFailed)
+            {
+                let reason = "The mirror's user may not describe it at the source.";
+                left_out.insert(name.to_owned(), reason.to_owned());
+            }
+        }
+        Ok(())
     }
 
     async fn free_names(&self, left_out: &LeftOut, copy: &Metadata) -> MirrorResult {
@@ -318,7 +350,8 @@ impl Copier<'_> {
             let Phase::Promoted { at_ms } = entry.phase else {
                 continue;
             };
-            let is_reported = entry.loss.as_ref().is_some_and(|loss| loss.at_ms > at_ms);
+            let due_ms = at_ms.max(mirror.clock.now_ms().saturating_sub(LOSS_RENEWAL_MS));
+            let is_reported = entry.loss.as_ref().is_some_and(|loss| loss.at_ms > due_ms);
             let is_reversed = upstream
                 .topics
                 .get(name)
@@ -328,31 +361,36 @@ impl Copier<'_> {
                 watched.insert(name.as_str(), entry);
             }
         }
-        let mut changes = Vec::new();
-        for (name, end) in some_offsets(&mirror.brief(&mirror.source), &partitions, LATEST)
+        let ends = some_offsets(&mirror.brief(&mirror.source), &partitions, LATEST)
             .await
-            .at_source()?
-        {
-            let copy_end = mirror.state().copy_end(&name);
-            if end.is_ok_and(|end| end > copy_end)
-                && let Some(entry) = watched.remove(&*name.topic)
-            {
-                let text = format!(
-                    "{} is promoted, but the source has records that are not copied, such as those of {name} from offset {copy_end} on.",
-                    name.topic
-                );
-                let loss = Some(Loss {
+            .at_source()?;
+        // For each topic, the first partition with such records, and the number of offsets in all of them.
+        let mut late = BTreeMap::<String, (TopicPartition, i64)>::new();
+        for (name, end) in ends {
+            let more = end.unwrap_or(0).saturating_sub(mirror.state().copy_end(&name));
+            if more > 0 {
+                let (_, count) = late.entry(name.topic.to_string()).or_insert((name, 0));
+                *count = count.saturating_add(more);
+            }
+        }
+        let mut changes = Vec::new();
+        for (topic, entry) in watched {
+            let Some((name, count)) = late.get(topic) else {
+                continue;
+            };
+            let text = format!(
+                "{topic} is promoted, but the source has records that are not copied, such as those of {name} \
+                 from offset {} on. It is ahead by {}.",
+                mirror.state().copy_end(name),
+                counted(*count as usize, "offset")
+            );
+            if entry.loss.as_ref().is_none_or(|it| it.text != text) {
+                let mut new = entry.clone();
+                new.loss = Some(Loss {
                     at_ms: mirror.clock.now_ms(),
                     text,
                 });
-                changes.push((
-                    name.topic.to_string(),
-                    Some(entry.clone()),
-                    TopicEntry {
-                        loss,
-                        ..entry.clone()
-                    },
-                ));
+                changes.push((topic.to_owned(), Some(entry.clone()), new));
             }
         }
         mirror.replace_topics(&changes).await

@@ -79,12 +79,15 @@ impl Mirror {
     /// Succeeds only when producers can write.
     pub fn promote<'a>(&'a self, promotion: &'a Promotion) -> LocalBoxFuture<'a, MirrorResult> {
         Box::pin(async move {
-            let mut chosen = self.chosen_topics(&promotion.topics).await?;
+            let (mut chosen, mut failures) = self.matching_topics(&promotion.topics).await?;
+            if !promotion.is_forced {
+                first_of(failures.clone())?;
+            }
             self.remark(format!(
                 "The chosen topics are {}.",
                 some_of(chosen.keys().cloned())
             ));
-            let mut failures = self.leave_out_absent(&mut chosen, promotion).await?;
+            failures.extend(self.leave_out_absent(&mut chosen, promotion).await?);
             let with = |wanted: fn(&Phase) -> bool| {
                 TopicIds::from_iter(
                     chosen
@@ -150,6 +153,9 @@ impl Mirror {
                     "{name} was compacted here for longer than at the source, so it may lack records."
                 );
                 judgement.add(Kind::Unseen, Part::Records, text);
+            }
+            for loss in chosen.values().filter_map(|it| it.loss.as_ref()) {
+                judgement.add(Kind::Missing, Part::Records, loss.text.as_str());
             }
             // Without the source, the copier's last report is all that is known.
             if let Some(report) = self.state().reports.get(&self.settings.name) {
