@@ -224,10 +224,19 @@ fn restore_does_not_run_ahead_of_a_newly_chosen_topic_and_names_a_group_that_is_
     produce(&old, "orders", "a b c").unwrap();
     commit(&old, "billing", 2);
     commit(&old, "hasty", 1);
-    let backup = Folder::new();
+    let mut backup = Folder::new();
     backup.expect(&old, "backup run --once --topics orders", 0, &[]);
     create_unreadable(&old, "fresh");
-    backup.expect(&old, "backup run --once", 1, &[]);
+    backup.1 = Some(
+        backup
+            .command(Some(&old), "backup run --interval 1s")
+            .spawn()
+            .unwrap(),
+    );
+    wait_until("a checkpoint has the new topics", || {
+        backup.expect(None, "backup list", 0, &[]).contains("fresh")
+    });
+    backup.1.as_mut().unwrap().kill().unwrap();
     change(&new, "add", "group", "admin@hasty");
     backup.expect(&new, "restore", 1, &["lacks records of archive, which"]);
     assert_eq!(offsets(&new, "billing"), [0]);

@@ -117,6 +117,7 @@ impl Copier<'_> {
             memory.next_look = Instant::now() + self.mirror.seconds(LOOK_SECONDS);
         }
         if let Some(passed) = memory.pending.take_if(|it| self.holdup(&it.barrier).is_none()) {
+            self.note_caught_up(&mut memory.caught_up, Some(&passed.barrier));
             memory.publication_outcome = Box::pin(self.publish(passed, memory)).await;
         }
         let mut findings = memory.hidden.clone();
