@@ -194,6 +194,16 @@ fn backup_that_was_never_complete_passes_only_on_request() {
     edit_checkpoints(&backup, |it| it["complete_ms"] = Value::Null);
     backup.expect(
         &node,
+        "restore --topics other --rename other=blind",
+        1,
+        &["had not read all groups"],
+    );
+    let note_groups = |it: &mut Value| it["lacks"]["knows_groups"] = json!(true);
+    edit_checkpoints(&backup, |it| {
+        edit_object(&backup, &mut it["catalog"], note_groups)
+    });
+    backup.expect(
+        &node,
         "restore --topics other --rename other=a",
         0,
         &["never complete"],

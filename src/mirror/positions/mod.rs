@@ -13,7 +13,8 @@
 //!
 //! The *output barrier* of some positions is the ends of the source's logs, read after them. They are
 //! published when the copy has passed it. A mirror does not wait for a stopped topic, but only positions that
-//! have waited for all topics are *safe*, and a forced promotion goes back to these.
+//! have waited for all topics are *safe*, and a forced promotion goes back to these. While a topic is
+//! *uncovered*, its copy may lack even their output, and a forced promotion goes back to the log's start.
 //!
 //! A consumer whose position is missing or out of range begins at the log's end by default, and so skips
 //! records. While a group's position waits, it therefore gets its *floor*: the log start of the copy, or its

@@ -2,7 +2,7 @@
 //!
 //! A position is safe because the copies had all earlier output when it was published. That no longer holds
 //! once such a copy is deleted, as by `recopy` or after a drill, or once a topic with older records is
-//! chosen. Such a topic is *uncovered* until its new copy has passed a barrier.
+//! chosen. Such a topic is uncovered until its new copy has passed a barrier.
 
 use std::collections::BTreeSet;
 
