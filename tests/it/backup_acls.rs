@@ -1,6 +1,7 @@
 //! The ACLs that `kavka restore` brings back, and those that it must not.
 
 use crate::backup::Folder;
+use crate::backup_losses::{edit_checkpoints, edit_object};
 use crate::backup_schemas::damage;
 use crate::mirror::{produce, run};
 use crate::mirror_acls::{SECURED, change, commit, create_topics, wait_for_acls};
@@ -106,6 +107,19 @@ fn backup_of_one_topic_opens_no_other() {
     backup.expect(&source, "backup run --once --topics orders", 0, &[]);
     backup.expect(&node, "restore --acls", 0, &["gets 1 ACL"]);
     wait_for_acls(&node, "app@orders");
+
+    edit_checkpoints(&backup, |it| {
+        edit_object(&backup, &mut it["acls"], |it| {
+            it["acls"][0]["permission_type"] = "DENY".into();
+            it["acls"][0]["operation"] = "UNKNOWN".into();
+        })
+    });
+    backup.expect(
+        &node,
+        "restore --acls --rename orders=old",
+        1,
+        &["not finished: old"],
+    );
 }
 
 #[test]

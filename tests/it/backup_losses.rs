@@ -30,7 +30,7 @@ fn sha256(document: &Value) -> String {
     String::from_iter(hash.as_ref().iter().map(|byte| format!("{byte:02x}")))
 }
 
-fn edit_checkpoints(backup: &Folder, edit: impl Fn(&mut Value)) {
+pub fn edit_checkpoints(backup: &Folder, edit: impl Fn(&mut Value)) {
     for entry in backup.0.path().join("checkpoints").read_dir().unwrap() {
         let path = entry.unwrap().path();
         let mut document: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
@@ -41,7 +41,7 @@ fn edit_checkpoints(backup: &Folder, edit: impl Fn(&mut Value)) {
 }
 
 /// Stores an edited copy of the object, and lets `reference` lead to that.
-fn edit_object(backup: &Folder, reference: &mut Value, edit: impl Fn(&mut Value)) {
+pub fn edit_object(backup: &Folder, reference: &mut Value, edit: impl Fn(&mut Value)) {
     let (root, key) = (backup.0.path(), reference["key"].as_str().unwrap());
     let mut document: Value = serde_json::from_slice(&fs::read(root.join(key)).unwrap()).unwrap();
     edit(&mut document);

@@ -298,3 +298,27 @@ fn single_backup_fails_if_a_subject_cannot_be_read_and_still_has_the_others() {
     backup.expect(&node, &with(&port, "backup run --once"), 0, &[]);
     assert!(!files_with(&backup, "Withheld").is_empty());
 }
+
+#[test]
+fn subject_that_is_unlisted_stays_and_one_that_is_refused_holds_up_no_topic() {
+    let ((node, port), backup) = (node_with_registry(&[]), Folder::new());
+    let replacing = |old: &'static str, new: &'static str| {
+        proxy(port.number(), move |request| {
+            Some(String::from_utf8_lossy(request).replace(old, new).into())
+        })
+    };
+    create_topics(&node, "orders");
+    register(&port, "orders-value", "Order");
+    backup.expect(&node, &with(&port, "backup run --once"), 0, &[]);
+    let unlisting = replacing("/subjects?", "/subjects?subjectPrefix=none&");
+    backup.expect(&node, &with(unlisting, "backup run --once"), 0, &[]);
+    let line = "restore --rename orders=old";
+    let refusing = replacing("IMPORT", "UNHEAR");
+    backup.expect(
+        &node,
+        &with(refusing, line),
+        1,
+        &["subject old-value", "Restored 1 topic"],
+    );
+    backup.expect(&node, &with(&port, line), 0, &["1 version of old-value"]);
+}

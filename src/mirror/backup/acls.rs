@@ -58,12 +58,15 @@ impl Acl {
     }
 
     /// The pattern type may be a vendor's, so the name is taken as a prefix.
-    fn may_concern(&self, targets: &[Target]) -> bool {
-        let prefix = self.resource_name.split('*').next().unwrap_or_default();
+    fn may_concern(&self, name: &str) -> bool {
+        name.starts_with(self.resource_name.split('*').next().unwrap_or_default())
+    }
+
+    fn may_concern_any(&self, targets: &[Target]) -> bool {
         let mut names = targets
             .iter()
             .flat_map(|it| it.manifest.groups.keys().chain([&it.manifest.topic, &it.name]));
-        names.any(|name| name.starts_with(prefix))
+        names.any(|name| self.may_concern(name))
     }
 
     /// Returns `None` for a kind that kavka does not know, such as a vendor's.
@@ -127,6 +130,18 @@ fn known_entries(acls: &[Acl], judgement: &mut Judgement) -> rules::Acls {
     acls.iter().filter_map(Acl::entry).collect()
 }
 
+fn with_unknown_denial(acls: &[Acl], targets: &[Target]) -> BTreeSet<String> {
+    let denials = Vec::from_iter(acls.iter().filter(|it| {
+        it.entry().is_none()
+            && it.resource_type == resource_type_name(TOPIC)
+            && it.permission_type != permission_type_name(codes::ALLOW)
+    }));
+    let denied = targets
+        .iter()
+        .filter(|it| denials.iter().any(|acl| acl.may_concern(&it.manifest.topic)));
+    denied.map(|it| it.name.clone()).collect()
+}
+
 fn narrowed_to(followed: Resources, source: &rules::Acls, here: &rules::Acls) -> MirrorResult<rules::Acls> {
     Reach {
         followed,
@@ -168,7 +183,11 @@ fn confined(source: &rules::Acls, here: &rules::Acls, targets: &[Target]) -> Mir
 
 /// The ACLs that a restore creates.
 #[derive(Default)]
-pub(crate) struct AclPlan(rules::Acls);
+pub(crate) struct AclPlan {
+    acls: rules::Acls,
+    /// The targets that may have had a DENY of a kind that kavka does not know.
+    unguarded: BTreeSet<String>,
+}
 
 impl AclPlan {
     /// It prints what `apply` will do, and writes nothing.
@@ -221,26 +240,27 @@ impl AclPlan {
                 .all(|it| settings.selection.matches_topic(it))
             && settings.renames.is_empty()
             && settings.selection.begins_with_all();
-        acls.retain(|it| is_whole || it.entry().is_some() || it.may_concern(targets));
+        acls.retain(|it| is_whole || it.entry().is_some() || it.may_concern_any(targets));
         let source = known_entries(&acls, &mut judgement.borrow_mut());
-        let mut plan = Self(if is_whole {
-            source
-        } else {
-            confined(&source, &here, targets)?
-        });
-        plan.0.retain(|acl| !here.contains(acl));
+        let unguarded = with_unknown_denial(&acls, targets);
+        let acls = match is_whole {
+            true => source,
+            false => confined(&source, &here, targets)?,
+        };
+        let mut plan = Self { acls, unguarded };
+        plan.acls.retain(|acl| !here.contains(acl));
         if !is_whole {
             backup.say("Only the ACLs of these topics and their groups are restored, and none of transactional ids or the cluster.");
             plan.spare_local_groups(backup, &catalog, settings).await?;
         }
         plan.guard_own_access(backup, &settings.destination, &here, targets)
             .await?;
-        backup.say(match plan.0.len() {
+        backup.say(match plan.acls.len() {
             0 => "The cluster gets no new ACL.".to_owned(),
             count => format!(
                 "The cluster gets {} on {}.",
                 counted(count, "ACL"),
-                some_of(resources_of(plan.0.iter()))
+                some_of(resources_of(plan.acls.iter()))
             ),
         });
         Ok(plan)
@@ -253,7 +273,7 @@ impl AclPlan {
         settings: &Restoration,
     ) -> MirrorResult {
         let resources = self
-            .0
+            .acls
             .iter()
             .map(|acl| (acl.resource_type, acl.resource_name.clone()))
             .collect();
@@ -269,7 +289,7 @@ impl AclPlan {
                 || restored.get(name).is_some_and(|it| it.backup == backup.url)
         };
         let local = local_groups(&settings.destination, &resources, &|it| is_backed_up(&it.topic)).await?;
-        self.0
+        self.acls
             .retain(|acl| acl.resource_type != GROUP || !local.contains(&*acl.resource_name));
         if !local.is_empty() {
             backup.say(format!(
@@ -292,13 +312,13 @@ impl AclPlan {
         let is_open = may_allow_everyone(cluster).await;
         let is_first = is_open && !here.iter().any(|acl| acl.resource_type == CLUSTER);
         if self
-            .0
+            .acls
             .iter()
             .any(|acl| acl.resource_type == CLUSTER && (is_first || !allows(acl)))
         {
             backup.say("Warning: The ACLs on the cluster are left out, because they could shut out its nodes and the restore. Create them yourself:");
             for acl in self
-                .0
+                .acls
                 .iter()
                 .filter(|acl| acl.resource_type == CLUSTER)
                 .map(Acl::new)
@@ -308,17 +328,18 @@ impl AclPlan {
                     acl.permission_type, acl.operation, acl.principal, acl.host
                 ));
             }
-            self.0.retain(|acl| acl.resource_type != CLUSTER);
+            self.acls.retain(|acl| acl.resource_type != CLUSTER);
         }
         let topics = rules::topics_named(targets.iter().map(|it| &it.name));
-        let narrowed = rules::keep_off_state(&mut self.0, here, &topics, is_open)?;
-        let at_risk = rules::topics_at_risk(&self.0, here, &topics, None, is_open);
-        for warning in warnings(&self.0, at_risk).chain(naming(KEPT_OFF_STATE, resources_of(narrowed.iter())))
+        let narrowed = rules::keep_off_state(&mut self.acls, here, &topics, is_open)?;
+        let at_risk = rules::topics_at_risk(&self.acls, here, &topics, None, is_open);
+        for warning in
+            warnings(&self.acls, at_risk).chain(naming(KEPT_OFF_STATE, resources_of(narrowed.iter())))
         {
             backup.remark(format!("Warning: {warning}"));
         }
         if self
-            .0
+            .acls
             .iter()
             .any(|acl| [TOPIC, GROUP].contains(&acl.resource_type) && (is_open || !allows(acl)))
         {
@@ -334,7 +355,7 @@ impl AclPlan {
         targets: &[Target],
         judgement: &RefCell<Judgement>,
     ) -> MirrorResult<BTreeSet<String>> {
-        let acls = Vec::from_iter(self.0.iter().cloned());
+        let acls = Vec::from_iter(self.acls.iter().cloned());
         let uncreated = change_in_order(&settings.destination, &acls, &[]).await?;
         if let Err(error) = uncreated.check() {
             judgement
@@ -343,7 +364,7 @@ impl AclPlan {
         }
         let topics = rules::topics_named(targets.iter().map(|it| &it.name));
         Ok(match settings.on_loss {
-            OnLoss::Fail => rules::topics_under(&uncreated.acls, &topics),
+            OnLoss::Fail => &rules::topics_under(&uncreated.acls, &topics) | &self.unguarded,
             OnLoss::Accept => BTreeSet::new(),
         })
     }

@@ -36,6 +36,8 @@ pub(crate) struct SchemaPlan {
     /// The subjects that are written to.
     subjects: BTreeMap<String, (SubjectRestore, SubjectConfig)>,
     highest_ids: BTreeMap<String, u32>,
+    /// The subjects for which the registry has refused a step, and why. They stay in the state.
+    refusals: RefCell<BTreeMap<String, String>>,
 }
 
 struct Wanted {
@@ -170,6 +172,7 @@ impl SchemaPlan {
             versions: Vec::new(),
             subjects: BTreeMap::new(),
             highest_ids: BTreeMap::new(),
+            refusals: RefCell::default(),
         };
         let Some(object) = &checkpoint.schemas else {
             if settings.registry.is_some() {
@@ -300,16 +303,38 @@ impl SchemaPlan {
         let imported = self.import(registry, judgement).await;
         // Producers need these subjects even if the import has failed.
         let ended = for_each(self.subjects.keys(), async |name| {
-            registry.end_import(name).await.at_destination()
+            self.note_refusal(name, registry.end_import(name).await.at_destination())
         });
         imported.and(ended.await)?;
         self.change_entries(&|name, _| Change::remove::<SubjectEntry>(name))
             .await?;
-        self.reserve_ids(registry).await
+        self.note_refusal(STATE_TOPIC, self.reserve_ids(registry).await)?;
+        for (name, why) in self.refusals.take() {
+            let text = format!("The registry refuses a change of the subject {name}. {why}");
+            judgement.borrow_mut().add(Kind::LeftOut, Part::Schemas, text);
+        }
+        Ok(())
+    }
+
+    /// One subject must hold up neither the others nor any topic.
+    fn note_refusal(&self, subject: &str, result: MirrorResult) -> MirrorResult {
+        let Err(MirrorError::Refused(why)) = result else {
+            return result;
+        };
+        self.refusals
+            .borrow_mut()
+            .entry(subject.to_owned())
+            .or_insert(why);
+        Ok(())
+    }
+
+    fn is_refused(&self, subject: &str) -> bool {
+        self.refusals.borrow().contains_key(subject)
     }
 
     async fn change_entries(&self, change: &dyn Fn(&str, &SubjectRestore) -> Change) -> MirrorResult {
-        for subjects in Vec::from_iter(&self.subjects).chunks(ENTRIES_AT_ONCE) {
+        let all = Vec::from_iter(self.subjects.iter().filter(|(name, _)| !self.is_refused(name)));
+        for subjects in all.chunks(ENTRIES_AT_ONCE) {
             self.store
                 .update(&|_| Ok(subjects.iter().map(|(name, (it, _))| change(name, it)).collect()))
                 .await?;
@@ -320,18 +345,17 @@ impl SchemaPlan {
     /// A version that the registry refuses does not keep out the others, nor any topic.
     async fn import(&self, registry: &RegistryClient, judgement: &RefCell<Judgement>) -> MirrorResult {
         for_each(&self.subjects, async |(name, (entry, _))| {
-            registry.begin_import(name).await.at_destination()?;
-            if entry.sets_config {
+            let mut begun = registry.begin_import(name).await;
+            if begun.is_ok() && entry.sets_config {
                 // The registry would change the texts, and then not know them under another subject.
-                registry
+                begun = registry
                     .replace_config(name, [("normalize".to_owned(), false.into())].into())
-                    .await
-                    .at_destination()?;
+                    .await;
             }
-            Ok(())
+            self.note_refusal(name, begun.at_destination())
         })
         .await?;
-        for round in self.rounds(|it| it.is_missing) {
+        for round in self.rounds(|it| it.is_missing && !self.is_refused(&it.version.subject)) {
             for_each(round, async |it| {
                 match registry.import(it).await.at_destination() {
                     Err(MirrorError::Refused(why)) => {
@@ -361,17 +385,20 @@ impl SchemaPlan {
                     {
                         Ok(())
                     }
-                    deleted => deleted.map(drop).at_destination(),
+                    deleted => self.note_refusal(&it.subject, deleted.map(drop).at_destination()),
                 }
             })
             .await?;
         }
         let configured = self.subjects.iter().filter(|(_, (it, _))| it.sets_config);
         for_each(configured, async |(name, (_, config))| {
-            registry
-                .replace_config(name, config.clone())
-                .await
-                .at_destination()
+            self.note_refusal(
+                name,
+                registry
+                    .replace_config(name, config.clone())
+                    .await
+                    .at_destination(),
+            )
         })
         .await
     }

@@ -102,6 +102,16 @@ async fn fetch(
     Ok(Some(subject))
 }
 
+/// A registry does not list what the user may not read, so only a request by name proves a deletion.
+async fn unless_deleted(registry: &RegistryClient, names: Vec<String>) -> Vec<String> {
+    let asked = stream::iter(names).map(async |name| {
+        let is_deleted = registry.all_versions(&name).await.is_ok_and(|it| it.is_empty());
+        (!is_deleted).then_some(name)
+    });
+    let kept: Vec<_> = asked.buffered(SIDE_BY_SIDE).collect().await;
+    kept.into_iter().flatten().collect()
+}
+
 async fn last_document(backup: &Backup) -> MirrorResult<Schemas> {
     if let Some(number) = backup.checkpoint_numbers().await?.pop()
         && let Some(object) = backup.read_checkpoint(number).await?.schemas
@@ -149,7 +159,15 @@ impl SchemaReader {
         chosen.retain(|name| {
             is_shared(name) || !topic_of(name).is_empty() && settings.selection.has_topic(topic_of(name))
         });
+        let unlisted = self.document.subjects.keys().filter(|name| {
+            !listing.names.contains(*name) && (is_shared(name) || catalog.topics.contains_key(topic_of(name)))
+        });
+        let unlisted = Vec::from_iter(unlisted.cloned());
         let update = async {
+            for name in unless_deleted(registry, unlisted).await {
+                self.visits.entry(name.clone()).or_default().may_differ = true;
+                chosen.insert(name);
+            }
             self.find_due(registry, catalog).await?;
             self.visit_with_references(backup, registry, chosen).await
         };
