@@ -3,10 +3,12 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 
+use serde_json::Value;
+
 use crate::backup::Folder;
 use crate::backup_schemas::proxy;
 use crate::mirror_acls::{SECURED, change, create_topics, wait_for_acls};
-use crate::mirror_schemas::{register, wait_until_equal};
+use crate::mirror_schemas::{ask, register, wait_until_equal};
 use crate::schema_registry::node_with_registry;
 use crate::support::client::Client;
 use crate::support::mirror::MirrorFile;
@@ -142,10 +144,21 @@ fn subjects_beyond_the_end_of_a_list_are_found_and_compared() {
         MirrorFile::new(&source, &node, &settings)
     };
     let (paging, mut cutting) = (vendor("offset="), vendor("ignored="));
-    let printed = paging.expect("check", 0, &["of 2 subjects", "gone but shows no version"]);
+    let printed = paging.expect(
+        "check",
+        0,
+        &[
+            "of 2 subjects",
+            "gone but shows no version",
+            "Subjects may be hidden",
+        ],
+    );
     assert!(!printed.contains("lists exactly"), "{printed}");
     cutting.start("run");
     cutting.wait_for("lists exactly 10 subjects");
+    wait_until_equal([&from, &to], "orders-value");
+    ask(&to, "DELETE /subjects/orders-value", Value::Null);
+    ask(&to, "DELETE /subjects/orders-value?permanent=true", Value::Null);
     wait_until_equal([&from, &to], "orders-value");
     cutting.kill();
 

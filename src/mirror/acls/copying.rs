@@ -10,6 +10,7 @@ use super::order::{Uncreated, change_in_order};
 use super::rules::{self, Acls, Plan, allows};
 use super::{ACLS_AT_ONCE, AclError, key_of, resources_of};
 use crate::check::some_of;
+use crate::completeness::Judgement;
 use crate::destination::{FAIL_OVER_SECONDS, may_pass};
 use crate::positions::TopicIds;
 use crate::settings::AclChoice;
@@ -46,6 +47,7 @@ pub(crate) struct AclMemory {
 #[derive(Default)]
 pub(super) struct Pass {
     lacking_topics: BTreeSet<String>,
+    withheld: Judgement,
     /// Why some ACLs are not copied.
     pub omission: Option<MirrorError>,
     /// It names the topics from which the ACLs shut out the mirror.
@@ -66,6 +68,7 @@ impl Mirror {
         memory: &mut AclMemory,
         gate: &AclGate,
         needs_routes: &Cell<bool>,
+        note: &dyn Fn(Judgement),
     ) -> MirrorResult {
         if self.settings.acls == AclChoice::None {
             return std::future::pending().await;
@@ -89,6 +92,7 @@ impl Mirror {
         let failure = match looked {
             Ok(_) => {
                 let pass = &memory.last_pass;
+                note(pass.withheld.clone());
                 if !pass.lacking_topics.is_empty() && self.insists_on_acls().await {
                     topics.retain(|name, _| !pass.lacking_topics.contains(name));
                 }
@@ -162,10 +166,10 @@ impl Mirror {
             return Ok(Pass::default());
         }
         let mut survey = self.survey_acls(source, reach).await?;
-        // What could never be taken back is granted only by a promotion.
-        survey
-            .wanted
-            .retain(|acl| sealed.is_some() || !allows(acl) || !survey.reach.is_for_good(acl));
+        let withheld = match sealed {
+            Some(_) => Judgement::default(),
+            None => survey.withhold()?,
+        };
         let plan = rules::plan(name, &survey.reach, &survey.wanted, &survey.here, &survey.owners);
         if source.is_empty() && plan.to_delete.iter().any(|acl| survey.here.contains(acl)) {
             return Err(AclError::SuddenlyNone(some_of(resources_of(
@@ -178,6 +182,7 @@ impl Mirror {
         }
         let uncreated = self.carry_out(&plan).await?;
         Ok(Pass {
+            withheld,
             lacking_topics: rules::topics_under(&uncreated.acls, &survey.reach.followed),
             lockout: self.check_own_access(&survey.reach.followed).await.err(),
             omission: uncreated.check().and(survey.cluster_verdict).err(),

@@ -77,7 +77,8 @@ impl Mirror {
         if source.is_empty() && !self.has_made_acls() {
             return Ok(());
         }
-        let survey = self.survey_acls(source, self.reach(Some(topics))).await?;
+        let mut survey = self.survey_acls(source, self.reach(Some(topics))).await?;
+        judgement.merge(survey.withhold()?);
         for resource in resources_of(survey.wanted.difference(&survey.here)) {
             judgement.add(
                 shortfall,
@@ -149,7 +150,7 @@ impl Mirror {
             ));
         }
         notes.extend(naming(
-            "These groups get no ACLs, because the destination uses them for something else",
+            "These groups get no new rights, because the destination uses them for something else",
             survey.local_groups.clone(),
         ));
         notes.extend(naming(

@@ -23,6 +23,7 @@ use std::sync::Arc;
 
 pub(crate) use copying::AclGate;
 
+use crate::completeness::{Judgement, Kind, Part};
 use crate::error::At;
 use crate::positions::TopicIds;
 use crate::settings::AclChoice;
@@ -77,6 +78,22 @@ struct Survey {
     owners: Owners,
     /// Why the ACLs of the cluster are left out. The others are copied even so.
     cluster_verdict: MirrorResult,
+}
+
+impl Survey {
+    /// Takes the ALLOWs that only a promotion may create out of `wanted`, and names them.
+    fn withhold(&mut self) -> MirrorResult<Judgement> {
+        let withheld = self.reach.withhold(&mut self.wanted, &self.here)?;
+        let mut judgement = Judgement::default();
+        if let Some(text) = guards::naming(
+            "These new ALLOWs may also apply to a promoted application, so only a planned promotion creates \
+             them in full. After one with --force, create those that you need",
+            resources_of(withheld.iter()),
+        ) {
+            judgement.add(Kind::Excluded, Part::Acls, text);
+        }
+        Ok(judgement)
+    }
 }
 
 fn key_of(acl: &AccessControlEntry) -> String {
@@ -187,10 +204,12 @@ impl Mirror {
             wanted
         } else {
             local_groups = Box::pin(self.local_groups(&reach.followed)).await?;
+            let mut wanted = reach.confined(source, &here, &owners)?;
+            rules::spare_local_groups(&mut wanted, &local_groups, &owners);
             for resources in [&mut reach.followed, &mut reach.paused] {
                 resources.retain(|(kind, name)| *kind != GROUP || !local_groups.contains(&**name));
             }
-            reach.confined(source, &here, &owners)?
+            wanted
         };
         Ok(Survey {
             reach,

@@ -187,6 +187,24 @@ pub(crate) fn keep_off_state(
     Ok(&removed - &*wanted)
 }
 
+/// A group that the destination uses for something else gets no new ALLOW. But it may have moved early, or
+/// its ACLs may hide it from the mirror. So it keeps those that were copied, and gets new DENYs.
+pub(super) fn spare_local_groups(wanted: &mut Acls, local: &BTreeSet<String>, owners: &Owners) {
+    let is_local =
+        |acl: &AccessControlEntry| acl.resource_type == GROUP && local.contains(&*acl.resource_name);
+    let with_copies = BTreeSet::from_iter(
+        owners
+            .keys()
+            .filter(|acl| is_local(acl))
+            .map(|acl| acl.resource_name.clone()),
+    );
+    wanted.retain(|acl| {
+        !is_local(acl)
+            || owners.contains_key(acl)
+            || (!allows(acl) && with_copies.contains(&acl.resource_name))
+    });
+}
+
 /// Confluent Cloud may show a service account by an internal number, under which nobody logs in.
 pub(crate) fn numeric_principals(acls: &Acls) -> BTreeSet<String> {
     let is_number = |name: &str| name.parse::<u64>().is_ok();
@@ -203,6 +221,20 @@ impl Reach {
             TOPIC | GROUP => touches(acl, &self.promoted),
             _ => !self.promoted.is_empty(),
         }
+    }
+
+    /// What could never be taken back is granted only by a promotion. Until then, a wide ALLOW is narrowed to
+    /// what is still mirrored. Returns the ALLOWs that it has taken out.
+    pub(super) fn withhold(&self, wanted: &mut Acls, here: &Acls) -> MirrorResult<Acls> {
+        let is_lasting = |acl: &AccessControlEntry| allows(acl) && self.is_for_good(acl);
+        let withheld = Acls::from_iter(wanted.difference(here).filter(|acl| is_lasting(acl)).cloned());
+        wanted.retain(|acl| !withheld.contains(acl));
+        let rest = Self {
+            followed: &self.followed - &self.promoted,
+            ..Self::default()
+        };
+        wanted.extend(rest.confined(&withheld, &Acls::new(), &Owners::new())?);
+        Ok(withheld)
     }
 
     fn leaves_alone(&self, acl: &AccessControlEntry) -> bool {

@@ -175,3 +175,28 @@ fn wildcard_that_may_close_the_state_is_named_with_its_cure() {
     );
     assert!(!text.contains("others go on"), "{text}");
 }
+
+#[test]
+fn group_in_local_use_keeps_the_acls_that_were_copied() {
+    let owners = Owners::from_iter(
+        acls::<Acls>("moved !hidden")
+            .into_iter()
+            .map(|acl| (acl, vec!["m".to_owned()])),
+    );
+    let local = BTreeSet::from(["moved", "hidden", "own"].map(String::from));
+    let mut wanted: Acls = acls("moved !moved hidden !hidden own !own other");
+    spare_local_groups(&mut wanted, &local, &owners);
+    assert_eq!(wanted, acls("moved !moved !hidden other"));
+}
+
+#[test]
+fn grant_that_covers_a_promoted_name_still_reaches_the_others() {
+    let reach = Reach {
+        followed: groups("ab both"),
+        promoted: groups("aa both"),
+        ..Reach::default()
+    };
+    let mut wanted: Acls = acls("* a+ !a+ both");
+    assert_eq!(reach.withhold(&mut wanted, &acls("a+")), Ok(acls("* both")));
+    assert_eq!(wanted, acls("ab a+ !a+"));
+}

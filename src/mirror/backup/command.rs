@@ -9,6 +9,7 @@ use tokio::runtime::Handle;
 
 use super::{Backup, Recording};
 use crate::command::{accept_gaps_flag, await_signal, keep_freed_memory, patterns, printer};
+use crate::schemas::listing::{HIDDEN_SUBJECTS, has_login};
 use crate::{OnLoss, Selection};
 use kavka_cluster_client::{ClientSettings, Cluster, Properties};
 use kavka_io::clock::{Clock, SystemClock};
@@ -291,6 +292,9 @@ pub fn selection(call: &Call) -> ToolResult<Selection> {
 pub async fn connect(call: &Call) -> ToolResult<(Cluster, Option<RegistryClient>)> {
     let mut properties = call.client_properties()?;
     let url = url_of(call.flags.text("schema-registry")?, &properties);
+    if call.flags.subcommand() == Some("run") && url.as_ref().is_some_and(|url| has_login(url, &properties)) {
+        call.out.warn(HIDDEN_SUBJECTS);
+    }
     let registry = url.map(|url| client_of(&url, &properties)).transpose()?;
     properties.set_if_absent("client.id", "kavka-backup");
     call.cluster_with(&properties)?.make_first_contact().await?;

@@ -204,8 +204,9 @@ impl Copier<'_> {
             }),
             // This job does its own waiting, so that it can begin as soon as there is a new topic.
             jobs.repeat(COPYING_ACLS, 0, async move || {
+                let note = |findings| self.note_findings(Part::Acls, findings);
                 mirror
-                    .follow_acls(&mut acls, &self.acl_gate, &self.needs_routes)
+                    .follow_acls(&mut acls, &self.acl_gate, &self.needs_routes, &note)
                     .await
             }),
             jobs.repeat(COPYING_SCHEMAS, 5, async move || {

@@ -16,7 +16,7 @@ use kavka_schema_formats::SchemaType;
 pub(crate) const REFERENCE_DEPTH_MAX: usize = 64;
 
 pub(super) enum Comparison {
-    /// The source still has the fingerprint that was known.
+    /// The source still has the fingerprint that was known, and the destination has lost no version.
     Unchanged,
     NoVersions,
     Made(Difference),
@@ -72,10 +72,14 @@ impl<'a> Importer<'a> {
         let config = source.config_in_force(subject).await.at_source()?;
         let is_held = is_held(&self.mirror.state(), subject);
         let fingerprint = BuildHasherDefault::<DefaultHasher>::new().hash_one((&versions, &config, is_held));
-        if known == Some(fingerprint) {
+        let here = destination.all_versions(subject).await.at_destination()?;
+        let is_lost = |(number, is_live): (&u32, &bool)| {
+            here.get(number)
+                .is_none_or(|is_live_here| is_held && *is_live && !*is_live_here)
+        };
+        if known == Some(fingerprint) && !versions.iter().any(is_lost) {
             return Ok(Comparison::Unchanged);
         }
-        let here = destination.all_versions(subject).await.at_destination()?;
         let config_here = destination.config_in_force(subject).await.at_destination()?;
         let mut difference = Difference {
             fingerprint,

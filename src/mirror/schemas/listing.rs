@@ -5,10 +5,29 @@ use std::collections::BTreeSet;
 use crate::MirrorResult;
 use crate::completeness::{Judgement, Kind, Part};
 use crate::error::At;
+use kavka_cluster_client::Properties;
 use kavka_registry::client::RegistryClient;
+
+pub(crate) const HIDDEN_SUBJECTS: &str = "Subjects may be hidden, because a schema registry lists only those that its \
+    user may read. In kavka's, a subject other than TOPIC-key and TOPIC-value needs Describe on a topic of its whole name.";
+
+/// No request tells whether a registry hides subjects, but only one that knows its user can.
+pub(crate) fn has_login(url: &str, properties: &Properties) -> bool {
+    let parts = [
+        "basic.auth.user.info",
+        "bearer.auth.token",
+        "schema.registry.ssl.keystore.",
+    ];
+    url.contains('@')
+        || properties
+            .0
+            .keys()
+            .any(|key| parts.iter().any(|part| key.contains(*part)))
+}
 
 pub(crate) struct Listing {
     pub names: BTreeSet<String>,
+    pub has_login: bool,
     /// The length of the registry's list, if that may have been cut short.
     cut_at: Option<usize>,
     /// Those of `names` that the list does not have. They may not exist, and a registry may answer with 403
@@ -26,6 +45,7 @@ impl Listing {
         let mut listing = Self {
             cut_at: list.may_be_cut.then_some(list.names.len()),
             names: list.names,
+            has_login: false,
             guessed: BTreeSet::new(),
         };
         if listing.cut_at.is_some() {
@@ -40,6 +60,9 @@ impl Listing {
     /// `empty` are the subjects of which the registry has shown no version.
     pub fn judge<'a>(&self, empty: impl Iterator<Item = &'a String>) -> Judgement {
         let mut judgement = Judgement::default();
+        if self.has_login {
+            judgement.add(Kind::MayBeHidden, Part::Schemas, HIDDEN_SUBJECTS);
+        }
         if let Some(count) = self.cut_at {
             let text = format!(
                 "The schema registry lists exactly {count} subjects, which may be its limit. Beyond those, \

@@ -256,7 +256,14 @@ impl Mirror {
         topics: &BTreeSet<String>,
     ) -> MirrorResult<Listing> {
         let mut listing = Listing::read(&registries.source, topics).await?;
-        let state = self.state();
+        let (state, source) = (self.state(), &self.settings.source);
+        listing.has_login = listing::has_login(url_of(source).unwrap_or_default(), &source.properties);
+        // Only a request by name tells a subject that is now hidden from one that is deleted.
+        for name in state.subjects.keys().filter(|it| topics.contains(topic_of(it))) {
+            if listing.names.insert(name.clone()) {
+                listing.guessed.insert(name.clone());
+            }
+        }
         listing
             .names
             .retain(|it| topics.contains(topic_of(it)) || is_shared(&state, it));
