@@ -159,6 +159,6 @@ fn living_cluster_revokes_the_acls_of_the_only_chosen_topic() {
     backup.expect(&node, once, 0, &[]);
     change(&node, "remove", "topic", "eve@orders");
     run(&node, "topics --delete --topic orders");
-    backup.expect(&node, once, 0, &[]);
+    backup.expect(&node, once, 1, &["No topic was backed up"]);
     backup.expect(&node, "restore --acls --dry-run", 0, &["no new ACL"]);
 }
