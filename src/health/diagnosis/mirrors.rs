@@ -175,11 +175,8 @@ fn reported(all: &Mirrors, mirror: &MirrorSummary<'_>, report: &Report) -> Vec<F
         let title = format!("The mirror {} {what}.", name(mirror.name));
         findings.push(Finding::new(kind, Level::Advice, title, effect).step(step));
     };
-    for (job, cause) in report
-        .failures
-        .iter()
-        .filter(|(job, _)| job.as_str() != KEEPING_THE_COPY_COMPLETE)
-    {
+    let failures = report.failures.iter();
+    for (job, cause) in failures.filter(|(job, _)| job.as_str() != KEEPING_THE_COPY_COMPLETE) {
         let step = match mirror.topics > 0 && mirror.promoted_topics == mirror.topics {
             true => "All its topics are promoted, so end its process if the source is no longer used.",
             false => {
