@@ -32,6 +32,8 @@ use kavka_record::{BatchHeader, Batches, RECORD_BATCH_OVERHEAD};
 const FETCH_BYTES: i32 = 1280 << 10;
 /// So many partitions share one fetch. Batches that are too large for their part try the next number.
 const BATCHES_AT_ONCE: [usize; 2] = [64, 8];
+/// So many of the source's records are looked for in a copy whose last record cannot be compared.
+const EARLIER_RECORDS_MAX: usize = 32;
 
 /// The end of a copy.
 pub(crate) struct Tail<'a> {
@@ -343,7 +345,8 @@ async fn has_last_record(source: &Cluster, tail: &Tail<'_>) -> MirrorResult<Opti
         return Ok(Some(true));
     }
     match (original, tail.copied_record(last).await?) {
-        (Some(original), copied) => Ok(copied.map(|it| it == original)),
+        (Some(original), Some(copied)) => Ok(Some(copied == original)),
+        (Some(_), None) if !tail.is_compacted => Ok(None),
         (None, Some(_)) if !tail.is_compacted => Ok(Some(false)),
         // Nothing is added to a record that could not be compared.
         (None, Some(_)) if walk.has_met_silence && high_watermark != tail.end && !tail.accepts_gap => {
@@ -351,14 +354,25 @@ async fn has_last_record(source: &Cluster, tail: &Tail<'_>) -> MirrorResult<Opti
         }
         (None, _) if walk.has_met_silence => Ok(None),
         // An earlier record can still show another history, though it cannot prove the same.
-        (None, _) => match last_record(source, &tail.source, start..last).await.at_source()? {
-            Some(earlier) => {
-                let copied = tail.copied_record(earlier.record.offset).await?;
-                Ok(copied.is_some_and(|it| it != earlier).then_some(false))
-            }
-            None => Ok(None),
-        },
+        _ => Ok(differs_earlier(source, tail, start..last).await?.then_some(false)),
     }
+}
+
+/// Compares the last of these offsets that compaction has left on both sides.
+async fn differs_earlier(source: &Cluster, tail: &Tail<'_>, mut offsets: Range<i64>) -> MirrorResult<bool> {
+    for _ in 0..EARLIER_RECORDS_MAX {
+        let Some(earlier) = last_record(source, &tail.source, offsets.clone())
+            .await
+            .at_source()?
+        else {
+            break;
+        };
+        offsets.end = earlier.record.offset;
+        if let Some(copied) = tail.copied_record(offsets.end).await? {
+            return Ok(copied != earlier);
+        }
+    }
+    Ok(false)
 }
 
 /// Searches backwards, in steps that double. A batch must follow these offsets.

@@ -5,10 +5,14 @@ use std::path::Path;
 
 use super::super::invariants::Invariants;
 use super::super::setup::{Setup, pick};
+use super::super::workloads::producers::{COMPACTED, new_value};
 use super::sites::{Link, SiteId, Sites};
 use crate::isolation::{note, now_ms};
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::SimDisk;
+
+/// No application writes this key.
+const LASTING_KEY: u8 = 99;
 
 fn copy_of(disk: &SimDisk) -> SimDisk {
     let (copy, mut folders) = (SimDisk::new(), vec![Path::new("/").to_owned()]);
@@ -27,16 +31,30 @@ fn copy_of(disk: &SimDisk) -> SimDisk {
 }
 
 impl Sites {
-    fn start_nodes(&mut self, site: SiteId) {
+    /// Each history begins with a record that no compaction removes. Without one, compaction could leave
+    /// nothing by which any client can tell the two apart.
+    fn begin_history(&mut self, site: SiteId) {
         for id in self.worlds[site].setup.nodes() {
             self.worlds[site].restart_after(id, 0);
         }
         self.await_recovery();
+        self.complete(site, "a lasting record is written", async |mut client| {
+            let (mut sequence, record) = (
+                client.new_producer().await,
+                (Some(LASTING_KEY), Some(new_value())),
+            );
+            client
+                .produce_until_acknowledged(&COMPACTED.partition(0), &mut sequence, &[record])
+                .await;
+        });
+        self.disturb(0);
+        self.start_applications(site);
     }
 
     /// No other fault may be under way. Returns when the copy has met the new history.
     pub fn roll_back(&mut self, link: Link) {
         let (site, nodes) = (link.from, self.worlds[link.from].setup.nodes());
+        self.stop_applications();
         for &id in &nodes {
             self.disturb(0);
             self.worlds[site].stop(id);
@@ -50,8 +68,7 @@ impl Sites {
                 .map(|id| copy_of(&self.worlds[site].machines[id].disk)),
         );
         let copied_ms = now_ms();
-        self.start_nodes(site);
-        self.disturb(0);
+        self.begin_history(site);
         self.run_for(fastrand::i64(200..600));
         self.stop_applications();
 
@@ -82,9 +99,7 @@ impl Sites {
                 _ => drop(self.end_program(host)),
             }
         }
-        self.start_nodes(site);
-        self.disturb(0);
-        self.start_applications(site);
+        self.begin_history(site);
         self.run_for(end_ms + 200 - now_ms());
     }
 }
