@@ -11,7 +11,7 @@ use crate::settings::Selection;
 use crate::{Mirror, MirrorResult};
 use kavka_cluster_client::admin::acls::ALL_ACLS;
 use kavka_cluster_client::admin::groups::{CommittedOffset, GroupOffsets, ListedGroup};
-use kavka_cluster_client::mirror_state::State;
+use kavka_cluster_client::mirror_state::{Phase, State};
 use kavka_cluster_client::{ByGroup, Cluster, ClusterError, ClusterResult, Metadata, Route};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
@@ -58,7 +58,11 @@ impl GroupsHere {
             return None;
         }
         let found = self.read.positions.get(group).cloned().unwrap_or_default();
-        let here = GroupHere::new(found, |name| stored_at(state, topics, group, name));
+        let stored = |name: &TopicPartition| stored_at(state, topics, group, name);
+        // A reversal cannot take over the old positions of a group that is denied or hidden just then.
+        let here = GroupHere::new(found, stored).adopting(|name, offset| {
+            stored(name).is_none_or(|it| it.offset.is_none()) && precedes_reversal(state, name, offset)
+        });
         Some(if self.running.contains(&group.id) {
             here.with_members()
         } else {
@@ -77,6 +81,18 @@ impl GroupsHere {
             running: listed.into_iter().map(|it| it.group_id).collect(),
         }
     }
+}
+
+/// True if the topic is being copied back, and had reached this offset before that began.
+fn precedes_reversal(state: &State, name: &TopicPartition, offset: i64) -> bool {
+    let is_copied_back = state
+        .topics
+        .get(&*name.topic)
+        .is_some_and(|it| it.reversals > 0 && matches!(it.phase, Phase::Copying | Phase::Sealing));
+    is_copied_back
+        && state
+            .partition(name)
+            .is_some_and(|it| it.epochs.iter().all(|start| offset <= start.offset))
 }
 
 /// An old broker lists no states.

@@ -74,6 +74,15 @@ impl GroupHere {
         }
     }
 
+    /// Treats the positions that are `is_outdated` as the mirror's.
+    pub fn adopting(mut self, is_outdated: impl Fn(&TopicPartition, i64) -> bool) -> Self {
+        self.foreign.retain(|name| !is_outdated(name, self.found[name].0));
+        if self.foreign.is_empty() {
+            self.standing = Standing::Mirrored;
+        }
+        self
+    }
+
     pub fn with_members(self) -> Self {
         Self {
             standing: Standing::Running,
