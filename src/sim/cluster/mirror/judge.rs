@@ -38,7 +38,8 @@ pub struct SiteFacts {
     pub state: State,
     /// The site from which it copies.
     pub source: Option<SiteId>,
-    pub sealed_ms: i64,
+    /// When each topic was last sealed.
+    pub sealed_ms: BTreeMap<String, i64>,
     /// When each topic was last created.
     pub created_ms: BTreeMap<String, i64>,
     /// The last leader of the compacted topic, and when it took over from another broker.
@@ -273,7 +274,7 @@ impl Judge {
             }
             note(format_args!("  site {}: {topic} is {:?}", link.to, entry.phase));
             match entry.phase {
-                Phase::Sealing => site.sealed_ms = now_ms(),
+                Phase::Sealing => drop(site.sealed_ms.insert(topic.to_owned(), now_ms())),
                 Phase::Stopped { reason, .. } => {
                     site.ever_stopped.insert(topic.to_owned());
                     let has_cause = self.has_cause(link, topic, &reason, source);
@@ -364,14 +365,34 @@ impl Judge {
         }
     }
 
+    /// True if a denial may be keeping the copy of this topic from being begun, or has until a moment ago.
+    fn may_be_left_out(&self, link: Link, topic: &str) -> bool {
+        let site = &self.sites[link.to];
+        let is_begun = site.state.topics.get(topic).is_some_and(|it| it.id.is_some())
+            && site
+                .topic_ids
+                .get(topic)
+                .is_some_and(|id| self.caught_up.contains(id));
+        !is_begun
+            && [link.from, link.to]
+                .iter()
+                .any(|it| self.was_denied(*it, topic, now_ms()))
+    }
+
     fn check_published(&self, link: Link, news: &News) {
         // While the output is not copied, positions are published without it. A promotion takes them back.
         let site = &self.sites[link.to];
-        let needs_output = !site.ever_stopped.contains(OUTPUT.name) && !site.was_output_drilled;
-        if matches!(
-            self.phase(link.to, INPUT.name),
-            Some(Phase::Copying | Phase::Sealing)
-        ) {
+        let [input, output] = [INPUT, OUTPUT].map(|it| self.phase(link.to, it.name));
+        let is_promoted_first = output != input
+            && matches!(
+                output,
+                Some(Phase::Sealing | Phase::Opening { .. } | Phase::Promoted { .. })
+            );
+        let needs_output = !is_promoted_first
+            && !site.ever_stopped.contains(OUTPUT.name)
+            && !site.was_output_drilled
+            && !self.may_be_left_out(link, OUTPUT.name);
+        if matches!(input, Some(Phase::Copying | Phase::Sealing)) {
             for (group, position) in news.entries.iter().filter_map(|it| position_in(it, INPUT)) {
                 note(format_args!(
                     "  site {}: {group} gets the position {position}",

@@ -107,7 +107,7 @@ impl Sites {
             let commits = self.judge.commits(link.to, EARLY, topic);
             let sealed = commits
                 .iter()
-                .find(|it| it.1.written_ms < self.judge.sites[link.to].sealed_ms);
+                .find(|it| it.1.written_ms < self.judge.sites[link.to].sealed_ms[topic.name]);
             let is_own = topic.name == OUTPUT.name && sealed.is_some_and(|it| it.0 == next);
             let lowest = if is_own && copy.lost_ms.is_none() { next } else { 0 };
             let allowed = lowest..=next.max(source.deleted_below).max(copy.deleted_below);

@@ -204,13 +204,12 @@ impl Sites {
 
     /// If the promotion was a planned one, `rest_ms` is when the applications had ended.
     pub fn check_promoted(&mut self, link: Link, rest_ms: Option<i64>, output: &Output) {
-        let sealed_ms = Some(self.judge.sites[link.to].sealed_ms);
         for name in self.partitions(link.to) {
             let (copy, source) = (
                 self.judge.ledger(link.to, &name),
                 self.judge.source_ledger(link.to, &name),
             );
-            let is_intact = copy.lost_ms < sealed_ms;
+            let is_intact = copy.lost_ms < Some(self.judge.sites[link.to].sealed_ms[&*name.topic]);
             let is_whole = is_intact && source.lost_ms < rest_ms;
             let is_acknowledged = |it: &&Entry| it.committed_ms.is_some() && it.committed_ms <= rest_ms;
             let last = source.newest().find(is_acknowledged).map_or(-1, Entry::offset);
