@@ -10,8 +10,7 @@ use crate::backup::format::{CLUSTER, Checkpoint, Manifest, Object, decode, encod
 use crate::backup::schemas::Schemas;
 use crate::clusters::cluster_id;
 use crate::error::{At, refuse};
-use crate::positions::topics_with_records_by;
-use crate::reading::{answer_for, may_be, some_offsets};
+use crate::reading::{answer_for, may_be, partitions_of, some_offsets};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::special_timestamps::LATEST;
 
@@ -59,6 +58,14 @@ fn changed<'d>(read: &'d Document, old: Option<&Object>) -> Option<&'d String> {
         .filter(|it| old_hash != Some(sha256(it.as_bytes()).as_str()))
 }
 
+/// It takes the offsets of a log's first record and of its first since some time, which are -1 without such a
+/// record. A log that does not answer proves nothing, because its topic may be new or just being deleted.
+fn proves_old_record(first: Option<i64>, later: Option<i64>) -> bool {
+    first
+        .zip(later)
+        .is_some_and(|(first, later)| first >= 0 && later != first)
+}
+
 impl Recorder<'_> {
     async fn check_survival(&self, checkpoint: &Checkpoint, evidence: &Evidence) -> MirrorResult {
         if evidence.extent == Extent::NotEverything {
@@ -77,13 +84,18 @@ impl Recorder<'_> {
         } else if let Some(complete_ms) = checkpoint.complete_ms.filter(|_| !evidence.has_new_disks) {
             // A living cluster may have lost just the few topics that are chosen.
             let metadata = self.brief.metadata(None).await.at_source()?;
-            let names = metadata.known_topics().map(|(name, _)| name);
-            let others = Vec::from_iter(
-                names.filter(|it| !it.starts_with('_') && !self.settings.selection.has_topic(it)),
-            );
-            if !topics_with_records_by(&self.brief, &metadata, &others, complete_ms)
+            let others = metadata
+                .known_topics()
+                .filter(|(name, _)| !name.starts_with('_') && !self.settings.selection.has_topic(name));
+            let names = Vec::from_iter(others.flat_map(|(name, it)| partitions_of(name, it)));
+            // In this order, a first record that arrives between the two answers does not seem old.
+            let first = some_offsets(&self.brief, &names, 0).await.at_source()?;
+            let later = some_offsets(&self.brief, &names, complete_ms.max(0))
                 .await
-                .is_empty()
+                .at_source()?;
+            if names
+                .iter()
+                .any(|it| proves_old_record(answer_for(&first, it).ok(), answer_for(&later, it).ok()))
             {
                 return Ok(());
             }
@@ -121,5 +133,20 @@ impl Recorder<'_> {
     async fn extended_schemas(&self, old: &Object, new: &str) -> Document {
         let old: Schemas = self.backup.read_document(old).await?;
         encode(&old.extended_by(decode(CLUSTER, new.as_bytes())?)?).map(Some)
+    }
+}
+
+#[cfg(test)]
+mod survival_test {
+    use super::proves_old_record;
+
+    #[test]
+    fn only_a_log_that_shows_an_old_record_proves_survival() {
+        assert!(proves_old_record(Some(0), Some(5)));
+        assert!(proves_old_record(Some(3), Some(-1)));
+        assert!(!proves_old_record(Some(0), Some(0)));
+        assert!(!proves_old_record(Some(-1), Some(0)));
+        assert!(!proves_old_record(Some(0), None));
+        assert!(!proves_old_record(None, None));
     }
 }
