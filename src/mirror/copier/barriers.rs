@@ -168,7 +168,10 @@ impl Copier<'_> {
                 .ends
                 .insert(TopicPartition::new(name.topic, 0), LogEnd::UNREACHABLE);
         }
-        let mut listed = BTreeSet::from_iter(self.left_out.borrow().keys().cloned());
+        // After a start or a failed request, `left_out` lacks the hidden topics, which would seem deleted.
+        let mut left_out = self.left_out.borrow().clone();
+        Box::pin(self.find_hidden(&source, &mut left_out)).await?;
+        let mut listed = BTreeSet::from_iter(left_out.into_keys());
         listed.extend(source.known_topics().map(|(name, _)| name.to_owned()));
         Ok((barrier, listed))
     }

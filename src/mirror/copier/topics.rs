@@ -118,7 +118,7 @@ impl Copier<'_> {
     }
 
     /// The source does not list a topic that the user may not describe, but says so if it is asked by name.
-    async fn find_hidden(&self, source: &Metadata, left_out: &mut LeftOut) -> MirrorResult {
+    pub(super) async fn find_hidden(&self, source: &Metadata, left_out: &mut LeftOut) -> MirrorResult {
         let (mirror, settings) = (self.mirror, &self.mirror.settings);
         let mut names = Vec::from_iter(settings.selection.topic_patterns().exact_names());
         names.retain(|name| {
