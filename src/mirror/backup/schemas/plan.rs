@@ -27,7 +27,9 @@ use kavka_shell::units::counted;
 
 const ENTRIES_AT_ONCE: usize = 1000;
 const STILL_REFERRED_TO: u32 = 42206;
-const WAY_OUT: &str = "A restore that is given no registry leaves the schemas out.";
+const WAY_OUT: &str = "A restore that is given no registry leaves the schemas out. For that, drop \
+    --schema-registry, the property schema.registry.url and the variable SCHEMA_REGISTRY_URL. If the cause \
+    is a subject TOPIC-key or TOPIC-value that no other refers to, --exclude-topics TOPIC restores the rest.";
 
 pub(crate) struct SchemaPlan {
     store: Store,
@@ -223,10 +225,11 @@ impl SchemaPlan {
         }
         let (store, subjects) = (&self.store, &choice.subjects);
         let compared = stream::iter(by_subject).map(|(name, versions)| async move {
-            let (config, here) = (
-                &subjects[&name].config,
-                registry.all_versions(&name).await.at_destination()?,
-            );
+            let config = &subjects[&name].config;
+            let here = match registry.all_versions(&name).await.at_destination() {
+                Err(MirrorError::Refused(why)) => refuse!("The subject {name} cannot be read. {why}"),
+                here => here?,
+            };
             let mut entry = store
                 .state()
                 .subjects
