@@ -15,7 +15,6 @@ use kavka_cluster_client::admin::groups::ListedGroup;
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
-use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 use kavka_protocol::special_timestamps::LATEST;
 
 const REST_SECONDS: u32 = 10;
@@ -107,18 +106,15 @@ impl Mirror {
                 names.push(name);
             }
         }
-        if source
-            .topic(GROUP_METADATA_TOPIC)
-            .is_ok_and(|it| it.partitions.iter().any(|it| it.leader.is_none()))
-        {
-            refuse!("A coordinator of the source is down, so not all groups can be listed.");
-        }
-        let listed = self
+        let (listed, unlisted) = self
             .settings
             .selection
-            .groups_of(&self.source)
+            .list_groups(&self.source)
             .await
             .at_source()?;
+        if let Some(error) = unlisted {
+            refuse!("The source's groups are not known. {error}");
+        }
         // A list can lack the groups whose coordinator is moving.
         let mut groups = BTreeSet::from_iter(positions::stored(&self.state(), topics).into_keys());
         groups.retain(|group| self.settings.has_group(&group.id));

@@ -223,6 +223,13 @@ fn on_topics<T>(
         .collect()
 }
 
+/// The leader epoch of each partition of `__consumer_offsets`, or `None` where it has no leader.
+async fn coordinator_epochs(cluster: &Cluster) -> ClusterResult<Vec<Option<i32>>> {
+    let metadata = cluster.metadata(Some(&[GROUP_METADATA_TOPIC])).await?;
+    let partitions = metadata.known_topics().flat_map(|(_, it)| &it.partitions);
+    Ok(partitions.map(|it| it.leader.map(|_| it.leader_epoch)).collect())
+}
+
 impl Selection {
     /// The chosen groups of a cluster that can have positions.
     pub(crate) async fn groups_of(&self, cluster: &Cluster) -> ClusterResult<Vec<ListedGroup>> {
@@ -233,6 +240,26 @@ impl Selection {
         Ok(groups)
     }
 
+    /// Like `groups_of`, and also says why the list may lack some. No broker lists a group whose coordinator
+    /// is down, and none may list one that moves while the brokers are asked.
+    pub(crate) async fn list_groups(
+        &self,
+        cluster: &Cluster,
+    ) -> ClusterResult<(Vec<ListedGroup>, Option<ClusterError>)> {
+        let before = coordinator_epochs(cluster).await?;
+        let listed = match self.groups_of(cluster).await {
+            Ok(listed) => listed,
+            Err(error) => return Ok((Vec::new(), Some(error))),
+        };
+        let after = coordinator_epochs(cluster).await?;
+        let may_lack_some = after.contains(&None) || (!before.is_empty() && before != after);
+        let text = "A coordinator is down or has just moved, so not all groups can be listed.";
+        Ok((
+            listed,
+            may_lack_some.then(|| ClusterError::api(ErrorCode::CoordinatorNotAvailable, text)),
+        ))
+    }
+
     /// Reads the positions of all chosen groups. A list can lack those whose coordinator is moving, so the
     /// `known` ones are asked for in any case.
     pub(crate) async fn read_positions(
@@ -241,22 +268,7 @@ impl Selection {
         mut known: BTreeSet<Group>,
         topics: &TopicIds,
     ) -> ClusterResult<PositionsRead> {
-        let listed = self.groups_of(cluster).await;
-        let metadata = cluster.metadata(Some(&[GROUP_METADATA_TOPIC])).await?;
-        let lacks_coordinator = metadata
-            .known_topics()
-            .any(|(_, it)| it.partitions.iter().any(|it| it.leader.is_none()));
-        let (listed, unlisted) = match listed {
-            Ok(listed) if lacks_coordinator => {
-                let text = "A coordinator is down, so not all groups can be listed.";
-                (
-                    listed,
-                    Some(ClusterError::api(ErrorCode::CoordinatorNotAvailable, text)),
-                )
-            }
-            Ok(listed) => (listed, None),
-            Err(error) => (Vec::new(), Some(error)),
-        };
+        let (listed, unlisted) = Box::pin(self.list_groups(cluster)).await?;
         let ids = BTreeSet::from_iter(listed.iter().map(|it| &it.group_id));
         known.retain(|group| self.has_group(&group.id) && !ids.contains(&group.id));
         known.extend(listed.iter().map(Group::from));
