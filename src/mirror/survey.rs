@@ -334,7 +334,8 @@ impl Mirror {
         let sentences = judgement.cures().iter().map(|(cure, topics)| {
 let topics = some_of(topics.iter().cloned());
 match cure {
-Cure::Run => format!("A topic is begun only while {run} is running."),
+Cure::Run => format!("If {run} is running, it begins to copy {topics} within a minute. First delete any other topic \
+                     of such a name at the destination, or name it in topics.exclude."),
 Cure::Mark => format!(
                     "If no producer has written to {topics} at the destination, set {MARK_KEY}={MARK} there again."
 ),

@@ -139,8 +139,16 @@ impl Copier<'_> {
 
     pub(super) fn uncovered(&self) -> Vec<String> {
         let (state, settings) = (self.mirror.state(), &self.mirror.settings);
-        let mut names =
-            Outputs::of(&state, &settings.name).uncovered(|name| state.topics.get(name)?.id.clone());
+        // The state still has the id of a deleted copy if another topic has taken its name.
+        let copy_id = |name: &str| {
+            state
+                .topics
+                .get(name)?
+                .id
+                .clone()
+                .filter(|_| !self.left_out.borrow().contains_key(name))
+        };
+        let mut names = Outputs::of(&state, &settings.name).uncovered(copy_id);
         names.retain(|name| settings.has_topic(name));
         names
     }

@@ -112,7 +112,7 @@ impl Mirror {
             return Ok(Judgement::default());
         }
         self.remark(format!(
-            "An earlier promotion has left these groups without their last positions: {}.",
+            "This run tries to set the positions that an earlier promotion has left out, for these groups: {}.",
             some_of(owed.keys().map(|it| it.id.clone()))
         ));
         let names = Vec::from_iter(BTreeSet::from_iter(

@@ -166,8 +166,8 @@ impl<'a> Writer<'a> {
     fn holdup(&self) -> Option<String> {
         let failures = self.recorder.jobs.failures.borrow();
         let failure = failures.get(COMPLETING).or(failures.get(READING_GROUPS)).cloned();
-        let failure =
-            failure.or((!self.recorder.has_completed.get()).then(|| "It is still catching up.".to_owned()));
+        let failure = failure.or((!self.recorder.has_completed.get())
+            .then(|| "The run that wrote this time had not caught up yet.".to_owned()));
         self.recorder
             .ledger
             .borrow()
