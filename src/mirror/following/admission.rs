@@ -103,7 +103,7 @@ impl<S: Sink> Track<'_, S> {
         attempts: &[Attempt<S::Target>],
         failures: &mut Failures<S::Target>,
     ) -> MirrorResult<Vec<Matched<S>>> {
-        let source = &self.following.source;
+        let (source, matching_began) = (&self.following.source, Instant::now());
         let names = Vec::from_iter(attempts.iter().map(|it| it.name().clone()));
         let starts = some_offsets(source, &names, EARLIEST).await.at_source()?;
         let (mut tails, mut candidates) = (Vec::new(), Vec::new());
@@ -115,6 +115,7 @@ impl<S: Sink> Track<'_, S> {
                         log,
                         is_compacted: tail.is_compacted,
                         accepts_gap: tail.accepts_gap,
+                        matching_began,
                     };
                     // A new leader's log start can lie below an offset that was passed over.
                     let offset = copied.end.max(start).max(tail.skipped_to);

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Failures, Follower, Member, News, Sink, Track};
 use crate::error::At;
+use crate::reading::pace::{PAUSE_SECONDS_MAX, after_pause};
 use crate::reading::session::{Fetched, Session, fetch_together};
 use crate::reading::silence;
 use crate::{MirrorError, MirrorResult};
@@ -32,6 +33,7 @@ impl<S: Sink> Track<'_, S> {
         let (mut session, mut loads, mut version) = (Session::default(), Vec::new(), 0);
         let (mut last_response, mut last_full_round) = (None, Instant::now());
         loop {
+            let newcomers = self.admitted.borrow().clone();
             self.update_session(&mut session, &mut version, &mut last_response);
             if self.members.borrow().is_empty() {
                 loads.clear();
@@ -41,6 +43,9 @@ impl<S: Sink> Track<'_, S> {
             let (began, asked_ms) = (Instant::now(), following.clock.now_ms());
             let fetch = following.pace.fetch(&mut session, &mut last_response);
             let (response, ()) = join(fetch, self.write(std::mem::take(&mut loads))).await;
+            if response.is_ok() {
+                self.fail(self.with_outdated_match(newcomers)).await;
+            }
             let mut news = AllNews::new();
             match response {
                 Ok(response) => {
@@ -62,6 +67,18 @@ impl<S: Sink> Track<'_, S> {
                 sleep_until(began + following.second / EMPTY_FETCHES_IN_A_SECOND_MAX).await;
             }
         }
+    }
+
+    /// No fetch session spans the time from a match to its first fetch, so no error would show that the
+    /// source has got other logs while this process was paused.
+    fn with_outdated_match(&self, newcomers: Vec<Rc<Member<S>>>) -> Failures<S::Target> {
+        let outdated = newcomers.into_iter().filter(|member| {
+            let is_late = member.matching_began.elapsed() > self.following.second * PAUSE_SECONDS_MAX;
+            self.following
+                .during(&member.attempt, |it| it.on_first_response(is_late))
+                == Some(true)
+        });
+        outdated.map(|it| (it.attempt.clone(), after_pause())).collect()
     }
 
     fn offset_of(&self, member: &Member<S>) -> Option<i64> {

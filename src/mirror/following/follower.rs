@@ -93,6 +93,8 @@ pub(crate) struct Follower<T> {
     allowed_start: i64,
     /// An end of the source that the copy has not reached, and when it was seen.
     goal: Option<(i64, i64)>,
+    /// True if the last attempt has ended because its first response came long after its match.
+    repeats_match: bool,
     /// How many rounds of attempts it had to sit out after the last refusal, and how many of them are left.
     back_off_rounds: u32,
     rounds_left: u32,
@@ -115,6 +117,7 @@ impl<T: Clone + PartialEq> Follower<T> {
             source_end: None,
             allowed_start: 0,
             goal: None,
+            repeats_match: false,
             back_off_rounds: 0,
             rounds_left: 0,
         }
@@ -234,6 +237,12 @@ impl<T: Clone + PartialEq> Follower<T> {
             self.back_off_rounds = (2 * self.back_off_rounds).clamp(2, BACK_OFF_ROUNDS_MAX);
             self.rounds_left = self.back_off_rounds;
         }
+    }
+
+    /// Returns true if the match must be repeated. A slow source is always late, so that happens only once.
+    pub(super) fn on_first_response(&mut self, is_late: bool) -> bool {
+        self.repeats_match = is_late && !self.repeats_match;
+        self.repeats_match
     }
 
     pub(super) fn on_failure(&mut self, error: MirrorError) {

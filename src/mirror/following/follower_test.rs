@@ -143,3 +143,10 @@ fn large_batch_that_is_refused_is_fetched_ever_less_often() {
     });
     assert_eq!(rounds, [0, 2, 4, 8, 16, 32, 32]);
 }
+
+#[test]
+fn late_first_response_repeats_the_match_but_not_for_ever() {
+    let (mut follower, _) = fetching_at_10();
+    let repeats = [false, true, true, true, false].map(|is_late| follower.on_first_response(is_late));
+    assert_eq!(repeats, [false, true, false, true, false]);
+}

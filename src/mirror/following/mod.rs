@@ -29,6 +29,7 @@ use futures_util::StreamExt;
 use futures_util::future::{AbortHandle, abortable, join3};
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 pub(crate) use follower::{Attempt, Copied, Follower, Goal, Route, TrackId};
 
@@ -92,6 +93,7 @@ pub(crate) struct Member<S: Sink> {
     pub log: S::Log,
     is_compacted: bool,
     accepts_gap: bool,
+    matching_began: Instant,
 }
 
 pub(crate) enum News {

@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::session::{Response, Session};
-use crate::MirrorResult;
-use crate::error::{At, refuse};
+use crate::error::At;
+use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Cluster;
 
 /// The fetches of all sessions together ask for this much. A session holds about four times its share.
@@ -19,7 +19,13 @@ const FETCH_BYTES_MAX: u64 = 4 << 20;
 /// A session wishes for so many times the bytes of its last response.
 const GROWTH: u64 = 4;
 /// After a longer pause, the source may have other logs under the same names and leader epochs.
-const PAUSE_SECONDS_MAX: u32 = 10;
+pub(crate) const PAUSE_SECONDS_MAX: u32 = 10;
+
+pub(crate) fn after_pause() -> MirrorError {
+    MirrorError::Refused(
+        "The copy has paused, so it checks that the source still has the same logs.".to_owned(),
+    )
+}
 
 pub(crate) struct Pace {
     source: Cluster,
@@ -108,7 +114,7 @@ impl Pace {
                 .take()
                 .is_some_and(|last| last.elapsed() > self.second * PAUSE_SECONDS_MAX)
         {
-            refuse!("The copy has paused, so it checks that the source still has the same logs.");
+            return Err(after_pause());
         }
         let (began, share) = (Instant::now(), self.share());
         let wished = (session.last_bytes as u64 * GROWTH).min(FETCH_BYTES_MAX);
