@@ -342,7 +342,8 @@ impl Copier<'_> {
         if groups.is_empty() {
             return Ok(delivery);
         }
-        let here = GroupsHere::read(&mirror.brief(&mirror.destination), &groups, topics).await;
+        let mut here = GroupsHere::read(&mirror.brief(&mirror.destination), &groups, topics).await;
+        Box::pin(mirror.fail_hidden_positions(&wanted, topics, &mut here.read)).await?;
         delivery.outcome = here.read.check().at_destination();
         for groups in Vec::from_iter(wanted).chunks(GROUPS_AT_ONCE) {
             let wanted = Positions::from_iter(groups.iter().cloned());
@@ -391,7 +392,7 @@ impl Copier<'_> {
             }
             let mut changes = positions::changes(state, &copied, wanted, |group, name, new, stored| {
                 if offset_in(&commits, group, name).is_some() {
-                    stored.previous = offset_in(&here.read.positions, group, name);
+                    stored.previous = offset_in(&here.read.positions, group, name).or(stored.offset);
                     (stored.offset, stored.owed) = (Some(new.0), None);
                 }
                 if matches!(grade, Grade::Safe { .. }) {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Group, GroupHere, GroupPositions, Positions, TopicIds, stored_at};
+use super::{Group, GroupHere, GroupPositions, Positions, TopicIds, offset_in, stored_at};
 use crate::check::some_of;
 use crate::completeness::{Judgement, Kind, Part};
 use crate::error::At;
@@ -278,6 +278,36 @@ impl Selection {
 }
 
 impl Mirror {
+    /// A coordinator leaves out the positions on a topic that the user may not describe. If they counted as
+    /// gone, the mirror would forget which commits are its own. So their groups count as unreadable.
+    pub(crate) async fn fail_hidden_positions(
+        &self,
+        wanted: &Positions,
+        topics: &TopicIds,
+        here: &mut PositionsRead,
+    ) -> MirrorResult {
+        let all = wanted
+            .iter()
+            .flat_map(|(group, it)| it.keys().map(move |name| (group, name)));
+        let vanished = Vec::from_iter(all.filter(|(group, name)| {
+            offset_in(&here.positions, group, name).is_none()
+                && stored_at(&self.state(), topics, group, name).is_some_and(|it| it.offset.is_some())
+        }));
+        if vanished.is_empty() {
+            return Ok(());
+        }
+        let names = Vec::from_iter(BTreeSet::from_iter(vanished.iter().map(|(_, name)| &*name.topic)));
+        let copy = self.destination.metadata(Some(&names)).await.at_destination()?;
+        for (group, name) in vanished {
+            if let Err(error) = copy.topic(&name.topic)
+                && error.code() == ErrorCode::TopicAuthorizationFailed
+            {
+                here.failed.insert(group.clone(), error);
+            }
+        }
+        Ok(())
+    }
+
     /// Names the groups that read these topics, but that the mirror's file leaves out.
     pub(crate) async fn unchosen_groups(&self, topics: &TopicIds) -> MirrorResult<Option<String>> {
         let listed = Box::pin(self.source.list_groups()).await.at_source()?;
