@@ -43,6 +43,24 @@ impl Mirror {
         Ok(self.destination.persist_by_topic(attempt).await?.1)
     }
 
+    /// Returns the topics of an earlier promotion in which a copied transaction is open again, and stays so.
+    pub(super) async fn keep_open(&self, topics: &TopicIds) -> MirrorResult<Failures> {
+        if topics.is_empty() {
+            return Ok(Failures::new());
+        }
+        let (_, names, _) = self.copies_of(topics).await?;
+        self.destination
+            .abort_again(&self.copy_ends(&names), &self.print)
+            .await
+    }
+
+    fn copy_ends(&self, names: &[TopicPartition]) -> Offsets {
+        names
+            .iter()
+            .map(|name| (name.clone(), self.state().copy_end(name)))
+            .collect()
+    }
+
     /// Replaces the mark, and switches retention on.
     async fn unmark(&self, topics: impl Iterator<Item = &String>) -> MirrorResult<Failures> {
         let wanted = topics.filter_map(|name| {
@@ -67,10 +85,7 @@ impl Mirror {
             .await?;
         failures.extend(still_marked);
         names.retain(|name| !failures.contains_key(&*name.topic));
-        let ends = Offsets::from_iter(names.into_iter().map(|name| {
-            let end = self.state().copy_end(&name);
-            (name, end)
-        }));
+        let ends = self.copy_ends(&names);
         failures.extend(self.destination.unopened(&copy, &ends, &self.print).await?);
         let topics = &TopicIds::from_iter(
             topics
@@ -150,6 +165,21 @@ impl Destination {
         names.retain(|name| !failures.contains_key(&*name.topic));
         failures.extend(self.abort_copied_transactions(&names, copy_ends, say).await?);
         Ok(failures)
+    }
+
+    /// For logs that an earlier run has opened. A power loss may have taken its abort markers since.
+    pub async fn abort_again(&self, copy_ends: &Offsets, say: &dyn Fn(&str)) -> MirrorResult<Failures> {
+        let attempt = async || {
+            let mut names = Vec::from_iter(copy_ends.keys().cloned());
+            let stable = self
+                .cluster
+                .list_offsets(names.clone(), LATEST, IsolationLevel::ReadCommitted)
+                .await
+                .at_destination()?;
+            names.retain(|name| answer_for(&stable, name).is_ok_and(|end| end < copy_ends[name]));
+            Ok(((), self.abort_copied_transactions(&names, copy_ends, say).await?))
+        };
+        Ok(Box::pin(self.persist_by_topic(attempt)).await?.1)
     }
 
     /// No coordinator here knows of them, so they would hold up `read_committed` for ever.

@@ -112,6 +112,8 @@ impl Mirror {
             failures.extend(self.open(unfinished).await.or_else(|error| {
                 refuse!("{error}\nThe promotion is not finished. Run this command again.")
             })?);
+            let promoted = with(|phase| matches!(phase, Phase::Promoted { .. }));
+            failures.extend(Box::pin(self.keep_open(&promoted)).await?);
             let owed = Box::pin(self.finish_positions(&opened, promotion)).await;
             if !promotion.is_forced && failures.is_empty() {
                 Box::pin(self.check_nothing_left(&promotion.topics, &judgement)).await?;

@@ -98,6 +98,11 @@ impl Target {
         (0..self.manifest.partitions.len()).map(|index| self.partition(index))
     }
 
+    fn ends(&self) -> impl Iterator<Item = (TopicPartition, i64)> {
+        self.partitions()
+            .zip(self.manifest.partitions.iter().map(|it| it.end))
+    }
+
     fn is_copying(&self) -> bool {
         self.entry.phase == RestorePhase::Copying
     }
@@ -182,6 +187,11 @@ impl Restore<'_> {
         self.drop_unfinished(targets);
         Box::pin(self.avoid_shortfalls(checkpoint, targets)).await?;
         Box::pin(self.open(targets)).await?;
+        let done = targets.iter().filter(|it| it.entry.phase == RestorePhase::Done);
+        let ends = done.flat_map(Target::ends).collect();
+        for (name, error) in self.destination.abort_again(&ends, &self.backup.print).await? {
+            self.set_aside(&name, error)?;
+        }
         self.drop_unfinished(targets);
         self.compare_logs(targets, Moment::AfterOpening).await
     }

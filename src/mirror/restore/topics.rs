@@ -243,10 +243,7 @@ impl Restore<'_> {
             .unmark(&wanted.collect(), &self.backup.print_remark)
             .await?;
         let unmarked = targets.iter().filter(|it| !failures.contains_key(&it.name));
-        let ends = Offsets::from_iter(unmarked.flat_map(|it| {
-            it.partitions()
-                .zip(it.manifest.partitions.iter().map(|it| it.end))
-        }));
+        let ends = Offsets::from_iter(unmarked.flat_map(|it| it.ends()));
         failures.extend(
             self.destination
                 .unopened(&here, &ends, &self.backup.print)
