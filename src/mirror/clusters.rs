@@ -235,9 +235,12 @@ impl Mirror {
             }
             let parts = entry.id.iter().flat_map(|id| removal_of_parts(state, id));
             // A forced promotion must still know that positions rest on this copy.
-            let outputs = Outputs::of(state, &entry.mirror).changes();
+            let mut outputs = Outputs::of(state, &entry.mirror);
+            if entry.id.is_some() {
+                outputs.note_uncovered(name);
+            }
             Ok(parts
-                .chain(outputs)
+                .chain(outputs.changes())
                 .chain([Change::remove::<TopicEntry>(name)])
                 .collect())
         };

@@ -19,7 +19,7 @@ use crate::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate};
 use crate::destination::{Failures, first_of};
 use crate::error::{At, refuse};
 use crate::matching::end_of;
-use crate::positions::{COMMIT_SECONDS, TopicIds};
+use crate::positions::{COMMIT_SECONDS, Outputs, TopicIds};
 use crate::reading::{answer_for, id_of, partitions_of};
 use crate::retention::remembered;
 use crate::survey::spans;
@@ -143,6 +143,13 @@ impl Mirror {
             if promotion.topics.matches(&name) && !chosen.contains_key(&name) {
                 judgement.topic(&name, &TopicFate::LeftOut(reason.clone()), Stage::Final);
                 absent.insert(name, MirrorError::Refused(reason));
+            }
+        }
+        // The state has no entry for a topic between the deletion of its copy and the start of the next.
+        for name in Outputs::of(&self.state(), &self.settings.name).uncovered(|_| None) {
+            let is_wanted = promotion.topics.matches(&name) && self.settings.has_topic(&name);
+            if is_wanted && !chosen.contains_key(&name) && !absent.contains_key(&name) {
+                judgement.topic(&name, &TopicFate::NotBegun, Stage::Final);
             }
         }
         absent.retain(|name, _| promotion.topics.names(name) || chosen.is_empty());
