@@ -83,8 +83,15 @@ impl Sites {
                 let stored = *stored.unwrap_or(&NO_POSITION);
                 // What is skipped may be the group's output, so the restore sets the group back.
                 let may_be_set_back = wish.skipped.as_ref().is_some_and(|it| it.0 != INPUT.name);
+                let is_given_up = found == NO_POSITION
+                    && self.judge.was_denied(site, group, 0)
+                    && self
+                        .recorders()
+                        .accepted_losses
+                        .borrow()
+                        .contains(&format!("the group {group}"));
                 assert!(
-                    found == stored || (may_be_set_back && (0..stored).contains(&found)),
+                    found == stored || is_given_up || (may_be_set_back && (0..stored).contains(&found)),
                     "{group} has the position {found} on {new}, not {stored}"
                 );
             }
