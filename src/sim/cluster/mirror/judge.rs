@@ -433,10 +433,11 @@ fn check_sequel(
     (copy, entry): (&Ledger, &Entry),
     (source, original): (&Ledger, &Entry),
 ) -> Result<(), String> {
-    // The ledger lacks what a copy had deleted before it got a new leader.
+    // What the copy has deleted is no longer part of it, and `check_copies` judges that deletion.
     let previous = copy.before(entry).next();
     let from = previous
-        .map_or(copy.deleted_below, Entry::offset)
+        .map_or(0, Entry::offset)
+        .max(copy.deleted_below)
         .max(source.deleted_below);
     let mut skipped = Vec::from_iter(source.before(original).take_while(|it| it.offset() >= from));
     if let Some(previous) = previous.filter(|it| it.offset() == from)

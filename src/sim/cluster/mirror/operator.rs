@@ -44,7 +44,10 @@ impl Sites {
             let output = self.command(link, "recopy", async |mirror| {
                 mirror.recopy(&all_topics(), true).await
             });
-            assert_eq!(output.result, Some(Ok(())), "recopy fails");
+            // A topic that was merely hidden goes on by itself.
+            let was_needless =
+                output.ends_with_error("None of these topics is stopped") && !self.has_stopped_topic(link);
+            assert!(output.is_success() || was_needless, "recopy fails: {output:?}");
             self.await_whole_copy(link);
         }
     }
