@@ -102,7 +102,7 @@ pub struct Peak {
 }
 
 /// What the backup could not get, in sentences for the user.
-#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Lacks {
     pub topics: BTreeMap<String, String>,

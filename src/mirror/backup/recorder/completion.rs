@@ -41,6 +41,8 @@ struct Reading {
     positions: Positions,
     /// The groups that could not be read. They keep their older positions.
     unread: BTreeSet<String>,
+    /// All groups that it has asked for. It says nothing about those that a later look finds.
+    asked: BTreeSet<String>,
     /// A failure that may pass. The other groups get their positions, but the backup is not complete.
     outage: Option<MirrorError>,
 }
@@ -186,7 +188,10 @@ impl Recorder<'_> {
         barrier.limit(&mut reading.positions);
         for name in reading.topics.keys() {
             if let Some(topic) = reading.lasting_topic_in(ledger, name) {
-                topic.manifest.groups.retain(|id, _| reading.unread.contains(id));
+                topic
+                    .manifest
+                    .groups
+                    .retain(|id, _| reading.unread.contains(id) || !reading.asked.contains(id));
             }
         }
         reading.add_to(ledger, Placement::AsRead);
@@ -269,6 +274,7 @@ impl Recorder<'_> {
                 id: id.clone(),
                 is_share_group: it.is_share_group,
             }));
+            reading.asked.extend(topic.manifest.groups.keys().cloned());
             names.insert(name.clone(), String::new());
         }
         let read = self
@@ -283,6 +289,9 @@ impl Recorder<'_> {
             .find(|it| it.code() != ErrorCode::GroupAuthorizationFailed);
         reading.outage = outage.map(MirrorError::Source);
         reading.unread = read.failed.into_keys().map(|it| it.id).collect();
+        reading
+            .asked
+            .extend(read.positions.keys().map(|it| it.id.clone()));
         reading.positions = read.positions;
         reading.add_to(&mut self.ledger.borrow_mut(), Placement::AtLogStart);
         // A single backup is of no use unless it becomes complete, so it does not wait with this reading.

@@ -40,7 +40,7 @@ impl Recorder<'_> {
         names
     }
 
-    /// What the checkpoint lacks that has these schemas and ACLs. `before` is what the last one lacked.
+    /// What the manifests lack as they are now. `before` is what the last checkpoint lacked.
     pub(super) fn lacks(&self, checkpoint: &Checkpoint, before: Lacks) -> Lacks {
         let ledger = self.ledger.borrow();
         let mut lacks = Lacks {
@@ -51,9 +51,7 @@ impl Recorder<'_> {
             young_topics: ledger.young_topics.clone(),
             unread_groups: ledger.unread_groups.clone(),
             hidden_groups: self.hidden_groups.borrow().first().cloned(),
-            schemas: self.failure_in(READING_SUBJECTS),
-            newer_schemas: self.failure_in(READING_SCHEMAS),
-            newer_acls: self.failure_in(READING_ACLS),
+            ..Lacks::default()
         };
         // A process that has just started may not have met these obstacles yet.
         if !self.has_completed.get() {
@@ -71,6 +69,14 @@ impl Recorder<'_> {
             let reason = "The backup's user may not read it, so any newer records are missing.";
             lacks.topics.insert(name, reason.to_owned());
         }
+        lacks
+    }
+
+    /// The schemas and ACLs are read later than the manifests are taken.
+    pub(super) fn with_schemas_and_acls(&self, mut lacks: Lacks, checkpoint: &Checkpoint) -> Lacks {
+        lacks.schemas = self.failure_in(READING_SUBJECTS);
+        lacks.newer_schemas = self.failure_in(READING_SCHEMAS);
+        lacks.newer_acls = self.failure_in(READING_ACLS);
         if checkpoint.schemas.is_none() {
             lacks.schemas = lacks.newer_schemas.take();
         } else if self.settings.registry.is_none() {

@@ -328,6 +328,10 @@ impl<'a> Writer<'a> {
                 &self.catalog,
             )))
             .await;
+        // Without a registry, that was only a look for one.
+        if recorder.settings.registry.is_none() {
+            return Ok(None);
+        }
         // A large registry must not use up the patience of a single backup.
         if schemas.is_ok() {
             recorder
@@ -415,6 +419,7 @@ impl<'a> Writer<'a> {
         }
         let lines = recorder.note_endings(&mut self.catalog.endings, self.number, at_ms);
         let (extent, manifests) = (recorder.extent_of_loss(&self.catalog), self.take_snapshot());
+        let lacks = recorder.lacks(&checkpoint, self.catalog.lacks.clone());
         let mut evidence = Evidence::new(extent, &manifests);
         self.losses
             .note_peaks(&mut self.catalog, &manifests, last, checkpoint.oldest);
@@ -435,7 +440,7 @@ impl<'a> Writer<'a> {
         self.write_schemas_and_acls(&mut checkpoint, &evidence).await?;
         match last.filter(|_| evidence.has_new_disks) {
             Some(_) => recorder.add_lacks_of_last_copy(&mut self.catalog.lacks),
-            None => self.catalog.lacks = recorder.lacks(&checkpoint, std::mem::take(&mut self.catalog.lacks)),
+            None => self.catalog.lacks = recorder.with_schemas_and_acls(lacks, &checkpoint),
         }
         checkpoint.topic_count = self.ids.len();
         checkpoint.catalog = self
