@@ -172,11 +172,22 @@ impl Restore<'_> {
         steps.buffer_unordered(SIDE_BY_SIDE).try_collect().await
     }
 
+    /// True if each topic that any run has begun to restore from this time is finished, and has no gap.
+    fn is_all_restored(&self, targets: &[Target]) -> bool {
+        let (state, at_ms) = (self.store.state(), targets.first().map(|it| it.entry.at_ms));
+        let mut begun = state
+            .restores
+            .values()
+            .filter(|it| it.backup == self.backup.url && Some(it.at_ms) == at_ms);
+        begun.all(|it| it.phase == RestorePhase::Done && !it.has_gaps)
+    }
+
     /// The positions that an earlier run has set back or could not commit, on topics that are writable.
     async fn outstanding_positions(&self, targets: &[Target]) -> MirrorResult<Positions> {
         let may_advance = self.settings.on_loss == OnLoss::Accept
             || (self.shortfalls.borrow().is_empty()
-                && targets.iter().any(|it| it.entry.phase != RestorePhase::Done));
+                && (targets.iter().any(|it| it.entry.phase != RestorePhase::Done)
+                    || self.is_all_restored(targets)));
         let open = || targets.iter().filter(|it| !it.is_copying());
         let unfinished = BTreeSet::from_iter(
             open()
