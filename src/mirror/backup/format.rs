@@ -140,6 +140,9 @@ pub struct Ending {
     /// The topic's id, if the cluster has lost nothing and the topic is only no longer chosen.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unchosen_id: Option<String>,
+    /// How the source's history differs from this generation's, if that has ended it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub divergence: Option<String>,
     /// True if the whole cluster has vanished with it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_last_copy: bool,

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::backup::format::{Manifest, Partition, generation_folder};
+use crate::backup::format::{Ending, Manifest, Partition, generation_folder};
 use crate::backup::runs::{Draft, Run};
 use crate::configs::Retention;
 use crate::error::refuse;
@@ -321,6 +321,19 @@ impl Ledger {
         {
             topic.end = Some((cause, reason));
             (self.version, self.wants_checkpoint) = (self.version + 1, true);
+        }
+    }
+
+    /// Ends the generations that the last process found to have diverged just before it died. The source may
+    /// since have deleted all that showed it.
+    pub fn end_again(&mut self, endings: &[Ending]) {
+        for ending in endings {
+            if let (Some(topic), Some(reason)) = (self.topics.get_mut(&ending.topic), &ending.divergence)
+                && topic.manifest.folder == ending.folder
+            {
+                topic.end = Some((Cause::Diverged, reason.clone()));
+                self.wants_checkpoint = true;
+            }
         }
     }
 

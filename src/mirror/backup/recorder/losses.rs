@@ -113,7 +113,7 @@ impl Recorder<'_> {
         });
         for Topic { manifest, end, .. } in ledger.topics.values() {
             match end {
-                Some((Cause::Gone | Cause::Diverged, reason)) => {
+                Some((cause @ (Cause::Gone | Cause::Diverged), reason)) => {
                     let ending = Ending {
                         topic: manifest.topic.clone(),
                         folder: manifest.folder.clone(),
@@ -128,6 +128,7 @@ impl Recorder<'_> {
                             .id
                             .clone()
                             .filter(|_| !self.settings.selection.has_topic(&manifest.topic)),
+                        divergence: (*cause == Cause::Diverged).then(|| reason.clone()),
                         is_last_copy: false,
                     };
                     lines.push(ending.advice());

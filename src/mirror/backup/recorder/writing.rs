@@ -98,6 +98,7 @@ impl<'a> Writer<'a> {
             return Err(format::damaged(&newest.catalog.key, "two topics have one folder"));
         }
         recorder.ledger.borrow_mut().complete_ms = newest.complete_ms;
+        recorder.ledger.borrow_mut().end_again(&catalog.endings);
         recorder.oldest.set(newest.oldest);
         recorder.newest.replace(Some(newest));
         recorder.last_progress.set(Instant::now());
