@@ -48,9 +48,9 @@ def registry_of_a_flag_decodes_and_no_page_takes_a_url(shop: Shop, browser: Brow
 
 
 def search_follows_a_change_of_leader(shop: Shop, stage: Stage) -> None:
-    """The first partition fills the pipe, so the search waits while the second one moves."""
+    """The first partition fills the pipe. Meanwhile the second moves, which is too large to be read ahead."""
     stage.create_topic("moving", replicas=[[1], [1]], configs={"retention.ms": -1})
-    records = [Record(b"%d" % number, b"." * 10_000, partition=number // 200) for number in range(210)]
+    records = [Record(b"%d" % number, b"." * 10_000, partition=number // 200) for number in range(400)]
     shop.send("moving", records)
     with subprocess.Popen(stage.command("search --topic moving"), stdout=subprocess.PIPE) as search:
         assert search.stdout

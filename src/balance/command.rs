@@ -3,10 +3,12 @@
 //! A run looks at the cluster, plans moves, and has the `Executor` carry them out. The `Site` is the
 //! executor's access to the cluster and the terminal, and its `stop` tells whether the user has interrupted.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::executor::journal::{Journal, Owner};
@@ -168,14 +170,16 @@ impl Run<'_> {
         let layout = self.first_look().await?;
         // The cordons are lifted first, because a copy to another disk is reverted by asking for the old
         // disk, and a broker refuses a cordoned one.
-        let (drain, mut down) = (&self.wishes.drain, Vec::new());
-        for &broker in &drain.brokers {
-            if layout.is_live(broker) {
-                cordon::lift(self.call, self.cluster, executor, broker, drain).await?;
-            } else if !executor.cordons(broker).is_empty() {
-                down.push(broker);
-            }
-        }
+        let drain = &self.wishes.drain;
+        let (live, mut down): (Vec<i32>, Vec<i32>) =
+            drain.brokers.iter().partition(|id| layout.is_live(**id));
+        down.retain(|id| !executor.cordons(*id).is_empty());
+        let shared = RefCell::new(&mut *executor);
+        let lift = |id: &i32| cordon::lift(self.call, self.cluster, &shared, *id, drain);
+        join_all(live.iter().map(lift))
+            .await
+            .into_iter()
+            .collect::<ToolResult>()?;
         executor.cancel().await?;
         let Tally {
             reverted, refusals, ..
@@ -271,9 +275,15 @@ impl Run<'_> {
             .copied()
             .filter(|id| layout.is_live(*id))
             .collect();
-        for broker in live {
+        let (shared, mut outcome) = (RefCell::new(executor), Ok(()));
+        let set = |id: &i32| cordon::set(self.cluster, &shared, *id, drain);
+        for (&broker, result) in live.iter().zip(join_all(live.iter().map(set)).await) {
             uncordoned.remove(&broker);
-            let is_cordoned = cordon::set(self.cluster, executor, broker, drain).await?;
+            // The user is told of each cordon that was set, also if another has failed.
+            let Ok(is_cordoned) = result else {
+                outcome = outcome.and(result.map(drop));
+                continue;
+            };
             if is_cordoned {
                 let paths: String = drain
                     .paths
@@ -293,7 +303,7 @@ impl Run<'_> {
                 );
             }
         }
-        Ok(())
+        outcome
     }
 
     /// The look after a plan. It cordons the brokers that have returned, and gives a doubt time to pass.
@@ -400,10 +410,13 @@ impl Run<'_> {
         let drain = &self.wishes.drain;
         let connection =
             String::from_iter(self.call.connection_flags().iter().map(|flag| format!(" {flag}")));
+        let with_disks = drain.brokers.iter().filter(|_| !drain.paths.is_empty());
+        let advice = join_all(with_disks.map(|id| self.disk_advice(*id, &connection))).await;
+        let mut advice = advice.into_iter();
         for &id in &drain.brokers {
             let unregister = format!("remove it with `kavka cluster unregister --id {id}{connection}`");
-            let next = if !drain.paths.is_empty() {
-                self.disk_advice(id, &connection).await?
+            let next = if let Some(advice) = advice.next() {
+                advice?
             } else if layout.is_live(id) {
                 format!("{VOTER_ADVICE}. Stop it with SIGTERM, and then {unregister}")
             } else {

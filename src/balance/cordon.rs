@@ -1,7 +1,9 @@
 //! Cordons what is drained, so that it gets no new replicas, and lifts that again.
 //!
 //! Only the directories that the journal lists as added to `cordoned.log.dirs` are ever lifted.
+//! Several brokers are changed side by side, so they share the executor, which keeps the journal.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
@@ -84,7 +86,7 @@ impl Cordons {
 /// old for cordons.
 pub(super) async fn set(
     cluster: &Cluster,
-    executor: &mut Executor<'_, impl Site>,
+    executor: &RefCell<&mut Executor<'_, impl Site>>,
     broker: i32,
     drain: &Drain,
 ) -> ToolResult<bool> {
@@ -96,10 +98,10 @@ pub(super) async fn set(
         return Ok(true);
     }
     // `ours` are the cordons in the journal that are still in force.
-    let ours = &executor.cordons(broker) & &cordons.cordoned;
+    let ours = &executor.borrow().cordons(broker) & &cordons.cordoned;
     // The journal is written first, so that `--cancel` can lift the cordon even after a kill.
     let added = &wanted - &cordons.cordoned;
-    executor.save_cordons(broker, &ours | &added)?;
+    executor.borrow_mut().save_cordons(broker, &ours | &added)?;
     // A drain without paths is a drain of the whole broker.
     let value = if drain.paths.is_empty() {
         ALL.to_owned()
@@ -114,7 +116,7 @@ pub(super) async fn set(
     if let Err(error @ ClusterError::Api(_)) = &result
         && error.code() != ErrorCode::RequestTimedOut
     {
-        executor.save_cordons(broker, ours)?;
+        executor.borrow_mut().save_cordons(broker, ours)?;
     }
     match result {
         Err(error) if is_metadata_version_too_old(&error) => return Ok(false),
@@ -161,14 +163,14 @@ pub(super) async fn command_to_drop(
 pub(super) async fn lift(
     call: &Call,
     cluster: &Cluster,
-    executor: &mut Executor<'_, impl Site>,
+    executor: &RefCell<&mut Executor<'_, impl Site>>,
     broker: i32,
     drain: &Drain,
 ) -> ToolResult {
     let Some(cordons) = Cordons::of(cluster, broker).await? else {
         return Ok(());
     };
-    let (ours, drained) = (executor.cordons(broker), cordons.drained(drain));
+    let (ours, drained) = (executor.borrow().cordons(broker), cordons.drained(drain));
     let to_lift = &ours & &drained;
     let wanted = &cordons.cordoned - &to_lift;
     let still_ours = &ours & &wanted;
@@ -181,7 +183,7 @@ pub(super) async fn lift(
         );
     }
     if wanted == cordons.cordoned {
-        return executor.save_cordons(broker, still_ours);
+        return executor.borrow_mut().save_cordons(broker, still_ours);
     }
     let change = match wanted.is_empty() {
         true => ConfigChange::Delete(CORDONED_LOG_DIRS.to_owned()),
@@ -190,7 +192,7 @@ pub(super) async fn lift(
     cluster
         .alter_configs_of(&ConfigResource::broker(broker), vec![change])
         .await?;
-    executor.save_cordons(broker, still_ours)?;
+    executor.borrow_mut().save_cordons(broker, still_ours)?;
     cluster.settle().await;
     // Once the dynamic config is deleted, a value in the broker's properties file applies again.
     let now = Cordons::of(cluster, broker).await?;

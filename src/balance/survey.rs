@@ -65,8 +65,12 @@ pub async fn look(cluster: &Cluster) -> ToolResult<Layout> {
 /// Fails if the cluster does not know a broker that is to be drained. The drain of a mistyped id would
 /// succeed at once, and a script would go on to stop the broker that was meant.
 pub(super) async fn refuse_unknown_brokers(cluster: &Cluster, layout: &Layout, drain: &Drain) -> ToolResult {
-    for id in drain.brokers.iter().filter(|id| layout.broker(**id).is_none()) {
-        let registrations = cluster.registrations_with_fenced().await?;
+    let unseen = Vec::from_iter(drain.brokers.iter().filter(|id| layout.broker(**id).is_none()));
+    if unseen.is_empty() {
+        return Ok(());
+    }
+    let registrations = cluster.registrations_with_fenced().await?;
+    for id in unseen {
         if !registrations.nodes.iter().any(|it| it.node.id == *id) {
             let state = if registrations.includes_fenced {
                 "registered"

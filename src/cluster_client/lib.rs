@@ -8,7 +8,7 @@
 //! internal_retention   whether retention may delete that state, or other records that a cluster needs
 //! leaders, settle      requests to the leaders of partitions; the wait until all brokers show a change
 //! coordinators         requests to the coordinators of many groups
-//! pipelining           many small requests to one node
+//! pipelining           many small requests without a round trip for each
 //! cluster, retry       routes a request to its node, and repeats it until a deadline
 //! delays               tells the user why a client has been retrying for a while
 //! nodes                what is known about the nodes, and the idle connections to them
@@ -45,5 +45,6 @@ pub use error::{ClusterError, ClusterResult, check, completed};
 pub use leaders::{ByPartition, by_topic};
 pub(crate) use metadata::broker_ids;
 pub use metadata::{Metadata, Node, Partition, Topic, text, topic_name};
+pub use pipelining::{CALLS_AT_ONCE, overlapped};
 pub(crate) use retry::Retry;
 pub use settings::{ClientSettings, Properties};

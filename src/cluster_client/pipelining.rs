@@ -1,9 +1,10 @@
-//! Sends many small requests over one connection, without a round trip for each.
+//! Sends many small requests without a round trip for each: over one connection, or over several.
 //!
 //! Brokers before Kafka 3.0 take only one group in each FindCoordinator and OffsetFetch.
 
 use std::collections::VecDeque;
 
+use futures_util::stream::{self, Stream, StreamExt};
 use tokio::time::timeout;
 
 use super::{Cluster, ClusterResult, Route};
@@ -12,6 +13,14 @@ use kavka_protocol::Request;
 
 /// So many requests fit into a socket's buffer, so no write waits for a node that waits for us to read.
 const IN_FLIGHT_MAX: usize = 100;
+/// Each call that runs beside others takes a connection of its own.
+pub const CALLS_AT_ONCE: usize = 16;
+
+/// Runs a few of the calls at a time, and yields their results in order. The caller must go on polling, or
+/// the calls that have begun time out.
+pub fn overlapped<F: Future>(calls: impl IntoIterator<Item = F>) -> impl Stream<Item = F::Output> {
+    stream::iter(calls).buffered(CALLS_AT_ONCE)
+}
 
 impl Cluster {
     /// Makes one attempt to send `count` requests to one node, and returns the responses in their order.

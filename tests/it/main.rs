@@ -58,6 +58,7 @@ mod replication;
 mod restart;
 mod restart_topics;
 mod roles;
+mod round_trips;
 mod sasl;
 mod schema_registry;
 mod schema_tools;

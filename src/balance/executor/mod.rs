@@ -19,6 +19,7 @@ mod throttle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use journal::{Configs, Journal, Key, Owner, Stake};
 use progress::{Meter, Progress};
 use schedule::Schedule;
@@ -195,11 +196,7 @@ impl<'a, S: Site> Executor<'a, S> {
                 }
             }
         }
-        for (broker, paths) in &paths {
-            self.tally
-                .refusals
-                .extend(self.site.choose_log_dirs(*broker, paths).await?);
-        }
+        self.choose_log_dirs(&paths).await?;
         let is_due =
             |it: &&&Change| it.before != it.after && !self.tally.refusals.contains_key(&it.partition);
         let due = changes.iter().filter(is_due);
@@ -349,6 +346,20 @@ impl<'a, S: Site> Executor<'a, S> {
         Ok(&self.journal)
     }
 
+    /// Asks the brokers side by side, and notes their refusals.
+    async fn choose_log_dirs(
+        &mut self,
+        paths: &BTreeMap<i32, BTreeMap<TopicPartition, String>>,
+    ) -> ToolResult {
+        let requests = paths
+            .iter()
+            .map(|(broker, paths)| self.site.choose_log_dirs(*broker, paths));
+        for refusals in join_all(requests).await {
+            self.tally.refusals.extend(refusals?);
+        }
+        Ok(())
+    }
+
     /// Reverts the moves that an earlier run has started.
     pub(super) async fn cancel(&mut self) -> ToolResult {
         let layout = self.site.look().await?;
@@ -356,11 +367,7 @@ impl<'a, S: Site> Executor<'a, S> {
         let reverts = schedule::reverts(&layout, &self.journal);
         self.tally.refusals = reverts.unsafe_ones;
         // Choosing a replica's present directory cancels its copy to another one.
-        for (broker, paths) in &reverts.log_dirs {
-            self.tally
-                .refusals
-                .extend(self.site.choose_log_dirs(*broker, paths).await?);
-        }
+        self.choose_log_dirs(&reverts.log_dirs).await?;
         for some in reverts.reassignments.chunks(PARTITIONS_PER_REQUEST) {
             // The ISRs are read again. The look may have waited long for a silent broker, and that broker may
             // have left the ISRs meanwhile.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 
 use super::POLL_INTERVAL;
 use super::replication::ReplicaSets;
@@ -208,8 +209,7 @@ impl Survey {
     }
 
     async fn groups(&self) -> Result<Vec<ListedGroup>, CliError> {
-        let mut groups = Vec::new();
-        for broker in self.brokers.values() {
+        let lists = self.brokers.values().map(|broker| async move {
             let started = Instant::now();
             let mut response = broker.list_groups().await?;
             // In a rolling takeover another node has just restarted, so a coordinator may still be loading.
@@ -217,8 +217,11 @@ impl Survey {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 response = broker.list_groups().await?;
             }
-            succeeded("ListGroups", response.error_code)?;
-            groups.extend(response.groups);
+            succeeded("ListGroups", response.error_code).map(|()| response.groups)
+        });
+        let mut groups = Vec::new();
+        for list in join_all(lists).await {
+            groups.extend(list?);
         }
         Ok(groups)
     }
@@ -304,13 +307,12 @@ impl Survey {
         max_version: i16,
         request: R,
     ) -> Result<Vec<R::Response>, CliError> {
+        let build = |_| request.clone();
+        let clients = self.brokers.values().map(|broker| &broker.client);
+        let calls = clients.map(|client| client.call_up_to(max_version, Route::Any, build, Ok));
         let mut responses = Vec::new();
-        for broker in self.brokers.values() {
-            match broker
-                .client
-                .call_up_to(max_version, Route::Any, |_| request.clone(), Ok)
-                .await
-            {
+        for answer in join_all(calls).await {
+            match answer {
                 Ok(response) => responses.push(response),
                 Err(ClusterError::Unsupported { .. }) => {}
                 Err(error) => return Err(CliError::new(error)),

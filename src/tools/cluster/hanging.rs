@@ -8,13 +8,14 @@
 
 use std::collections::{HashMap, HashSet};
 
+use futures_util::StreamExt;
 use serde_json::{Value, json};
 
 use super::now_ms;
 use super::table::table;
 use super::transactions::{failed_to, producer_json};
 use kavka_cluster_client::admin::transactions::{ProducerState, TransactionFilter};
-use kavka_cluster_client::{Cluster, ClusterResult};
+use kavka_cluster_client::{Cluster, ClusterResult, overlapped};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
@@ -133,14 +134,14 @@ async fn tracked_by_coordinators(
         producer_ids: producer_ids.to_vec(),
         ..Default::default()
     };
-    for listed in cluster.list_transactions(&filter).await?.values().flatten() {
-        match cluster.describe_transaction(&listed.transactional_id).await {
-            Ok(found) => tracked.extend(
-                found
-                    .partitions
-                    .into_iter()
-                    .map(|partition| (listed.producer_id, partition)),
-            ),
+    let lists = cluster.list_transactions(&filter).await?;
+    let mut described = overlapped(lists.values().flatten().map(|listed| async move {
+        let found = cluster.describe_transaction(&listed.transactional_id).await;
+        (listed.producer_id, found)
+    }));
+    while let Some((producer_id, found)) = described.next().await {
+        match found {
+            Ok(found) => tracked.extend(found.partitions.into_iter().map(|it| (producer_id, it))),
             Err(error) if error.code() == ErrorCode::TransactionalIdNotFound => {}
             Err(error) => return Err(error),
         }

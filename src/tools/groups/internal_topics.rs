@@ -13,6 +13,8 @@ use kavka_protocol::ErrorCode;
 use kavka_shell::java_style::{distinct, sort_as_java_hash_map};
 use kavka_shell::say;
 
+/// The controller refuses a request that makes too many records.
+const TOPICS_PER_REQUEST: usize = 1000;
 const ENDINGS: [&str; 4] = [
     "-changelog",
     "-repartition",
@@ -39,25 +41,40 @@ pub(super) fn is_internal(topic: &str, application: &str) -> bool {
 
 /// Returns the topics that were not deleted.
 pub(super) async fn delete(cluster: &Cluster, topics: &[String]) -> Vec<(String, ClusterError)> {
+    failures_among(topics, &delete_all(cluster, topics.iter()).await)
+}
+
+/// Returns the error of each topic that was not deleted.
+async fn delete_all<'a>(
+    cluster: &Cluster,
+    topics: impl Iterator<Item = &'a String>,
+) -> HashMap<&'a str, ClusterError> {
+    let (names, mut errors) = (distinct(topics.map(String::as_str).collect()), HashMap::new());
+    for some in names.chunks(TOPICS_PER_REQUEST) {
+        let mut answer = cluster.delete_topics(some).await;
+        for &name in some {
+            let error = match &mut answer {
+                Ok(results) => match results.remove(name) {
+                    Some(Ok(())) => continue,
+                    Some(Err(error)) => error,
+                    None => ClusterError::left_out(name),
+                },
+                Err(error) => error.clone(),
+            };
+            errors.insert(name, error);
+        }
+    }
+    if !names.is_empty() {
+        // This waits until the brokers show the deletions.
+        cluster.settle().await;
+    }
+    errors
+}
+
+fn failures_among(topics: &[String], errors: &HashMap<&str, ClusterError>) -> Vec<(String, ClusterError)> {
     let names = distinct(topics.iter().map(String::as_str).collect());
-    if names.is_empty() {
-        return Vec::new();
-    }
-    let mut answer = cluster.delete_topics(&names).await;
-    let mut failures: Vec<(String, ClusterError)> = Vec::new();
-    for &name in &names {
-        let error = match &mut answer {
-            Ok(results) => match results.remove(name) {
-                Some(Ok(())) => continue,
-                Some(Err(error)) => error,
-                None => ClusterError::left_out(name),
-            },
-            Err(error) => error.clone(),
-        };
-        failures.push((name.to_owned(), error));
-    }
-    // This waits until the brokers show the deletions.
-    cluster.settle().await;
+    let failure = |name: &str| Some((name.to_owned(), errors.get(name)?.clone()));
+    let mut failures = Vec::from_iter(names.into_iter().filter_map(failure));
     // Java's order decides which of the errors is reported for a group.
     sort_as_java_hash_map(&mut failures, |(name, _)| name);
     failures
@@ -120,10 +137,12 @@ pub(super) async fn delete_with_groups(
     deleted_groups: &[String],
     topics: &HashMap<String, Vec<String>>,
 ) -> Vec<(String, ClusterError)> {
+    let all = deleted_groups.iter().filter_map(|group| topics.get(group));
+    let errors = delete_all(&session.cluster, all.flatten()).await;
     let mut failed_groups = Vec::new();
     for group in deleted_groups {
         let Some(topics) = topics.get(group) else { continue };
-        let failures = delete(&session.cluster, topics).await;
+        let failures = failures_among(topics, &errors);
         for (topic, _) in &failures {
             say!(session.call, "Failed to delete internal topic: {topic}");
         }
@@ -134,28 +153,35 @@ pub(super) async fn delete_with_groups(
     failed_groups
 }
 
-/// Deletes the internal topics that the flags ask for. It keeps them if the reset has missed a partition,
-/// because the application would go on from that offset with an empty state.
-pub(super) async fn delete_after_reset(session: &Session<'_>, group: &StreamsGroup, is_reset_complete: bool) {
-    let name = group.described.group_id.as_str();
-    let topics = match session.has("delete-all-internal-topics") {
-        true => of_group(session, group),
-        false => session.call.flags.texts("delete-internal-topic").to_vec(),
-    };
-    if !is_reset_complete && !topics.is_empty() {
-        return session.call.out.problem_on_stderr(&format!(
-            "The internal topics of the group '{name}' are kept, because not all its partitions were reset."
-        ));
-    }
-    let failures = delete(&session.cluster, &topics).await;
-    if let Some((_, error)) = failures.first() {
-        let cause = match error.code() {
-            ErrorCode::UnknownTopicOrPartition => "because the topics do not exist.".to_owned(),
-            _ => format!("due to {}", error.java_text()),
+/// Deletes the internal topics that the flags ask for. Each group comes with true if its reset has missed no
+/// partition. The others keep their topics, because they would go on from that offset with an empty state.
+pub(super) async fn delete_after_reset(session: &Session<'_>, groups: &[(&StreamsGroup, bool)]) {
+    let mut due = Vec::new();
+    for &(group, is_reset_complete) in groups {
+        let name = group.described.group_id.as_str();
+        let topics = match session.has("delete-all-internal-topics") {
+            true => of_group(session, group),
+            false => session.call.flags.texts("delete-internal-topic").to_vec(),
         };
-        session.error(&format!(
-            "Deleting internal topics for group '{name}' failed {cause}"
-        ));
+        if is_reset_complete {
+            due.push((name, topics));
+        } else if !topics.is_empty() {
+            session.call.out.problem_on_stderr(&format!(
+                "The internal topics of the group '{name}' are kept, because not all its partitions were reset."
+            ));
+        }
+    }
+    let errors = delete_all(&session.cluster, due.iter().flat_map(|(_, topics)| topics)).await;
+    for (name, topics) in &due {
+        if let Some((_, error)) = failures_among(topics, &errors).first() {
+            let cause = match error.code() {
+                ErrorCode::UnknownTopicOrPartition => "because the topics do not exist.".to_owned(),
+                _ => format!("due to {}", error.java_text()),
+            };
+            session.error(&format!(
+                "Deleting internal topics for group '{name}' failed {cause}"
+            ));
+        }
     }
 }
 

@@ -7,6 +7,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use futures_util::future::join_all;
+
 use super::failure::{Failure, Outcome, Stage, failed_at};
 use super::logs::{Logs, Wanted, metadata_of, partitions_of};
 use super::names::{Selection, is_inactive};
@@ -16,7 +18,7 @@ use super::session::{Kind, Session};
 use super::{consumer_groups, internal_topics, target};
 use kavka_cluster_client::admin::groups::GroupOffsets;
 use kavka_cluster_client::admin::streams_groups::StreamsGroup;
-use kavka_cluster_client::{ByPartition, ClusterError, ClusterResult, take_group};
+use kavka_cluster_client::{ByPartition, CALLS_AT_ONCE, ClusterError, ClusterResult, take_group};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
@@ -450,32 +452,45 @@ fn new_offsets(
     Ok(offsets)
 }
 
-/// Changes one group after the other, so that the first refusal leaves the rest as they are.
+/// Changes the groups in rounds, and begins no round after a refusal. A round has at most as many groups as
+/// were reset before it, so a refusal that all would get is met by only one.
 async fn execute(session: &Session<'_>, plans: &[(&Group, Option<Offsets>)]) -> Outcome {
-    let mut done = Vec::new();
-    for (group, plan) in plans {
-        let Some(offsets) = plan else { continue };
-        let outcome = match commit(session, &group.name, offsets).await {
-            Ok(results) => reset_report::report_refusals(session, &group.name, &results),
-            Err(error) => Err(Failure::Cluster(Stage::Commit, error)),
-        };
-        if outcome.is_err() {
-            if !done.is_empty() {
-                session
-                    .call
-                    .out
-                    .note(&format!("These groups were reset: {}", joined(done, ", ")));
-            }
-            return outcome;
+    let mut due = plans
+        .iter()
+        .filter_map(|(group, plan)| Some((*group, plan.as_ref()?)))
+        .peekable();
+    let (mut done, mut outcome) = (Vec::<&Group>::new(), Ok(()));
+    while outcome.is_ok() && due.peek().is_some() {
+        let round = Vec::from_iter(due.by_ref().take(done.len().clamp(1, CALLS_AT_ONCE)));
+        let commits = round
+            .iter()
+            .map(|(group, offsets)| commit(session, &group.name, offsets));
+        for ((group, _), answer) in round.iter().zip(join_all(commits).await) {
+            let result = match answer {
+                Ok(results) => reset_report::report_refusals(session, &group.name, &results),
+                Err(error) => Err(Failure::Cluster(Stage::Commit, error)),
+            };
+            done.extend(result.is_ok().then_some(*group));
+            outcome = outcome.and(result);
         }
-        done.push(&group.name);
+    }
+    let mut applications = Vec::new();
+    for group in &done {
         if let Some(Ok(streams)) = &group.streams {
             // `--all-input-topics` has missed the partitions whose offsets could not be read.
             let is_reset_complete = group.unreadable.is_empty() || !session.has("all-input-topics");
-            internal_topics::delete_after_reset(session, streams, is_reset_complete).await;
+            applications.push((streams, is_reset_complete));
         }
     }
-    Ok(())
+    internal_topics::delete_after_reset(session, &applications).await;
+    if outcome.is_err() && !done.is_empty() {
+        let names = joined(done.iter().map(|group| &group.name), ", ");
+        session
+            .call
+            .out
+            .note(&format!("These groups were reset: {names}"));
+    }
+    outcome
 }
 
 async fn commit(session: &Session<'_>, group: &str, offsets: &Offsets) -> ClusterResult<ByPartition<()>> {

@@ -1,15 +1,21 @@
 //! Reads partitions to their ends, one after the other, and lists the matches.
 //!
-//! It holds one fetch at a time, and hands its lines on in small pieces. What it cannot read does not end
-//! it, but is noted in `Tally`, so that nobody is told that a record does not exist when it may.
+//! It holds one fetch and the beginnings of the next few partitions, and hands its lines on in small pieces.
+//! What it cannot read does not end it, but is noted in `Tally`, so that nobody is told that a record does
+//! not exist when it may.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::timeout;
 
 use super::{Decoder, Layout, Query, Undecided};
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_cluster_client::consumer::{ConsumerRecord, Slice, SliceRequest};
-use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Topic};
+use kavka_cluster_client::{CALLS_AT_ONCE, Cluster, ClusterError, ClusterResult, Topic};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
@@ -20,6 +26,10 @@ use kavka_shell::units::counted;
 /// The most that one batch may inflate to. Producers begin a new batch after about a megabyte.
 pub const INFLATED_BATCH_MAX: usize = 16 << 20;
 const FETCH_BYTES: usize = 1 << 20;
+/// The beginnings of several partitions are fetched at once, so that small ones take no round trip each.
+const BEGINNING_BYTES: usize = 256 << 10;
+/// A silent leader holds up the partitions before its own for no longer.
+const BEGINNING_PATIENCE: Duration = Duration::from_secs(2);
 const PIECE_BYTES: usize = 64 << 10;
 const NAMED_GAPS_MAX: usize = 10;
 
@@ -113,9 +123,19 @@ impl Scan {
             piece: self.layout.opening().into(),
             tally,
         });
-        for (partition, mut remaining) in ranges {
+        let mut beginnings = VecDeque::new();
+        for (index, (partition, range)) in ranges.iter().enumerate() {
+            if beginnings.is_empty() && sifter.tally.matches < sifter.matches_max {
+                let next = ranges[index..].iter().take(CALLS_AT_ONCE);
+                let attempts = next.map(|(partition, range)| fetcher.beginning(partition, range));
+                beginnings = join_all(attempts).await.into();
+            }
+            let (mut beginning, mut remaining) = (beginnings.pop_front().unwrap_or_default(), range.clone());
             while !remaining.is_empty() && sifter.tally.matches < sifter.matches_max {
-                let fetched = fetcher.fetch(&partition, remaining.start).await;
+                let fetched = match beginning.remove(&remaining.start) {
+                    Some(slice) => Ok(FetchOutcome::Records(slice)),
+                    None => fetcher.fetch(partition, remaining.start).await,
+                };
                 let (partition, wanted) = (partition.clone(), remaining.clone());
                 // The sifter moves to the blocking thread, and comes back with the result.
                 let sift = move || (sifter.sift(partition, wanted, fetched), sifter);
@@ -178,6 +198,7 @@ impl Scan {
                 }
             }
         }
+        ranges.retain(|(_, range)| !range.is_empty());
         Ok(ranges)
     }
 }
@@ -202,11 +223,30 @@ enum FetchOutcome {
 }
 
 impl Fetcher {
+    /// The first slice of a range by its offset. A fetch ends before an open transaction, so the slice that
+    /// begins there comes too. Each gets one attempt, and `fetch` deals with what is missing.
+    async fn beginning(&self, partition: &TopicPartition, range: &Range<i64>) -> BTreeMap<i64, Slice> {
+        let attempt = async |offset: i64| {
+            let fetch = self.fetch_once(partition, offset, BEGINNING_BYTES);
+            let slice = timeout(BEGINNING_PATIENCE, fetch).await.ok()?.ok()?;
+            (!slice.bytes.is_empty()).then_some(slice)
+        };
+        let mut slices = BTreeMap::new();
+        if let Some(first) = attempt(range.start).await {
+            let open_from = first.last_stable_offset;
+            slices.insert(range.start, first);
+            if range.start < open_from && open_from < range.end {
+                slices.extend(attempt(open_from).await.map(|slice| (open_from, slice)));
+            }
+        }
+        slices
+    }
+
     /// Retries until the client's timeout, to follow a change of the leader or to wait out a quota.
     async fn fetch(&mut self, partition: &TopicPartition, offset: i64) -> ClusterResult<FetchOutcome> {
         let mut retry = self.cluster.retry();
         loop {
-            let error = match self.fetch_once(partition, offset).await {
+            let error = match self.fetch_once(partition, offset, FETCH_BYTES).await {
                 Ok(slice) if !slice.bytes.is_empty() => return Ok(FetchOutcome::Records(slice)),
                 Ok(_) => ClusterError::TimedOut(
                     "its leader sends no records, perhaps because of a quota".to_owned(),
@@ -230,7 +270,12 @@ impl Fetcher {
         }
     }
 
-    async fn fetch_once(&self, partition: &TopicPartition, offset: i64) -> ClusterResult<Slice> {
+    async fn fetch_once(
+        &self,
+        partition: &TopicPartition,
+        offset: i64,
+        bytes_max: usize,
+    ) -> ClusterResult<Slice> {
         let known = usize::try_from(partition.partition)
             .ok()
             .and_then(|index| self.topic.partitions.get(index));
@@ -241,7 +286,7 @@ impl Fetcher {
                 .and_then(|known| known.leader)
                 .ok_or(ErrorCode::LeaderNotAvailable)?,
             offset,
-            bytes_max: FETCH_BYTES,
+            bytes_max,
             isolation_level: self.isolation_level,
         };
         self.cluster.fetch_slice(&request).await

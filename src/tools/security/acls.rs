@@ -6,13 +6,14 @@
 use std::collections::{BTreeSet, HashSet};
 
 use clap::{Arg, Command};
+use futures_util::TryStreamExt;
 use serde_json::json;
 
-use super::acl_selection;
+use super::acl_selection::{self, Pattern};
 use super::acl_text::{entry_lines, entry_of, pattern_of, to_json};
 use super::principals;
-use kavka_cluster_client::Cluster;
 use kavka_cluster_client::admin::acls::ALL_ACLS;
+use kavka_cluster_client::{Cluster, ClusterResult, overlapped};
 use kavka_security::Principal;
 use kavka_security::acl::{AccessControlEntry, AclFilter, codes};
 use kavka_shell::acl_names::pattern_type_name;
@@ -20,6 +21,9 @@ use kavka_shell::connection::{broker_flags, controller_flag};
 use kavka_shell::flags::{optional_value, switch, value};
 use kavka_shell::java_style::{DEFAULT_CAPACITY, distinct, java_hash, sort_by_hash};
 use kavka_shell::{Call, Flags, Syntax, Tool, ToolResult, fail, misuse, say};
+
+/// The controller refuses a request that makes too many records.
+const ACLS_PER_REQUEST: usize = 1000;
 
 pub(super) const TOOL: Tool = Tool {
     name: "acls",
@@ -203,9 +207,9 @@ async fn add(call: &Call, cluster: &Cluster) -> ToolResult {
     for mistake in distinct(mistakes.collect()) {
         call.out.warn(&mistake);
     }
+    let existing = acls_of(cluster, selected.keys()).await?;
     let mut added = Vec::new();
     for (pattern, acls) in selected {
-        let existing = cluster.describe_acls(pattern.filter()).await?;
         let (old, new): (Vec<_>, Vec<_>) = acls.into_iter().partition(|acl| existing.contains(acl));
         for acl in &old {
             say!(
@@ -220,12 +224,23 @@ async fn add(call: &Call, cluster: &Cluster) -> ToolResult {
                 "Adding ACLs for resource `{pattern}`: \n {}\n",
                 entry_lines(&new)
             );
-            cluster.create_acls(&new).await?;
             added.extend(new);
         }
     }
+    for some in added.chunks(ACLS_PER_REQUEST) {
+        cluster.create_acls(some).await?;
+    }
     finish(call, cluster, "added", &added).await;
     Ok(())
+}
+
+async fn acls_of(
+    cluster: &Cluster,
+    patterns: impl Iterator<Item = &Pattern>,
+) -> ClusterResult<BTreeSet<AccessControlEntry>> {
+    overlapped(patterns.map(|pattern| cluster.describe_acls(pattern.filter())))
+        .try_concat()
+        .await
 }
 
 async fn remove(call: &Call, cluster: &Cluster) -> ToolResult {
@@ -240,7 +255,7 @@ async fn remove(call: &Call, cluster: &Cluster) -> ToolResult {
             "Warning: Without a principal, this removes all ACLs of a resource in spite of --{flag}."
         ));
     }
-    let mut removed = Vec::new();
+    let (mut removed, mut forced) = (Vec::new(), Vec::new());
     for (pattern, acls) in &selected {
         let (question, filters) = match acls.is_empty() {
             true => (
@@ -255,10 +270,14 @@ async fn remove(call: &Call, cluster: &Cluster) -> ToolResult {
                 acls.iter().map(|acl| narrowed(pattern.filter(), acl)).collect(),
             ),
         };
-        let may_remove = call.flags.has("force") || ask_to_confirm(call, &question)?;
-        if may_remove {
+        if call.flags.has("force") {
+            forced.extend(filters);
+        } else if ask_to_confirm(call, &question)? {
             removed.extend(cluster.delete_acls(&filters).await?);
         }
+    }
+    for some in forced.chunks(ACLS_PER_REQUEST) {
+        removed.extend(cluster.delete_acls(some).await?);
     }
     finish(call, cluster, "removed", &removed).await;
     Ok(())
@@ -301,13 +320,10 @@ async fn finish(call: &Call, cluster: &Cluster, key: &str, changed: &[AccessCont
 async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
     let patterns = acl_selection::patterns(&call.flags)?;
     let principals = principals(&call.flags, "principal")?;
-    let mut acls = BTreeSet::new();
-    if patterns.is_empty() {
-        acls = cluster.describe_acls(ALL_ACLS).await?;
-    }
-    for pattern in &patterns {
-        acls.extend(cluster.describe_acls(pattern.filter()).await?);
-    }
+    let mut acls = match patterns.is_empty() {
+        true => cluster.describe_acls(ALL_ACLS).await?,
+        false => acls_of(cluster, patterns.iter()).await?,
+    };
     if call.out.is_json() {
         let names = Vec::from_iter(principals.iter().map(ToString::to_string));
         acls.retain(|acl| names.is_empty() || names.iter().any(|name| **name == *acl.principal));

@@ -1,4 +1,4 @@
-//! A proxy before a node, which changes its answers to fetches into those of another vendor's broker.
+//! A proxy before a node, which holds its answers back or changes them into those of another vendor's broker.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -13,27 +13,37 @@ use super::node::Node;
 
 type Change = dyn Fn(&FetchRequest, &mut PartitionData) + Send + Sync;
 
-/// The node advertises the proxy. `change` sees each partition that has records.
+/// `change` sees each partition of a fetch that has records.
 pub fn node_behind(change: impl Fn(&FetchRequest, &mut PartitionData) + Send + Sync + 'static) -> Node {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let advertised = format!("PLAINTEXT://{}", listener.local_addr().unwrap());
-    let node = Node::start(&[("advertised.listeners", &advertised)]);
-    let (address, change) = (node.address(), Arc::new(change));
-    std::thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            let change = change.clone();
-            std::thread::spawn(move || relay(client, address, &*change));
-        }
-    });
-    node
+    node_behind_proxy(&[], move |request, response| changed(request, response, &change)).0
 }
 
-fn relay(mut client: TcpStream, node: SocketAddr, change: &Change) -> io::Result<()> {
+/// The node advertises the proxy, whose address comes with it. `answer` gets each request and the node's
+/// response, and returns what the client gets.
+pub fn node_behind_proxy(
+    overrides: &[(&str, &str)],
+    answer: impl Fn(Bytes, Bytes) -> Bytes + Send + Sync + 'static,
+) -> (Node, SocketAddr) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let proxy = listener.local_addr().unwrap();
+    let advertised = format!("PLAINTEXT://{proxy}");
+    let node = Node::start(&[overrides, &[("advertised.listeners", &advertised)]].concat());
+    let (address, answer) = (node.address(), Arc::new(answer));
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let answer = answer.clone();
+            std::thread::spawn(move || relay(client, address, &*answer));
+        }
+    });
+    (node, proxy)
+}
+
+fn relay(mut client: TcpStream, node: SocketAddr, answer: &dyn Fn(Bytes, Bytes) -> Bytes) -> io::Result<()> {
     let mut node = TcpStream::connect(node)?;
     loop {
         let request = read_frame(&mut client)?;
         write_frame(&mut node, &request)?;
-        write_frame(&mut client, &changed(request, read_frame(&mut node)?, change))?;
+        write_frame(&mut client, &answer(request, read_frame(&mut node)?))?;
     }
 }
 
