@@ -3,7 +3,7 @@
 //! It lies in one compacted partition, which no broker reads. A key is the kind of an entry, a slash and its
 //! name. A value is JSON, as in `{"version":1,"entry":{...}}`. Topic ids are written as Kafka prints them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -79,6 +79,8 @@ tables! {
     subjects: SubjectEntry = "subject",
     /// By the name of the restored topic.
     restores: RestoreEntry = "restore",
+    /// By the SHA-256 of its topics' names.
+    setbacks: SetbackEntry = "setback",
     /// By the backup's URL.
     backups: BackupReport = "backup",
 }
@@ -130,6 +132,15 @@ pub struct RestoreEntry {
     /// It is stored before the first damaged object is skipped.
     #[serde(default)]
     pub has_gaps: bool,
+    /// The names of the setbacks that its groups have had.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub setbacks: BTreeSet<String>,
+}
+
+/// A restore has given groups earlier positions, because it lacked records of these topics of the backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetbackEntry {
+    pub topics: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -269,6 +280,9 @@ pub struct PartitionEntry {
     pub copy_start: Option<i64>,
     /// Where the oldest transaction begins that a forced promotion has aborted.
     pub aborted_from: Option<i64>,
+    /// Where a restore has first skipped a damaged object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_gap: Option<i64>,
 }
 
 /// What is appended from `offset` on, in `leader_epoch` or later, has had `source_epoch` at the source.

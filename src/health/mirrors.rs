@@ -1,11 +1,12 @@
 //! Asks for the state of a cluster's mirrors, backups and restores, and for the marks of topics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
 use kavka_cluster_client::mirror_state::{
-    Entry, Phase, Report, RestoreEntry, RestorePhase, STATE_TOPIC, State, TopicEntry, read_changes,
+    Entry, LOSS_SHOWN_MS, Phase, Report, RestoreEntry, RestorePhase, STATE_TOPIC, State, TopicEntry,
+    of_topic, read_changes,
 };
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata};
 use kavka_concepts::TopicPartition;
@@ -25,6 +26,8 @@ pub struct Mirrors {
     pub(super) marks: BTreeMap<String, bool>,
     /// When the last of the topics that are `Sealing` became so.
     pub(super) sealed_ms: Option<i64>,
+    /// For each topic that was promoted within a day, the groups that have got no position on it.
+    pub(super) unplaced_groups: BTreeMap<String, BTreeSet<String>>,
     pub(super) now_ms: i64,
 }
 
@@ -175,7 +178,38 @@ impl Mirrors {
             self.sealed_ms = times.into_values().next().transpose()?.flatten();
         }
         self.state = state;
+        self.find_unplaced_groups(cluster).await;
         Ok(())
+    }
+
+    /// The state knows which positions a promotion owes, but not whether somebody has set them since.
+    async fn find_unplaced_groups(&mut self, cluster: &Cluster) {
+        let mut owed = BTreeMap::<String, BTreeSet<TopicPartition>>::new();
+        for (topic, entry) in &self.state.topics {
+            if let (Phase::Promoted { at_ms }, Some(id)) = (&entry.phase, &entry.id)
+                && self.age_ms(*at_ms) < LOSS_SHOWN_MS
+            {
+                for (group, it) in of_topic(&self.state.positions, id).filter(|(_, it)| !it.is_share_group) {
+                    for (index, _) in it.partitions.iter().filter(|(_, it)| it.owed.is_some()) {
+                        let name = TopicPartition::new(topic.as_str(), *index);
+                        owed.entry(group.to_owned()).or_default().insert(name);
+                    }
+                }
+            }
+        }
+        let groups = Vec::from_iter(owed.keys().cloned());
+        for (group, offsets) in cluster.offsets_of_groups(&groups).await {
+            let mut lacking = owed.remove(&group).unwrap_or_default();
+            for (name, _) in offsets.unwrap_or_default() {
+                lacking.remove(&name);
+            }
+            for name in lacking {
+                self.unplaced_groups
+                    .entry(name.topic.to_string())
+                    .or_default()
+                    .insert(group.clone());
+            }
+        }
     }
 }
 

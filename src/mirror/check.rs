@@ -180,6 +180,7 @@ impl Mirror {
             .judge_logs(survey, &|name| self.settings.has_topic(name))
             .await?;
         judgement.merge(self.judge_choice(&survey.source, patterns).await?);
+        self.judge_unfinished_promotions(patterns, &mut judgement);
         for (name, fate) in self.fates(survey, patterns) {
             match fate {
                 // The copier begins it anew, unless another topic has taken its name.

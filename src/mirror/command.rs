@@ -37,6 +37,17 @@ const EXAMPLE: &str = "FILE has the settings of two clients, and may choose topi
   topics=orders.*,payments
 docs/mirror.md goes from the check to the cut-over.";
 
+fn accept_loss_in_status() -> Arg {
+    accept_loss_flag().help("`kavka status` names what the copy lacks, but does not fail over it.")
+}
+
+fn reverse_flag() -> Arg {
+    switch(
+        "reverse",
+        "Acts on the way back, where the file's source is the destination.",
+    )
+}
+
 fn accept_loss_flag() -> Arg {
     switch(
         "accept-loss",
@@ -55,10 +66,6 @@ fn flags(command: Command) -> Command {
         "PATTERN,...",
         "Names of topics, or regular expressions such as 'orders.*'.",
     );
-    let reverse = switch(
-        "reverse",
-        "Acts on the way back, where the file's source is the destination.",
-    );
     let named = |name, about: &'static str| {
         Command::new(name)
             .about(about)
@@ -72,16 +79,17 @@ fn flags(command: Command) -> Command {
                 "check",
                 "Names what cannot be copied, and how long the copy may take.",
             )
-            .args([accept_loss_flag(), reverse.clone()]),
+            .args([accept_loss_flag(), reverse_flag()]),
             named(
                 "run",
                 "Copies until it is stopped. It goes on where it has left off.",
-            ),
+            )
+            .arg(accept_loss_in_status()),
             named(
                 "verify",
                 "Compares the records, positions, schemas and ACLs of both sides.",
             )
-            .args([topics.clone(), accept_loss_flag(), reverse.clone()]),
+            .args([topics.clone(), accept_loss_flag(), reverse_flag()]),
             named("promote", "Ends the copy of topics, and makes them writable.").args([
                 topics.clone().required(true),
                 switch(
@@ -95,12 +103,13 @@ fn flags(command: Command) -> Command {
                 )
                 .conflicts_with("force"),
                 accept_loss_flag(),
-                reverse.clone(),
+                reverse_flag(),
             ]),
             named(
                 "reverse",
                 "Like run, but copies promoted topics back. The source must be kavka.",
-            ),
+            )
+            .arg(accept_loss_in_status()),
             named(
                 "recopy",
                 "Lists what only the destination has of stopped or incomplete topics, and copies them anew.",
@@ -111,7 +120,7 @@ fn flags(command: Command) -> Command {
                     "execute",
                     "Deletes the topics at the destination, with the records that were listed.",
                 ),
-                reverse,
+                reverse_flag(),
             ]),
         ])
 }

@@ -16,7 +16,7 @@ use kavka_cluster_client::admin::copies::CopySupport;
 use kavka_cluster_client::{
     ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Node, Route, check, text, topic_name,
 };
-use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
+use kavka_concepts::copy_append::{CopyAnswer, CopyAppend, MARK_KEY};
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kavka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
@@ -179,23 +179,22 @@ impl Destination {
         Box::pin(self.cluster.call(Route::Any, request, read)).await
     }
 
-    pub async fn alter_topics(&self, changes: Vec<(String, ConfigChange)>) -> MirrorResult {
-        let mut by_topic = BTreeMap::<_, Vec<_>>::new();
-        for (name, change) in changes {
-            by_topic
-                .entry(ConfigResource::topic(&name))
-                .or_default()
-                .push(change);
-        }
-        for (topic, result) in Box::pin(self.cluster.alter_configs(&by_topic))
+    /// Returns the topics that keep their marks.
+    pub async fn delete_marks(&self, names: &[String]) -> MirrorResult<Failures> {
+        let removal = |name: &String| {
+            (
+                ConfigResource::topic(name),
+                vec![ConfigChange::Delete(MARK_KEY.to_owned())],
+            )
+        };
+        let results = Box::pin(self.cluster.alter_configs(&names.iter().map(removal).collect()))
             .await
-            .at_destination()?
-        {
-            result
-                .map_err(|error| about(&topic.name, &error))
-                .at_destination()?;
-        }
-        Ok(())
+            .at_destination()?;
+        let failures = results.into_iter().filter_map(|(topic, result)| {
+            let error = about(&topic.name, &result.err()?);
+            Some((topic.name.to_string(), MirrorError::Destination(error)))
+        });
+        Ok(failures.collect())
     }
 
     /// Sets the configs of topics. A value that is refused holds up no other.

@@ -2,6 +2,7 @@
 
 use kavka_buckets::StoreError;
 use kavka_cluster_client::{ClusterError, ClusterResult};
+use kavka_protocol::ErrorCode;
 
 pub type MirrorResult<T = ()> = Result<T, MirrorError>;
 
@@ -23,6 +24,17 @@ pub enum MirrorError {
     /// The process must end.
     #[error("{0}")]
     Fatal(String),
+}
+
+impl MirrorError {
+    /// True if a cluster denies a right, which no waiting cures.
+    pub(crate) fn is_denial(&self) -> bool {
+        let codes = [
+            ErrorCode::TopicAuthorizationFailed,
+            ErrorCode::GroupAuthorizationFailed,
+        ];
+        matches!(self, Self::Source(it) | Self::Destination(it) if codes.contains(&it.code()))
+    }
 }
 
 /// Says which cluster an error comes from.

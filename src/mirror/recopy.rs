@@ -5,10 +5,12 @@ use futures_util::future::LocalBoxFuture;
 use crate::comparison::Extent;
 use crate::completeness::Kind;
 use crate::error::{At, refuse};
-use crate::reading::id_of;
+use crate::reading::{Offsets, id_of, offsets, partitions_of};
 use crate::survey::Survey;
 use crate::{Mirror, MirrorResult, Patterns};
+use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::{Phase, State, TopicEntry};
+use kavka_protocol::special_timestamps::LATEST;
 
 impl Mirror {
     /// Lists what only the destination has of stopped, incomplete or promoted topics. With `executes`, it
@@ -38,6 +40,7 @@ impl Mirror {
                 copy,
                 upstream,
             } = survey;
+            let listed_ends = Box::pin(self.writable_ends(&topics, &copy)).await?;
             for (name, entry) in &topics {
                 if source.topic(name).is_err() || !self.settings.has_topic(name) {
                     refuse!(
@@ -62,20 +65,7 @@ impl Mirror {
                 return Ok(());
             }
             for (name, entry) in &topics {
-                self.store.refresh().await?;
-                if self.state().topics.get(name).map(|it| &it.phase) != Some(&entry.phase) {
-                    refuse!("Another process has changed {name} meanwhile, so it was not deleted.");
-                }
-                match copy.topic(name).ok().filter(|it| id_of(it) == entry.id) {
-                    Some(here) => {
-                        self.destination
-                            .delete_topic_by_id(here.id)
-                            .await
-                            .at_destination()?;
-                        self.forget(name, entry).await?;
-                    }
-                    None => self.forget_if_deleted(name, entry).await?,
-                }
+                self.delete_copy(name, entry, &copy, &listed_ends).await?;
                 self.say(format!(
                     "{name} is deleted at {address}. {} copies it anew.",
                     self.settings.command("run")
@@ -83,6 +73,48 @@ impl Mirror {
             }
             Ok(())
         })
+    }
+
+    /// The log ends of those topics that producers can write to.
+    async fn writable_ends(&self, topics: &[(String, TopicEntry)], copy: &Metadata) -> MirrorResult<Offsets> {
+        let names = Vec::from_iter(topics.iter().map(|(name, _)| name.as_str()));
+        let marks = self.destination.marks(&names).await.at_destination()?;
+        let writable = names.iter().filter(|name| marks.get(**name) != Some(&true));
+        let partitions = writable.filter_map(|name| Some(partitions_of(name, copy.topic(name).ok()?)));
+        offsets(&self.destination, &Vec::from_iter(partitions.flatten()), LATEST)
+            .await
+            .at_destination()
+    }
+
+    /// It refuses if the topic has changed since its losses were listed.
+    async fn delete_copy(
+        &self,
+        topic: &str,
+        entry: &TopicEntry,
+        copy: &Metadata,
+        listed_ends: &Offsets,
+    ) -> MirrorResult {
+        self.store.refresh().await?;
+        if self.state().topics.get(topic).map(|it| &it.phase) != Some(&entry.phase) {
+            refuse!("Another process has changed {topic} meanwhile, so it was not deleted.");
+        }
+        let names = Vec::from_iter(listed_ends.keys().filter(|it| *it.topic == *topic).cloned());
+        let ends = offsets(&self.destination, &names, LATEST)
+            .await
+            .at_destination()?;
+        if names.iter().any(|name| ends[name] != listed_ends[name]) {
+            refuse!(
+                "{topic} has taken records since it was compared, so it was not deleted. Stop its producers."
+            );
+        }
+        let Some(here) = copy.topic(topic).ok().filter(|it| id_of(it) == entry.id) else {
+            return self.forget_if_deleted(topic, entry).await;
+        };
+        self.destination
+            .delete_topic_by_id(here.id)
+            .await
+            .at_destination()?;
+        self.forget(topic, entry).await
     }
 
     async fn lacks_records(&self, survey: &Survey, name: &str, entry: &TopicEntry) -> MirrorResult<bool> {

@@ -12,7 +12,7 @@ use crate::destination::{Failures, first_of};
 use crate::error::At;
 use crate::fitness::sizes_on_disk;
 use crate::positions::TopicIds;
-use crate::reading::{answer_for, partitions_of, some_offsets};
+use crate::reading::{old_beginnings, partitions_of};
 use crate::{Mirror, MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::mirror_state::{Change, Phase, RetentionEntry, State};
 use kavka_cluster_client::{Cluster, Metadata};
@@ -89,20 +89,11 @@ pub(crate) async fn reached_limits(
             reached.insert((name.clone(), BY_SIZE));
         }
     }
-    let all = Vec::from_iter(by_time.values().flatten().cloned());
-    let first = some_offsets(cluster, &all, 0).await.at_destination()?;
-    let searches = stream::iter(by_time).map(async |(ms, names)| {
-        (
-            some_offsets(cluster, &names, now_ms.saturating_sub(ms).max(0)).await,
-            names,
-        )
-    });
-    for (first_kept, names) in searches.buffered(SIDE_BY_SIDE).collect::<Vec<_>>().await {
-        let first_kept = first_kept.at_destination()?;
-        for name in names {
-            if !answer_for(&first, &name).is_ok_and(|it| answer_for(&first_kept, &name) == Ok(it)) {
-                reached.insert((name.topic.to_string(), BY_TIME));
-            }
+    let searches = stream::iter(by_time)
+        .map(async |(ms, names)| old_beginnings(cluster, &names, now_ms.saturating_sub(ms)).await);
+    for are_old in searches.buffered(SIDE_BY_SIDE).collect::<Vec<_>>().await {
+        for (name, is_old) in are_old.at_destination()? {
+            reached.extend((is_old != Ok(false)).then(|| (name.topic.to_string(), BY_TIME)));
         }
     }
     Ok(reached)

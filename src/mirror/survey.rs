@@ -13,7 +13,7 @@ use crate::reading::{Offsets, answer_for, may_be, partitions_of, some_offsets};
 use crate::retention::{self, BY_SIZE, BY_TIME};
 use crate::settings::is_reserved;
 use crate::{Mirror, MirrorResult, Patterns};
-use kavka_cluster_client::mirror_state::{Phase, State};
+use kavka_cluster_client::mirror_state::{Phase, State, of_topic};
 use kavka_cluster_client::{ByPartition, Cluster, ClusterResult, Metadata};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
@@ -126,6 +126,17 @@ impl Mirror {
         Ok(judgement)
     }
 
+    /// Nothing is copied to a topic that a promotion has taken, and nothing compares its groups or ACLs.
+    pub(crate) fn judge_unfinished_promotions(&self, patterns: &Patterns, judgement: &mut Judgement) {
+        for (name, entry) in self.state().topics_of(&self.settings.name) {
+            if matches!(entry.phase, Phase::Sealing | Phase::Opening { .. }) && patterns.matches(name) {
+                let promote = self.settings.command("promote");
+                let text = format!("The promotion of {name} is not finished. Run {promote} again.");
+                judgement.add(Kind::Unseen, Part::Topics, text);
+            }
+        }
+    }
+
     /// Names the topics that the file does not choose, and the chosen ones that the source does not show.
     pub(crate) async fn judge_choice(
         &self,
@@ -186,7 +197,7 @@ impl Mirror {
                 && entry.id.is_some()
                 && may_be(here, &entry.id)
                 && !matches!(entry.phase, Phase::Stopped { .. } | Phase::Returning)
-                && !is_reversed(name, &state, &survey.upstream)
+                && !is_taken_back(name, &state, &survey.upstream)
             {
                 names.extend(partitions_of(name, original));
             }
@@ -332,23 +343,26 @@ impl Mirror {
     pub(crate) fn cures(&self, judgement: &Judgement) -> Vec<String> {
         let (run, recopy) = (self.settings.command("run"), self.settings.command("recopy"));
         let sentences = judgement.cures().iter().map(|(cure, topics)| {
-let topics = some_of(topics.iter().cloned());
-match cure {
-Cure::Run => format!("If {run} is running, it begins to copy {topics} within a minute. First delete any other topic \
-                     of such a name at the destination, or name it in topics.exclude."),
-Cure::Mark => format!(
-                    "If no producer has written to {topics} at the destination, set {MARK_KEY}={MARK} there again."
-),
-Cure::Recopy => format!(
-                    "To copy {topics} anew, give the exact names to {recopy}. It first lists the records that \
-                     only the copy has, and --execute then deletes the copy."
-),
-Cure::Resend => format!(
-                    "Nothing is copied to {topics} after the promotion. Move any producer that still writes to \
-                     the source, and send the missing records again."
-),
-}
-});
+            let topics = some_of(topics.iter().cloned());
+            match cure {
+                Cure::Run => format!(
+                    "If {run} is running, it begins to copy {topics} within a minute. First delete any other \
+                     topic of such a name at the destination, or name it in topics.exclude."
+                ),
+                Cure::Mark => format!(
+                    "If no producer has written to {topics} at the destination, set {MARK_KEY}={MARK} there \
+                     again."
+                ),
+                Cure::Recopy => format!(
+                    "To copy {topics} anew, give the exact names to {recopy}. It first lists the records \
+                     that only the copy has, and --execute then deletes the copy."
+                ),
+                Cure::Resend => format!(
+                    "Nothing is copied to {topics} after the promotion. Move any producer that still writes \
+                     to the source, and send the missing records again."
+                ),
+            }
+        });
         sentences.collect()
     }
 
@@ -367,8 +381,15 @@ Cure::Resend => format!(
     }
 }
 
-/// True if the source has since become a copy of the destination's topic.
+/// True if the source has since become a copy of the destination's topic, or was meant to.
 pub(crate) fn is_reversed(name: &str, state: &State, upstream: &State) -> bool {
-    let reversals = |state: &State| state.topics.get(name).map(|it| it.reversals);
-    reversals(upstream) > reversals(state)
+    let both = state.topics.get(name).zip(upstream.topics.get(name));
+    both.is_some_and(|(own, theirs)| theirs.reversals > own.reversals && theirs.source_id == own.id)
+}
+
+/// True if that has also succeeded. Until then, the source may have records that were never copied.
+pub(crate) fn is_taken_back(name: &str, state: &State, upstream: &State) -> bool {
+    let id = upstream.topics.get(name).and_then(|it| it.id.as_ref());
+    is_reversed(name, state, upstream)
+        && id.is_some_and(|id| of_topic(&upstream.partitions, id).next().is_some())
 }

@@ -27,6 +27,7 @@ impl Mirror {
                 some_of(topics.keys().cloned())
             ));
             let mut judgement = Box::pin(self.judge(&survey, patterns)).await?;
+            self.judge_unfinished_promotions(patterns, &mut judgement);
             let unmarked = self.unmarked_copies(&survey.copy).await?;
             let mut tell = |name: &str, compared: MirrorResult<Comparisons>| {
                 let Some(compared) = judgement.seen(Part::Records, name, compared) else {
@@ -45,7 +46,7 @@ impl Mirror {
                     self.say(format!("{name}: it is left out. {reason}"));
                 }
             }
-            judgement.merge(Box::pin(self.compare_positions(patterns)).await?);
+            judgement.merge(Box::pin(self.compare_positions(&survey.upstream, patterns)).await?);
             let mut copied = self.copied_topics(&self.state());
             copied.retain(|name, _| topics.contains_key(name));
             // After a promotion, the schemas and ACLs are the destination's own to change.

@@ -295,6 +295,7 @@ fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
     let (source, backup) = node_with_orders(&[]);
     create_topics(&source, "output");
     backup.add(&source, "a b c");
+    create_topics(&source, "other");
     commit(&source, "shop", 1);
     backup.expect(&source, ONCE, 0, &[]);
     let before = backup.files();
@@ -309,11 +310,19 @@ fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
     let (node, away) = (Node::start(&[]), object.with_extension("away"));
     fs::rename(object, &away).unwrap();
 
-    backup.expect(&node, "restore", 1, &["not finished: output", "--skip-damaged"]);
+    backup.expect(
+        &node,
+        "restore --exclude-topics other",
+        1,
+        &["not finished: output", "--skip-damaged"],
+    );
     assert_eq!(
         [produce(&node, "orders", "d"), produce(&node, "output", "D")],
         [Ok(3), Err(44)]
     );
+    assert_eq!(position(&node, "shop", "orders"), 1);
+    // A run without the output does not move the group on, whatever else it restores.
+    backup.expect(&node, "restore --topics orders,other", 0, &[]);
     assert_eq!(position(&node, "shop", "orders"), 1);
     let skipping = "restore --rename orders=in --rename output=out --skip-damaged";
     for (flag, expected) in [("", 1), ("", 1), (" --accept-loss", 3)] {
@@ -331,7 +340,7 @@ fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
     fs::rename(&away, object).unwrap();
     backup.expect(&node, "restore --rename orders=later --rename output=out", 0, &[]);
     assert_eq!(position(&node, "shop", "later"), 1);
-    backup.expect(&node, "restore", 0, &["Restored 2 topics"]);
+    backup.expect(&node, "restore", 0, &["Restored 3 topics"]);
     assert_eq!(
         (position(&node, "shop", "orders"), &*values(&node, "output")),
         (3, "B C")
@@ -339,7 +348,7 @@ fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
 
     fs::remove_dir_all(object.parent().unwrap()).unwrap();
     let line = "restore --rename orders=alone --rename output=lost";
-    backup.expect(&node, line, 1, &["all offsets of output", "Restored 1 topic"]);
+    backup.expect(&node, line, 1, &["all offsets of output", "Restored 2 topics"]);
     assert_eq!(position(&node, "shop", "alone"), 0);
 }
 
@@ -428,4 +437,69 @@ fn second_run_notices_what_the_restored_topics_have_lost() {
         backup.expect(&node, &line, 1, &[&loss]);
         backup.expect(&node, &format!("{line} --accept-loss"), 0, &[&loss]);
     }
+}
+
+#[test]
+fn later_run_gives_positions_to_new_groups_and_takes_its_own_configs() {
+    let (source, backup) = node_with_orders(&[]);
+    commit(&source, "shop", 0);
+    let (node, object) = (Node::start(&[]), backup.add(&source, "a b"));
+    run(
+        &source,
+        "configs --alter --topic orders --add-config retention.ms=1,cleanup.policy=compact",
+    );
+    commit(&source, "shop", 1);
+    backup.expect(&source, ONCE, 0, &[]);
+    fs::rename(&object, object.with_extension("away")).unwrap();
+    backup.expect(
+        &node,
+        "restore --no-groups --config cleanup.policy=delete",
+        1,
+        &[],
+    );
+    fs::rename(object.with_extension("away"), &object).unwrap();
+    let line = "restore --no-groups --config segment.ms=777777 --replication-factor 2";
+    backup.expect(
+        &node,
+        line,
+        0,
+        &["keeps retention.ms=-1", "--replication-factor is not used"],
+    );
+    assert!(run(&node, "topics --describe --topic orders").contains("segment.ms=777777"));
+    backup.expect(&node, "restore", 0, &["an earlier run has left out: shop"]);
+    assert_eq!(position(&node, "shop", "orders"), 1);
+}
+
+#[test]
+fn restore_without_a_time_passes_over_no_deleted_topic() {
+    let (node, backup) = node_with_orders(&[]);
+    create_topics(&node, "orders-eu orders-us");
+    let object = backup.add(&node, "a");
+    fs::rename(&object, object.with_extension("away")).unwrap();
+    backup.expect(&node, "restore --topics orders --rename orders=half", 1, &[]);
+    run(&node, "topics --delete --topic orders-eu");
+    backup.expect(&node, ONCE, 0, &["orders-eu was deleted"]);
+    run(&node, "topics --delete --topic orders-us");
+    backup.expect(&node, ONCE, 0, &["orders-us was deleted"]);
+    // The last deletion is then in the newest checkpoint.
+    let newest = || {
+        backup
+            .files()
+            .into_iter()
+            .rfind(|it| it.parent().unwrap().ends_with("checkpoints"))
+    };
+    while !backup
+        .expect(None, "backup list", 0, &[])
+        .contains("are: orders, orders-us.")
+    {
+        fs::remove_file(newest().unwrap()).unwrap();
+    }
+    backup.expect(
+        &node,
+        "restore --topics orders-.*",
+        1,
+        &["records that orders-eu once had"],
+    );
+    let line = "restore --topics orders,orders-us --rename orders=half";
+    backup.expect(&node, line, 1, &["has a later time of orders-us"]);
 }

@@ -140,6 +140,7 @@ fn way_back_discards_records_only_on_request() {
     mirror.start("reverse");
     mirror.wait_for("orders is stopped");
     assert_eq!(produce(&old, "orders", "stray"), Err(44));
+    mirror.expect("verify --topics orders", 1, &["offsets 4 to 4 of orders-0"]);
     mirror.expect("verify --reverse", 1, &["orders-0: the source has other records"]);
     mirror.expect(
         "recopy --topics .* --execute",

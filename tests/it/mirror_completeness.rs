@@ -9,9 +9,10 @@ use crate::copy_append::Copier;
 use crate::diagnosis::Operator;
 use crate::metrics;
 use crate::mirror::{produce, run, values, wait_for};
+use crate::mirror_acls::create_topics;
 use crate::support::client::Client;
 use crate::support::mirror::MirrorFile;
-use crate::support::node::Node;
+use crate::support::node::{Node, wait_until};
 use crate::support::ports::Port;
 use crate::support::topic;
 
@@ -197,6 +198,7 @@ fn forced_promotion_passes_odd_topics_and_a_drill_leaves_a_copy() {
     // A copier looks at the promoted topics as soon as it starts.
     mirror.start("run");
     wait_for(&new, "status --output json", "ahead by 1 offset");
+    Operator::at(&new).sees("mirror_incomplete", "aged-0, beyond the end of the copy");
     mirror.kill();
     mirror.expect("promote --force --topics aged", 0, &["ahead by 1 offset"]);
     mirror.start("reverse");
@@ -275,8 +277,8 @@ fn added_partition_lost_mark_and_lost_tombstone_are_noticed() {
 }
 
 #[test]
-fn verify_needs_no_request_for_each_partition() {
-    const PARTITIONS: i32 = 60;
+fn verify_and_promote_need_no_request_for_each_partition() {
+    const PARTITIONS: i32 = 250;
     let page = Port::free();
     let old = Node::start(&[("kavka.metrics.listener", &format!("127.0.0.1:{page}"))]);
     let (new, mut client) = (Node::start(&[]), Client::connect(old.address()));
@@ -303,7 +305,37 @@ fn verify_needs_no_request_for_each_partition() {
         counts.map(|it| it.parse::<f64>().unwrap() as i32).sum()
     };
     let before = requests();
-    mirror.expect("verify", 0, &["60 records equal"]);
+    mirror.expect("verify", 0, &["250 records equal"]);
     let count = requests() - before;
+    assert!((1..60).contains(&count), "{count} requests");
+    // Each second of its wait for the source's rest takes about ten.
+    mirror.expect("promote --topics orders", 0, &[]);
+    let count = requests() - before - count;
     assert!((1..PARTITIONS).contains(&count), "{count} requests");
+}
+
+#[test]
+fn dead_promotion_and_a_source_that_is_made_anew_after_one_are_losses() {
+    let [old, new] = [(); 2].map(|()| Node::start(&[]));
+    fill(&old, "orders", &[]);
+    let mut mirror = MirrorFile::new(&old, &new, "");
+    mirror.start("run");
+    wait_for(&new, "get-offsets --topic orders", "orders:0:4");
+    mirror.start("promote --force --topics orders");
+    // It then waits three seconds for the copier's last commits.
+    wait_until("the topic is sealed", || {
+        let segment = fs::read(new.data().join("_kavka_mirrors-0/00000000000000000000.log"));
+        String::from_utf8_lossy(&segment.unwrap()).contains("sealing")
+    });
+    mirror.kill();
+    for line in ["verify", "check"] {
+        mirror.expect(line, 1, &["promotion of orders is not finished"]);
+    }
+    mirror.expect("promote --force --topics orders", 0, &[]);
+    run(&old, "topics --delete --topic orders");
+    create_topics(&old, "orders");
+    produce(&old, "orders", "late").unwrap();
+    mirror.start("run");
+    Operator::at(&new).sees("mirror_incomplete", "made anew at the source");
+    Operator::at(&new).sees("mirror_loss", "from offset 0 on");
 }

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use crate::backup::Folder;
 use crate::backup_schemas::proxy;
+use crate::diagnosis::Operator;
 use crate::mirror_acls::{SECURED, change, create_topics, wait_for_acls};
 use crate::mirror_schemas::{ask, register, wait_until_equal};
 use crate::schema_registry::node_with_registry;
@@ -85,6 +86,7 @@ fn revoked_acl_is_named_and_holds_up_no_topic_unless_acls_were_asked_for() {
     mirror.start("run");
     wait_until("later is copied", || has_records(&node, "later"));
     mirror.wait_for("shows no ACL at all");
+    Operator::at(&node).sees("mirror_incomplete", "shows no ACL at all");
 }
 
 #[test]
@@ -95,6 +97,18 @@ fn named_topic_that_is_hidden_is_reported_as_left_out() {
     let mut mirror = MirrorFile::new(&source, &node, "topics=payments\nacls=none");
     mirror.start("run");
     mirror.wait_for("payments is left out. The mirror's user may not describe it");
+
+    create_topics(&source, "orders");
+    let (backup, line, words) = (
+        Folder::new(),
+        "backup run --once --topics orders,payments",
+        ["payments is left out"],
+    );
+    backup.expect(&source, line, 1, &words);
+    backup.expect(&source, &format!("{line} --accept-loss"), 0, &words);
+    backup.expect(None, "backup verify", 1, &words);
+    backup.expect(&source, "backup run --once --topics orders", 0, &[]);
+    backup.expect(None, "backup verify", 0, &[]);
 }
 
 #[test]
@@ -209,6 +223,28 @@ fn guessed_subject_that_is_forbidden_fails_nothing() {
     let line = format!("backup run --once --topics orders --schema-registry {url}");
     let printed = Folder::new().expect(&source, &line, 0, &note);
     assert!(!printed.contains("orders-value"), "{printed}");
+}
+
+#[test]
+fn subject_that_is_deleted_with_its_acl_is_named_and_stays() {
+    let ((node, port), backup) = (node_with_registry(&[]), Folder::new());
+    create_topics(&node, "orders");
+    register(&port, "shop.Shared", "Order");
+    let own = format!("--schema-registry 127.0.0.1:{port}");
+    backup.expect(&node, &format!("backup run --once {own}"), 0, &[]);
+    let note = ["shop.Shared was deleted or is now hidden"];
+    backup.expect(
+        &node,
+        &format!(
+            "backup run --once --topics orders --schema-registry {}",
+            forbidding_registry()
+        ),
+        0,
+        &note,
+    );
+    backup.expect(None, "backup verify", 0, &note);
+    let line = format!("restore --rename orders=old --dry-run {own}");
+    backup.expect(&node, &line, 0, &[note[0], "1 subject already"]);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use kavka::protocol::messages::offset_commit_request::{
 use kavka::protocol::messages::{GroupId, OffsetCommitRequest, OffsetFetchRequest};
 
 use crate::backup::Folder;
+use crate::diagnosis::Operator;
 use crate::mirror::{commit, produce, run, wait_for};
 use crate::mirror_acls::{change, create_topics};
 use crate::support::client::Client;
@@ -96,6 +97,7 @@ fn topic_that_waits_keeps_no_group_from_its_floor_and_no_log_from_its_start() {
         0,
         &["billing would read orders-0 again"],
     );
+    mirror.expect("verify --topics views", 1, &["views could not be compared"]);
     wait_for(&new, "get-offsets --topic orders --time earliest", "orders:0:2");
     assert_eq!(offsets(&new, "billing"), [2]);
 }
@@ -153,6 +155,9 @@ fn wide_odd_and_hidden_groups_hold_up_no_other() {
     mirror.wait_for(hidden);
     Folder::new().expect(&old, "backup run --once", 0, &[hidden]);
     await_offset(&new, "wordy", 0);
+    let operator = Operator::at(&new);
+    operator.sees("mirror_incomplete", "the group ");
+    mirror.kill();
     mirror.expect(
         "promote --topics orders --force",
         0,
@@ -160,7 +165,9 @@ fn wide_odd_and_hidden_groups_hold_up_no_other() {
     );
     assert_eq!(offsets(&new, "wide"), [0; 8]);
     change(&new, "remove", "group", "admin@denied");
+    operator.sees("promotion_unfinished", "could skip records: denied.");
     mirror.expect("promote --topics orders --force", 0, &[]);
+    operator.sees_it_go("promotion_unfinished");
     assert_eq!(offsets(&new, "denied"), [0; 8]);
     commit(&old, "later", 0);
     backup.expect(&old, "backup run --once", 1, &["older or missing: secret."]);
@@ -214,6 +221,17 @@ fn forced_promotion_does_not_run_ahead_of_a_drilled_or_newly_chosen_topic() {
     assert_eq!([offsets(&new, "billing"), offsets(&new, "trial")], [[2], [3]]);
     commit(&old, "unseen", 1);
     mirror.expect("verify --topics orders", 1, &["unseen is at offset 1"]);
+    mirror.expect(
+        "promote --topics orders",
+        1,
+        &["unseen is at offset 1", "may lack their positions"],
+    );
+    // A copier compares both sides as soon as it starts.
+    mirror.kill();
+    mirror.start("run");
+    for words in ["unseen is at offset 1", "may not read archive"] {
+        Operator::at(&new).sees("mirror_incomplete", words);
+    }
 }
 
 #[test]

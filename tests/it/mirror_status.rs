@@ -66,7 +66,6 @@ fn running_mirror_shows_with_what_holds_it_up() {
     topic::create(&mut here, "taken", 1, &[]);
     let produce =
         |client: &mut Client| topic::produce(client, "eu.orders", 0, topic::batch(None, &["a".into()]));
-    produce(&mut there).unwrap();
     let (from, to, port) = (source.address(), node.address(), page.number());
     let file = folder.path().join("old.properties").display().to_string();
     let settings = format!(
@@ -76,13 +75,19 @@ fn running_mirror_shows_with_what_holds_it_up() {
     std::fs::write(&file, settings).unwrap();
     let (operator, run) = (Operator::at(&node), format!("exec kavka mirror run '{file}'"));
     assert!(!operator.status("").1.contains("Mirrors"));
-    let _copier = Running(operator.command(&run).spawn().unwrap());
+    let strict = Running(operator.command(&run).spawn().unwrap());
+    operator.sees("mirror_incomplete", "taken is left out");
+    assert_eq!(operator.status("").0, 2);
+    drop(strict);
+    let _copier = Running(operator.command(&format!("{run} --accept-loss")).spawn().unwrap());
 
-    operator.sees("mirror_topic_left_out", "taken");
+    produce(&mut there).unwrap();
+    operator.sees("mirror_note", "taken is left out");
     operator.waits_for("the copy", |code, document| {
         let mirror = &document["mirrors"][0];
         let is_copied = mirror["topics"] == 1 && mirror["lag"] == 0 && mirror["checkpoint_ms_ago"].is_i64();
-        (code == 0 && is_copied && own_kinds(document) == ["mirror_topic_left_out"]).then_some(())
+        (code == 0 && is_copied && own_kinds(document) == ["mirror_topic_left_out", "mirror_note"])
+            .then_some(())
     });
     assert!(operator.status("").1.contains("Mirrors: 1 of 1 running"));
     let metric = |name: &str| metrics::value(&metrics::page(port), &format!("kavka_mirror_{name}")).unwrap();

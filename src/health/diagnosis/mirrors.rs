@@ -1,11 +1,13 @@
 //! Findings about the mirrors that copy into this cluster, and about the marks of topics. Pure.
 
+use std::collections::BTreeSet;
+
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed, name, span};
 use crate::mirrors::{Activity, MirrorSummary, Mirrors};
 use kavka_cluster_client::mirror_state::{
-    KEEPING_THE_COPY_COMPLETE, Phase, REACHING_THE_SOURCE, Report, STATE_TOPIC,
+    KEEPING_THE_COPY_COMPLETE, LOSS_SHOWN_MS, Phase, REACHING_THE_SOURCE, Report, STATE_TOPIC,
 };
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
 
@@ -22,6 +24,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     for mirror in &all.summaries() {
         findings.extend((mirror.state == Activity::Silent).then(|| silent(mirror)));
         findings.extend(unfinished_promotion(all, mirror));
+        findings.extend(unplaced_groups(all, mirror));
         findings.extend(incomplete(all, mirror));
         if let Some(report) = all.fresh_report(mirror.name) {
             findings.extend(reported(all, mirror, report));
@@ -138,11 +141,40 @@ fn unfinished_promotion(all: &Mirrors, mirror: &MirrorSummary<'_>) -> Option<Fin
     Some(finding)
 }
 
-/// A loss outlasts the copier and the source, so an old report counts too.
+fn unplaced_groups(all: &Mirrors, mirror: &MirrorSummary<'_>) -> Option<Finding> {
+    let lacking = all
+        .state
+        .topics_of(mirror.name)
+        .filter_map(|(topic, _)| Some((topic.as_str(), all.unplaced_groups.get(topic)?)));
+    let (topics, groups): (Vec<_>, Vec<_>) = lacking.unzip();
+    let groups = BTreeSet::from_iter(groups.into_iter().flatten());
+    if groups.is_empty() {
+        return None;
+    }
+    let title = format!(
+        "The promotion of {} has left groups without positions.",
+        listed(topics.iter().map(|it| name(it)))
+    );
+    let effect = format!(
+        "These could skip records: {}.",
+        listed(groups.iter().map(|it| name(it)))
+    );
+    let finding = Finding::new(Kind::PromotionUnfinished, Level::Trouble, title, effect)
+        .step("Remove the cause, and run it again before they start, with --force if it had that:")
+        .command(command(mirror, "promote", &topics));
+    Some(finding)
+}
+
+/// A loss outlasts the copier and the source, so an old report counts too. Once all topics are promoted, only
+/// one from after that counts, and only for a day.
 fn incomplete(all: &Mirrors, mirror: &MirrorSummary<'_>) -> Option<Finding> {
     let report = all.state.reports.get(mirror.name)?;
     let losses = report.failures.get(KEEPING_THE_COPY_COMPLETE)?;
-    if mirror.promoted_topics == mirror.topics {
+    let is_later = |phase: &Phase| matches!(phase, Phase::Promoted { at_ms } if *at_ms >= report.at_ms);
+    let mut topics = all.state.topics_of(mirror.name);
+    if mirror.promoted_topics == mirror.topics
+        && (all.age_ms(report.at_ms) >= LOSS_SHOWN_MS || topics.any(|(_, it)| is_later(&it.phase)))
+    {
         return None;
     }
     let title = format!("The copy of the mirror {} is not complete.", name(mirror.name));
@@ -153,7 +185,8 @@ fn incomplete(all: &Mirrors, mirror: &MirrorSummary<'_>) -> Option<Finding> {
     let direction = if mirror.is_reversed { " --reverse" } else { "" };
     let finding = finding
         .step("Keep the source until this passes. It lists all that is missing, and changes nothing:")
-        .command(format!("kavka mirror verify FILE{direction}"));
+        .command(format!("kavka mirror verify FILE{direction}"))
+        .losing_step("If you can do without what is missing, start the mirror with --accept-loss.");
     Some(finding)
 }
 

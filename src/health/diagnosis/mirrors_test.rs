@@ -124,7 +124,7 @@ fn report_counts_while_it_is_fresh_and_a_loss_for_a_day() {
 }
 
 #[test]
-fn incomplete_copy_is_trouble_until_it_is_promoted() {
+fn incomplete_copy_is_trouble_until_its_report_is_outdated() {
     let with_loss = |mut all: Mirrors| {
         let report = all.state.reports.get_mut(MIRROR).unwrap();
         report
@@ -142,7 +142,18 @@ fn incomplete_copy_is_trouble_until_it_is_promoted() {
         kinds(with_loss(mirrors(Phase::Copying, true, 60_000))),
         [Kind::MirrorSilent, Kind::MirrorIncomplete]
     );
-    assert!(kinds(with_loss(mirrors(PROMOTED, false, 0))).is_empty());
+    for (promoted_ms, now_ms, is_shown) in [
+        (-1, 0, true),
+        (-1, 60_000, true),
+        (-1, LOSS_SHOWN_MS, false),
+        (0, 0, false),
+    ] {
+        let all = mirrors(Phase::Promoted { at_ms: promoted_ms }, false, now_ms);
+        assert_eq!(
+            kinds(with_loss(all)),
+            Vec::from_iter(is_shown.then_some(Kind::MirrorIncomplete))
+        );
+    }
 }
 
 #[test]

@@ -6,8 +6,8 @@
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// Each request has a socket, and some systems give a process only 256 descriptors.
-pub(crate) const REQUESTS_AT_ONCE: usize = 128;
+/// At 50 ms each, these are about as many reads in a second as S3 takes for one prefix.
+pub(crate) const REQUESTS_AT_ONCE: usize = 256;
 /// Records are in memory up to three times on their way from an object into a request.
 const RECORD_BYTES: usize = 40 << 20;
 /// More uploads at once would share a slow link until all of them time out.
@@ -44,8 +44,18 @@ impl Budget {
 
 impl Default for Budgets {
     fn default() -> Self {
+        Self::within(None)
+    }
+}
+
+impl Budgets {
+    /// Each request has a socket, and some systems give a process only 256 `descriptors`.
+    pub(super) fn within(descriptors: Option<u64>) -> Self {
+        let requests = descriptors
+            .map_or(u64::MAX, |all| all / 2)
+            .clamp(1, REQUESTS_AT_ONCE as u64);
         Self {
-            requests: Budget::new(REQUESTS_AT_ONCE),
+            requests: Budget::new(requests as usize),
             record_bytes: Budget::new(RECORD_BYTES),
             upload_bytes: Budget::new(UPLOAD_BYTES),
         }

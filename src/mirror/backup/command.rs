@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Arg, Command};
+use rustix::process::{Resource, getrlimit};
 use tokio::runtime::Handle;
 
 use super::{Backup, Recording};
@@ -256,7 +257,7 @@ pub fn open(call: &Call, writes: bool) -> ToolResult<Backup> {
         print: printer(std::io::stdout, writes),
         print_remark: printer(std::io::stderr, writes),
         second: Duration::from_secs(1),
-        budgets: Default::default(),
+        budgets: super::Budgets::within(getrlimit(Resource::Nofile).current),
     })
 }
 

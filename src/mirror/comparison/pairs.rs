@@ -97,23 +97,17 @@ impl Side {
     }
 }
 
-/// It leaves out what fails, because the walk over that log fetches it again and names the error.
-async fn first_batches(
-    cluster: &Cluster,
-    pairs: &[MirrorResult<Pair>],
-    side: usize,
-) -> BTreeMap<TopicPartition, Bytes> {
+/// A source that is ahead is asked even if nothing can be compared, since only a fetch shows a denial.
+async fn first_batches(cluster: &Cluster, pairs: &[MirrorResult<Pair>], side: usize) -> ByPartition<Bytes> {
     let mut by_leader = BTreeMap::<_, Vec<_>>::new();
-    for pair in pairs
-        .iter()
-        .flatten()
-        .filter(|it| !it.shared_offsets().is_empty())
-    {
-        if let Some(place) = &pair.places[side] {
-            by_leader
-                .entry(place.leader)
-                .or_default()
-                .push((place, pair.shared_offsets().start));
+    for pair in pairs.iter().flatten() {
+        let (shared, [theirs, ours]) = (pair.shared_offsets(), &pair.spans);
+        let offset = match shared.is_empty() {
+            false => Some(shared.start),
+            true => (side == SOURCE && theirs.end > ours.end).then_some(theirs.end),
+        };
+        if let (Some(place), Some(offset)) = (&pair.places[side], offset) {
+            by_leader.entry(place.leader).or_default().push((place, offset));
         }
     }
     let fetches = by_leader.into_values().map(|wanted| {
@@ -126,7 +120,7 @@ async fn first_batches(
         .flatten()
         .flat_map(|it| it.partitions);
     answers
-        .filter_map(|(name, it)| Some((name, it.ok()?.batches)))
+        .map(|(name, it)| (name, it.map(|it| it.batches)))
         .collect()
 }
 
@@ -165,9 +159,17 @@ impl Mirror {
         )
         .await;
         for (name, pair) in names.iter().zip(&mut pairs) {
-            if let Ok(pair) = pair {
-                pair.first_batches =
-                    [originals.remove(name), copies.remove(name)].map(Option::unwrap_or_default);
+            let fetched = [
+                originals.remove(name).map(At::at_source),
+                copies.remove(name).map(At::at_destination),
+            ];
+            match (&mut *pair, fetched) {
+                (_, [Some(Err(error)), _]) if error.is_denial() => *pair = Err(error),
+                // After any other error, the walk over that log fetches it again.
+                (Ok(pair), fetched) => {
+                    pair.first_batches = fetched.map(|it| it.and_then(Result::ok).unwrap_or_default())
+                }
+                (Err(_), _) => {}
             }
         }
         pairs

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
 use super::Copier;
+use super::topics::copied_ends;
 use crate::MirrorResult;
 use crate::clusters::confirm_leaders;
 use crate::error::At;
@@ -184,15 +185,7 @@ impl Copier<'_> {
                 && mirror.settings.has_topic(topic)
                 && !self.foreign_topics.borrow().contains(topic)
             {
-                let is_same_topic = may_be(original, &entry.source_id);
-                for name in partitions_of(topic, original) {
-                    let end = if is_same_topic {
-                        mirror.state().copy_end(&name)
-                    } else {
-                        0
-                    };
-                    copy_ends.insert(name, end);
-                }
+                copy_ends.extend(copied_ends(&mirror.state(), topic, original));
             }
         }
         let mut names = Vec::from_iter(copy_ends.keys().cloned());

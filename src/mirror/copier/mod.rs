@@ -30,7 +30,7 @@ use futures_util::future::{LocalBoxFuture, select_all};
 use tokio::time::sleep;
 
 use crate::acls::{AclGate, COPYING_ACLS};
-use crate::completeness::{Judgement, Part};
+use crate::completeness::{Judgement, OnLoss, Part};
 use crate::configs::Retention;
 use crate::error::At;
 use crate::following::Following;
@@ -112,9 +112,9 @@ impl Mirror {
                     .unwrap_or_default();
                 report.at_ms = self.clock.now_ms();
                 // A forced promotion must still learn of a loss.
-                report
-                    .failures
-                    .retain(|job, _| job.as_str() == KEEPING_THE_COPY_COMPLETE);
+                report.failures.retain(|job, _| {
+                    job.as_str() == KEEPING_THE_COPY_COMPLETE && self.settings.on_loss == OnLoss::Fail
+                });
                 report
                     .failures
                     .insert(REACHING_THE_SOURCE.to_owned(), error.to_string());
@@ -213,7 +213,7 @@ impl Copier<'_> {
                 let note = |findings| self.note_findings(Part::Schemas, findings);
                 mirror.follow_schemas(&mut schemas, &note).await
             }),
-            jobs.repeat("comparing both sides", report::COMPARISON_SECONDS, async || {
+            jobs.repeat(report::COMPARING, report::COMPARISON_SECONDS, async || {
                 self.compare_logs().await
             }),
             jobs.repeat("writing the state", 5, async move || {

@@ -122,6 +122,13 @@ impl Copier<'_> {
         }
         let mut findings = memory.hidden.clone();
         findings.merge(memory.undone.clone());
+        if memory
+            .publication_outcome
+            .as_ref()
+            .is_err_and(MirrorError::is_denial)
+        {
+            findings.seen(Part::Groups, "Some positions", memory.publication_outcome.clone());
+        }
         let uncovered = some_of(self.uncovered());
         if !uncovered.is_empty() {
             let text = format!(

@@ -7,17 +7,22 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Copier;
-use crate::MirrorResult;
-use crate::completeness::{Judgement, Kind, Part};
+use crate::acls::COPYING_ACLS;
+use crate::clusters::read_upstream;
+use crate::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate};
 use crate::following::Goal;
+use crate::reading::id_of;
+use crate::schemas::COPYING_SCHEMAS;
 use crate::survey::Survey;
+use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::mirror_state::{
-    Change, KEEPING_THE_COPY_COMPLETE, Phase, Report, State, TopicReport,
+    Change, KEEPING_THE_COPY_COMPLETE, Phase, REACHING_THE_SOURCE, Report, State, TopicReport,
 };
 use kavka_shell::units::{bytes, counted, duration};
 
 /// This keeps a report below a hundred kilobytes.
 const TOPICS_MAX: usize = 200;
+pub(super) const COMPARING: &str = "comparing both sides";
 pub(super) const COMPARISON_SECONDS: u32 = 30;
 
 #[derive(Default)]
@@ -39,38 +44,95 @@ impl Copier<'_> {
         findings.insert(part, judgement);
     }
 
-    /// Finds the copies that have lost their beginning, which no append would notice.
+    /// Finds what no append would notice: a copy that has lost its beginning, and the records and groups that
+    /// the source has beyond a promoted topic.
     pub(super) async fn compare_logs(&self) -> MirrorResult {
         let (mirror, copied) = (self.mirror, self.mirror.copied_topics(&self.mirror.state()));
+        let mut topics = copied.clone();
+        for (name, entry) in mirror.state().topics_of(&mirror.settings.name) {
+            if matches!(entry.phase, Phase::Promoted { .. }) && mirror.settings.has_topic(name) {
+                topics.extend(entry.id.clone().map(|id| (name.clone(), id)));
+            }
+        }
+        let ((source, copy), mut upstream) = (mirror.both_sides().await?, State::default());
         // The source's own state matters only for promoted topics.
-        let ((source, copy), upstream) = (mirror.both_sides().await?, State::default());
+        if topics.len() > copied.len() {
+            read_upstream(&mirror.source, &source, &mut upstream).await?;
+        }
+        topics.retain(|name, id| copy.topic(name).is_ok_and(|it| id_of(it).as_ref() == Some(id)));
         let survey = Survey {
             source,
             copy,
             upstream,
         };
-        let judgement = mirror
-            .judge_logs(&survey, &|name| copied.contains_key(name))
-            .await?;
-        self.note_findings(
-            Part::Records,
-            judgement.only(|kind| matches!(kind, Kind::Missing | Kind::Excluded)),
-        );
+        let is_wanted = |name: &str| topics.contains_key(name);
+        let mut judgement = mirror.judge_logs(&survey, &is_wanted).await?;
+        let has_seen_all = judgement.clone().only(|kind| kind == Kind::Unseen).is_complete();
+        for (name, fate) in mirror.fates(&survey, mirror.settings.selection.topic_patterns()) {
+            // The copier stops any other topic that was made anew at the source.
+            if is_wanted(&name) && !copied.contains_key(&name) {
+                judgement.topic(&name, &fate, Stage::Final);
+            }
+        }
+        judgement.merge(Box::pin(mirror.judge_promoted_groups(&survey.upstream, &is_wanted)).await?);
+        // A log that cannot be read during a fail-over is no loss, but neither does it end one.
+        let judgement = judgement.only(|kind| matches!(kind, Kind::Missing | Kind::Excluded));
+        if has_seen_all || !judgement.is_complete() {
+            self.note_findings(Part::Records, judgement);
+        }
         Ok(())
     }
 
-    /// Returns the failures of a report, and all findings. A loss is a failure, so that alerts see it too.
-    fn failures_and_findings(&self) -> (BTreeMap<String, String>, Judgement) {
-        let (mut failures, mut all) = (self.jobs.failures.borrow().clone(), Judgement::default());
+    /// All that the jobs have found, and what they cannot copy or compare.
+    fn judgement(&self) -> Judgement {
+        let (mut all, failures) = (Judgement::default(), self.jobs.failures.borrow());
         self.findings
             .borrow()
             .values()
             .for_each(|it| all.merge(it.clone()));
-        if !all.is_complete() {
-            let losses = all.summary(Kind::is_loss).join(" ");
-            failures.insert(KEEPING_THE_COPY_COMPLETE.to_owned(), losses);
+        for (name, reason) in &*self.left_out.borrow() {
+            all.topic(name, &TopicFate::LeftOut(reason.clone()), Stage::Growing);
         }
-        (failures, all)
+        for (name, follower) in &*self.following.followers() {
+            if let Some(error @ MirrorError::Source(_)) = follower.obstacle()
+                && error.is_denial()
+            {
+                let text = format!("The mirror's user may not read {} at the source.", name.topic);
+                all.add(Kind::Unseen, Part::Records, text);
+            }
+        }
+        // A source that is down fails all jobs. That has its own finding, and is normal after the promotion.
+        if !failures.contains_key(REACHING_THE_SOURCE)
+            && !self.mirror.copied_topics(&self.mirror.state()).is_empty()
+        {
+            for (job, part) in [
+                (COPYING_ACLS, Part::Acls),
+                (COPYING_SCHEMAS, Part::Schemas),
+                (COMPARING, Part::Records),
+            ] {
+                if let Some(cause) = failures.get(job) {
+                    all.add(Kind::Unseen, part, format!("The mirror fails in {job}. {cause}"));
+                }
+            }
+        }
+        all
+    }
+
+    /// A loss counts as a failure, so that alerts see it too. If the user accepts it, it is only a note.
+    fn failures_and_notes(&self, judgement: &Judgement) -> (BTreeMap<String, String>, Vec<String>) {
+        let (mirror, mut failures) = (self.mirror, self.jobs.failures.borrow().clone());
+        if mirror.settings.on_loss == OnLoss::Accept {
+            return (failures, judgement.summary(|_| true));
+        }
+        let mut losses = (!judgement.is_complete()).then(|| judgement.summary(Kind::is_loss).join(" "));
+        // What the process before has found holds until this one has looked.
+        if losses.is_none() && !self.findings.borrow().contains_key(&Part::Records) {
+            let state = mirror.state();
+            let last = state.reports.get(&mirror.settings.name);
+            losses = last.and_then(|it| it.failures.get(KEEPING_THE_COPY_COMPLETE).cloned());
+        }
+        failures.extend(losses.map(|it| (KEEPING_THE_COPY_COMPLETE.to_owned(), it)));
+        (failures, judgement.notes())
     }
 
     pub(super) async fn report(&self, memory: &mut ReportMemory) -> MirrorResult {
@@ -84,14 +146,15 @@ impl Copier<'_> {
         );
         topics.retain(|(_, it)| *it != TopicReport::default());
         topics.sort_by_key(|(_, it)| Reverse((it.is_near_retention, it.obstacle.is_some(), it.lag)));
-        let (failures, findings) = self.failures_and_findings();
+        let judgement = self.judgement();
+        let (failures, notes) = self.failures_and_notes(&judgement);
         let report = Report {
             at_ms: mirror.clock.now_ms(),
             lag,
             checkpoint_ms: self.positions_ms.get(),
             topics: topics.into_iter().take(TOPICS_MAX).collect(),
-            notes: findings.notes(),
-            cures: mirror.cures(&findings),
+            notes,
+            cures: mirror.cures(&judgement),
             failures,
             left_out: self
                 .left_out

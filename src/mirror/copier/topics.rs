@@ -12,14 +12,13 @@ use crate::completeness::{Judgement, Part};
 use crate::configs::TOPICS_AT_ONCE;
 use crate::cut_over::reversal::{Relation, relation};
 use crate::error::At;
-use crate::reading::{about, id_of, may_be, partitions_of, some_offsets};
-use crate::survey::is_reversed;
+use crate::reading::{Offsets, about, answer_for, hidden_topics, id_of, may_be, partitions_of, some_offsets};
+use crate::survey::{is_reversed, is_taken_back};
 use kavka_cluster_client::admin::topics::NewPartitions;
 use kavka_cluster_client::mirror_state::{Loss, Phase, State, TopicEntry};
 use kavka_cluster_client::{Metadata, Topic};
 use kavka_concepts::TopicPartition;
 use kavka_io::switches::{Rule, is_off};
-use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::LATEST;
 use kavka_shell::units::counted;
 
@@ -126,18 +125,9 @@ impl Copier<'_> {
                 && source.topic(name).is_err()
                 && !mirror.state().topics.contains_key(*name)
         });
-        if names.is_empty() {
-            return Ok(());
-        }
-        let by_name = mirror.source.metadata(Some(&names)).await.at_source()?;
-        for name in names {
-            if by_name
-                .topic(name)
-                .is_err_and(|error| error.code() == ErrorCode::TopicAuthorizationFailed)
-            {
-                let reason = "The mirror's user may not describe it at the source.";
-                left_out.insert(name.to_owned(), reason.to_owned());
-            }
+        for name in hidden_topics(&mirror.source, names).await.at_source()? {
+            let reason = "The mirror's user may not describe it at the source.";
+            left_out.insert(name, reason.to_owned());
         }
         Ok(())
     }
@@ -345,31 +335,31 @@ impl Copier<'_> {
         upstream: &State,
     ) -> MirrorResult {
         let mirror = self.mirror;
-        let (mut watched, mut partitions) = (BTreeMap::new(), Vec::new());
+        let (mut watched, mut copy_ends) = (BTreeMap::new(), Offsets::new());
         for (name, entry) in known {
             let Phase::Promoted { at_ms } = entry.phase else {
                 continue;
             };
             let due_ms = at_ms.max(mirror.clock.now_ms().saturating_sub(LOSS_RENEWAL_MS));
             let is_reported = entry.loss.as_ref().is_some_and(|loss| loss.at_ms > due_ms);
-            let is_reversed = upstream
-                .topics
-                .get(name)
-                .is_some_and(|it| it.reversals > entry.reversals);
-            if let (Ok(original), false) = (source.topic(name), is_reported || is_reversed) {
-                partitions.extend(partitions_of(name, original));
+            if let Ok(original) = source.topic(name)
+                && !is_reported
+                && !is_taken_back(name, &mirror.state(), upstream)
+            {
+                copy_ends.extend(copied_ends(&mirror.state(), name, original));
                 watched.insert(name.as_str(), entry);
             }
         }
+        let partitions = Vec::from_iter(copy_ends.keys().cloned());
         let ends = some_offsets(&mirror.brief(&mirror.source), &partitions, LATEST)
             .await
             .at_source()?;
         // For each topic, the first partition with such records, and the number of offsets in all of them.
         let mut late = BTreeMap::<String, (TopicPartition, i64)>::new();
-        for (name, end) in ends {
-            let more = end.unwrap_or(0).saturating_sub(mirror.state().copy_end(&name));
+        for (name, copy_end) in &copy_ends {
+            let more = answer_for(&ends, name).unwrap_or(0).saturating_sub(*copy_end);
             if more > 0 {
-                let (_, count) = late.entry(name.topic.to_string()).or_insert((name, 0));
+                let (_, count) = late.entry(name.topic.to_string()).or_insert((name.clone(), 0));
                 *count = count.saturating_add(more);
             }
         }
@@ -381,7 +371,7 @@ impl Copier<'_> {
             let text = format!(
                 "{topic} is promoted, but the source has records that are not copied, such as those of {name} \
                  from offset {} on. It is ahead by {}.",
-                mirror.state().copy_end(name),
+                copy_ends[name],
                 counted(*count as usize, "offset")
             );
             if entry.loss.as_ref().is_none_or(|it| it.text != text) {
@@ -395,6 +385,19 @@ impl Copier<'_> {
         }
         mirror.replace_topics(&changes).await
     }
+}
+
+/// Up to where a promoted topic has the partitions of `original`. It has nothing of one that was made anew.
+pub(super) fn copied_ends(state: &State, topic: &str, original: &Topic) -> Offsets {
+    let is_same_topic = state
+        .topics
+        .get(topic)
+        .is_some_and(|it| may_be(original, &it.source_id));
+    let end = |name: &TopicPartition| if is_same_topic { state.copy_end(name) } else { 0 };
+    partitions_of(topic, original)
+        .into_iter()
+        .map(|name| (name.clone(), end(&name)))
+        .collect()
 }
 
 fn no_longer_chosen() -> Phase {

@@ -12,7 +12,6 @@ use crate::positions::TopicIds;
 use crate::reading::{Offsets, about, answer_for, some_offsets};
 use crate::retention::remembered;
 use crate::{Mirror, MirrorError, MirrorResult, SIDE_BY_SIDE};
-use kavka_cluster_client::admin::configs::ConfigChange;
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_cluster_client::admin::transactions::AbortMarker;
 use kavka_cluster_client::mirror_state::{Change, Phase, State, TopicEntry};
@@ -30,6 +29,11 @@ pub(super) fn or_note<T>(
 ) -> Option<T> {
     let note = |error| failures.insert(name.topic.to_string(), MirrorError::Destination(error));
     result.map_err(note).ok()
+}
+
+/// A log that does not tell its last stable offset may have a copied transaction open too.
+fn may_hang(stable_offset: ClusterResult<i64>, copy_end: i64) -> bool {
+    stable_offset.unwrap_or(0) < copy_end
 }
 
 impl Mirror {
@@ -134,11 +138,7 @@ impl Destination {
             marked.extend((key == MARK_KEY).then_some(name));
         }
         marked.retain(|name| !unset.failures.contains_key(name));
-        for name in marked {
-            let removal = vec![(name.clone(), ConfigChange::Delete(MARK_KEY.to_owned()))];
-            let error = self.alter_topics(removal).await.err();
-            unset.failures.extend(error.map(|error| (name, error)));
-        }
+        unset.failures.extend(self.delete_marks(&marked).await?);
         Ok(unset.failures)
     }
 
@@ -176,7 +176,7 @@ impl Destination {
                 .list_offsets(names.clone(), LATEST, IsolationLevel::ReadCommitted)
                 .await
                 .at_destination()?;
-            names.retain(|name| answer_for(&stable, name).is_ok_and(|end| end < copy_ends[name]));
+            names.retain(|name| may_hang(answer_for(&stable, name), copy_ends[name]));
             Ok(((), self.abort_copied_transactions(&names, copy_ends, say).await?))
         };
         Ok(Box::pin(self.persist_by_topic(attempt)).await?.1)
@@ -240,5 +240,17 @@ impl Destination {
             or_note(check_decided(name), name, &mut failures);
         }
         Ok(failures)
+    }
+}
+
+#[cfg(test)]
+mod opening_test {
+    use super::*;
+
+    #[test]
+    fn log_that_does_not_answer_may_hang_unless_nothing_was_copied() {
+        let silent = || Err(ErrorCode::LeaderNotAvailable.into());
+        assert!(may_hang(Ok(9), 10) && may_hang(silent(), 10));
+        assert!(!may_hang(Ok(10), 10) && !may_hang(silent(), 0));
     }
 }

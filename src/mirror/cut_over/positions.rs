@@ -94,15 +94,15 @@ impl Mirror {
     /// Sees to the groups of the topics that an earlier promotion has opened.
     pub(super) async fn finish_positions(&self, topics: &TopicIds, promotion: &Promotion) -> MirrorResult {
         let set = async || Box::pin(self.set_owed_positions(topics)).await;
-        let mut judgement = self.destination.persist(set).await?;
-        if promotion.is_forced {
-            return judgement.conclude(OnLoss::Accept, &self.print_remark);
-        }
-        judgement.merge(
-            self.judge_promoted_groups(&|name| topics.contains_key(name))
-                .await?,
-        );
-        judgement.conclude(self.settings.on_loss, &self.print_remark)
+        let on_loss = if promotion.is_forced {
+            OnLoss::Accept
+        } else {
+            self.settings.on_loss
+        };
+        self.destination
+            .persist(set)
+            .await?
+            .conclude(on_loss, &self.print_remark)
     }
 
     /// Gives the groups the positions that an earlier promotion of these topics still owes them.

@@ -116,7 +116,7 @@ impl Mirror {
             failures.extend(Box::pin(self.keep_open(&promoted)).await?);
             let owed = Box::pin(self.finish_positions(&opened, promotion)).await;
             if !promotion.is_forced && failures.is_empty() {
-                Box::pin(self.check_nothing_left(&promotion.topics, &judgement)).await?;
+                Box::pin(self.check_nothing_left(&promotion.topics, &opened, &judgement)).await?;
             }
             chosen.retain(|name, _| !failures.contains_key(name));
             self.tell_of_outcome(&chosen, &failures).and(owed)
@@ -406,14 +406,23 @@ impl Mirror {
         self.store.update(&record).await
     }
 
-    /// The source may have taken records at the last moment, or since an earlier run of this command.
-    async fn check_nothing_left(&self, patterns: &Patterns, named: &Judgement) -> MirrorResult {
+    /// The source may have taken records at the last moment. It may also have got records or groups since an
+    /// earlier run of this command has `opened` some topics.
+    async fn check_nothing_left(
+        &self,
+        patterns: &Patterns,
+        opened: &TopicIds,
+        named: &Judgement,
+    ) -> MirrorResult {
         let judge = async || {
             self.check_is_own_source().await?;
             let survey = self.survey().await?;
-            Ok((self.judge(&survey, patterns).await?, survey.copy))
+            let groups = self
+                .judge_promoted_groups(&survey.upstream, &|name| opened.contains_key(name))
+                .await?;
+            Ok((self.judge(&survey, patterns).await?, groups, survey.copy))
         };
-        let (judgement, copy) = self.destination.persist(judge).await.or_else(|error| {
+        let (judgement, groups, copy) = self.destination.persist(judge).await.or_else(|error| {
             refuse!("The topics are promoted, but the source could not be checked for late records. {error}")
         })?;
         let what = match judgement.clone().only(|kind| kind != Kind::Unseen).is_complete() {
@@ -424,6 +433,11 @@ impl Mirror {
             .without(named)
             .conclude(self.settings.on_loss, &self.print_remark);
         verdict.or_else(|error| refuse!("The topics are promoted, but the source {what}. {error}"))?;
+        groups
+            .conclude(self.settings.on_loss, &self.print_remark)
+            .or_else(|error| {
+                refuse!("The topics are promoted, but groups may lack their positions. {error}")
+            })?;
         self.check_no_latecomer(&TopicIds::new(), patterns, &copy)
             .or_else(|error| refuse!("{error}\nThe other topics are promoted."))
     }

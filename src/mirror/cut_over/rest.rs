@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use crate::clusters::confirm_leaders;
 use crate::copier::places;
@@ -82,7 +82,13 @@ impl Mirror {
                 }
                 _ => {}
             }
-            sleep(self.seconds(1)).await;
+            // A look at a far source takes seconds, so none may begin just before the rest is long enough.
+            let next = Instant::now() + self.seconds(1);
+            let rested = last
+                .as_ref()
+                .map(|(_, since)| *since + self.seconds(REST_SECONDS));
+            let is_near = |at: &Instant| (Instant::now()..next + looked_at.elapsed()).contains(at);
+            sleep_until(rested.filter(is_near).unwrap_or(next)).await;
         }
     }
 

@@ -66,9 +66,15 @@ pub(crate) fn relation(
         (Some(_), _) => Relation::Known,
         (None, Some(theirs)) if is_promoted(theirs) => Relation::Returning,
         (None, Some(_)) => Relation::CopiedFromHere,
-        (None, None) if id.is_some() && settings.is_reversed && upstream.mirrors.is_empty() => Relation::Taken(format!("The source's {STATE_TOPIC} cannot be read, so it is not known where the copy has ended.")),
-(None, None) if id.is_some() => Relation::Taken(
-            "The destination has a topic of that name. Name it in topics.exclude, or delete that one if nobody needs its records.".to_owned(),
+        (None, None) if id.is_some() && settings.is_reversed && upstream.mirrors.is_empty() => {
+            Relation::Taken(format!(
+                "The source's {STATE_TOPIC} cannot be read, so it is not known where the copy has ended."
+            ))
+        }
+        (None, None) if id.is_some() => Relation::Taken(
+            "The destination has a topic of that name. Name it in topics.exclude, or delete that one if \
+             nobody needs its records."
+                .to_owned(),
         ),
         // The original of a copy that is not promoted was deleted on purpose, and must not come back.
         (None, None)

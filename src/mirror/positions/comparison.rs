@@ -11,9 +11,9 @@ use super::{
 use crate::completeness::{Judgement, Kind, Part};
 use crate::error::At;
 use crate::reading::{answer_for, some_offsets};
-use crate::survey::is_reversed;
+use crate::survey::is_taken_back;
 use crate::{Mirror, MirrorResult, Patterns};
-use kavka_cluster_client::mirror_state::Phase;
+use kavka_cluster_client::mirror_state::{Phase, State};
 use kavka_protocol::special_timestamps::EARLIEST;
 
 /// Within this time, a running copier gives a new group its positions or their floors.
@@ -79,6 +79,7 @@ impl Mirror {
     /// that a group has got is the destination's own to change or delete.
     pub(crate) async fn judge_promoted_groups(
         &self,
+        upstream: &State,
         is_wanted: &dyn Fn(&str) -> bool,
     ) -> MirrorResult<Judgement> {
         let (mut topics, mut judgement) = (TopicIds::new(), Judgement::default());
@@ -87,11 +88,10 @@ impl Mirror {
                 topics.extend(entry.id.clone().map(|id| (name.clone(), id)));
             }
         }
+        topics.retain(|name, _| !is_taken_back(name, &self.state(), upstream));
         if topics.is_empty() {
             return Ok(judgement);
         }
-        let upstream = self.survey().await?.upstream;
-        topics.retain(|name, _| !is_reversed(name, &self.state(), &upstream));
         let source = self
             .settings
             .selection
@@ -99,13 +99,22 @@ impl Mirror {
         let source = source.await.at_source()?;
         judgement.seen(Part::Groups, "Some positions", source.check().at_source());
         let groups = Vec::from_iter(source.positions.keys().cloned());
-        let here = read(&self.destination, &groups, &topics).await.positions;
+        let here = read(&self.destination, &groups, &topics).await;
         for (group, positions) in &source.positions {
             let lacking = positions.iter().find(|(name, _)| {
-                offset_in(&here, group, name).is_none()
+                offset_in(&here.positions, group, name).is_none()
                     && stored_at(&self.state(), &topics, group, name).is_none_or(|it| it.owed.is_some())
             });
-            if let Some((name, (offset, _))) = lacking {
+            let Some((name, (offset, _))) = lacking else {
+                continue;
+            };
+            if let Some(error) = here.failed.get(group).filter(|it| it.code().is_retriable()) {
+                judgement.seen::<()>(
+                    Part::Groups,
+                    "Some positions",
+                    Err(group.error(error)).at_destination(),
+                );
+            } else {
                 let text = format!(
                     "The group {} is at offset {offset} of {name} at the source, but has got no position on the \
                      promoted topic, so it could skip records. Set its offsets before it starts.",
@@ -118,10 +127,15 @@ impl Mirror {
     }
 
     /// An older position is lag, unless the group could skip records if it moved now.
-    pub(crate) async fn compare_positions(&self, patterns: &Patterns) -> MirrorResult<Judgement> {
+    pub(crate) async fn compare_positions(
+        &self,
+        upstream: &State,
+        patterns: &Patterns,
+    ) -> MirrorResult<Judgement> {
         let mut topics = self.copied_topics(&self.state());
         topics.retain(|name, _| patterns.matches(name));
-        let mut judgement = Box::pin(self.judge_promoted_groups(&|name| patterns.matches(name))).await?;
+        let mut judgement =
+            Box::pin(self.judge_promoted_groups(upstream, &|name| patterns.matches(name))).await?;
         if topics.is_empty() {
             return Ok(judgement);
         }

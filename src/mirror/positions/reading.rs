@@ -6,7 +6,7 @@ use super::{Group, GroupHere, GroupPositions, Positions, TopicIds, offset_in, st
 use crate::check::some_of;
 use crate::completeness::{Judgement, Kind, Part};
 use crate::error::At;
-use crate::reading::{answer_for, partitions_of, some_offsets};
+use crate::reading::{old_beginnings, partitions_of};
 use crate::settings::Selection;
 use crate::{Mirror, MirrorResult};
 use kavka_cluster_client::admin::acls::ALL_ACLS;
@@ -115,13 +115,8 @@ pub(crate) async fn topics_with_records_by<'t>(
             .unwrap_or_default()
     };
     let names = Vec::from_iter(topics.iter().flat_map(|topic| partitions(topic)));
-    let first_from = async |time_ms: i64| some_offsets(cluster, &names, time_ms).await.unwrap_or_default();
-    // In this order, a first record that arrives between the two answers does not seem old.
-    let first = first_from(0).await;
-    let later = first_from(at_ms.max(0)).await;
-    let is_young = |name: &TopicPartition| {
-        answer_for(&first, name).is_ok_and(|offset| offset < 0 || answer_for(&later, name) == Ok(offset))
-    };
+    let are_old = old_beginnings(cluster, &names, at_ms).await.unwrap_or_default();
+    let is_young = |name: &TopicPartition| are_old.get(name) == Some(&Ok(false));
     topics
         .iter()
         .copied()

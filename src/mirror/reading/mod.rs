@@ -127,6 +127,40 @@ pub(crate) async fn offsets(
         .collect()
 }
 
+/// Whether each log begins with a record from before `at_ms`, to judge by its timestamp.
+pub(crate) async fn old_beginnings(
+    cluster: &Cluster,
+    names: &[TopicPartition],
+    at_ms: i64,
+) -> ClusterResult<ByPartition<bool>> {
+    // In this order, a first record that arrives between the two answers does not seem old.
+    let first = some_offsets(cluster, names, 0).await?;
+    let later = some_offsets(cluster, names, at_ms.max(0)).await?;
+    let judge = |name: &TopicPartition| {
+        (
+            name.clone(),
+            is_old(answer_for(&first, name), answer_for(&later, name)),
+        )
+    };
+    Ok(names.iter().map(judge).collect())
+}
+
+/// It takes the offsets of a log's first record and of its first since some time. Each is -1 without one.
+fn is_old(first: ClusterResult<i64>, later: ClusterResult<i64>) -> ClusterResult<bool> {
+    let first = first?;
+    Ok(first >= 0 && later? != first)
+}
+
+/// Those of `names` that the user may not describe. A list of all topics just leaves them out.
+pub(crate) async fn hidden_topics(cluster: &Cluster, mut names: Vec<&str>) -> ClusterResult<Vec<String>> {
+    if !names.is_empty() {
+        let by_name = cluster.metadata(Some(&names)).await?;
+        let is_denied = |error: ClusterError| error.code() == ErrorCode::TopicAuthorizationFailed;
+        names.retain(|name| by_name.topic(name).is_err_and(is_denied));
+    }
+    Ok(names.into_iter().map(str::to_owned).collect())
+}
+
 /// Asks the one leader of these places where an epoch ends. An answer holds the highest epoch up to that one
 /// which the log has, and its end. Both are -1 if the leader does not know.
 pub(crate) async fn epoch_ends(
@@ -165,4 +199,24 @@ pub(crate) async fn epoch_ends(
         }
     }
     Ok(ends)
+}
+
+#[cfg(test)]
+mod reading_test {
+    use super::*;
+
+    #[test]
+    fn only_a_log_that_answers_is_old_or_young() {
+        let silent = || Err(ErrorCode::LeaderNotAvailable.into());
+        for (first, later, expected) in [
+            (Ok(0), Ok(5), Some(true)),
+            (Ok(3), Ok(-1), Some(true)),
+            (Ok(0), Ok(0), Some(false)),
+            (Ok(-1), Ok(0), Some(false)),
+            (Ok(0), silent(), None),
+            (silent(), silent(), None),
+        ] {
+            assert_eq!(is_old(first, later).ok(), expected);
+        }
+    }
 }

@@ -9,10 +9,9 @@ use super::{Restore, Target};
 use crate::completeness::{Kind, OnLoss, Part};
 use crate::destination::Failures;
 use crate::error::At;
-use crate::reading::{answer_for, some_offsets};
+use crate::survey::spans;
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::ClusterResult;
-use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
 
 /// A target with the offsets that each of its logs has.
 type Logs<'t> = (&'t Target, Vec<Range<i64>>);
@@ -63,17 +62,10 @@ impl Restore<'_> {
 
     async fn read_logs<'t>(&self, targets: &'t [Target]) -> MirrorResult<(Vec<Logs<'t>>, Failures)> {
         let names = Vec::from_iter(targets.iter().flat_map(|it| it.partitions()));
-        let starts = some_offsets(&self.destination, &names, EARLIEST)
-            .await
-            .at_destination()?;
-        let ends = some_offsets(&self.destination, &names, LATEST)
-            .await
-            .at_destination()?;
+        let spans = spans(&self.destination, &names).await.at_destination()?;
         let (mut found, mut failures) = (Vec::new(), Failures::new());
         for target in targets {
-            let logs = target
-                .partitions()
-                .map(|name| Ok(answer_for(&starts, &name)?..answer_for(&ends, &name)?));
+            let logs = target.partitions().map(|name| spans[&name].clone());
             match logs.collect::<ClusterResult<Vec<_>>>() {
                 Ok(logs) => found.push((target, logs)),
                 Err(error) => drop(failures.insert(target.name.clone(), MirrorError::Destination(error))),

@@ -180,6 +180,7 @@ impl Backup {
 
 impl Restore<'_> {
     async fn bring_back(&self, checkpoint: &Checkpoint, targets: &mut Vec<Target>) -> MirrorResult {
+        Box::pin(self.reopen_for_new_groups(targets)).await?;
         Box::pin(self.create(targets)).await?;
         Box::pin(self.copy(checkpoint, targets)).await?;
         self.drop_unfinished(targets);

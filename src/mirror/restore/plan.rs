@@ -209,7 +209,7 @@ impl Restore<'_> {
         }
     }
 
-    fn new_name<'n>(&'n self, name: &'n str) -> &'n str {
+    pub(super) fn new_name<'n>(&'n self, name: &'n str) -> &'n str {
         self.settings.renames.get(name).map_or(name, String::as_str)
     }
 
@@ -245,6 +245,7 @@ impl Restore<'_> {
             id: None,
             phase: RestorePhase::Copying,
             has_gaps: false,
+            setbacks: BTreeSet::new(),
         };
         Ok(Target {
             name: self.new_name(name).to_owned(),
@@ -329,7 +330,7 @@ impl Restore<'_> {
                 Some(entry) if entry.manifest == target.entry.manifest => {
                     self.backup.say(match entry.phase {
                         RestorePhase::Done => format!(
-                            "{name} was restored before, so it and its positions stay as they are now."
+                            "{name} was restored before, so it and the positions on it stay as they are now."
                         ),
                         _ => format!("The restore of {name} goes on where it has left off."),
                     });
@@ -338,6 +339,14 @@ impl Restore<'_> {
                             "Warning: {name} lacks the damaged records that an earlier run has skipped. If they \
                              are repaired, delete the topic, and restore it again."
                         ));
+                    }
+                    let replicas = found.partitions.first().map_or(0, |it| it.replicas.len() as i16);
+                    if self
+                        .settings
+                        .replication_factor
+                        .is_some_and(|wanted| wanted != replicas)
+                    {
+                        self.backup.remark(format!("Warning: --replication-factor is not used for {name}, which exists and has {replicas}."));
                     }
                     target.entry = entry;
                 }

@@ -1,22 +1,23 @@
 //! Gives the groups their positions, which never run ahead of output that the restore lacks.
 //!
 //! Any topic may be the output of any group. So where records are lacking, the groups get the positions of
-//! the last checkpoint before those records. The metadata of such a position shows that it was set back. If
-//! no application has replaced it, a later run that brings the records moves it forward.
+//! the last checkpoint before those records. The state says for which topics they were set back, and a later
+//! run that has those whole moves them forward. A position's metadata shows that no application has replaced
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{Restore, Target};
-use crate::backup::format::{Catalog, Checkpoint, Manifest};
+use crate::backup::format::{Catalog, Checkpoint, Manifest, sha256};
 use crate::check::some_of;
 use crate::completeness::{Kind, OnLoss, Part};
 use crate::destination::may_pass;
 use crate::error::At;
 use crate::positions::{self, Positions, TopicIds, about_own_offset, offset_in};
 use crate::{MirrorResult, SIDE_BY_SIDE};
-use kavka_cluster_client::mirror_state::RestorePhase;
+use kavka_cluster_client::mirror_state::{Change, RestorePhase, SetbackEntry, State};
 use kavka_shell::time::iso;
 
 const SET_BACK: &str = "SetBackByRestore";
@@ -83,6 +84,41 @@ impl Restore<'_> {
                 self.shortfalls.borrow_mut().entry(name.clone()).or_default();
             }
         }
+    }
+
+    /// An earlier run may have finished a topic without some of the groups that this one chooses. Such a
+    /// topic goes back to the phase `Opening`, in which a group gets just the positions that it lacks.
+    pub(super) async fn reopen_for_new_groups(&self, targets: &mut [Target]) -> MirrorResult {
+        let mut done = Vec::from_iter(
+            targets
+                .iter_mut()
+                .filter(|it| it.entry.phase == RestorePhase::Done),
+        );
+        let groups = Vec::from_iter(positions_of(done.iter().map(|it| &**it)).into_keys());
+        let topics = TopicIds::from_iter(done.iter().map(|it| (it.name.clone(), String::new())));
+        let found = positions::read(&self.destination, &groups, &topics)
+            .await
+            .positions;
+        done.retain(|it| {
+            let mut wanted = positions_of([&**it]).into_iter();
+            wanted.any(|(group, wanted)| {
+                wanted
+                    .keys()
+                    .any(|name| offset_in(&found, &group, name).is_none())
+            })
+        });
+        done.iter_mut()
+            .for_each(|it| it.entry.phase = RestorePhase::Opening);
+        let reopen = |state: &State| {
+            let changes = done.iter().filter_map(|target| {
+                let found = state.restores.get(&target.name);
+                let mut entry = found.filter(|it| it.id == target.entry.id)?.clone();
+                entry.phase = RestorePhase::Opening;
+                Some(Change::put(&target.name, &entry))
+            });
+            Ok(changes.collect())
+        };
+        self.store.update(&reopen).await
     }
 
     /// The manifest that `catalog` has for this very generation of a topic.
@@ -153,6 +189,7 @@ impl Restore<'_> {
             ));
             return Ok(());
         }
+        self.note_setback(&affected, &shortfalls).await?;
         let found = self.time_before(taken, &shortfalls).await?;
         self.backup.remark(format!(
             "Warning: The restore lacks records of {}, which may be the output of a group. So the groups on the \
@@ -172,22 +209,48 @@ impl Restore<'_> {
         steps.buffer_unordered(SIDE_BY_SIDE).try_collect().await
     }
 
-    /// True if each topic that any run has begun to restore from this time is finished, and has no gap.
-    fn is_all_restored(&self, targets: &[Target]) -> bool {
-        let (state, at_ms) = (self.store.state(), targets.first().map(|it| it.entry.at_ms));
-        let mut begun = state
-            .restores
-            .values()
-            .filter(|it| it.backup == self.backup.url && Some(it.at_ms) == at_ms);
-        begun.all(|it| it.phase == RestorePhase::Done && !it.has_gaps)
+    async fn note_setback(&self, targets: &[&mut Target], shortfalls: &Shortfalls) -> MirrorResult {
+        let topics = Vec::from_iter(shortfalls.keys().cloned());
+        let (key, setback) = (sha256(topics.join(",").as_bytes()), SetbackEntry { topics });
+        let note = |state: &State| {
+            let changes = targets.iter().filter_map(|target| {
+                let found = state.restores.get(&target.name);
+                let mut entry = found.filter(|it| it.id == target.entry.id)?.clone();
+                entry.setbacks.insert(key.clone());
+                Some(Change::put(&target.name, &entry))
+            });
+            Ok(changes.chain([Change::put(&key, &setback)]).collect())
+        };
+        self.store.update(&note).await
+    }
+
+    /// The topics whose groups were set back, and may now get their last positions.
+    fn topics_to_advance<'t>(&self, targets: &'t [Target]) -> BTreeSet<&'t str> {
+        let (state, shortfalls) = (self.store.state(), self.shortfalls.borrow());
+        let whole = BTreeSet::from_iter(
+            targets
+                .iter()
+                .filter(|it| !it.entry.has_gaps)
+                .map(|it| &it.entry.original),
+        );
+        let has_output = |Target { entry, .. }: &Target| {
+            let setbacks = entry.setbacks.iter().filter_map(|key| state.setbacks.get(key));
+            let lacking = setbacks
+                .flat_map(|it| &it.topics)
+                .filter(|topic| !whole.contains(topic));
+            lacking
+                .chain(shortfalls.keys())
+                .all(|topic| *topic == entry.original)
+        };
+        let ready = targets.iter().filter(|it| {
+            !it.entry.setbacks.is_empty() && (self.settings.on_loss == OnLoss::Accept || has_output(it))
+        });
+        ready.map(|it| it.name.as_str()).collect()
     }
 
     /// The positions that an earlier run has set back or could not commit, on topics that are writable.
     async fn outstanding_positions(&self, targets: &[Target]) -> MirrorResult<Positions> {
-        let may_advance = self.settings.on_loss == OnLoss::Accept
-            || (self.shortfalls.borrow().is_empty()
-                && (targets.iter().any(|it| it.entry.phase != RestorePhase::Done)
-                    || self.is_all_restored(targets)));
+        let advancing = self.topics_to_advance(targets);
         let open = || targets.iter().filter(|it| !it.is_copying());
         let unfinished = BTreeSet::from_iter(
             open()
@@ -195,7 +258,7 @@ impl Restore<'_> {
                 .map(|it| it.name.as_str()),
         );
         let mut wanted =
-            positions_of(open().filter(|it| may_advance || unfinished.contains(it.name.as_str())));
+            positions_of(open().filter(|it| advancing.contains(&*it.name) || unfinished.contains(&*it.name)));
         let groups = Vec::from_iter(wanted.keys().cloned());
         let topics = TopicIds::from_iter(open().map(|it| (it.name.clone(), String::new())));
         let found = positions::read(&self.destination, &groups, &topics).await;
@@ -218,7 +281,7 @@ impl Restore<'_> {
             }
             positions.retain(
                 |name, _| match found.positions.get(group).and_then(|it| it.get(name)) {
-                    Some((_, metadata)) => may_advance && metadata == SET_BACK,
+                    Some((_, metadata)) => advancing.contains(&*name.topic) && metadata == SET_BACK,
                     None => unfinished.contains(&*name.topic),
                 },
             );

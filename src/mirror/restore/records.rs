@@ -16,9 +16,7 @@ use crate::error::{At, refuse};
 use crate::reading::{Place, answer_for};
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Metadata;
-use kavka_cluster_client::mirror_state::{
-    Change, CopyEnd, PartitionEntry, RestoreEntry, RestorePhase, State,
-};
+use kavka_cluster_client::mirror_state::{Change, PartitionEntry, RestoreEntry, RestorePhase, State};
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
 use kavka_protocol::ErrorCode;
 use kavka_shell::units::bytes;
@@ -198,9 +196,8 @@ impl Filling<'_> {
         format!("{}/{index}", self.target.entry.id.as_deref().unwrap_or_default())
     }
 
-    /// The state has this as the end of the partition's copy, since the log is a true copy only up to there.
     fn first_gap(&self, state: &State, index: usize) -> Option<i64> {
-        Some(state.partitions.get(&self.partition_key(index))?.copy_end?.offset)
+        state.partitions.get(&self.partition_key(index))?.first_gap
     }
 
     fn note_gaps(&self, spans: &[Span]) {
@@ -237,12 +234,8 @@ impl Filling<'_> {
                 .iter()
                 .filter(|it| self.first_gap(state, it.partition).is_none())
             {
-                let copy_end = Some(CopyEnd {
-                    offset: span.start,
-                    epoch: -1,
-                });
                 let partition = PartitionEntry {
-                    copy_end,
+                    first_gap: Some(span.start),
                     ..PartitionEntry::default()
                 };
                 changes.push(Change::put(&self.partition_key(span.partition), &partition));

@@ -43,6 +43,10 @@ impl Restore<'_> {
             }
             (found, _) => found?,
         };
+        if settings.at_ms.is_none() && begun_ms.is_some() {
+            self.check_no_later_loss(&checkpoint, &timeline.newest, here)
+                .await?;
+        }
         let mut catalog: Catalog = backup.read_document(&checkpoint.catalog).await?;
         let mut endings = std::mem::take(&mut catalog.endings);
         endings.retain(|it| {
@@ -70,7 +74,7 @@ impl Restore<'_> {
                 iso(checkpoint.at_ms)
             );
         }
-        self.tell_of_endings(&checkpoint, &endings, at_ms)?;
+        self.tell_of_endings(&checkpoint, &catalog, &endings, at_ms)?;
         if !self.store.state().backups.contains_key(&backup.url) {
             backup.remark(
                 "Note: Restart all producers and consumers of the old cluster before they use this one.",
@@ -90,13 +94,56 @@ impl Restore<'_> {
         Ok((checkpoint, catalog))
     }
 
+    /// A restore that was left unfinished long ago must not give its time to a topic that was lost since.
+    async fn check_no_later_loss(
+        &self,
+        begun: &Checkpoint,
+        newest: &Checkpoint,
+        here: &Metadata,
+    ) -> MirrorResult {
+        if begun.number == newest.number {
+            return Ok(());
+        }
+        let Catalog { endings, .. } = self.backup.read_document(&newest.catalog).await?;
+        let later = endings.iter().find(|it| {
+            it.checkpoint > begun.number
+                && self.settings.selection.matches_topic(&it.topic)
+                && here.topic(self.new_name(&it.topic)).is_err()
+        });
+        if let Some(ending) = later {
+            refuse!(
+                "The restore of the time {} is not finished, and --at with that time goes on with it. But the backup has a later time of {}. {}",
+                iso(begun.at_ms),
+                ending.topic,
+                ending.advice()
+            );
+        }
+        Ok(())
+    }
+
     /// A client may have created a lost topic again at once, and that is hardly the one that is wanted. So
-    /// without a time, it refuses if the user has named such a topic, or if the whole cluster was lost.
-    fn tell_of_endings(&self, taken: &Checkpoint, endings: &[Ending], at_ms: Option<i64>) -> MirrorResult {
-        let patterns = self.settings.selection.topic_patterns();
+    /// without a time, it refuses if the user has named such a topic, or if the whole cluster was lost. It
+    /// also does if the restore only undoes deletions, and this time lacks one of them.
+    fn tell_of_endings(
+        &self,
+        taken: &Checkpoint,
+        catalog: &Catalog,
+        endings: &[Ending],
+        at_ms: Option<i64>,
+    ) -> MirrorResult {
+        let (selection, patterns) = (&self.settings.selection, self.settings.selection.topic_patterns());
+        let ending_now = endings
+            .iter()
+            .filter(|it| it.checkpoint == taken.number && !it.is_last_copy);
+        let ending_now = BTreeSet::from_iter(ending_now.map(|it| &it.topic));
+        let mut chosen = catalog.topics.keys().filter(|name| selection.matches_topic(name));
+        let only_undoes = chosen.all(|name| ending_now.contains(name));
+        let is_missed = |it: &Ending| {
+            it.is_last_copy || patterns.names(&it.topic) || (only_undoes && it.unchosen_id.is_none())
+        };
         let doubted = endings
             .iter()
-            .find(|it| it.checkpoint < taken.number && (it.is_last_copy || patterns.names(&it.topic)))
+            .find(|it| it.checkpoint < taken.number && is_missed(it))
             .filter(|_| at_ms.is_none() && self.settings.on_loss == OnLoss::Fail);
         let told = endings
             .iter()

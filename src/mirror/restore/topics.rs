@@ -8,7 +8,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{Restore, Target};
 use crate::completeness::OnLoss;
-use crate::configs::{self, TOPICS_AT_ONCE, Values};
+use crate::configs::{self, POLICY, TOPICS_AT_ONCE, Values};
 use crate::destination::Failures;
 use crate::error::{At, refuse};
 use crate::reading::{Offsets, Place, about, id_of, may_be, offsets};
@@ -272,7 +272,8 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// What replaces the mark, and the retention if it deletes nothing now or the user has asked for it.
+    /// What replaces the mark, and the retention if it deletes nothing now or the user has asked for it. An
+    /// earlier run may have created a topic with another `--config`, so this one's is set too.
     async fn last_configs(&self, targets: &[&Target]) -> MirrorResult<BTreeMap<String, Values>> {
         // If an earlier run has opened a topic, its owner may have changed its configs since.
         let resumed = targets
@@ -289,6 +290,16 @@ impl Restore<'_> {
             let largest = target.manifest.sizes().max().unwrap_or(0);
             sizes.extend(target.partitions().map(|name| (name, largest)));
         }
+        let names = Vec::from_iter(wanted.keys().map(String::as_str));
+        let policies = configs::describe(&self.destination, &names, &[POLICY]).await;
+        for (name, policy) in policies.at_destination()? {
+            if let Some(values) = wanted.get_mut(&name) {
+                // Without a policy, the retention counts as one that deletes.
+                values.remove(POLICY);
+                values.extend(policy.unwrap_or_default());
+                values.extend(self.settings.configs.clone());
+            }
+        }
         let (here, now_ms) = (self.locate(targets).await?, self.backup.clock.now_ms());
         for (name, key) in
             retention::reached_limits(&self.destination, &here, &wanted, &sizes, now_ms).await?
@@ -302,7 +313,11 @@ impl Restore<'_> {
             }
         }
         for values in wanted.values_mut() {
-            values.retain(|key, _| key == MARK_KEY || retention::KEYS.contains(&key.as_str()));
+            values.retain(|key, _| {
+                key == MARK_KEY
+                    || retention::KEYS.contains(&key.as_str())
+                    || self.settings.configs.contains_key(key)
+            });
         }
         Ok(wanted)
     }

@@ -17,7 +17,7 @@ use crate::positions::{
     Barrier, Group, HIDDEN_GROUPS_SECONDS, Holdup, LogEnd, Positions, Reached, TopicIds, Wait, hidden_groups,
     topics_with_records_by,
 };
-use crate::reading::{Offsets, answer_for, may_be, offsets, partitions_of};
+use crate::reading::{Offsets, answer_for, hidden_topics, may_be, offsets, partitions_of};
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::admin::offsets::IsolationLevel;
@@ -160,7 +160,12 @@ impl Recorder<'_> {
         }
     }
 
-    async fn look_for_hidden_groups(&self) -> MirrorResult {
+    async fn look_for_hidden_parts(&self) -> MirrorResult {
+        let selection = &self.settings.selection;
+        let mut names = Vec::from_iter(selection.topic_patterns().exact_names());
+        names.retain(|name| selection.has_topic(name) && !self.ledger.borrow().topics.contains_key(*name));
+        self.hidden_topics
+            .replace(hidden_topics(&self.brief, names).await.at_source()?);
         let notes = hidden_groups(&self.brief).await.at_source()?.notes();
         if self.hidden_groups.replace(notes.clone()) != notes {
             notes
@@ -173,7 +178,7 @@ impl Recorder<'_> {
     pub(super) async fn complete(&self, memory: &mut CompletionMemory) -> MirrorResult {
         self.await_survey().await;
         if memory.next_rights_check <= Some(Instant::now()) {
-            self.look_for_hidden_groups().await?;
+            self.look_for_hidden_parts().await?;
             memory.next_rights_check = Some(Instant::now() + self.backup.seconds(HIDDEN_GROUPS_SECONDS));
         }
         self.ledger.borrow_mut().holdup = None;

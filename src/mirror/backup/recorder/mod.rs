@@ -105,6 +105,8 @@ struct Recorder<'a> {
     last_progress: Cell<Instant>,
     /// The note that groups may be hidden, if that is so.
     hidden_groups: RefCell<Vec<String>>,
+    /// The topics that are chosen by their exact names, and that the user may not describe.
+    hidden_topics: RefCell<Vec<String>>,
     has_drafts: Notify,
     has_room: Notify,
 }
@@ -139,6 +141,7 @@ impl Backup {
                 has_completed: Cell::new(false),
                 last_progress: Cell::new(Instant::now()),
                 hidden_groups: RefCell::default(),
+                hidden_topics: RefCell::default(),
                 has_drafts: Notify::new(),
                 has_room: Notify::new(),
             };

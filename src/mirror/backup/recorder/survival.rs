@@ -10,7 +10,7 @@ use crate::backup::format::{CLUSTER, Checkpoint, Manifest, Object, decode, encod
 use crate::backup::schemas::Schemas;
 use crate::clusters::cluster_id;
 use crate::error::{At, refuse};
-use crate::reading::{answer_for, may_be, partitions_of, some_offsets};
+use crate::reading::{answer_for, may_be, old_beginnings, partitions_of, some_offsets};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::special_timestamps::LATEST;
 
@@ -58,14 +58,6 @@ fn changed<'d>(read: &'d Document, old: Option<&Object>) -> Option<&'d String> {
         .filter(|it| old_hash != Some(sha256(it.as_bytes()).as_str()))
 }
 
-/// It takes the offsets of a log's first record and of its first since some time, which are -1 without such a
-/// record. A log that does not answer proves nothing, because its topic may be new or just being deleted.
-fn proves_old_record(first: Option<i64>, later: Option<i64>) -> bool {
-    first
-        .zip(later)
-        .is_some_and(|(first, later)| first >= 0 && later != first)
-}
-
 impl Recorder<'_> {
     async fn check_survival(&self, checkpoint: &Checkpoint, evidence: &Evidence) -> MirrorResult {
         if evidence.extent == Extent::NotEverything {
@@ -88,15 +80,11 @@ impl Recorder<'_> {
                 .known_topics()
                 .filter(|(name, _)| !name.starts_with('_') && !self.settings.selection.has_topic(name));
             let names = Vec::from_iter(others.flat_map(|(name, it)| partitions_of(name, it)));
-            // In this order, a first record that arrives between the two answers does not seem old.
-            let first = some_offsets(&self.brief, &names, 0).await.at_source()?;
-            let later = some_offsets(&self.brief, &names, complete_ms.max(0))
+            let are_old = old_beginnings(&self.brief, &names, complete_ms)
                 .await
                 .at_source()?;
-            if names
-                .iter()
-                .any(|it| proves_old_record(answer_for(&first, it).ok(), answer_for(&later, it).ok()))
-            {
+            // A log that does not answer proves nothing, because its topic may be new or just being deleted.
+            if are_old.values().any(|it| *it == Ok(true)) {
                 return Ok(());
             }
         }
@@ -133,20 +121,5 @@ impl Recorder<'_> {
     async fn extended_schemas(&self, old: &Object, new: &str) -> Document {
         let old: Schemas = self.backup.read_document(old).await?;
         encode(&old.extended_by(decode(CLUSTER, new.as_bytes())?)?).map(Some)
-    }
-}
-
-#[cfg(test)]
-mod survival_test {
-    use super::proves_old_record;
-
-    #[test]
-    fn only_a_log_that_shows_an_old_record_proves_survival() {
-        assert!(proves_old_record(Some(0), Some(5)));
-        assert!(proves_old_record(Some(3), Some(-1)));
-        assert!(!proves_old_record(Some(0), Some(0)));
-        assert!(!proves_old_record(Some(-1), Some(0)));
-        assert!(!proves_old_record(Some(0), None));
-        assert!(!proves_old_record(None, None));
     }
 }

@@ -1,16 +1,15 @@
 //! Says what a running backup lacks, and whether a single one has succeeded.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{CHOOSING, READING_GROUPS, Recorder};
 use crate::backup::findings::Wanted;
 use crate::backup::format::{Catalog, Checkpoint, Lacks};
 use crate::check::some_of;
-use crate::completeness::{Judgement, Kind, OnLoss, Part};
+use crate::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate};
 use crate::error::refuse;
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::mirror_state::KEEPING_THE_COPY_COMPLETE;
-use kavka_protocol::ErrorCode;
 
 pub(super) const READING_ACLS: &str = "reading the ACLs";
 pub(super) const READING_SCHEMAS: &str = "reading the schemas";
@@ -31,13 +30,19 @@ impl Recorder<'_> {
         let hidden = ledger.topics.iter().filter(|(_, it)| it.is_hidden);
         let mut names = BTreeSet::from_iter(hidden.map(|(name, _)| name.clone()));
         for (name, follower) in self.following.followers().iter() {
-            if let Some(MirrorError::Source(error)) = follower.obstacle()
-                && error.code() == ErrorCode::TopicAuthorizationFailed
-            {
+            if follower.obstacle().is_some_and(MirrorError::is_denial) {
                 names.insert(name.topic.to_string());
             }
         }
         names
+    }
+
+    /// The chosen topics that the backup has never been allowed to describe, each with that reason.
+    fn unseen_topics(&self) -> BTreeMap<String, String> {
+        let mut names = self.hidden_topics.borrow().clone();
+        names.retain(|name| !self.ledger.borrow().topics.contains_key(name));
+        let reason = "The backup's user may not describe it.";
+        names.into_iter().map(|name| (name, reason.to_owned())).collect()
     }
 
     /// What the manifests lack as they are now. `before` is what the last checkpoint lacked.
@@ -65,6 +70,7 @@ impl Recorder<'_> {
         lacks
             .topics
             .retain(|name, _| ledger.topics.get(name).is_none_or(|it| it.retention.is_none()));
+        lacks.topics.extend(self.unseen_topics());
         for name in self.denied_topics() {
             let reason = "The backup's user may not read it, so any newer records are missing.";
             lacks.topics.insert(name, reason.to_owned());
@@ -144,6 +150,9 @@ impl Recorder<'_> {
             refuse!("No topic was backed up.");
         }
         let mut judgement = Judgement::default();
+        for (name, reason) in self.unseen_topics() {
+            judgement.topic(&name, &TopicFate::LeftOut(reason), Stage::Final);
+        }
         for (job, part) in [
             (READING_GROUPS, Part::Groups),
             (READING_SCHEMAS, Part::Schemas),

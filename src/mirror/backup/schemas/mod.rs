@@ -26,6 +26,9 @@ struct Subject {
     is_shared: bool,
     /// The registry has refused to show it, so it is as it was last seen.
     is_outdated: bool,
+    /// The registry neither lists nor shows it. It answers alike if the subject was deleted with its ACL.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    may_be_hidden: bool,
     config: SubjectConfig,
     versions: BTreeMap<u32, Version>,
 }
@@ -43,6 +46,11 @@ impl Subject {
         if self.is_outdated {
             let text = format!("The backup could not read the subject {name}, so it may lack versions.");
             judgement.add(Kind::Unseen, Part::Schemas, text);
+        } else if self.may_be_hidden {
+            let text = format!(
+                "The subject {name} was deleted or is now hidden, so the backup has it as it was last seen."
+            );
+            judgement.add(Kind::MayBeHidden, Part::Schemas, text);
         }
     }
 }

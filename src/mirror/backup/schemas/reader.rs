@@ -102,11 +102,12 @@ async fn fetch(
     Ok(Some(subject))
 }
 
-/// A registry does not list what the user may not read, so only a request by name proves a deletion.
-async fn unless_deleted(registry: &RegistryClient, names: Vec<String>) -> Vec<String> {
-    let asked = stream::iter(names).map(async |name| {
-        let is_deleted = registry.all_versions(&name).await.is_ok_and(|it| it.is_empty());
-        (!is_deleted).then_some(name)
+/// A registry does not list what the user may not read, so only a request by name proves a deletion. Each
+/// name that is left comes with whether that request was forbidden.
+async fn unless_deleted(registry: &RegistryClient, names: Vec<String>) -> BTreeMap<String, bool> {
+    let asked = stream::iter(names).map(async |name| match registry.all_versions(&name).await {
+        Ok(versions) => (!versions.is_empty()).then_some((name, false)),
+        Err(error) => Some((name, unless_hidden::<()>(Err(error)).is_ok())),
     });
     let kept: Vec<_> = asked.buffered(SIDE_BY_SIDE).collect().await;
     kept.into_iter().flatten().collect()
@@ -164,7 +165,15 @@ impl SchemaReader {
         });
         let unlisted = Vec::from_iter(unlisted.cloned());
         let update = async {
-            for name in unless_deleted(registry, unlisted).await {
+            let kept = unless_deleted(registry, unlisted).await;
+            for (name, subject) in &mut self.document.subjects {
+                subject.may_be_hidden = kept.get(name) == Some(&true);
+                if subject.may_be_hidden {
+                    subject.is_outdated = false;
+                    self.guessed.insert(name.clone());
+                }
+            }
+            for name in kept.into_keys() {
                 self.visits.entry(name.clone()).or_default().may_differ = true;
                 chosen.insert(name);
             }
@@ -181,7 +190,9 @@ impl SchemaReader {
             .visits
             .keys()
             .filter(|name| !self.document.subjects.contains_key(*name));
-        let notes = listing.judge(empty).notes();
+        let mut judgement = listing.judge(empty);
+        self.document.judge(&mut judgement);
+        let notes = judgement.notes();
         for note in notes.iter().filter(|note| !self.notes.contains(note)) {
             backup.remark(format!("Note: {note}"));
         }
