@@ -2,7 +2,7 @@
 
 import contextlib
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import servers
@@ -31,7 +31,7 @@ class OldKafka:
         return background([*self._java, main, file], file.with_suffix(".log"))
 
     @contextlib.contextmanager
-    def running(self) -> Iterator[None]:
+    def running(self, settings: Mapping[str, object] | None = None) -> Iterator[None]:
         host, port = self._zookeeper.split(":")
         zookeeper = {
             "dataDir": self._directory / "zookeeper",
@@ -51,6 +51,7 @@ class OldKafka:
             "offsets.topic.replication.factor": 1,
             "transaction.state.log.replication.factor": 1,
             "transaction.state.log.min.isr": 1,
+            **(settings or {}),
         }
         with (
             self._start("org.apache.zookeeper.server.ZooKeeperServerMain", "zookeeper", zookeeper),
