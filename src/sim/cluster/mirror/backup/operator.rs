@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::super::applications::GROUPS;
+use super::super::applications::{GROUPS, TOPICS};
 use super::super::sites::{Link, Output, PATIENCE_MS, SiteId, Sites};
 use super::recorders::selection;
 use super::store::garble;
@@ -199,12 +199,17 @@ impl Sites {
             self.accepts_loss |= self.has_lasting_loss(wish, &output);
             self.run_for(fastrand::i64(1..200));
         }
+        // The wish names its topics, so it is also partial if the backup could not begin one of the others.
+        let is_partial = wish.names.len() < wish.time.topics.len()
+            || TOPICS
+                .iter()
+                .any(|it| !wish.names.contains_key(it.name) && self.judge.was_denied(0, it.name, 0));
         if std::mem::take(&mut self.accepts_loss) {
             self.recorders()
                 .accepted_losses
                 .borrow_mut()
                 .push_str(&output.remarks);
-        } else if wish.time.complete_ms.is_none() && wish.names.len() < wish.time.topics.len() {
+        } else if wish.time.complete_ms.is_none() && is_partial {
             self.check_whole_topics(&wish.time, |it| wish.names.contains_key(it), &output);
         } else {
             self.check_whole_time(&wish.time, wish.names.contains_key(INPUT.name), &output);
