@@ -14,7 +14,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, fcntl_lock};
 
-use super::platform;
+use super::{no_wait, platform};
 
 /// How a file is opened. Reads and writes are always positioned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -230,6 +230,14 @@ const VECTORED_PARTS_MAX: usize = 4;
 
 impl DiskFile for SystemFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        if no_wait::is_attempting() && self.foretells_waits() {
+            match platform::read_without_waiting(&self.file, buffer, position) {
+                // A short read ends at the end of the file, or at the first page that is not cached.
+                Ok(read) if read == buffer.len() || position + read as u64 >= self.len()? => return Ok(read),
+                Err(error) if error.kind() != io::ErrorKind::WouldBlock => {}
+                _ => return Err(no_wait::refuse()),
+            }
+        }
         let mut read = 0;
         while read < buffer.len() {
             match self.file.read_at(&mut buffer[read..], position + read as u64) {
@@ -335,6 +343,9 @@ impl Disk for SystemDisk {
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        if no_wait::is_attempting() {
+            return Err(no_wait::refuse());
+        }
         let mut options = OpenOptions::new();
         options.read(true);
         match mode {

@@ -15,6 +15,8 @@ pub mod disk;
 pub mod http;
 pub mod lookout;
 pub mod memory;
+#[doc(hidden)]
+pub mod no_wait;
 pub mod platform;
 pub mod seldom;
 pub mod signals;

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::disk::{Disk, DiskFile, DiskLock, DiskSpace, OpenMode};
+use super::no_wait;
 
 /// The block that a device writes whole or not at all.
 const SECTOR_BYTES: usize = 512;
@@ -122,6 +123,10 @@ struct SimFileSystem {
     capacity: Option<u64>,
     /// The limit on the number of files. Directories do not count.
     files_max: Option<u64>,
+    #[cfg(any(test, feature = "testing"))]
+    sync_time: std::time::Duration,
+    /// The share of reads that miss the page cache.
+    cold_percent: u8,
 }
 
 /// The disk. Clones share it.
@@ -139,6 +144,14 @@ impl SimFileSystem {
     fn count_call(&mut self, operation: SimOperation, path: &Path) -> Result<(), FailedCall> {
         let is_change = !matches!(operation, SimOperation::Open | SimOperation::Read);
         self.changes += u64::from(is_change);
+        #[cfg(any(test, feature = "testing"))]
+        if operation == SimOperation::Sync {
+            super::sim_threads::on_sync(path, self.sync_time);
+        }
+        if !is_change && no_wait::is_attempting() && self.misses_cache() {
+            let (error, torn_percent) = (no_wait::refuse(), 0);
+            return Err(FailedCall { error, torn_percent });
+        }
         for (directory, can_be_read) in &self.broken {
             let is_allowed = *can_be_read && operation == SimOperation::Read;
             if path.starts_with(directory) && !is_allowed {
@@ -167,6 +180,10 @@ impl SimFileSystem {
             return Err(FailedCall { error, torn_percent });
         }
         Ok(())
+    }
+
+    fn misses_cache(&self) -> bool {
+        self.cold_percent > 0 && fastrand::u8(..100) < self.cold_percent
     }
 
     /// `count_call` for the calls that cannot be torn.
@@ -389,6 +406,13 @@ impl SimDisk {
     #[cfg(any(test, feature = "testing"))]
     pub fn set_broken(&self, directories: BTreeMap<PathBuf, bool>) {
         self.state.lock().broken = directories;
+    }
+
+    /// Makes each sync take this long in a simulated cluster, and this share of the reads miss the cache.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn set_slowness(&self, sync_time: std::time::Duration, cold_percent: u8) {
+        let mut state = self.state.lock();
+        (state.sync_time, state.cold_percent) = (sync_time, cold_percent);
     }
 
     /// Limits the total size of all files. `None` removes the limit.

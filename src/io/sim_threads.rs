@@ -4,8 +4,9 @@
 //! [`SimThreads::look_for_work`] whenever it has nothing else to do.
 #![allow(clippy::expect_used)]
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::threads::Worker;
+use super::threads::{Worker, allowing_syncs};
 
 const TICK: Duration = Duration::from_millis(1);
 /// A longer wait could overflow the timer.
@@ -25,6 +26,39 @@ const LAST_TURNS_MAX: usize = 10_000;
 
 thread_local! {
     static CURRENT: RefCell<Option<SimThreads>> = const { RefCell::new(None) };
+    static MAY_SYNC: Cell<bool> = const { Cell::new(true) };
+    /// How long the syncs of the present turn would have taken.
+    static SYNC_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// Holds the rule that applies again when this is dropped.
+pub(super) struct SyncRule(bool);
+
+impl SyncRule {
+    pub(super) fn set(may_sync: bool) -> Self {
+        Self(MAY_SYNC.replace(may_sync))
+    }
+}
+
+impl Drop for SyncRule {
+    fn drop(&mut self) {
+        MAY_SYNC.set(self.0);
+    }
+}
+
+/// The simulated disk calls this for each sync.
+pub(super) fn on_sync(path: &Path, time: Duration) {
+    if SimThreads::current().is_some() {
+        let path = path.display();
+        assert!(MAY_SYNC.get(), "work that partitions share syncs {path}");
+        SYNC_TIME.set(SYNC_TIME.get() + time);
+    }
+}
+
+/// No time passes during a turn, so the caller lets the time of its syncs pass afterwards.
+fn with_sync_time<T>(turn: impl FnOnce() -> T) -> (T, Duration) {
+    SYNC_TIME.take();
+    (allowing_syncs(true, turn), SYNC_TIME.take())
 }
 
 #[derive(Clone, Default)]
@@ -67,7 +101,11 @@ impl SimThreads {
     ) -> tokio::task::JoinHandle<T> {
         tokio::spawn(async {
             sleep(start_delay()).await;
-            work()
+            let (result, sync_time) = with_sync_time(work);
+            if !sync_time.is_zero() {
+                sleep(sync_time).await;
+            }
+            result
         })
     }
 
@@ -152,7 +190,11 @@ impl SimThread {
     fn turn(&self) -> Option<Duration> {
         let mut worker = self.worker.lock().take()?;
         self.has_work.store(false, Relaxed);
-        let wait = worker.turn();
+        let (wait, sync_time) = with_sync_time(|| worker.turn());
+        if !sync_time.is_zero() {
+            let until = Instant::now() + sync_time;
+            self.stalled_until.lock().get_or_insert(until);
+        }
         match wait {
             Some(_) => *self.worker.lock() = Some(worker),
             None => drop(worker),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use parking_lot::{Condvar, Mutex};
 
 use super::disk::{Disk, DiskFile, DiskLock, DiskSpace, OpenMode};
+use super::no_wait;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StallingCall {
@@ -101,6 +102,9 @@ struct StallingFile {
 
 impl DiskFile for StallingFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        if no_wait::is_attempting() && self.stall.is_stalled(&self.path, StallingCall::Read) {
+            return Err(no_wait::refuse());
+        }
         self.stall.wait_while_stalled(&self.path, StallingCall::Read);
         self.file.read_at(buffer, position)
     }

@@ -106,6 +106,17 @@ pub fn parallelism(wanted: usize) -> usize {
     if is_simulated() { 1 } else { wanted }
 }
 
+/// Calls `work` on up to `count` threads at once. This thread is one of them, so no other has to start.
+#[doc(hidden)]
+pub fn run_on_threads(count: usize, work: impl Fn() + Sync) {
+    std::thread::scope(|scope| {
+        for _ in 1..parallelism(count) {
+            let _ = std::thread::Builder::new().spawn_scoped(scope, &work);
+        }
+        work();
+    });
+}
+
 /// Waits for a signal from a thread that [`spawn`] has started. It may return early.
 pub fn wait_until<T>(signal: &Condvar, guard: &mut MutexGuard<'_, T>, deadline: Instant) {
     #[cfg(any(test, feature = "testing"))]
@@ -127,7 +138,17 @@ pub fn spawn_blocking<T: Send + 'static>(
 
 pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     if is_simulated() {
-        return work();
+        return allowing_syncs(true, work);
     }
     tokio::task::block_in_place(work)
+}
+
+/// Says whether `work` may sync. Only the simulation checks that, and fails a run in which work that
+/// partitions share makes a sync. By default it allows syncs on threads and in jobs, but not in tasks.
+#[doc(hidden)]
+#[inline]
+pub fn allowing_syncs<T>(_are_allowed: bool, work: impl FnOnce() -> T) -> T {
+    #[cfg(any(test, feature = "testing"))]
+    let _rule = super::sim_threads::SyncRule::set(_are_allowed);
+    work()
 }

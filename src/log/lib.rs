@@ -20,6 +20,7 @@
 //! - A *gap* is a range of offsets without records, as compaction leaves. In a *hole*, records were lost.
 //! - The *gap mark* is an offset in a file of the folder. Each segment above it was written right behind the
 //!   one before, so a start takes a gap there for a hole. A gap below it is no loss.
+//! - The *start note* is a file of the folder with the log start offset, for a start after a kill.
 //! - The *boot marker* is a file in each log directory with the id of the machine's boot. The directory is
 //!   *intact* if a start finds the present id there: the page cache has kept even the unflushed records.
 //! - A batch is *sound* if its checksum is right and its offsets lie between those of its neighbours.
@@ -70,6 +71,8 @@ pub use unified_log::append::ValidatedAppend;
 pub use unified_log::copy::{SegmentCopy, SegmentIndexes};
 #[doc(hidden)]
 pub use unified_log::marked::CopyError;
+#[doc(hidden)]
+pub use unified_log::preparation::PlannedAppend;
 pub use unified_log::retention::Retention;
 pub use unified_log::scrub::ScrubStats;
 pub use unified_log::search::search_batch;

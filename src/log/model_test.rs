@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! - after a kill or a failed write all that was acknowledged is there, and at most the append that failed
-//!   besides;
+//!   besides, and the log starts where it did;
 //! - after power loss all below the recovery point (with flush.messages=1: all that was acknowledged) is
 //!   there, and what follows is a prefix of records that were once written at these offsets;
 //! - after a clean shutdown (and power loss) the log is what it was;
@@ -197,6 +197,9 @@ impl Model {
         let (bytes, values) = self.batch(idempotent);
         self.note_history(&values);
         let now_ms = self.clock.now_ms();
+        if self.random.bool() {
+            self.log.prepare_append(&PlannedAppend::of(&bytes));
+        }
         let info = self
             .log
             .append_as_leader(&bytes, self.epoch, AppendOrigin::Client, now_ms)
@@ -293,16 +296,6 @@ impl Model {
         }
     }
 
-    /// The log start is where the checkpoint or the first segment says: deletions of heads may be forgotten.
-    fn adopt_start(&mut self, found: &BTreeMap<i64, u64>) {
-        let start = self.log.log_start_offset();
-        assert!(start <= self.start, "start {start} above {}", self.start);
-        for (offset, value) in found.range(..self.start) {
-            assert!(self.history[offset].contains(value), "{offset}");
-        }
-        self.start = start;
-    }
-
     fn restart_cleanly(&mut self) {
         self.manager.shutdown(1).unwrap();
         if self.random.bool() {
@@ -317,10 +310,6 @@ impl Model {
     fn kill(&mut self) {
         self.disk.crash_process();
         self.reopen();
-        let found = read_all(&self.log, &mut self.random);
-        self.adopt_start(&found);
-        self.records
-            .extend(found.range(..self.records.keys().next().copied().unwrap_or(self.end)));
         self.check();
         self.send_last_again();
     }
@@ -389,7 +378,6 @@ impl Model {
         self.disk.heal();
         self.disk.crash_process();
         self.reopen();
-        let found = read_all(&self.log, &mut self.random);
         let end = self.log.log_end_offset();
         let attempted = self.end + values.len() as i64;
         assert!(if acknowledged {
@@ -401,9 +389,6 @@ impl Model {
             self.records.insert(self.end + index as i64, *value);
         }
         self.end = end;
-        self.adopt_start(&found);
-        self.records
-            .extend(found.range(..self.records.keys().next().copied().unwrap_or(self.end)));
         self.check();
     }
 

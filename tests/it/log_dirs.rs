@@ -52,6 +52,10 @@ fn deleted_records_are_gone_and_stay_gone_over_a_restart() {
     produce(&mut client, "t", 0, batch(None, &["next".to_owned()])).unwrap();
     let fetched = client.call(topic::FETCH, &topic::fetch_request("t", 0, 10, 0));
     assert_eq!(fetched.responses[0].partitions[0].high_watermark, 11);
+    node.kill();
+    node.start_again();
+    let fetched = Client::connect(node.address()).call(topic::FETCH, &topic::fetch_request("t", 0, 10, 0));
+    assert_eq!(fetched.responses[0].partitions[0].log_start_offset, 10);
 }
 
 #[test]

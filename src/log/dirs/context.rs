@@ -34,6 +34,7 @@ pub struct LogContext {
     pub disk: Arc<dyn Disk>,
     pub clock: Arc<dyn Clock>,
     pub cache: Arc<OpenFileCache>,
+    pub(crate) boot_id: Option<String>,
     pub max_transaction_timeout_ms: i32,
     pub producer_id_expiration_ms: AtomicI32,
     /// A file that holds disk space for the metadata log, and is deleted when the disk is full.
@@ -68,6 +69,7 @@ impl LogContext {
             cache: OpenFileCache::new(Arc::clone(&disk), config.max_open_files),
             random_state: AtomicU64::new(clock.now_ms() as u64),
             monotonic_origin_ms: AtomicI64::new(clock.now_ms() - clock.monotonic_ms()),
+            boot_id: disk.boot_id(),
             disk,
             clock,
             max_transaction_timeout_ms: config.max_transaction_timeout_ms,

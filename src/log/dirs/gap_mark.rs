@@ -29,12 +29,7 @@ pub(crate) fn gap_mark_name() -> String {
 impl PartitionFiles {
     /// A damaged mark counts as none.
     pub fn read_gap_mark(&self) -> Result<Option<i64>, LogError> {
-        let text = self.log_dir.read_text(&self.path(&gap_mark_name()))?;
-        let parse = |text: String| {
-            let offset = text.strip_prefix(TEXT_BEFORE_OFFSET)?.strip_suffix('\n')?;
-            offset.parse().ok()
-        };
-        Ok(text.and_then(parse))
+        self.read_offset_file(&gap_mark_name(), TEXT_BEFORE_OFFSET)
     }
 
     /// The mark is durable when this returns.

@@ -13,6 +13,7 @@ pub(super) mod open_file_cache;
 pub(super) mod partition_files;
 pub(super) mod reserve;
 mod space;
+pub(super) mod start_note;
 mod topic_ids;
 mod unsynced;
 
@@ -139,10 +140,10 @@ impl LogDir {
 
     /// Takes the directory offline if a read failed because of I/O, but not because of a file's content.
     pub fn scan_error(&self, path: &Path, operation: &'static str, error: ScanError) -> LogError {
+        // `WouldBlock` ends a `no_wait::attempt`, whose result nobody looks at.
+        let is_harmless = |kind| matches!(kind, io::ErrorKind::InvalidData | io::ErrorKind::WouldBlock);
         match error {
-            ScanError::Io(source) if source.kind() != io::ErrorKind::InvalidData => {
-                self.fail(path, operation, source)
-            }
+            ScanError::Io(source) if !is_harmless(source.kind()) => self.fail(path, operation, source),
             error => LogError::CorruptRecord {
                 reason: format!("{error} in {}", path.display()),
             },

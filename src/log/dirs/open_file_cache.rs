@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 
 use super::partition_files::{FileKind, PartitionDir, file_name, remove_if_exists};
 use kavka_io::disk::{Disk, DiskFile, OpenMode, is_inaccessible};
+use kavka_io::no_wait;
 
 /// How many unsynced files the cache passes over in search of one that it can close without a sync.
 const UNSYNCED_SKIPS_MAX: usize = 256;
@@ -116,7 +117,7 @@ impl FileHandle {
     }
 
     fn open_as(self: &Arc<Self>, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let opening = self.opening.lock();
+        let opening = no_wait::lock(self.opening.try_lock(), || self.opening.lock())?;
         // Another thread may have opened the file meanwhile. That is enough, unless it has to be emptied.
         if mode != OpenMode::CreateTruncate
             && let Some(file) = &*self.open.load()

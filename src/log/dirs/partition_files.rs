@@ -150,6 +150,12 @@ impl PartitionFiles {
         move |error| self.log_dir.write_failed(&segment.path(), operation, error)
     }
 
+    /// Reads a file of one line that ends with an offset. Returns `None` if it is missing or damaged.
+    pub(super) fn read_offset_file(&self, name: &str, text_before: &str) -> Result<Option<i64>, LogError> {
+        let text = self.log_dir.read_text(&self.path(name))?;
+        Ok(text.and_then(|text| text.strip_prefix(text_before)?.strip_suffix('\n')?.parse().ok()))
+    }
+
     /// Replaces a small file without syncing it.
     pub fn replace(&self, path: &Path, content: &[u8]) -> Result<(), LogError> {
         let replaced = self.disk().replace(path, content);

@@ -2,8 +2,8 @@
 //!
 //! A new log's `partition.metadata`, which has its topic id, is not synced. So a power loss can take it and
 //! spare the records. If the topic is deleted and created again while the node is down, only this file shows
-//! that the log is the former topic's. It costs one sync for each topic, where `partition.metadata` would
-//! cost two for each partition.
+//! that the log is the former topic's. It costs one sync for all topics that are created together, where
+//! `partition.metadata` would cost two for each partition.
 //!
 //! Each line has a name and an id, and the last line of a name counts. Other software does not update the
 //! file, so `manager/seal.rs` discards it after such software has run.
@@ -61,25 +61,38 @@ impl LogDir {
         id: Uuid,
         has_logs: impl Fn(&str) -> bool,
     ) -> Result<(), LogError> {
+        self.note_topic_ids(&[(topic, id)], has_logs)
+    }
+
+    pub(crate) fn note_topic_ids(
+        &self,
+        topics: &[(&str, Uuid)],
+        has_logs: impl Fn(&str) -> bool,
+    ) -> Result<(), LogError> {
         self.with_topic_ids(|noted| {
             let is_durable = noted.length.is_some();
-            if is_durable && noted.ids.get(topic) == Some(&id) {
+            if topics
+                .iter()
+                .all(|(topic, id)| is_durable && noted.ids.get(*topic) == Some(id))
+            {
                 return Ok(());
             }
             // The logs of a former topic of this name must be gone for good before the name gets another id.
             self.sync_deletions()?;
-            let line = line_of(topic, id);
+            let lines = String::from_iter(topics.iter().map(|(topic, id)| line_of(topic, *id)));
             // After a failure the length stays unknown, so the next attempt rewrites the file.
             let old_length = noted.length.take();
             let new_length = match old_length {
-                Some(length) if length < noted.rewrite_at => self.append_topic_id(&line, length)?,
+                Some(length) if length < noted.rewrite_at => self.append_topic_id(&lines, length)?,
                 _ => {
                     noted.ids.retain(|name, _| has_logs(name));
-                    self.rewrite_topic_ids(noted, &line)?
+                    self.rewrite_topic_ids(noted, &lines)?
                 }
             };
             noted.length = Some(new_length);
-            noted.ids.insert(topic.to_owned(), id);
+            noted
+                .ids
+                .extend(topics.iter().map(|(topic, id)| ((*topic).to_owned(), *id)));
             Ok(())
         })
     }

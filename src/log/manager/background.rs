@@ -9,7 +9,7 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use super::ManagedDir;
+use super::{ManagedDir, in_parallel};
 use crate::checkpoint::{HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT, RECOVERY_POINT_CHECKPOINT};
 use crate::dirs::LogDir;
 use crate::{LogError, LogManager, UnifiedLog};
@@ -51,6 +51,10 @@ const SLEEP_MS_MAX: i64 = 60_000;
 
 /// This replaces an interval that is not positive, and for a shorter `flush.ms`, so that no thread spins.
 const SHORT_INTERVAL_MS: i64 = 100;
+
+/// Logs that were created together also roll and expire together. A directory then syncs several at once.
+const SYNCING_THREADS_MAX: usize = 8;
+const LOGS_A_THREAD_MIN: usize = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LogTask {
@@ -202,9 +206,10 @@ impl LogManager {
         maintain_logs(&dir.dir, |log| schedule.plan_flush_of(log));
         for task in schedule.take_due(self.context.clock.monotonic_ms()) {
             match task {
-                LogTask::Retention => self
-                    .logs_in(&dir.dir)
-                    .for_each(|log| self.apply_retention(&log, now_ms)),
+                LogTask::Retention => {
+                    let logs = Vec::from_iter(self.logs_in(&dir.dir));
+                    side_by_side(&dir.dir, &logs, |log| self.apply_retention(log, now_ms));
+                }
                 LogTask::ProducerExpiration => self
                     .logs_in(&dir.dir)
                     .for_each(|log| log.remove_expired_producers(now_ms)),
@@ -283,11 +288,26 @@ fn flush_if_due(log: &UnifiedLog, now_ms: i64) {
 
 /// Does the work that logs have queued in `deferred`, apart from the removal of files.
 fn maintain_logs(dir: &LogDir, mut plan_flush: impl FnMut(&UnifiedLog)) {
-    for log in dir.deferred.take_logs().iter().filter_map(Weak::upgrade) {
-        warn_on_error(&log, "a flush", log.flush_rolled_segments());
-        warn_on_error(&log, "an index rebuild", log.rebuild_unusable_indexes());
-        plan_flush(&log);
-    }
+    let logs = Vec::from_iter(dir.deferred.take_logs().iter().filter_map(Weak::upgrade));
+    side_by_side(dir, &logs, |log| {
+        warn_on_error(log, "a flush", log.flush_rolled_segments());
+        warn_on_error(log, "an index rebuild", log.rebuild_unusable_indexes());
+    });
+    logs.iter().for_each(|log| plan_flush(log));
+}
+
+/// For work that syncs. A shutdown ends it early, because that syncs all logs together.
+fn side_by_side(dir: &LogDir, logs: &[Arc<UnifiedLog>], work: impl Fn(&UnifiedLog) + Sync) {
+    let _ = in_parallel(
+        logs,
+        SYNCING_THREADS_MAX.min(logs.len() / LOGS_A_THREAD_MIN),
+        |log| {
+            if !dir.deferred.is_stopping() {
+                work(log);
+            }
+            Ok(())
+        },
+    );
 }
 
 /// Errors are expected once the directory is offline or the log is closed, and then get no warning.

@@ -393,7 +393,7 @@ impl LogManager {
     ) -> Result<Arc<UnifiedLog>, LogError> {
         let path = dir.path().join(folder);
         if let Some(topic_id) = topic_id {
-            self.note_topic_id(dir, &topic_partition.topic, topic_id)?;
+            self.note_topic_ids(dir, &[(&topic_partition.topic, topic_id)])?;
         }
         // A new folder has nothing to recover.
         let is_new = !self.disk().exists(&path);
@@ -440,12 +440,25 @@ impl LogManager {
         Ok(log)
     }
 
-    /// Durably notes the topic's id in the log directory, before a log of it is created. A new log's
+    /// Lets topics that are about to be created share one sync in each directory. It leaves errors to the
+    /// creation of their logs, which meets them too.
+    #[doc(hidden)]
+    pub fn expect_topics(&self, topics: &[(&str, Uuid)]) {
+        let _changes = self.changes.lock();
+        for dir in self.dirs.iter().filter(|dir| dir.is_usable()) {
+            let _ = self.note_topic_ids(dir, topics);
+        }
+    }
+
+    /// Durably notes the topics' ids in the log directory, before logs of them are created. A new log's
     /// `partition.metadata` is not synced, so after a power loss only this note may tell which topic it
     /// belongs to.
-    fn note_topic_id(&self, dir: &ManagedDir, topic: &str, topic_id: Uuid) -> Result<(), LogError> {
+    fn note_topic_ids(&self, dir: &ManagedDir, topics: &[(&str, Uuid)]) -> Result<(), LogError> {
         let logs_of = |topic: &str| self.logs_of(topic).into_iter().filter(|log| dir.holds(log));
-        if dir.dir.noted_topic_id(topic)? != Some(topic_id) {
+        for &(topic, topic_id) in topics {
+            if dir.dir.noted_topic_id(topic)? == Some(topic_id) {
+                continue;
+            }
             // The logs of a former topic that still wait for their deletion must keep their own id.
             for log in logs_of(topic).filter(|log| log.topic_id() != Some(topic_id)) {
                 log.files().sync_file(&log.files().path(PARTITION_METADATA))?;
@@ -453,7 +466,7 @@ impl LogManager {
             }
         }
         let has_logs = |topic: &str| logs_of(topic).next().is_some();
-        dir.dir.note_topic_id(topic, topic_id, has_logs)
+        dir.dir.note_topic_ids(topics, has_logs)
     }
 
     fn files_at(&self, dir: &ManagedDir, folder: PathBuf) -> PartitionFiles {

@@ -30,7 +30,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::{fmt, io, thread};
+use std::{fmt, io};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -48,7 +48,7 @@ use super::{LogConfig, LogError, Reserve, TopicPartition, UnifiedLog, checkpoint
 use kavka_collections::shared_map::SharedMap;
 use kavka_io::clock::Clock;
 use kavka_io::disk::{Disk, DiskLock, is_no_space};
-use kavka_io::threads::{Thread, parallelism};
+use kavka_io::threads::{Thread, run_on_threads};
 use kavka_telemetry::info;
 
 /// Is called once when a log directory goes offline, on the thread that met the error. It must not block.
@@ -643,13 +643,7 @@ fn in_parallel<T: Sync>(
             }
         }
     };
-    thread::scope(|scope| {
-        // The count begins at 1, because the calling thread works too.
-        for _ in 1..parallelism(threads).min(items.len()) {
-            scope.spawn(run);
-        }
-        run();
-    });
+    run_on_threads(threads.min(items.len()), run);
     match failed.into_inner() {
         Some(error) => Err(error),
         None => Ok(()),

@@ -518,6 +518,8 @@ fn flush_during_the_swap_finds_the_files_by_their_new_names() {
     copy(&current, &future);
     future.roll().unwrap();
     append(&future, 3);
+    // This renames the file of epochs, which would hang too.
+    future.flush().unwrap();
     disk.stall(&future.dir(), StallingCall::Rename);
     let swap = {
         let manager = manager.clone();

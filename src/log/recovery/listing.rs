@@ -14,6 +14,7 @@ use crate::dirs::gap_mark::GAP_MARK;
 use crate::dirs::partition_files::{
     CLEANED_SUFFIX, DELETED_SUFFIX, FileKind, PartitionFiles, REBUILT_SUFFIX, SWAP_SUFFIX, file_name,
 };
+use crate::dirs::start_note::START_NOTE;
 use crate::segment::batch_scanner::{BatchScanner, HEADER_READ_BYTES, unless_damaged};
 use kavka_io::disk::{Disk, OpenMode};
 
@@ -38,8 +39,12 @@ fn parse_file_name(name: &str) -> Option<(i64, FileKind)> {
 
 /// Removes or renames each file that has a temporary suffix, and returns the files of the log. Only the gap
 /// mark is left alone. That file says up to which offset gaps come from compaction, and is named like a
-/// `.cleaned` file on purpose. The seal of `manager/seal.rs` shares its stem, and so stays too.
-pub(super) fn list_segment_files(files: &PartitionFiles) -> Result<SegmentFiles, LogError> {
+/// `.cleaned` file on purpose. The seal of `manager/seal.rs` shares its stem, and so stays too. The start
+/// note is named in the same way, but stays only with `keeps_start_note`.
+pub(super) fn list_segment_files(
+    files: &PartitionFiles,
+    keeps_start_note: bool,
+) -> Result<SegmentFiles, LogError> {
     let folder = files.dir.path();
     let entries = files.disk().list(&folder);
     let entries = entries.map_err(|error| files.log_dir.fail(&folder, "listing", error))?;
@@ -51,7 +56,7 @@ pub(super) fn list_segment_files(files: &PartitionFiles) -> Result<SegmentFiles,
         let stems = names.clone().filter_map(|name| name.strip_suffix(suffix));
         stems
             .filter_map(parse_file_name)
-            .filter(|file| *file != GAP_MARK)
+            .filter(|file| *file != GAP_MARK && !(keeps_start_note && *file == START_NOTE))
             .collect()
     };
 

@@ -131,7 +131,13 @@ impl LogLoader {
     /// Fills `segments` and `snapshots`, and marks the indexes that need a rebuild as unusable.
     fn open_segments(&mut self, had_clean_shutdown: bool) -> Result<(), LogError> {
         let files = &self.files;
-        let found = list_segment_files(files)?;
+        let noted_start = if had_clean_shutdown {
+            None
+        } else {
+            files.read_start_note()?
+        };
+        self.checkpointed.log_start_offset = self.checkpointed.log_start_offset.max(noted_start.unwrap_or(0));
+        let found = list_segment_files(files, noted_start.is_some())?;
         // The walk goes backwards, so that each segment's end is known: it is the base offset of the next
         // one. The end of the last segment is known only if a clean shutdown has left a recovery point.
         let recovery_point = self.checkpointed.recovery_point;
@@ -267,8 +273,8 @@ impl LogLoader {
     }
 
     /// Reads the epochs of the first batches again if the known epochs begin above the log start offset. For
-    /// example, the records below 50 are deleted, and the epoch file then begins at 50. After a crash, the
-    /// checkpoint still has the log start 0. Without the epochs of 0 to 49, a leader could not see a
+    /// example, the records below 50 are deleted, and the epoch file then begins at 50. After a power loss,
+    /// the checkpoint still has the log start 0. Without the epochs of 0 to 49, a leader could not see a
     /// follower's log diverge there.
     fn restore_first_epochs(&mut self) -> Result<(), LogError> {
         let segment = &self.segments[0];
@@ -303,10 +309,11 @@ impl LogLoader {
             self.epoch_file.dropped_epoch = latest_epoch;
             self.epoch_file.differs_from = Some(log_end_offset);
         }
-        let had_earlier_epochs = self
-            .epochs
-            .truncate_from_start(self.checkpointed.log_start_offset);
-        self.epoch_file.is_stale |= had_later_epochs || had_earlier_epochs;
+        self.epoch_file.is_stale |= had_later_epochs;
+        let log_start_offset = self.log_start_offset();
+        if self.epochs.truncate_from_start(log_start_offset) {
+            self.epoch_file.differs_from = Some(0);
+        }
     }
 
     /// Only a log that keeps old segments in remote storage can start below its first segment. Its topic then

@@ -801,6 +801,7 @@ fn records_whose_deletion_a_crash_undid_get_their_epochs_back() {
     log.flush().unwrap();
     manager.checkpoint_recovery_points().unwrap();
     drop((log, manager));
+    disk.lose_power(0);
 
     let (_manager, log) = load(&disk).unwrap();
     assert_eq!(log.log_start_offset(), 0);

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::Mutex;
 
 use crate::dirs::open_file_cache::FileHandle;
+use kavka_io::no_wait;
 
 /// A search reads this many entries at once.
 const SEARCH_BLOCK_ENTRIES: usize = 256;
@@ -137,7 +138,7 @@ impl<const N: usize> IndexFile<N> {
     }
 
     fn load(&self) -> io::Result<usize> {
-        let mut cached = self.cached.lock();
+        let mut cached = no_wait::lock(self.cached.try_lock(), || self.cached.lock())?;
         let known = self.entries.load(Ordering::Acquire);
         if known != UNKNOWN {
             return Ok(known);

@@ -223,6 +223,10 @@ impl LogSegment {
         if let Some((first, _)) = batches.first() {
             self.last_append
                 .set(first.base_offset - self.base_offset, position);
+            if position == 0 {
+                // The next append needs this, and may come when the batch has long left the page cache.
+                self.state.lock().first_batch_timestamp = Some(first.max_timestamp);
+            }
         }
         for (header, _) in batches {
             let batch = PlacedBatch {
@@ -332,6 +336,10 @@ impl LogSegment {
     /// Completes the files of a segment that gets no more appends for now.
     pub fn seal(&self) -> io::Result<()> {
         self.seal_indexes()?;
+        self.seal_records()
+    }
+
+    pub(crate) fn seal_records(&self) -> io::Result<()> {
         self.cut_torn_tail()?;
         self.release_preallocated_space()
     }

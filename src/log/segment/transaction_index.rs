@@ -24,6 +24,7 @@ use super::LogSegment;
 use crate::AbortedTransaction;
 use crate::dirs::open_file_cache::FileHandle;
 use kavka_io::disk::{DiskFile, is_inaccessible, is_no_space};
+use kavka_io::no_wait;
 use kavka_telemetry::error;
 
 const ENTRY_SIZE: usize = 34;
@@ -230,7 +231,7 @@ impl TransactionIndex {
     /// Returns the summaries, after adding those of the blocks that have become full.
     fn update_summaries(&self, file: &dyn DiskFile) -> io::Result<RwLockReadGuard<'_, Vec<BlockSummary>>> {
         let full_blocks = || file.len().map(|length| (length / BLOCK_SIZE as u64) as usize);
-        let summaries = self.summaries.read();
+        let summaries = no_wait::lock(self.summaries.try_read(), || self.summaries.read())?;
         if summaries.len() == full_blocks()? {
             return Ok(summaries);
         }

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::WriterState;
+use super::preparation::PlannedAppend;
 use super::roll::RollSnapshot;
 use crate::producer_state::files::complete_transaction;
 use crate::producer_state::{BatchMetadata, CompletedTxn, MarkerRecord, ProducerAppendInfo};
@@ -27,6 +28,7 @@ use crate::{
     AppendOrigin, LogAppendInfo, LogError, TransactionCheck, UnifiedLog, VerificationGuard,
     VerificationRequest, validator,
 };
+use kavka_io::threads;
 use kavka_record::effort::Allowance;
 use kavka_record::{
     BatchHeader, Batches, NO_PARTITION_LEADER_EPOCH, NO_TIMESTAMP, RecordError, crc_is_valid,
@@ -57,6 +59,14 @@ impl ValidatedAppend {
         match &self.outcome {
             Ok(batch) if batch.rewritten => batch.header.records_count.unsigned_abs() as usize,
             _ => 0,
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn plan(&self) -> PlannedAppend {
+        match &self.outcome {
+            Ok(batch) => PlannedAppend::NOTHING.with(&batch.header),
+            Err(_) => PlannedAppend::NOTHING,
         }
     }
 }
@@ -273,13 +283,8 @@ impl UnifiedLog {
         epoch: i32,
         log_end_offset: i64,
     ) -> Result<(), LogError> {
-        // A start drops an empty epoch from memory only. Apache Kafka's recovery would still find it in the
-        // checkpoint file, so that needs a write even if nothing changes in memory.
-        let is_in_file = writer
-            .epoch_file
-            .dropped_epoch
-            .is_some_and(|dropped| dropped > epoch);
-        if is_in_file || self.latest_epoch().is_some_and(|latest| latest > epoch) {
+        if self.has_epoch_above(writer, epoch) {
+            let is_in_file = writer.epoch_file.dropped_epoch > Some(epoch);
             // The closure returns whether the file must be written.
             self.change_epochs(writer, |epochs| {
                 let was_in_memory = epochs.truncate_from_end(log_end_offset);
@@ -492,7 +497,7 @@ impl UnifiedLog {
 
     pub fn flush_if_due(&self) -> Result<(), LogError> {
         match self.has_enough_to_flush() {
-            true => self.flush(),
+            true => threads::allowing_syncs(true, || self.flush()),
             false => Ok(()),
         }
     }

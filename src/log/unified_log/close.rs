@@ -22,7 +22,7 @@ impl UnifiedLog {
 
     /// Refuses further appends and writes all that a start needs. Returns true if anything needs a sync.
     pub(crate) fn finish_writing(&self) -> Result<bool, LogError> {
-        let _removal = self.removal.lock();
+        let _locks = (self.flushing.lock(), self.removal.lock(), self.preparing.lock());
         let mut writer = self.lock_open()?;
         self.is_closed.store(true, Ordering::Release);
         let (files, active, segments) = (&self.files, self.active_segment(), self.segments());
@@ -108,7 +108,7 @@ impl UnifiedLog {
 
     /// Refuses further changes, because the log is about to be deleted or replaced. Reads go on.
     pub fn mark_closed(&self) {
-        let _locks = (self.removal.lock(), self.writer.lock());
+        let _locks = (self.removal.lock(), self.preparing.lock(), self.writer.lock());
         self.is_closed.store(true, Ordering::Release);
     }
 

@@ -1,13 +1,20 @@
 //! A log's leader epochs and their file, `leader-epoch-checkpoint`.
 //!
-//! A new leader's epoch costs no write. The file only has to be right below the recovery point, because a
-//! start after a crash reads the later epochs from the batches. `flush` and `close` bring it up to date.
+//! A new leader's epoch costs no write, and a rising log start no sync. The file only has to be right from
+//! the log start to the recovery point, because a start drops the earlier epochs, and after a crash reads the
+//! later ones from the batches. `flush` and `close` bring it up to date.
+
+use parking_lot::MutexGuard;
 
 use super::WriterState;
 use crate::checkpoint::{LEADER_EPOCH_CHECKPOINT, format_epochs};
 use crate::error::unless_disk_full;
 use crate::leader_epoch_cache::{EpochEntry, LeaderEpochCache};
 use crate::{LogError, UnifiedLog};
+use kavka_io::disk::OpenMode;
+
+/// A flush writes the file under this name first. A truncation may use the usual temporary name meanwhile.
+const FLUSHED_EPOCH_FILE: &str = "leader-epoch-checkpoint.new";
 
 /// How the file differs from the epochs in memory.
 #[derive(Debug, Clone, Copy, Default)]
@@ -93,12 +100,65 @@ impl UnifiedLog {
         if must_write {
             writer.epoch_file.is_stale = true;
             // A start takes the epochs of durable records from the file, so only such records need a sync.
-            // Records below the local log start are in remote storage. They count as durable too, even if a
-            // crash has taken the recovery point back below them.
-            let durable_end = self.recovery_point().max(self.local_log_start_offset());
-            let has_durable_records = durable_end > self.log_start_offset();
-            unless_disk_full(self.write_epochs(writer, has_durable_records))?;
+            unless_disk_full(self.write_epochs(writer, self.has_durable_records()))?;
         }
+        Ok(())
+    }
+
+    /// Records below the local log start are in remote storage. They count as durable too, even if a crash
+    /// has taken the recovery point back below them.
+    fn has_durable_records(&self) -> bool {
+        self.recovery_point().max(self.local_log_start_offset()) > self.log_start_offset()
+    }
+
+    /// Follows a rise of the log start offset. If the start passes the recovery point, batches may go whose
+    /// epochs the file lacks, so it is written at once. No durable record is left then, so it needs no sync.
+    pub(super) fn drop_epochs_below_start(&self, writer: &mut WriterState) -> Result<(), LogError> {
+        let drop_earlier =
+            |epochs: &mut LeaderEpochCache| epochs.truncate_from_start(self.log_start_offset());
+        if !self.has_durable_records() {
+            return self.change_epochs(writer, drop_earlier);
+        }
+        if drop_earlier(&mut self.epochs.write()) {
+            writer.epoch_file.differs_from = Some(0);
+        }
+        Ok(())
+    }
+
+    /// True if the epochs in memory, or those in the file, end with a later one than `epoch`. A start drops
+    /// an empty epoch from memory only, and Apache Kafka's recovery would still find it in the file.
+    pub(super) fn has_epoch_above(&self, writer: &WriterState, epoch: i32) -> bool {
+        self.latest_epoch().max(writer.epoch_file.dropped_epoch) > Some(epoch)
+    }
+
+    /// Brings the file up to date for a flush, and releases the lock during the sync. The flush has to sync
+    /// the folder. If the epochs change meanwhile, the file stays behind, and `differs_from` still says so.
+    pub(super) fn flush_epochs(&self, writer: &mut MutexGuard<'_, WriterState>) -> Result<(), LogError> {
+        let (entries, path) = (self.epoch_entries(), self.files.path(FLUSHED_EPOCH_FILE));
+        let created = self.files.disk().open(&path, OpenMode::CreateTruncate);
+        let written = created.and_then(|file| {
+            file.write_all_at(format_epochs(&entries).as_bytes(), 0)?;
+            MutexGuard::unlocked(writer, || file.sync_data())
+        });
+        // A log that was deleted meanwhile has another path.
+        if self.is_closed() {
+            return Err(self.closed());
+        }
+        let is_current = entries == self.epoch_entries();
+        let renamed = written.and_then(|()| match is_current {
+            true => self
+                .files
+                .disk()
+                .rename(&path, &self.files.path(LEADER_EPOCH_CHECKPOINT)),
+            false => Ok(()),
+        });
+        self.files.dir.mark_dirty();
+        if renamed.is_err() || !is_current {
+            let renamed = renamed.map_err(|error| self.log_dir().write_failed(&path, "writing", error));
+            return renamed.and(self.files.remove(&path));
+        }
+        // `dropped_epoch` stays, because the old file can come back until the folder is synced.
+        (writer.epoch_file.differs_from, writer.epoch_file.is_unsynced) = (None, false);
         Ok(())
     }
 

@@ -8,12 +8,18 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use parking_lot::MutexGuard;
+
 use super::WriterState;
 use crate::checkpoint::{LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};
 use crate::dirs::partition_files::FileKind;
 use crate::error::unless_disk_full;
 use crate::segment::{LogSegment, floor_segment};
 use crate::{LogError, UnifiedLog};
+use kavka_io::disk::OpenMode;
+
+/// How often a flush tries to write the leader epochs without holding the `writer` lock.
+const UNLOCKED_ATTEMPTS: usize = 3;
 
 impl UnifiedLog {
     /// Makes everything that was appended durable. Concurrent callers share one sync.
@@ -69,11 +75,11 @@ impl UnifiedLog {
             return self.log_dir().check_online();
         }
         let mut writer = self.lock_open()?;
+        let (truncations, segments) = (self.truncations(), self.segments());
+        let mut offset = offset.min(self.log_end_offset());
         // A full disk may refuse a file that a recovery can rebuild. `unless_disk_full` then returns false:
         // the flush goes on, but the recovery point stays where it is.
         let mut is_complete = unless_disk_full(self.sync_small_files(&mut writer))?;
-        let (truncations, segments) = (self.truncations(), self.segments());
-        let mut offset = offset.min(self.log_end_offset());
         drop(writer);
 
         let first = floor_segment(&segments, self.recovery_point()).unwrap_or(0);
@@ -125,21 +131,36 @@ impl UnifiedLog {
         Ok(())
     }
 
-    /// Makes `leader-epoch-checkpoint` and `partition.metadata` current and durable.
-    pub(super) fn sync_small_files(&self, writer: &mut WriterState) -> Result<(), LogError> {
-        let is_epoch_file_behind = writer.epoch_file.differs_from.is_some() || writer.epoch_file.is_stale;
-        if is_epoch_file_behind {
+    /// Makes `leader-epoch-checkpoint` and `partition.metadata` current and durable, except for their names.
+    /// The caller holds `flushing`, or has closed the log. The lock is usually free during the syncs.
+    pub(super) fn sync_small_files(&self, writer: &mut MutexGuard<'_, WriterState>) -> Result<(), LogError> {
+        for _ in 0..UNLOCKED_ATTEMPTS {
+            if writer.epoch_file.differs_from.is_some() && !writer.epoch_file.is_stale {
+                self.flush_epochs(writer)?;
+            }
+        }
+        // No append may pass a stale file. And epochs that keep changing must not keep the flush from ending.
+        if writer.epoch_file.differs_from.is_some() || writer.epoch_file.is_stale {
             self.write_epochs_durably(writer)?;
         }
-        if writer.epoch_file.is_unsynced {
-            writer.epoch_file.is_unsynced = false;
-            self.files.sync_file(&self.files.path(LEADER_EPOCH_CHECKPOINT))?;
+        if std::mem::take(&mut writer.epoch_file.is_unsynced) {
+            self.sync_unlocked(writer, LEADER_EPOCH_CHECKPOINT)?;
         }
-        if writer.is_topic_id_unsynced {
-            writer.is_topic_id_unsynced = false;
-            self.files.sync_file(&self.files.path(PARTITION_METADATA))?;
+        if std::mem::take(&mut writer.is_topic_id_unsynced) {
+            self.sync_unlocked(writer, PARTITION_METADATA)?;
         }
         Ok(())
+    }
+
+    /// The file is opened under the lock, because the deletion of the log renames its folder.
+    fn sync_unlocked(&self, writer: &mut MutexGuard<'_, WriterState>, name: &str) -> Result<(), LogError> {
+        let path = self.files.path(name);
+        self.files.dir.mark_dirty();
+        let opened = self.files.disk().open(&path, OpenMode::Read);
+        match opened.and_then(|file| MutexGuard::unlocked(writer, || file.sync_data())) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            synced => synced.map_err(|error| self.log_dir().fail(&path, "flushing", error)),
+        }
     }
 
     /// Makes the names of the log's files and of its folder durable.

@@ -10,20 +10,20 @@ use crate::segment::{LogSegment, floor_segment};
 use crate::{LogError, UnifiedLog};
 use kavka_protocol::internal_topics::CLUSTER_METADATA_TOPIC;
 
-fn ends_at(segment: &LogSegment, offset: i64) -> bool {
-    segment.read_next_offset().is_ok_and(|end| end == offset)
+/// A segment may go beyond `offset`, because appends go on while a roll is prepared.
+fn reaches(segment: &LogSegment, offset: i64) -> bool {
+    segment.read_next_offset().is_ok_and(|end| end >= offset)
 }
 
 impl UnifiedLog {
-    /// Must come before a segment is created at `base_offset`. The caller holds the `writer` lock.
+    /// Must come before a segment is created at `base_offset`. The caller holds `marking`.
     pub(super) fn mark_before_roll(&self, active: &LogSegment, base_offset: i64) -> Result<(), LogError> {
         // The metadata log needs no mark. It is never compacted, so each gap in it is a hole.
         if &*self.topic_partition.topic == CLUSTER_METADATA_TOPIC {
             return Ok(());
         }
-        let _marking = self.marking.lock();
         let old_mark = self.files.read_gap_mark()?;
-        let leaves_gap = !ends_at(active, base_offset);
+        let leaves_gap = !reaches(active, base_offset);
         let new_mark = if leaves_gap {
             // The mark must pass the gap. A roll leaves one on a follower that was truncated to an offset
             // within a gap, or whose next batch lies too far ahead for one segment.
@@ -48,7 +48,7 @@ impl UnifiedLog {
     /// Must come before `cleaned` replaces the segments up to `end_offset`, which must be durable. A log
     /// without a mark gets none here, because another program may have left gaps further on.
     pub(super) fn mark_before_swap(&self, cleaned: &LogSegment, end_offset: i64) -> Result<(), LogError> {
-        if ends_at(cleaned, end_offset) {
+        if reaches(cleaned, end_offset) {
             return Ok(());
         }
         let _marking = self.marking.lock();

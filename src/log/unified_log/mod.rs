@@ -28,16 +28,18 @@
 //!
 //! | lock | held by | guarantees |
 //! | --- | --- | --- |
-//! | 1 `flushing` | flush, index rebuild, rename of the folder | one sync serves all who wait |
+//! | 1 `flushing` | flush, index rebuild, rename of the folder, close | one sync serves all who wait |
 //! | 2 `removal` | retention, cleaner's swap, index rebuild, truncation, close | no segment leaves the list |
-//! | 3 `reading` | reads (shared), truncation (exclusive) | no read sees half of a truncation |
-//! | 4 `writer` | every change of offsets, segments, producers or epochs | one change at a time |
-//! | 5 `marking` | roll, cleaner's swap | the gap mark stays as it was read |
+//! | 3 `preparing` | preparation of appends, index rebuild, close | one at a time waits for the disk |
+//! | 4 `reading` | reads (shared), truncation (exclusive) | no read sees half of a truncation |
+//! | 5 `writer` | every change of offsets, segments, producers or epochs | one change at a time |
+//! | 6 `marking` | a roll and its preparation, cleaner's swap | the gap mark stays as it was read |
 //!
 //! The log directory's checkpoint locks come after these. `epochs` and the `Published` values are locked only
 //! for a moment, never during I/O. Reads therefore wait for truncations only, and may see a log that is one
 //! append old. No lock is held while a batch is inflated, and `reading` and `writer` are never held for the
 //! files of more than `SEGMENTS_A_STEP` segments, except when a truncation renames them for deletion.
+//! A leader's `writer` lock is free during the syncs of flushes and of prepared rolls (`preparation`).
 //!
 //! The log knows only whether it follows, not whom. It never waits for replicas, and knows no error codes.
 
@@ -49,6 +51,7 @@ pub(super) mod epochs;
 mod flush;
 mod gaps;
 pub(super) mod marked;
+pub(super) mod preparation;
 mod published;
 mod read;
 mod replace;
@@ -141,12 +144,14 @@ pub struct UnifiedLog {
     has_seen_damage: AtomicBool,
     /// It stands while a timestamp in the future holds up retention.
     future_timestamp: Cause,
-    // The five locks of the table above.
+    // The six locks of the table above.
     flushing: Mutex<()>,
     removal: Mutex<()>,
+    preparing: Mutex<()>,
     reading: RwLock<()>,
     writer: Mutex<WriterState>,
-    marking: Mutex<()>,
+    /// It holds the count of truncations and the log end for which `prepare_roll` has sealed the segment.
+    marking: Mutex<Option<(u64, i64)>>,
     weak: Weak<UnifiedLog>,
 }
 
@@ -194,6 +199,7 @@ impl UnifiedLog {
             future_timestamp: Cause::new(),
             flushing: Mutex::new(()),
             removal: Mutex::new(()),
+            preparing: Mutex::new(()),
             reading: RwLock::new(()),
             writer: Mutex::new(WriterState {
                 producer_state: loaded.producer_state,
@@ -206,7 +212,7 @@ impl UnifiedLog {
                 is_truncating: false,
                 offset_listener: None,
             }),
-            marking: Mutex::new(()),
+            marking: Mutex::new(None),
             weak: Weak::clone(weak),
         });
         // A full disk must not keep the node from serving what it has.
@@ -325,7 +331,7 @@ impl UnifiedLog {
     /// waits itself.
     pub fn write_in_progress(&self) -> Option<[i64; 3]> {
         let is_syncing_append = self.flushing.is_locked() && self.syncs_appends();
-        (self.writer.is_locked() || is_syncing_append).then(|| {
+        (self.writer.is_locked() || self.preparing.is_locked() || is_syncing_append).then(|| {
             [
                 self.log_start_offset(),
                 self.recovery_point(),

@@ -16,7 +16,8 @@ use crate::segment::fillers::FILLER_SKIPS_MAX;
 use crate::segment::transaction_index::{AbortedTxn, collect_aborted};
 use crate::segment::{LogSegment, floor_segment};
 use crate::{AbortedTransaction, FetchDataInfo, FetchIsolation, LogError, LogOffsetMetadata, UnifiedLog};
-use kavka_io::disk::{TruncationGuard, is_inaccessible};
+use kavka_io::disk::{FileSlice, TruncationGuard, is_inaccessible};
+use kavka_io::no_wait;
 use kavka_telemetry::error;
 
 impl UnifiedLog {
@@ -67,7 +68,8 @@ impl UnifiedLog {
     ) -> Result<FetchDataInfo, LogError> {
         self.log_dir().check_online()?;
         // This lock keeps truncations out.
-        let _reading = self.reading.read();
+        let _reading = no_wait::lock(self.reading.try_read(), || self.reading.read())
+            .map_err(|error| self.read_error(&self.active_segment(), error.into()))?;
         let limit = self.read_limit(isolation)?;
         // The segments are loaded after the limit, so that they include the one in which it lies.
         let segments = self.segments.load();
@@ -108,6 +110,17 @@ impl UnifiedLog {
         // Compaction has removed every record from the offset on. The log may have grown beyond the limit
         // by now, and a follower must not count as having those records.
         Ok(empty(limit))
+    }
+
+    /// True if finding or sending these records would wait for the disk. Logs are read from front to back, so
+    /// the last byte stands for all.
+    #[doc(hidden)]
+    pub fn is_cold(&self, start_offset: i64, max_bytes: usize, isolation: FetchIsolation) -> bool {
+        let is_cached = |slice: &FileSlice| {
+            !slice.file.foretells_waits() || slice.file.is_cached_at(slice.position + slice.length as u64 - 1)
+        };
+        let found = no_wait::attempt(|| self.read(start_offset, max_bytes, isolation, true));
+        found.is_none_or(|found| found.is_ok_and(|found| !found.slices.iter().all(is_cached)))
     }
 
     /// Like `read`, but copies the bytes into memory.

@@ -20,6 +20,7 @@ use crate::error::unless_disk_full;
 use crate::segment::{LogSegment, floor_segment};
 use crate::{LogConfig, LogError, UnifiedLog};
 use kavka_config::tiering::TierPolicy;
+use kavka_protocol::internal_topics::CLUSTER_METADATA_TOPIC;
 use kavka_telemetry::{info, warn};
 
 /// A timestamp may be this far ahead without a warning, unless the retention is shorter.
@@ -92,12 +93,23 @@ impl UnifiedLog {
         if offset <= self.log_start_offset() {
             return Ok(false);
         }
+        // The note comes first, because whoever sees the new start may acknowledge it.
+        self.note_log_start(offset)?;
         self.log_start_offset.store(offset, Ordering::Release);
         info!("{}: the log start offset is now {offset}", self.topic_partition);
-        self.change_epochs(writer, |epochs| epochs.truncate_from_start(offset))?;
+        self.drop_epochs_below_start(writer)?;
         writer.producer_state.on_log_start_offset_incremented(offset);
         self.publish_first_unstable(writer);
         Ok(true)
+    }
+
+    /// A full disk must not refuse the deletion that would free it, so the note is then left out.
+    pub(super) fn note_log_start(&self, offset: i64) -> Result<(), LogError> {
+        // The metadata log finds its start by its snapshots.
+        if offset > 0 && &*self.topic_partition.topic != CLUSTER_METADATA_TOPIC {
+            unless_disk_full(self.files.write_start_note(offset))?;
+        }
+        Ok(())
     }
 
     /// The regular check of retention. Returns the number of deleted segments.
@@ -236,6 +248,9 @@ impl UnifiedLog {
             && let Some(kept) = seen.get(count)
         {
             self.secure_producers(&seen[..count], kept.base_offset())?;
+        }
+        if seen.len() == 1 {
+            self.prepare_roll()?;
         }
         let mut writer = self.lock_open()?;
         if seen.len() > 1 {

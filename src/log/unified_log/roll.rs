@@ -18,8 +18,37 @@ pub(super) enum RollSnapshot {
 impl UnifiedLog {
     /// Starts a new segment at the log end, unless the active segment is empty.
     pub fn roll(&self) -> Result<(), LogError> {
+        self.prepare_roll()?;
         let mut writer = self.lock_to_grow()?;
         self.roll_at(&mut writer, self.log_end_offset(), RollSnapshot::Required)
+    }
+
+    /// Makes the syncs of a roll at the log end while appends go on. A roll that follows then needs none.
+    pub(super) fn prepare_roll(&self) -> Result<(), LogError> {
+        let _locks = (self.preparing.lock(), self.reading.read());
+        let writer = self.lock_open()?;
+        let (active, log_end_offset) = (self.active_segment(), self.log_end_offset());
+        if active.size() == 0 || writer.is_truncating {
+            return Ok(());
+        }
+        // This lock keeps `active` the active segment.
+        let mut sealed_at = self.marking.lock();
+        self.seal_for_roll(&active, *sealed_at)?;
+        drop(writer);
+        self.sync_before_roll(&active, log_end_offset)?;
+        self.mark_before_roll(&active, log_end_offset)?;
+        *sealed_at = Some((self.truncations(), log_end_offset));
+        Ok(())
+    }
+
+    /// Sealing makes the indexes count as unsynced, so those that are sealed and synced are left alone.
+    fn seal_for_roll(&self, active: &LogSegment, sealed_at: Option<(u64, i64)>) -> Result<(), LogError> {
+        let is_unchanged = sealed_at == Some((self.truncations(), self.log_end_offset()));
+        let sealed = match is_unchanged && !active.has_unsynced_indexes() {
+            true => active.seal_records(),
+            false => active.seal(),
+        };
+        sealed.map_err(self.files.write_failed("closing", active))
     }
 
     /// Starts a new segment at or above the log end. If the disk is full, the log stays as it was.
@@ -33,9 +62,11 @@ impl UnifiedLog {
         if active.base_offset() == base_offset && active.size() == 0 {
             return Ok(());
         }
-        active.seal().map_err(files.write_failed("closing", &active))?;
+        let mut sealed_at = self.marking.lock();
+        self.seal_for_roll(&active, sealed_at.take())?;
         self.sync_before_roll(&active, base_offset)?;
         self.mark_before_roll(&active, base_offset)?;
+        drop(sealed_at);
         let segment = files.create_segment(base_offset, &self.config())?;
         // A producer snapshot at a segment's base offset lets a recovery begin there. A snapshot is taken at
         // the end offset of the producer state, so that offset is set to `base_offset` and then set back.

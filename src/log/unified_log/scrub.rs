@@ -169,8 +169,8 @@ impl UnifiedLog {
             .iter()
             .filter(|segment| segment.has_unusable_indexes())
         {
-            // `flushing` keeps flushes away from the index files, and `removal` keeps the segment in the log.
-            let _locks = (self.flushing.lock(), self.removal.lock());
+            // `removal` keeps the segment in the log, and the other two keep syncs away from the index files.
+            let _locks = (self.flushing.lock(), self.removal.lock(), self.preparing.lock());
             let writer = self.lock_open()?;
             let is_active = Arc::ptr_eq(segment, &self.active_segment());
             // Appends have to wait only if the segment is the active one.

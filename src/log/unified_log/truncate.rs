@@ -240,6 +240,9 @@ impl UnifiedLog {
         offset: i64,
         log_start_offset: i64,
     ) -> Result<(), LogError> {
+        if log_start_offset < self.log_start_offset() {
+            self.files.remove_start_note()?;
+        }
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.tiers.end.fetch_min(offset, Ordering::AcqRel);
         let old_start = self.log_start_offset.swap(log_start_offset, Ordering::AcqRel);
@@ -287,6 +290,7 @@ impl UnifiedLog {
         let (files, offsets) = (&self.files, self.log_start_offset()..offset);
         files.rebuild_producers(&mut writer.producer_state, &self.segments(), offsets)?;
         self.set_high_watermark(writer, LogOffsetMetadata::offset_only(high_watermark));
+        self.note_log_start(self.log_start_offset())?;
         files.sync_folder()?;
         unless_disk_full(self.rewrite_stale_files(writer)).map(drop)
     }

@@ -1,0 +1,50 @@
+//! The start note, by which a killed broker remembers a log start offset that no checkpoint has yet.
+//!
+//! The note is a file in the partition's folder. It is never synced, because purges are frequent. So it holds
+//! the id of the machine's boot, and counts only after a crash that the page cache has survived. Every other
+//! start removes it and goes by the checkpoint.
+//!
+//! Apache Kafka and older versions of kavka can lower a log's start without knowing of the note. So it is
+//! named like the gap mark (`gap_mark.rs`), and they remove it when they start.
+
+use super::partition_files::{CLEANED_SUFFIX, FileKind, PartitionFiles, file_name};
+use crate::LogError;
+
+/// The offset and the kind in the file's name, `09223372036854775807.timeindex.cleaned`. It is no index.
+pub(crate) const START_NOTE: (i64, FileKind) = (i64::MAX, FileKind::TimeIndex);
+
+pub(crate) fn start_note_name() -> String {
+    let (offset, kind) = START_NOTE;
+    file_name(offset, kind) + CLEANED_SUFFIX
+}
+
+impl PartitionFiles {
+    /// A note that is damaged, or of another boot, counts as none.
+    pub fn read_start_note(&self) -> Result<Option<i64>, LogError> {
+        match self.text_before_noted_start() {
+            Some(text) => self.read_offset_file(&start_note_name(), &text),
+            None => Ok(None),
+        }
+    }
+
+    pub fn write_start_note(&self, offset: i64) -> Result<(), LogError> {
+        match self.text_before_noted_start() {
+            Some(text) => self.replace(
+                &self.path(&start_note_name()),
+                format!("{text}{offset}\n").as_bytes(),
+            ),
+            None => Ok(()),
+        }
+    }
+
+    pub fn remove_start_note(&self) -> Result<(), LogError> {
+        self.remove(&self.path(&start_note_name()))
+    }
+
+    fn text_before_noted_start(&self) -> Option<String> {
+        let boot_id = self.context.boot_id.as_deref()?.trim();
+        Some(format!(
+            "during the boot {boot_id}, kavka has raised the log start offset to "
+        ))
+    }
+}

@@ -1,0 +1,129 @@
+//! Tells whether an append would wait for the disk, and does that waiting beforehand.
+//!
+//! An append usually needs only the page cache, so it runs on a thread that all partitions share. One that
+//! rolls may have to sync, and the first one after a start reads the active segment. Its caller moves such an
+//! append to a thread that may wait, and prepares it there. The preparation does not hold the `writer` lock
+//! while it waits, because the fetches of followers need that lock, and they serve many partitions.
+//!
+//! Nothing depends on a preparation. The append does by itself whatever is still missing.
+
+use std::io;
+use std::time::Duration;
+
+use crate::{LogAppendInfo, UnifiedLog};
+use kavka_io::no_wait;
+use kavka_record::{BatchHeader, Batches, NO_TIMESTAMP};
+
+/// A holder of the `writer` lock that takes longer than this is probably waiting for the disk.
+const LOCK_PATIENCE: Duration = Duration::from_millis(2);
+
+/// What the headers of an append's batches say about it.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct PlannedAppend {
+    bytes: usize,
+    offset_count: i64,
+    max_timestamp: i64,
+    /// The base offset and the leader epoch of the first batch.
+    first: Option<(i64, i32)>,
+    has_gap: bool,
+}
+
+impl PlannedAppend {
+    pub(super) const NOTHING: Self = Self {
+        bytes: 0,
+        offset_count: 0,
+        max_timestamp: NO_TIMESTAMP,
+        first: None,
+        has_gap: false,
+    };
+
+    /// The batches need not be valid.
+    pub fn of(records: &[u8]) -> Self {
+        let headers = Batches::new(records).map_while(Result::ok);
+        headers.fold(Self::NOTHING, |plan, (header, _)| plan.with(&header))
+    }
+
+    pub(super) fn with(self, header: &BatchHeader) -> Self {
+        let first = self
+            .first
+            .unwrap_or((header.base_offset, header.partition_leader_epoch));
+        let follows = header.base_offset == first.0.saturating_add(self.offset_count);
+        Self {
+            bytes: self.bytes + header.size_in_bytes(),
+            offset_count: self.offset_count + i64::from(header.last_offset_delta) + 1,
+            max_timestamp: self.max_timestamp.max(header.max_timestamp),
+            first: Some(first),
+            has_gap: self.has_gap || !follows || header.records_count <= header.last_offset_delta,
+        }
+    }
+}
+
+impl UnifiedLog {
+    /// For a leader's append, which gives the batches their offsets.
+    #[doc(hidden)]
+    pub fn append_may_wait(&self, plan: &PlannedAppend) -> bool {
+        self.may_wait(plan, i32::MAX)
+    }
+
+    /// For the append of a mirror's batches, which keep their offsets. A gap can force a roll.
+    #[doc(hidden)]
+    pub fn copy_may_wait(&self, plan: &PlannedAppend) -> bool {
+        self.leaves_gap(plan) || self.append_may_wait(plan)
+    }
+
+    /// For a follower's append, whose batches also keep their leader epochs.
+    #[doc(hidden)]
+    pub fn replication_may_wait(&self, plan: &PlannedAppend) -> bool {
+        self.leaves_gap(plan) || plan.first.is_some_and(|(_, epoch)| self.may_wait(plan, epoch))
+    }
+
+    fn leaves_gap(&self, plan: &PlannedAppend) -> bool {
+        let begins_elsewhere = |(offset, _)| offset != self.log_end_offset();
+        plan.has_gap || plan.first.is_some_and(begins_elsewhere)
+    }
+
+    fn may_wait(&self, plan: &PlannedAppend, leader_epoch: i32) -> bool {
+        if plan.first.is_none() {
+            return false;
+        }
+        let Some(writer) = self.writer.try_lock_for(LOCK_PATIENCE) else {
+            return true;
+        };
+        writer.is_truncating
+            || writer.are_checkpoints_stale
+            || writer.epoch_file.is_stale
+            || self.has_epoch_above(&writer, leader_epoch)
+            || !matches!(no_wait::attempt(|| self.is_roll_due(plan)), Some(Ok(false)))
+    }
+
+    /// Reads and syncs what the append will need. It leaves errors to the append, which meets them too.
+    #[doc(hidden)]
+    pub fn prepare_append(&self, plan: &PlannedAppend) {
+        let is_roll_due = {
+            let _locks = (self.preparing.lock(), self.reading.read());
+            plan.first.is_some() && matches!(self.is_roll_due(plan), Ok(true))
+        };
+        if is_roll_due {
+            let _ = self.prepare_roll();
+        }
+    }
+
+    /// This also opens and reads all that an append without a roll needs. No truncation may run meanwhile.
+    fn is_roll_due(&self, plan: &PlannedAppend) -> io::Result<bool> {
+        let active = self.active_segment();
+        active.file()?;
+        active.max_timestamp()?;
+        let append = LogAppendInfo {
+            last_offset: self.log_end_offset().saturating_add(plan.offset_count - 1),
+            max_timestamp: plan.max_timestamp,
+            valid_bytes: plan.bytes,
+            ..self.nothing_appended()
+        };
+        self.setting(|config| active.should_roll(config, &append, self.files.now_ms()))
+    }
+}
+
+#[cfg(test)]
+#[path = "preparation_test.rs"]
+mod preparation_test;
