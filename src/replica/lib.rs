@@ -22,7 +22,8 @@
 //! - A replica that cannot work, as on a full or stalled disk, *withdraws*: it tells the controller that its
 //!   directory is `LOST`, and so leaves the ISR and the leadership.
 //! - The *disk gate* runs file work inline, in one of a few *inline slots*, or on the blocking pool, in a
-//!   *pool turn*. So a stalled disk does not block the runtime's workers.
+//!   *pool turn*. So a stalled disk does not block the runtime's workers. Work that is known to wait for the
+//!   disk takes a *slow turn*. Records are *cold* if they are not in the page cache.
 //! - A fetch session skips its *idle partitions*, which have no news. For these, its requests count as
 //!   *idle fetches*. The methods `park` and `unpark` make a partition idle and active.
 //! - A leader that needs proof that it was not replaced begins a numbered *round of confirmation*, and

@@ -158,13 +158,16 @@ impl Fixture {
     /// topics.
     pub fn append(&self, topic: &str, acks: i16, records: Bytes) -> crate::Appended {
         let partition = TopicIdPartition::new(Uuid::nil(), topic, 0);
-        at_once(self.manager.append_records(
-            1_000,
-            acks,
-            false,
-            vec![(partition, records)],
-            &Default::default(),
-        ))
+        let (entries, guards) = (vec![(partition, records)], Default::default());
+        let append = self.manager.append_records(1_000, acks, false, entries, &guards);
+        if tokio::runtime::Handle::try_current().is_ok() {
+            return at_once(append);
+        }
+        // An append that may wait for the disk needs the blocking pool.
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .build();
+        runtime.unwrap().block_on(append)
     }
 
     /// Appends with acks=1 and gives the size of what was appended.

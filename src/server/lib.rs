@@ -99,8 +99,8 @@ const CONTROL_THREADS: usize = 3;
 /// With a second thread, one bulky request does not delay all others. Each thread adds to the peak
 /// of memory.
 const BULK_THREADS: RangeInclusive<usize> = 2..=4;
-/// The threads of the blocking pool do file I/O that may hang. Each stalled disk can hold up to 16 of them.
-const BLOCKING_THREADS_MAX: usize = 128;
+/// The threads of the blocking pool do file I/O that may hang. Each stalled disk can hold up to 56 of them.
+const BLOCKING_THREADS_MAX: usize = 448;
 /// A thread of the blocking pool ends after this long without a job. The pool gives jobs to its idle threads
 /// in turn, so with a longer time a few jobs a second would keep all threads of a burst alive, with their
 /// stacks and buffers.

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::delivery::{Delivery, Turn};
+use super::log_reader::READ_BYTES;
 use super::service::SharePartitionService;
 use super::sessions::Session;
 use super::settings::GroupSettings;
@@ -166,10 +167,9 @@ impl ShareFetch<'_> {
                 Ok(None) => continue,
                 Err(_) => return true,
             };
-            let (log_dir, source) = (source.partition.log().parent_dir(), source.clone());
-            let read = move || source.read_log(offset, missing, isolation);
-            let gate = self.service.parts.replicas.gate();
-            match gate.run_quick(&log_dir, read).await {
+            let reading = source.clone();
+            let read = move || reading.read_log(offset, missing, isolation);
+            match self.run_reading(source, offset, read).await {
                 // A read is urgent if waiting would not help, as when it ends with an older segment.
                 Some(Ok(read)) if !read.is_urgent && read.data.records_size() < missing => {
                     missing -= read.data.records_size();
@@ -189,7 +189,7 @@ impl ShareFetch<'_> {
                 continue;
             }
             let result = match source.first_available(self.settings) {
-                Ok(Some(_)) => self.take_turn(source, left).await,
+                Ok(Some(offset)) => self.take_turn(source, offset, left).await,
                 Ok(None) => continue,
                 Err(code) => Err(code),
             };
@@ -230,6 +230,7 @@ impl ShareFetch<'_> {
     async fn take_turn(
         &self,
         source: &Arc<SharePartition>,
+        offset: i64,
         left: FetchLimits,
     ) -> Result<Delivery, ErrorCode> {
         let turn = Turn {
@@ -240,13 +241,21 @@ impl ShareFetch<'_> {
             limits: left,
             is_response_empty: left.max_bytes == self.limits.max_bytes,
         };
-        let (gate, log_dir) = (
-            self.service.parts.replicas.gate(),
-            source.partition.log().parent_dir(),
-        );
-        let taken = gate.run_quick(&log_dir, move || turn.take()).await;
+        let taken = self.run_reading(source, offset, move || turn.take()).await;
         // The gate gives `None` only if the runtime shuts down.
         taken.unwrap_or(Err(ErrorCode::NotLeaderOrFollower))
+    }
+
+    /// Runs work that reads the log from `offset` on. Cold records send it to the blocking pool.
+    async fn run_reading<T: Send + 'static>(
+        &self,
+        source: &SharePartition,
+        offset: i64,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let (log, gate) = (source.partition.log(), self.service.parts.replicas.gate());
+        let is_cold = || log.is_cold(offset, READ_BYTES, self.settings.isolation);
+        gate.run_unless_slow(log.parent_path(), is_cold, work).await
     }
 }
 

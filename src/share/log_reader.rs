@@ -21,7 +21,7 @@ use kavka_replica::partition::{PartitionRead, ReadLimits};
 use kavka_replica::{AbortedTransaction, FetchParams, FetchPartition, ReplicaError};
 
 /// One read covers this much, or one larger batch. It bounds the search for aborted transactions.
-const READ_BYTES: usize = 1024 * 1024;
+pub(super) const READ_BYTES: usize = 1024 * 1024;
 
 pub(super) fn error_code(error: &ReplicaError) -> ErrorCode {
     match error {

@@ -45,7 +45,7 @@ pub async fn handle(
     let mut answers = ResultsByTopic::default();
     if !known.is_empty() {
         let replicas = context.broker.replica_manager.clone();
-        // This rewrites the leader epoch checkpoints, so it must not block an async worker thread.
+        // This replaces files of each partition, so it must not block an async worker thread.
         let deleted = threads::spawn_blocking(move || replicas.delete_records(known)).await;
         let deleted =
             deleted.map_err(|error| ApiError::new(ErrorCode::UnknownServerError, error.to_string()))?;

@@ -407,7 +407,10 @@ impl<S: CoordinatorShard> PartitionTask<S> {
         let waits_for_disk = false;
         match &gate.pass(&log_dir, waits_for_disk).await {
             Some(Pass::Pooled(_permit)) => threads::block_in_place(|| turn(&|| {})),
-            Some(Pass::Inline(inside)) => turn(&|| inside.report_progress()),
+            // A coordinator may wait for the rolls of its own partition.
+            Some(Pass::Inline(inside)) => {
+                threads::allowing_syncs(true, || turn(&|| inside.report_progress()))
+            }
             // The gate does not guard this directory.
             None => turn(&|| {}),
         }

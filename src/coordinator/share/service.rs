@@ -165,7 +165,7 @@ impl ShareCoordinatorService {
             self.log.clone(),
             TopicPartition::new(SHARE_GROUP_STATE_TOPIC, partition),
         );
-        // This rewrites the leader epoch checkpoint, which blocks, so it must not run on a tokio worker.
+        // This replaces files, which can block, so it must not run on a tokio worker.
         match threads::spawn_blocking(move || log.delete_records_before(&name, offset)).await {
             Ok(Ok(())) => self.metrics.record_pruning(partition, offset),
             Ok(Err(error)) => {

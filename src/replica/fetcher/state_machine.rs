@@ -37,6 +37,8 @@ const RECONNECT_INTERVAL_MS: i64 = 5_000;
 /// only `SHORT_WAIT_MS` and is never abandoned.
 const BURST_MS: i64 = 500;
 const SHORT_WAIT_MS: i64 = 25;
+/// A fetch waits only this long while an update is detached, because its partition will want to return.
+const DETACHED_WAIT_MS: i64 = 5;
 const THROTTLE_PAUSE_MS: i64 = 100;
 /// A fetcher keeps room for at most this many answers and updates from one response to the next.
 pub(super) const SPARE_PARTITIONS_MAX: usize = 64;
@@ -139,6 +141,8 @@ pub struct ReplicaFetcher {
     throttled: BTreeSet<PartitionKey>,
     out_of_range: BTreeSet<PartitionKey>,
     paused: BTreeSet<(i64, PartitionKey)>,
+    /// The partitions whose update is still being applied. A further update waits in `updates`.
+    detached: BTreeSet<PartitionKey>,
     has_new_partitions: bool,
     burst_until_ms: i64,
     /// The last fetch may wait on the leader for longer than `SHORT_WAIT_MS`.
@@ -165,6 +169,7 @@ impl ReplicaFetcher {
             throttled: BTreeSet::new(),
             out_of_range: BTreeSet::new(),
             paused: BTreeSet::new(),
+            detached: BTreeSet::new(),
             has_new_partitions: false,
             burst_until_ms: 0,
             is_long_fetch: false,
@@ -267,7 +272,7 @@ impl ReplicaFetcher {
             (self.request_failures, self.no_request_before_ms) = (0, 0);
         }
         self.end_due_pauses(now_ms);
-        if !self.updates.is_empty() {
+        if self.updates.keys().any(|key| !self.detached.contains(key)) {
             return FetcherAction::UpdateLogs(self.take_updates());
         }
         if now_ms < self.no_request_before_ms {
@@ -311,7 +316,17 @@ impl ReplicaFetcher {
         while let Some((_, update)) = self.updates.pop_first() {
             updates.push(update);
         }
+        if !self.detached.is_empty() {
+            let waiting = updates.extract_if(.., |update| self.detached.contains(&update.partition.key()));
+            self.updates
+                .extend(waiting.map(|update| (update.partition.key(), update)));
+        }
         updates
+    }
+
+    /// The driver goes on, and reports this update to `on_log_updated` between two later actions.
+    pub(super) fn on_update_detached(&mut self, update: &LogUpdate) {
+        self.detached.insert(update.partition.key());
     }
 
     /// Takes back an action that was carried out, so that the next of its kind needs no allocation.
@@ -338,6 +353,9 @@ impl ReplicaFetcher {
         }
         if now_ms < self.burst_until_ms {
             wait_ms = wait_ms.min(SHORT_WAIT_MS);
+        }
+        if !self.detached.is_empty() {
+            wait_ms = wait_ms.min(DETACHED_WAIT_MS);
         }
         self.is_long_fetch = wait_ms > SHORT_WAIT_MS;
         let mut request = self.spare_request.take().unwrap_or_default();
@@ -497,6 +515,7 @@ impl ReplicaFetcher {
         position: Option<FollowerPosition>,
     ) -> bool {
         let key = update.partition.key();
+        self.detached.remove(&key);
         if self.updates.contains_key(&key) {
             // `add` has queued a new `Start` meanwhile, which makes this result void.
             return false;

@@ -3,7 +3,6 @@
 //! A leader may hold a fetch for long. If a partition is added meanwhile, its producers would wait as long,
 //! so the task abandons that fetch: it closes the connection and fetches again on a new one.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,13 +11,12 @@ use tokio::task::JoinSet;
 
 use super::response::LeaderResponse;
 use super::state_machine::SPARE_PARTITIONS_MAX;
-use super::{FetcherAction, FetcherHandle, FollowerPosition, LogChange, LogUpdate};
-use crate::log_dirs::disk_gate::PooledJob;
-use crate::{ClusterLinks, Partition, ReplicaError, ReplicaManager};
+use super::updates::LogUpdater;
+use super::{FetcherAction, FetcherHandle};
+use crate::{ClusterLinks, ReplicaManager};
 use kavka_client::{Address, ClientError, Peer, warn_if_denied};
 use kavka_io::alarm::with_alarm;
 use kavka_io::calm_queue;
-use kavka_log::UnifiedLog;
 use kavka_metadata::MetadataVersion;
 use kavka_protocol::messages::{ApiVersionsRequest, FetchRequest, ListOffsetsRequest};
 use kavka_protocol::{ApiKey, ErrorCode};
@@ -30,9 +28,6 @@ use kavka_telemetry::warn;
 const ABANDON_GRACE: Duration = Duration::from_millis(5);
 /// The pause after a failed attempt to get the connection for which a fetch is abandoned.
 const SECOND_CONNECTION_BACKOFF: Duration = Duration::from_secs(1);
-/// How many partitions of a response are synced at once. A log directory may use 16 threads of the blocking
-/// pool, so even three fetchers leave one to producers and readers.
-const SYNCS_AT_ONCE_MAX: usize = 5;
 
 /// Starts a task for every fetcher that the pool creates. A panic in one of them is passed on.
 pub(crate) async fn run_fetchers(manager: &Arc<ReplicaManager>, links: &Arc<ClusterLinks>) {
@@ -77,28 +72,37 @@ struct LeaderLink {
 impl FetcherTask {
     async fn run(self) {
         let (mut link, mut done) = (LeaderLink::default(), None);
+        let mut updater = LogUpdater::new(self.manager.clone(), self.handle.clone());
         loop {
+            updater.collect_detached();
             let mut action = self.next_action(done.take());
             match &mut action {
-                FetcherAction::UpdateLogs(updates) => update_logs(&self.manager, &self.handle, updates).await,
+                FetcherAction::UpdateLogs(updates) => updater.apply(updates).await,
                 FetcherAction::Fetch(request) => self.fetch(&mut link, request).await,
                 FetcherAction::ListOffsets(request) => {
                     Box::pin(self.list_offsets(&mut link.peer, std::mem::take(request))).await;
                 }
-                FetcherAction::Wait {
-                    until_ms: Some(until_ms),
-                } => {
-                    let pause = Duration::from_millis((*until_ms - self.now_ms()).max(0).unsigned_abs());
-                    let _ = tokio::time::timeout(pause, self.handle.partition_added.notified()).await;
-                }
-                FetcherAction::Wait { until_ms: None } => {
-                    // Nothing is left to fetch, so the connection and the buffers are given up.
-                    link = LeaderLink::default();
-                    self.unreachable.end();
-                    self.handle.partition_added.notified().await;
+                FetcherAction::Wait { until_ms } => {
+                    if until_ms.is_none() && !updater.has_detached() {
+                        // Nothing is left to fetch, so the connection and the buffers are given up.
+                        link = LeaderLink::default();
+                        self.unreachable.end();
+                    }
+                    self.wait(*until_ms, &mut updater).await;
                 }
             }
             done = Some(action);
+        }
+    }
+
+    /// Waits until this time, until a partition is added, or until a detached update has ended.
+    async fn wait(&self, until_ms: Option<i64>, updater: &mut LogUpdater) {
+        let pause = |until_ms: i64| Duration::from_millis((until_ms - self.now_ms()).max(0).unsigned_abs());
+        tokio::select! {
+            biased;
+            () = self.handle.partition_added.notified() => {}
+            () = updater.await_detached() => {}
+            () = tokio::time::sleep(until_ms.map_or(Duration::ZERO, pause)), if until_ms.is_some() => {}
         }
     }
 
@@ -240,110 +244,6 @@ fn report_tiered_offsets(manager: &ReplicaManager, response: &LeaderResponse) {
     }
 }
 
-/// Returns when all updates are applied. Those that wait for the disk run side by side, since each concerns
-/// another partition. All pass the disk gate.
-async fn update_logs(manager: &ReplicaManager, handle: &FetcherHandle, updates: &[LogUpdate]) {
-    // A truncation must lower its log's recovery point in a checkpoint file. If all are announced, the first
-    // one writes that file for all of them.
-    let truncations = updates.iter().filter_map(|update| truncation_of(manager, update));
-    let _expected = manager.log_manager().expect_truncations(truncations);
-    let mut syncing = VecDeque::<(&LogUpdate, PooledJob<_>)>::new();
-    for update in updates {
-        tokio::task::coop::consume_budget().await;
-        let partition = match manager.partition_of_topic(&update.partition, ReplicaError::UnknownTopicId) {
-            Ok(partition) => partition,
-            Err(error) => {
-                report_update(manager, handle, update, Err(error));
-                continue;
-            }
-        };
-        if !may_sync(&partition, &update.change) {
-            update_without_sync(manager, handle, partition, update).await;
-            continue;
-        }
-        let (log, copy) = (partition.log(), update.clone());
-        let work = move || partition.apply_update(&copy);
-        if syncing.len() == SYNCS_AT_ONCE_MAX
-            && let Some((oldest, job)) = syncing.pop_front()
-        {
-            report_update(manager, handle, oldest, pause_on_shutdown(job.await));
-        }
-        // An update that syncs runs on the blocking pool, as soon as its directory may use one more thread.
-        let job = manager.gate.pool_turn(log.parent_path()).await.start(work);
-        syncing.push_back((update, job));
-    }
-    // The newest job usually ends last, so in this order the task is woken only once.
-    for (update, job) in syncing.into_iter().rev() {
-        report_update(manager, handle, update, pause_on_shutdown(job.await));
-    }
-}
-
-/// If the gate has a free slot, as is usual, the update runs here at once and need not be copied.
-async fn update_without_sync(
-    manager: &ReplicaManager,
-    handle: &FetcherHandle,
-    partition: Arc<Partition>,
-    update: &LogUpdate,
-) {
-    if let Some(slot) = partition.free_slot(&manager.gate) {
-        let result = partition.apply_update(update);
-        drop(slot);
-        report_update(manager, handle, update, result);
-        return;
-    }
-    let (log, copy) = (partition.log(), update.clone());
-    let work = move || partition.apply_update(&copy);
-    let result = manager.gate.run_quick(log.parent_path(), work).await;
-    report_update(manager, handle, update, pause_on_shutdown(result));
-}
-
-/// The log that the update will probably truncate, and the offset.
-fn truncation_of(manager: &ReplicaManager, update: &LogUpdate) -> Option<(Arc<UnifiedLog>, i64)> {
-    let LogChange::Diverged(diverging) = update.change else {
-        return None;
-    };
-    let log = manager
-        .get_partition(&update.partition.topic_partition)
-        .ok()?
-        .log();
-    let offset = diverging.truncation_offset(log.end_offset_for_epoch(diverging.epoch));
-    Some((log, offset))
-}
-
-fn may_sync(partition: &Partition, change: &LogChange) -> bool {
-    match change {
-        LogChange::Start => false,
-        LogChange::Append { records, .. } => {
-            let syncs_records = !records.is_empty() && partition.log().syncs_appends();
-            // A log that is being fetched anew may take the old one's place after this append, which syncs.
-            syncs_records || partition.may_swap_logs()
-        }
-        LogChange::Diverged(_) | LogChange::OutOfRange { .. } => true,
-    }
-}
-
-/// Where to fetch next, or `Ok(None)` if the fetcher has to pause for this partition.
-type AppliedUpdate = Result<Option<FollowerPosition>, ReplicaError>;
-
-/// Work that passes the gate has no result if the runtime shuts down.
-fn pause_on_shutdown(result: Option<AppliedUpdate>) -> AppliedUpdate {
-    result.unwrap_or(Ok(None))
-}
-
-fn report_update(
-    manager: &ReplicaManager,
-    handle: &FetcherHandle,
-    update: &LogUpdate,
-    result: AppliedUpdate,
-) {
-    let (position, now_ms) = (result.as_ref().ok().copied().flatten(), manager.context.now_ms());
-    let keeps_failing = handle.fetcher.lock().on_log_updated(now_ms, update, position);
-    if keeps_failing && let Err(error) = result {
-        let partition = &update.partition.topic_partition;
-        warn!(%partition, %error, "this replica cannot follow its leader and keeps trying");
-    }
-}
-
 fn new_peer(manager: &ReplicaManager, links: &ClusterLinks, handle: &FetcherHandle) -> Option<Peer> {
     let image = manager.metadata.load();
     let endpoint = image
@@ -404,7 +304,3 @@ fn for_version(request: &mut FetchRequest, version: i16) -> &FetchRequest {
     }
     request
 }
-
-#[cfg(test)]
-#[path = "task_test.rs"]
-mod task_test;

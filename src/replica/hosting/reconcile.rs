@@ -153,18 +153,26 @@ impl ReplicaManager {
             // Deletions come first, because a name can return with another topic id.
             if creates_and_deletes {
                 self.delete_unassigned(&partitions);
+                self.announce_new_topics(&partitions);
             }
-            let mut stopped = Vec::new();
+            let (mut stopped, mut busy) = (Vec::new(), Vec::new());
+            let mut update = |name: TopicPartition| {
+                if threads::allowing_syncs(false, || self.update_role_or_stop(&name)) {
+                    stopped.push(name);
+                }
+                self.reconcile_queues.report_progress(queue);
+            };
             for name in partitions {
                 if creates_and_deletes {
                     self.create_if_missing(&name);
                 }
-                let has_stopped = self.update_role_or_stop(&name);
-                if has_stopped {
-                    stopped.push(name);
+                // A change of role waits for the partition's work on the disk, so the others go first.
+                match !creates_and_deletes && self.get_partition(&name).is_ok_and(|it| it.is_at_work()) {
+                    true => busy.push(name),
+                    false => update(name),
                 }
-                self.reconcile_queues.report_progress(queue);
             }
+            busy.into_iter().for_each(update);
             // These go on to the queue that deletes their logs.
             self.reconcile(stopped);
         }
@@ -243,6 +251,17 @@ impl ReplicaManager {
         match self.log_manager().delete_in_series(name) {
             Ok(()) => info!(partition = %name, "{message}"),
             Err(error) => error!(partition = %name, %error, "could not delete the log"),
+        }
+    }
+
+    fn announce_new_topics(&self, partitions: &IndexSet<TopicPartition>) {
+        let new = partitions
+            .iter()
+            .filter(|name| self.log_manager().get(name).is_none());
+        let topics =
+            IndexSet::<_>::from_iter(new.filter_map(|name| Some((&*name.topic, self.assignment(name)?.0))));
+        if topics.len() > 1 {
+            self.log_manager().expect_topics(&Vec::from_iter(topics));
         }
     }
 

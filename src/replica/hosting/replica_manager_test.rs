@@ -451,3 +451,17 @@ fn topic_that_is_deleted_before_there_was_room_for_it_does_not_come_back() {
         Err(ReplicaError::UnknownTopicOrPartition { .. })
     ));
 }
+
+#[test]
+fn topics_that_are_created_together_share_their_syncs_and_new_epochs_need_none() {
+    let fixture = Fixture::new();
+    fixture.publish(&topic("first", id(100), &[NODE], &[NODE]));
+    let syncs = fixture.disk.syncs();
+    let create = |number| topic(&format!("t{number}"), id(number), &[2, NODE], &[2, NODE]);
+    fixture.publish(&Vec::from_iter((0..50).flat_map(create)));
+    fixture.publish(&Vec::from_iter(
+        (0..50).map(|number| change(id(number), Some(NODE), None)),
+    ));
+    fixture.fill("t49", b"value");
+    assert_eq!(fixture.disk.syncs() - syncs, 1);
+}

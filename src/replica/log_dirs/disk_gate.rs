@@ -7,7 +7,8 @@
 //! | --- | --- |
 //! | the directory makes progress and a slot is free | inline |
 //! | all slots are taken by work that makes progress | inline, after an async wait for a slot |
-//! | the directory or the slots are stuck, or the work syncs | on the blocking pool |
+//! | the directory or the slots are stuck, or `flush.messages` asks for a sync | on the blocking pool |
+//! | a roll, a truncation or a cold read will wait for the disk | on the blocking pool, in a slow turn |
 //! | a batch is large or inflates much | on the blocking pool, a few at a time |
 //! | a batch needs much memory | on the blocking pool, one at a time in each directory |
 //!
@@ -15,8 +16,8 @@
 //!
 //! All directories together have one slot fewer than the runtime has workers, so one worker always remains
 //! for requests that need no disk. The protection has two gaps. The gate knows only the workers of the data
-//! runtime, so a stalled disk can still hold the separate threads for bulky requests. And the few syncs of a
-//! roll or of a new leader epoch run inline, within a slot, although other syncs go to the pool.
+//! runtime, so a stalled disk can still hold the separate threads for bulky requests. And a coordinator
+//! syncs the rolls of its own partition inline, within a slot.
 //!
 //! Each partition of each request passes the gate, so it must be cheap. A worker tries a slot of its own
 //! first, and the times of progress, which all workers share, are written at most once in a millisecond.
@@ -44,6 +45,10 @@ use kavka_record::effort::Effort;
 const STUCK_MS: i64 = 20;
 /// The number of threads of the blocking pool that one directory may hold.
 pub const POOLED_A_DIR_MAX: usize = 16;
+/// Work that is known to wait has threads of its own, so that hundreds of rolls keep no other work waiting.
+const SLOW_A_DIR_MAX: usize = 16;
+/// So has reading ahead, which a reassignment keeps busy for hours.
+const READING_AHEAD_A_DIR_MAX: usize = 8;
 /// A directory runs as many long jobs at once as the gate has slots, within these bounds.
 const LONG_JOBS_PER_DIR_MIN: usize = 2;
 const LONG_JOBS_PER_DIR_MAX: usize = 8;
@@ -93,6 +98,8 @@ struct DirGate {
     number: usize,
     progress: Progress,
     pooled: Arc<Semaphore>,
+    slow_turns: Arc<Semaphore>,
+    turns_to_read_ahead: Arc<Semaphore>,
     /// Each directory has its own turns, because a job keeps its turn while its disk stalls.
     long_turns: Arc<Semaphore>,
     /// The one turn for a job that may take any amount of work and memory.
@@ -196,6 +203,13 @@ impl<T> Future for PooledJob<T> {
 pub(crate) struct PoolTurn(Option<OwnedSemaphorePermit>);
 
 impl PoolTurn {
+    async fn among(turns: Option<Arc<Semaphore>>) -> Self {
+        match turns {
+            Some(turns) => Self(turns.acquire_owned().await.ok()),
+            None => Self(None),
+        }
+    }
+
     pub(crate) fn start<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> PooledJob<T> {
         PooledJob::start(self.0, work)
     }
@@ -218,6 +232,8 @@ impl DiskGate {
             number,
             progress: Progress::default(),
             pooled: Arc::new(Semaphore::new(POOLED_A_DIR_MAX)),
+            slow_turns: Arc::new(Semaphore::new(SLOW_A_DIR_MAX)),
+            turns_to_read_ahead: Arc::new(Semaphore::new(READING_AHEAD_A_DIR_MAX)),
             long_turns: Arc::new(Semaphore::new(long_max)),
             unlimited_turn: Arc::new(Semaphore::new(1)),
         };
@@ -300,18 +316,6 @@ impl DiskGate {
         }
     }
 
-    /// Returns a slot if one is free now, which is the usual case. Work in it may borrow what it needs. With
-    /// `None`, the caller goes on to [`Self::run`].
-    pub(crate) fn free_slot(&self, log_dir: &Path) -> Option<InlineSlot<'_>> {
-        if !self.has_slots {
-            return None;
-        }
-        match self.try_enter(self.dir(log_dir)?) {
-            SlotAttempt::Granted(inside) => Some(inside),
-            SlotAttempt::Busy | SlotAttempt::Stuck => None,
-        }
-    }
-
     /// Returns `None` for a directory that the gate does not guard. Work that `waits_for_disk`, such as a
     /// sync, always goes to the pool.
     pub async fn pass(&self, log_dir: &Path, waits_for_disk: bool) -> Option<Pass<'_>> {
@@ -363,15 +367,50 @@ impl DiskGate {
         self.run(log_dir, true, work)
     }
 
-    /// Waits until the directory may hold one more thread of the pool.
-    pub(crate) async fn pool_turn(&self, log_dir: &Path) -> PoolTurn {
-        match self.dir(log_dir) {
-            Some(dir) => PoolTurn(dir.pooled.clone().acquire_owned().await.ok()),
-            None => PoolTurn(None),
-        }
+    /// Runs `work` inline, unless no slot is free or it `is_slow`. That question is asked within the slot.
+    #[doc(hidden)]
+    pub async fn run_unless_slow<T: Send + 'static>(
+        &self,
+        log_dir: &Path,
+        is_slow: impl FnOnce() -> bool,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let has_slot = match self.inline_slot(log_dir).await {
+            Some(_slot) if !is_slow() => return Some(work()),
+            slot => slot.is_some(),
+        };
+        Box::pin(self.run_on_pool(log_dir, has_slot, work)).await
     }
 
-    /// For a caller that has a turn of the pool already. `None` means that the work must use that turn.
+    /// Runs work that got no slot, or that `is_slow`. Returns `None` if the runtime shuts down first.
+    pub(crate) async fn run_on_pool<T: Send + 'static>(
+        &self,
+        log_dir: &Path,
+        is_slow: bool,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let turn = match is_slow {
+            true => self.slow_turn(log_dir).await,
+            false => self.pool_turn(log_dir).await,
+        };
+        turn.start(work).await
+    }
+
+    /// Waits until the directory may hold one more thread of the pool.
+    pub(crate) fn pool_turn(&self, log_dir: &Path) -> impl Future<Output = PoolTurn> + use<> {
+        PoolTurn::among(self.dir(log_dir).map(|dir| dir.pooled.clone()))
+    }
+
+    /// Like `pool_turn`, for work that is known to wait for the disk.
+    pub(crate) fn slow_turn(&self, log_dir: &Path) -> impl Future<Output = PoolTurn> + use<> {
+        PoolTurn::among(self.dir(log_dir).map(|dir| dir.slow_turns.clone()))
+    }
+
+    pub(crate) fn turn_to_read_ahead(&self, log_dir: &Path) -> impl Future<Output = PoolTurn> + use<> {
+        PoolTurn::among(self.dir(log_dir).map(|dir| dir.turns_to_read_ahead.clone()))
+    }
+
+    /// Waits for a slot while others make progress. `None` means that the work has to go to the pool.
     pub(crate) async fn inline_slot(&self, log_dir: &Path) -> Option<InlineSlot<'_>> {
         if !self.has_slots {
             return None;

@@ -7,7 +7,7 @@ use crate::error_map::replica_error;
 use crate::waiting::purgatory::NewBytes;
 use crate::{ACKS_ALL, ReplicaError};
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend, NO_TICKET, TAKE_TICKET};
-use kavka_log::{CopiedBatches, CopyError, UnifiedLog};
+use kavka_log::{CopiedBatches, CopyError, PlannedAppend, UnifiedLog};
 use kavka_protocol::{ApiError, ErrorCode};
 
 #[derive(Default)]
@@ -36,6 +36,16 @@ impl From<ReplicaError> for CopyRefusal {
 }
 
 impl Partition {
+    /// True if the append must not run on a thread that partitions share.
+    pub(crate) fn copy_may_wait(&self, append: &CopyAppend) -> bool {
+        let log = self.log.load();
+        // A new log start replaces files.
+        log.syncs_appends()
+            || append.log_start > log.log_start_offset()
+            || self.may_sync_in_write()
+            || log.copy_may_wait(&PlannedAppend::of(&append.batches))
+    }
+
     /// Writes and syncs. The answer holds only once `is_replicated` says so of its epoch and its log end.
     pub(crate) fn append_copy(&self, append: &CopyAppend) -> Result<CopyAnswer, CopyRefusal> {
         let batches = CopiedBatches::check(append);

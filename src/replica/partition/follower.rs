@@ -15,7 +15,7 @@ use super::missed_compaction::FirstCopy;
 use super::replacement::Replacement;
 use crate::ReplicaError;
 use crate::fetcher::{FollowerPosition, LogChange, LogUpdate};
-use kavka_log::{LogError, UnifiedLog};
+use kavka_log::{LogError, PlannedAppend, UnifiedLog};
 use kavka_record::{Batches, NO_PARTITION_LEADER_EPOCH};
 use kavka_telemetry::error;
 
@@ -50,6 +50,21 @@ impl Following {
 }
 
 impl Partition {
+    /// True if the update must not run on a thread that partitions share, apart from `flush.messages`.
+    pub(crate) fn update_may_wait(&self, change: &LogChange) -> bool {
+        if self.may_swap_logs() || self.may_sync_in_write() || self.handover.lock().is_repairing() {
+            return true;
+        }
+        let log = self.log.load();
+        match change {
+            LogChange::Start => has_tail_without_epoch(&log),
+            LogChange::Diverged(_) | LogChange::OutOfRange { .. } => true,
+            // A rising log start replaces files, for hundreds of partitions at once, and can empty the log.
+            LogChange::Append { log_start_offset, .. } if *log_start_offset > log.log_start_offset() => true,
+            LogChange::Append { records, .. } => log.replication_may_wait(&PlannedAppend::of(records)),
+        }
+    }
+
     /// Applies the update and returns where to fetch next. `None` means that the fetcher has to pause.
     ///
     /// A response can arrive late. It counts only if the leader epoch and the offset of its request are still
@@ -151,8 +166,7 @@ impl Partition {
                 }
                 return Ok(appended?);
             }
-            // Old message formats have no epochs to find a divergence by, so only committed records are safe.
-            LogChange::Start if epoch_of_last_record(log).is_none() && log.high_watermark() < end_offset => {
+            LogChange::Start if has_tail_without_epoch(log) => {
                 self.truncate(following, log, log.high_watermark())?;
             }
             LogChange::Start => return Ok(()),
@@ -274,6 +288,11 @@ fn is_for_present_end(update: &LogUpdate, log: &UnifiedLog) -> bool {
     let is_stale_truncation = !matches!(update.change, LogChange::Append { .. })
         && update.last_fetched_epoch != epoch_of_last_record(log);
     fetch_offset == log.log_end_offset() && !is_stale_truncation
+}
+
+/// Old message formats have no epochs to find a divergence by, so only committed records are safe.
+fn has_tail_without_epoch(log: &UnifiedLog) -> bool {
+    log.high_watermark() < log.log_end_offset() && epoch_of_last_record(log).is_none()
 }
 
 fn corrupt(reason: &str) -> LogError {

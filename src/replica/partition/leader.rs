@@ -13,8 +13,8 @@ use crate::waiting::purgatory::NewBytes;
 use crate::{ACKS_ALL, ReplicaError};
 use kavka_log::producer_state::BatchStart;
 use kavka_log::{
-    AppendOrigin, LogAppendInfo, LogError, TransactionCheck, UnifiedLog, ValidatedAppend, VerificationGuard,
-    VerificationRequest,
+    AppendOrigin, LogAppendInfo, LogError, PlannedAppend, TransactionCheck, UnifiedLog, ValidatedAppend,
+    VerificationGuard, VerificationRequest,
 };
 use kavka_record::BatchHeader;
 use kavka_record::effort::Allowance;
@@ -48,7 +48,23 @@ impl Partition {
         let batch = self
             .log()
             .validate(records.clone(), origin, now_ms, &Allowance::unlimited());
+        self.prepare_append(&batch.plan());
         self.append_validated(batch, required_acks, expected_epoch, now_ms, check)
+    }
+
+    /// True if the append must not run on a thread that partitions share, apart from `flush.messages`.
+    pub(crate) fn append_may_wait(&self, plan: &PlannedAppend) -> bool {
+        self.may_sync_in_write() || self.log.load().append_may_wait(plan)
+    }
+
+    /// Does the waiting of a leader's append beforehand, without `role`, so that all else goes on.
+    pub(crate) fn prepare_append(&self, plan: &PlannedAppend) {
+        let log = self.log.load();
+        if log.append_may_wait(plan) && self.is_leader() {
+            // The periodic check must find this if it hangs.
+            self.list_for_check();
+            log.prepare_append(plan);
+        }
     }
 
     /// The rest of `append_as_leader`. An error of the role comes before one of the validation.

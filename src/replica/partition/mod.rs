@@ -9,6 +9,7 @@
 //! | `unsynced_appends` | keeps the high watermark below what `flush.messages` has yet to sync |
 //! | `refused_batches` | answers the batches that were in flight behind a refused one |
 //! | `read` | Fetch, for consumers and followers |
+//! | `cold_fetch` | keeps a Fetch from waiting for the disk where others would wait with it |
 //! | `confirmation` | proves by fresh fetches that this broker still leads |
 //! | `offsets` | ListOffsets and OffsetForLeaderEpoch |
 //! | `follower` | applies what the fetcher got from the leader |
@@ -34,6 +35,7 @@
 //! 4. `ticket` is held while a copy append is written.
 //! 5. The other locks are never held during file work, so any thread may take them.
 
+mod cold_fetch;
 mod confirmation;
 pub(crate) mod copies;
 mod follower;
@@ -49,7 +51,7 @@ mod replacement;
 mod tiered;
 mod unsynced_appends;
 
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
@@ -70,7 +72,6 @@ use unsynced_appends::UnsyncedAppends;
 use crate::context::ReplicationContext;
 use crate::isr::handover::Handover;
 use crate::isr::replica_state::PartitionState;
-use crate::log_dirs::disk_gate::{DiskGate, InlineSlot};
 use crate::metrics::ClientTraffic;
 use crate::waiting::purgatory::WaitList;
 use crate::{ReplicaError, TopicIdPartition, throttle};
@@ -130,6 +131,8 @@ pub struct Partition {
     pub(crate) fruitless_joins: AtomicU32,
     /// The metadata makes this broker the leader, but the log has to be compared with remote storage first.
     awaited_leadership: Mutex<Option<Arc<PartitionRegistration>>>,
+    /// See `cold_fetch`.
+    read_ahead_from: AtomicI64,
     is_listed_for_check: AtomicBool,
     is_throttled_as_leader: AtomicBool,
     is_throttled_as_follower: AtomicBool,
@@ -165,6 +168,7 @@ impl Partition {
             has_led: AtomicBool::default(),
             fruitless_joins: AtomicU32::default(),
             awaited_leadership: Mutex::default(),
+            read_ahead_from: AtomicI64::new(cold_fetch::NOT_READ_AHEAD),
             is_listed_for_check: AtomicBool::default(),
             is_throttled_as_leader: AtomicBool::default(),
             is_throttled_as_follower: AtomicBool::default(),
@@ -191,9 +195,9 @@ impl Partition {
         self.log.load_full()
     }
 
-    /// The right to work on this partition's files on this thread, if the gate grants it at once.
-    pub(crate) fn free_slot<'a>(&self, gate: &'a DiskGate) -> Option<InlineSlot<'a>> {
-        gate.free_slot(self.log.load().parent_path())
+    /// True while some thread reads or writes the partition's files.
+    pub(crate) fn is_at_work(&self) -> bool {
+        self.role.is_locked()
     }
 
     /// Puts another log in the place of the present one. The caller reports the change to `waiters`.

@@ -10,7 +10,8 @@ use super::Partition;
 use crate::isr::replica_state::{PartitionState, UNKNOWN_BROKER_EPOCH};
 use crate::sessions::idle_fetches::{IdleFetchesGuard, LastRequestTime};
 use crate::{DivergingEpoch, FetchIsolation, FetchParams, FetchPartition, FetchPartitionData, ReplicaError};
-use kavka_log::{FetchDataInfo, LogError, UnifiedLog};
+use kavka_io::no_wait;
+use kavka_log::{FetchDataInfo, LogError, LogOffsetMetadata, UnifiedLog};
 use kavka_telemetry::debug;
 
 /// How much room the response has left for a partition.
@@ -38,6 +39,38 @@ pub struct PartitionRead {
     pub is_downloading: bool,
 }
 
+#[derive(Clone, Copy)]
+pub(super) enum ReadMode<'a> {
+    /// The read may wait for the disk. The end of a download from remote storage wakes the waker, if any.
+    Waiting(Option<&'a Waker>),
+    Cached,
+    /// The read finds no records, although the log has the offset.
+    Skipping,
+}
+
+impl<'a> ReadMode<'a> {
+    /// Returns `None` if `read` would have to wait, and may not.
+    #[inline]
+    fn find(
+        self,
+        offset: i64,
+        read: impl FnOnce() -> Result<FetchDataInfo, LogError>,
+    ) -> Option<Result<FetchDataInfo, LogError>> {
+        match self {
+            Self::Waiting(_) => Some(read()),
+            Self::Cached => no_wait::attempt(read),
+            Self::Skipping => Some(Ok(FetchDataInfo::empty(LogOffsetMetadata::offset_only(offset)))),
+        }
+    }
+
+    fn waker(self) -> Option<&'a Waker> {
+        match self {
+            Self::Waiting(waker) => waker,
+            Self::Cached | Self::Skipping => None,
+        }
+    }
+}
+
 impl Partition {
     /// A fetch that has waited reads again with `is_first_read` false. The follower's position was noted at
     /// the first read, and is not noted again.
@@ -61,16 +94,37 @@ impl Partition {
         is_first_read: bool,
         waker: Option<&Waker>,
     ) -> Result<PartitionRead, ReplicaError> {
-        let _role = self.role.read();
+        let read = self.fetch_in_mode(params, request, limits, is_first_read, ReadMode::Waiting(waker))?;
+        // A read that may wait always has a result.
+        read.ok_or(ReplicaError::RequestTimedOut)
+    }
+
+    /// Returns `None` if the read would have to wait, and may not. It has then noted nothing of the fetch.
+    pub(super) fn fetch_in_mode(
+        &self,
+        params: &FetchParams,
+        request: &FetchPartition,
+        limits: ReadLimits,
+        is_first_read: bool,
+        mode: ReadMode<'_>,
+    ) -> Result<Option<PartitionRead>, ReplicaError> {
+        let role = match mode {
+            ReadMode::Waiting(_) => Some(self.role.read()),
+            ReadMode::Cached | ReadMode::Skipping => self.role.try_read(),
+        };
+        if role.is_none() {
+            return Ok(None);
+        }
         let log = self.log.load();
         let read = match params.is_from_follower() {
-            true => self.fetch_for_follower(&log, params, request, limits, is_first_read),
-            false => self.fetch_for_consumer(&log, params, request, limits, waker),
+            true => self.fetch_for_follower(&log, params, request, limits, is_first_read, mode),
+            false => self.fetch_for_consumer(&log, params, request, limits, mode),
         };
         match read {
             // The offset may lie below the local log, and in remote storage.
             Err(error @ ReplicaError::Log(LogError::OffsetOutOfRange { .. })) => self
-                .fetch_remote(&log, params, request.fetch_offset, limits, waker)
+                .fetch_remote(&log, params, request.fetch_offset, limits, mode.waker())
+                .map(Some)
                 .ok_or(error),
             read => read,
         }
@@ -82,8 +136,8 @@ impl Partition {
         params: &FetchParams,
         request: &FetchPartition,
         limits: ReadLimits,
-        waker: Option<&Waker>,
-    ) -> Result<PartitionRead, ReplicaError> {
+        mode: ReadMode<'_>,
+    ) -> Result<Option<PartitionRead>, ReplicaError> {
         let state = self.checked_state(request.current_leader_epoch, !params.allow_follower)?;
         let preferred = self.preferred_read_replica(&state, params, request);
         drop(state);
@@ -94,17 +148,20 @@ impl Partition {
             None => data.diverging_epoch = self.diverging_epoch(log, request)?,
         }
         if preferred.is_some() || data.diverging_epoch.is_some() {
-            return Ok(PartitionRead::urgent(data));
+            return Ok(Some(PartitionRead::urgent(data)));
         }
         let (offset, isolation) = (request.fetch_offset, params.isolation);
-        let found = match params.hides_fillers() {
+        let read = || match params.hides_fillers() {
             true => log.read_without_fillers(offset, limits.max_bytes, isolation, limits.min_one_batch),
             false => log.read(offset, limits.max_bytes, isolation, limits.min_one_batch),
         };
-        if let Some(read) = self.fetch_damaged(log, params, request.fetch_offset, &found, limits, waker) {
-            return Ok(read);
+        let Some(found) = mode.find(offset, read) else {
+            return Ok(None);
+        };
+        if let Some(read) = self.fetch_damaged(log, params, offset, &found, limits, mode.waker()) {
+            return Ok(Some(read));
         }
-        Ok(PartitionRead::of(log, data, found?, params.isolation, limits))
+        Ok(Some(PartitionRead::of(log, data, found?, isolation, limits)))
     }
 
     fn preferred_read_replica(
@@ -128,13 +185,14 @@ impl Partition {
         request: &FetchPartition,
         limits: ReadLimits,
         is_first_read: bool,
-    ) -> Result<PartitionRead, ReplicaError> {
+        mode: ReadMode<'_>,
+    ) -> Result<Option<PartitionRead>, ReplicaError> {
         let is_in_sync = self.check_is_follower(params.replica_id, request)?;
         if let diverging_epoch @ Some(_) = self.diverging_epoch(log, request)? {
-            return Ok(PartitionRead::urgent(FetchPartitionData {
+            return Ok(Some(PartitionRead::urgent(FetchPartitionData {
                 diverging_epoch,
                 ..offsets_of(log)
-            }));
+            })));
         }
         // The leader throttle holds back only followers outside the ISR.
         let is_held_back = !is_in_sync
@@ -144,22 +202,22 @@ impl Partition {
                 .leader_throttle
                 .lock()
                 .holds_back_fetch(self.context.now_ms(), params.max_wait_ms);
-        let limits = if is_held_back { ReadLimits::NOTHING } else { limits };
+        let gets_nothing = is_held_back || matches!(mode, ReadMode::Skipping);
+        let limits = if gets_nothing { ReadLimits::NOTHING } else { limits };
         // Taken before the read, so that a concurrent append does not make the follower look slow.
         let leader_end_offset = log.log_end_offset();
-        let found = log.read(
-            request.fetch_offset,
-            limits.max_bytes,
-            params.isolation,
-            limits.min_one_batch,
-        );
+        let offset = request.fetch_offset;
+        let read = || log.read(offset, limits.max_bytes, params.isolation, limits.min_one_batch);
+        let Some(found) = mode.find(offset, read) else {
+            return Ok(None);
+        };
         if let Err(LogError::CorruptRecord { .. }) = found {
             // One byte is enough to cover the batch at this offset.
             self.look_for_damage(log, request.fetch_offset, 1);
         }
         // Such a fetch is not recorded: at a gap, the disk would place the follower behind that gap already.
         if let Some(read) = self.fetch_damaged(log, params, request.fetch_offset, &found, limits, None) {
-            return Ok(read);
+            return Ok(Some(read));
         }
         let found = found?;
         if is_first_read {
@@ -173,7 +231,7 @@ impl Partition {
         let has_urgent_news = self.record_answer(params.replica_id, &read.data);
         // A follower that is held back gets no records, so older segments are no reason to answer it at once.
         read.is_urgent = has_urgent_news || (read.is_urgent && !is_held_back);
-        Ok(read)
+        Ok(Some(read))
     }
 
     /// Verifies these records in the log, and has the next periodic check look at the partition. A leader

@@ -48,7 +48,7 @@ impl Partition {
 
     /// True if the next fetched records may end in a swap of the logs, which syncs. This never waits: while
     /// an update holds the lock, the answer is true.
-    pub(crate) fn may_swap_logs(&self) -> bool {
+    pub(super) fn may_swap_logs(&self) -> bool {
         self.updating
             .try_lock()
             .is_none_or(|following| following.replacement.is_some())

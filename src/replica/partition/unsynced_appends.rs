@@ -7,11 +7,15 @@
 //! replicated, or a position from before a truncation could become the high watermark.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Mutex, RwLockWriteGuard};
 
 use super::Partition;
 use kavka_log::{LogError, LogOffsetMetadata, UnifiedLog};
+
+/// Without a move, each append holds the lock `mirror` for far less than this.
+const MIRROR_PATIENCE: Duration = Duration::from_millis(1);
 
 /// Tells one append from the others.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -77,8 +81,12 @@ impl Partition {
     /// True if a write may have to wait for a sync. That is so while `lock_role`, which syncs, holds `role`.
     /// It is also so while the replica moves to another log directory: the future log (`mirror`) then gets
     /// each append too, and may sync it.
-    pub(crate) fn may_sync_in_write(&self) -> bool {
-        let may_have_mirror = || self.mirror.try_lock().is_none_or(|mirror| mirror.is_some());
+    pub(super) fn may_sync_in_write(&self) -> bool {
+        let may_have_mirror = || {
+            self.mirror
+                .try_lock_for(MIRROR_PATIENCE)
+                .is_none_or(|mirror| mirror.is_some())
+        };
         self.role.try_read().is_none() || may_have_mirror()
     }
 

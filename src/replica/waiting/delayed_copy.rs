@@ -9,7 +9,7 @@ pub use crate::partition::copies::CopyRefusal;
 use crate::waiting::purgatory::{Watermark, wait_for_all};
 use crate::{Partition, ReplicaError, ReplicaManager};
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
-use kavka_log::TopicPartition;
+use kavka_log::{PlannedAppend, TopicPartition};
 use kavka_record::effort::BRIEF_WORK_MAX;
 
 /// What a byte costs, for its checksum and its write.
@@ -22,6 +22,11 @@ pub struct WrittenCopy {
 }
 
 impl WrittenCopy {
+    fn write(partition: Arc<Partition>, append: &CopyAppend) -> Result<Self, CopyRefusal> {
+        let answer = partition.append_copy(append)?;
+        Ok(Self { partition, answer })
+    }
+
     fn is_replicated(&self) -> Result<bool, ReplicaError> {
         self.partition
             .is_replicated(self.answer.leader_epoch, self.answer.log_end)
@@ -61,29 +66,28 @@ impl ReplicaManager {
                 }
             };
             let (log, cost) = (partition.log(), append.batches.len() as u64 * WORK_PER_BYTE);
-            // A new log start syncs the file of leader epochs.
-            let syncs = log.syncs_appends() || append.log_start > log.log_start_offset();
+            if cost <= BRIEF_WORK_MAX {
+                // Many brief appends add up to long work.
+                work += cost;
+                if work > BRIEF_WORK_MAX {
+                    tokio::task::yield_now().await;
+                    work = cost;
+                }
+                if let Some(_slot) = self.gate.inline_slot(log.parent_path()).await
+                    && !partition.copy_may_wait(&append)
+                {
+                    jobs.push(Either::Left(ready(Some(WrittenCopy::write(partition, &append)))));
+                    continue;
+                }
+            }
+            // These jobs run side by side.
             let write = move || {
-                partition
-                    .append_copy(&append)
-                    .map(|answer| WrittenCopy { partition, answer })
+                partition.prepare_append(&PlannedAppend::of(&append.batches));
+                WrittenCopy::write(partition, &append)
             };
-            if syncs || cost > BRIEF_WORK_MAX {
-                // These jobs run side by side.
-                jobs.push(Either::Right(
-                    self.gate.pool_turn(log.parent_path()).await.start(write),
-                ));
-                continue;
-            }
-            // Many brief appends add up to long work.
-            work += cost;
-            if work > BRIEF_WORK_MAX {
-                tokio::task::yield_now().await;
-                work = cost;
-            }
-            jobs.push(Either::Left(ready(
-                self.gate.run_quick(log.parent_path(), write).await,
-            )));
+            jobs.push(Either::Right(
+                self.gate.slow_turn(log.parent_path()).await.start(write),
+            ));
         }
         let mut results = Vec::with_capacity(jobs.len());
         for job in jobs {

@@ -100,10 +100,13 @@ impl FetchedPartition {
         })
     }
 
-    /// Reads the partition. The caller has passed the disk gate.
-    fn read(&mut self, partition: Arc<Partition>, params: &FetchParams, limits: ReadLimits, kind: PassKind) {
-        let events = partition.waiters.events();
-        let read = partition.fetch_records(params, &self.answer.request, limits, kind == PassKind::First);
+    /// `events` is the number of the partition's events before the read.
+    fn set_read(
+        &mut self,
+        partition: Arc<Partition>,
+        events: u64,
+        read: Result<PartitionRead, ReplicaError>,
+    ) {
         for traffic in partition.traffic() {
             traffic.fetches.count(read.as_ref().err());
         }
@@ -308,65 +311,46 @@ impl ReplicaManager {
                 min_one_batch: pass.bytes == 0,
             };
             if !fetched.is_enough_for(kind) {
-                let refused_by_gate = self.read_at_once(fetched, params, limits, kind);
-                if let Some(partition) = refused_by_gate {
-                    Box::pin(self.read_through_gate(fetched, partition, params.clone(), limits, kind)).await;
-                }
+                self.read_one(fetched, params, limits, kind == PassKind::First)
+                    .await;
             }
             pass.add(fetched);
         }
         pass
     }
 
-    /// Reads on this thread. Returns `None` if `fetched` then has its data or its error. If the disk may
-    /// block the worker, the disk gate forbids the read, and this returns the partition for
-    /// `read_through_gate`.
-    fn read_at_once(
+    /// Reads on this thread, unless the disk is stalled or the records are cold.
+    async fn read_one(
         &self,
         fetched: &mut FetchedPartition,
         params: &FetchParams,
         limits: ReadLimits,
-        kind: PassKind,
-    ) -> Option<Arc<Partition>> {
+        is_first: bool,
+    ) {
         let id = fetched.answer.partition.resolved();
         let id = id.ok_or(ReplicaError::UnknownTopicId);
         let partition = id.and_then(|id| self.partition_of_topic(&id, ReplicaError::InconsistentTopicId));
         let partition = match partition {
             Ok(partition) => partition,
-            Err(error) => {
-                fetched.fail(error);
-                return None;
-            }
+            Err(error) => return fetched.fail(error),
         };
         #[cfg(test)]
         self.context.counters.fetch_reads.add(1);
-        let Some(_slot) = partition.free_slot(&self.gate) else {
-            return Some(partition);
-        };
-        fetched.read(partition, params, limits, kind);
-        None
-    }
-
-    /// Waits until the disk gate lets the read run, here or on the blocking pool.
-    async fn read_through_gate(
-        &self,
-        fetched: &mut FetchedPartition,
-        partition: Arc<Partition>,
-        params: FetchParams,
-        limits: ReadLimits,
-        kind: PassKind,
-    ) {
-        let (answer, log) = (&fetched.answer, partition.log());
-        // The job must own the partition. An unread one stands in, and stays if the runtime shuts down.
-        let unread = FetchedPartition::unread(answer.partition.clone(), answer.request, fetched.place);
-        let mut taken = std::mem::replace(fetched, unread);
-        let work = move || {
-            taken.read(partition, &params, limits, kind);
-            taken
-        };
-        if let Some(read) = self.gate.run_quick(log.parent_path(), work).await {
-            *fetched = read;
+        let (request, log) = (fetched.answer.request, partition.log());
+        let slot = self.gate.inline_slot(log.parent_path()).await;
+        let (events, has_slot) = (partition.waiters.events(), slot.is_some());
+        let at_once = |_slot| partition.fetch_at_once(&self.gate, params, &request, limits, is_first);
+        if let Some(read) = slot.and_then(at_once) {
+            return fetched.set_read(partition, events, read);
         }
+        let (reading, params) = (partition.clone(), params.clone());
+        let work = move || reading.fetch_records(&params, &request, limits, is_first);
+        let read = Box::pin(self.gate.run_on_pool(log.parent_path(), has_slot, work)).await;
+        fetched.set_read(
+            partition,
+            events,
+            read.unwrap_or(Err(ReplicaError::RequestTimedOut)),
+        );
     }
 
     /// Counts the bytes of `answers` for the metrics and the replication throttle. It is for a fetch with

@@ -478,3 +478,43 @@ async fn no_partitions_are_answered_at_once() {
     assert!(result.is_empty());
     assert_eq!(waited, Duration::ZERO);
 }
+
+/// Broker 1 leads `cold` and `warm`, which have a record each. Reads of `cold` hang.
+fn with_cold_topic(isr: &[i32]) -> Arc<Fixture> {
+    let fixture = Fixture::new();
+    for (number, name) in [(0, "cold"), (1, "warm")] {
+        fixture.publish(&topic(name, id(number), &[NODE, 2], isr));
+        fixture.fill(name, b"value");
+    }
+    let reads = kavka_io::stalling_disk::StallingCall::Read;
+    fixture.stalls.stall("/data/cold-0".as_ref(), reads);
+    Arc::new(fixture)
+}
+
+/// The runtime has one thread, so a read that hung on it would end the test.
+#[tokio::test]
+async fn consumer_waits_for_cold_records_on_another_thread() {
+    let fixture = with_cold_topic(&[NODE]);
+    let cold = spawn_fetch(&fixture, consumer(0, 1), vec![fetch_from("cold", 0)]);
+    let warm = spawn_fetch(&fixture, consumer(0, 1), vec![fetch_from("warm", 0)]);
+    assert!(warm.await.unwrap().0[0].1.records_size() > 0);
+    fixture.stalls.release();
+    assert!(cold.await.unwrap().0[0].1.records_size() > 0);
+}
+
+#[tokio::test]
+async fn fetch_of_a_follower_skips_cold_records_until_they_are_read_ahead() {
+    for isr in [&[NODE][..], &[NODE, 2]] {
+        let fixture = with_cold_topic(isr);
+        let both = vec![fetch_from("cold", 0), fetch_from("warm", 0)];
+        let (answers, _) = spawn_fetch(&fixture, follower(2, 600_000), both).await.unwrap();
+        let has_records = answers
+            .iter()
+            .map(|(_, data)| (data.error.is_none(), data.records_size() > 0));
+        assert_eq!(Vec::from_iter(has_records), [(true, false), (true, true)]);
+        let cold = spawn_fetch(&fixture, follower(2, 600_000), vec![fetch_from("cold", 0)]);
+        until_waiting(&fixture, "cold", 1).await;
+        fixture.stalls.release();
+        assert!(cold.await.unwrap().0[0].1.records_size() > 0);
+    }
+}

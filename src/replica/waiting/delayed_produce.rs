@@ -5,7 +5,8 @@
 //! time, and so do the partitions of a request and the requests of a connection.
 //!
 //! A batch is validated before any lock is taken. If that turns out to be long work, it begins again on the
-//! blocking pool. The request waits for it, so the batches of a connection keep their order.
+//! blocking pool. The request waits for it, so the batches of a connection keep their order. It also waits
+//! for an append that needs the disk, as for a roll. Its other partitions then prepare theirs side by side.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -24,7 +25,10 @@ use crate::waiting::purgatory::{Watermark, wait_for_all};
 use crate::{ACKS_ALL, Partition, ReplicaError, ReplicaManager, TopicIdPartition};
 use kavka_concepts::copy_append::MARK;
 use kavka_log::validator::{RECORD_ERRORS_MAX, ValidationError};
-use kavka_log::{AppendOrigin, LogAppendInfo, LogError, TopicPartition, TransactionCheck, VerificationGuard};
+use kavka_log::{
+    AppendOrigin, LogAppendInfo, LogError, PlannedAppend, TopicPartition, TransactionCheck, UnifiedLog,
+    VerificationGuard,
+};
 use kavka_protocol::internal_topics;
 use kavka_record::BatchHeader;
 use kavka_record::effort::{BRIEF_WORK_MAX, Effort};
@@ -175,6 +179,15 @@ struct Written {
     partition: Arc<Partition>,
     leader_epoch: i32,
     syncing: Option<Syncing>,
+}
+
+/// What the appends of a request have done so far.
+#[derive(Default)]
+struct RequestWork {
+    /// The work on this thread since it was last given up.
+    spent: u64,
+    /// An append has had to wait for the disk.
+    has_waited: bool,
 }
 
 /// The batches of a request. Most have only one.
@@ -389,12 +402,20 @@ impl ReplicaManager {
         admit: impl Fn(&TopicIdPartition) -> Result<(AppendOrigin, TransactionCheck), ReplicaError>,
     ) -> Appended {
         let mut appended = Appended::done(Results::with_capacity(entries.len()));
-        let (mut work, mut record_errors_left) = (0, RECORD_ERRORS_MAX);
-        for (id, records) in entries {
+        let (mut work, mut record_errors_left) = (RequestWork::default(), RECORD_ERRORS_MAX);
+        let (mut entries, mut are_prepared) = (entries.into_iter(), false);
+        loop {
+            if work.has_waited && !are_prepared {
+                are_prepared = true;
+                Box::pin(self.prepare_appends(entries.as_slice())).await;
+            }
+            let Some((id, records)) = entries.next() else {
+                break;
+            };
             // Many brief batches add up to long work.
-            if work >= BRIEF_WORK_MAX {
+            if work.spent >= BRIEF_WORK_MAX {
                 tokio::task::yield_now().await;
-                work = 0;
+                work.spent = 0;
             }
             let mut result = match admit(&id) {
                 Err(error) => AppendResult::failed(error),
@@ -421,6 +442,25 @@ impl ReplicaManager {
             appended.deadline = Some(Instant::now() + Duration::from_millis(timeout_ms));
         }
         appended
+    }
+
+    /// Partitions that were created together also roll together, so one wait for the disk announces more.
+    async fn prepare_appends(&self, entries: &[(TopicIdPartition, Bytes)]) {
+        let mut jobs = Vec::new();
+        for (id, records) in entries {
+            let Ok(partition) = self.partition_of_topic(id, ReplicaError::UnknownTopicId) else {
+                continue;
+            };
+            let (plan, log_dir) = (PlannedAppend::of(records), partition.log().parent_dir());
+            let slot = self.gate.inline_slot(&log_dir).await;
+            if slot.is_some_and(|_slot| partition.append_may_wait(&plan)) {
+                let turn = self.gate.slow_turn(&log_dir).await;
+                jobs.push(turn.start(move || partition.prepare_append(&plan)));
+            }
+        }
+        for job in jobs {
+            job.await;
+        }
     }
 
     /// Notes a batch that is refused because its partition is not yet known or led here. No later batch of
@@ -455,7 +495,7 @@ impl ReplicaManager {
         records: Bytes,
         required_acks: i16,
         (origin, check): (AppendOrigin, TransactionCheck),
-        work: &mut u64,
+        work: &mut RequestWork,
     ) -> (AppendResult, Option<Written>) {
         let partition = match self.partition_of_topic(id, ReplicaError::UnknownTopicId) {
             Ok(partition) => partition,
@@ -468,7 +508,7 @@ impl ReplicaManager {
         let (appending, now_ms) = (partition.clone(), self.clock.now_ms());
         let validated = Effort::Brief.attempt(|allowance| {
             let batch = log.validate(records.clone(), origin, now_ms, allowance);
-            *work += allowance.spent();
+            work.spent += allowance.spent();
             batch
         });
         let mut syncing = None;
@@ -476,10 +516,12 @@ impl ReplicaManager {
             // The log syncs its appends, and the response will wait for that. So only the write is awaited
             // here.
             Some(batch) if log.syncs_appends() && required_acks != 0 => {
+                let plan = batch.plan();
                 let write = move |partition: &Partition| {
                     partition.write_validated(batch, required_acks, None, now_ms, &check)
                 };
-                let written = Box::pin(self.write_and_start_sync(appending, log.parent_path(), write)).await;
+                let written =
+                    Box::pin(self.write_and_start_sync(appending, log.parent_path(), plan, write)).await;
                 match written {
                     Some(Ok((info, job))) => {
                         syncing = job;
@@ -492,14 +534,11 @@ impl ReplicaManager {
             // The log does not sync, or `acks=0` has no response that could wait for the sync. The sync is
             // then a part of this append, so that it slows the producer down and its failure is reported.
             Some(batch) => {
-                let append = move || appending.append_validated(batch, required_acks, None, now_ms, &check);
-                let (log_dir, syncs) = (log.parent_path(), log.syncs_appends());
-                // An append that syncs waits for the disk, so it never runs on this thread in an inline slot.
-                let slot = if syncs { None } else { self.gate.free_slot(log_dir) };
-                match slot {
-                    Some(_slot) => Some(append()),
-                    None => Box::pin(self.gate.run(log_dir, syncs, append)).await,
-                }
+                let plan = batch.plan();
+                let append = move |partition: &Partition| {
+                    partition.append_validated(batch, required_acks, None, now_ms, &check)
+                };
+                self.run_append(appending, &log, plan, work, append).await
             }
             // The validation was too long for this thread.
             None => {
@@ -509,6 +548,7 @@ impl ReplicaManager {
                 let append = move |effort: Effort| {
                     let batch = effort
                         .attempt(|allowance| log.validate(records.clone(), origin, now_ms, allowance))?;
+                    appending.prepare_append(&batch.plan());
                     Some(appending.append_validated(batch, required_acks, None, clock.now_ms(), &check))
                 };
                 Box::pin(self.gate.run_long(&log_dir, append)).await
@@ -519,6 +559,32 @@ impl ReplicaManager {
         finish_append(id, partition, appended, syncing)
     }
 
+    /// Appends on this thread, unless that may wait for the disk. Returns `None` if the runtime shuts down.
+    async fn run_append<T: Send + 'static>(
+        &self,
+        partition: Arc<Partition>,
+        log: &UnifiedLog,
+        plan: PlannedAppend,
+        work: &mut RequestWork,
+        append: impl FnOnce(&Partition) -> T + Send + 'static,
+    ) -> Option<T> {
+        let mut is_slow = false;
+        if !log.syncs_appends()
+            && let Some(_slot) = self.gate.inline_slot(log.parent_path()).await
+        {
+            is_slow = partition.append_may_wait(&plan);
+            if !is_slow {
+                return Some(append(&partition));
+            }
+        }
+        work.has_waited |= is_slow;
+        let job = move || {
+            partition.prepare_append(&plan);
+            append(&partition)
+        };
+        Box::pin(self.gate.run_on_pool(log.parent_path(), is_slow, job)).await
+    }
+
     /// Returns when the batch has its offsets, or `None` if the runtime shuts down first.
     ///
     /// The connection's next request waits for this, so the write stays on this thread if it can. Nothing is
@@ -527,11 +593,12 @@ impl ReplicaManager {
         &self,
         partition: Arc<Partition>,
         log_dir: &Path,
+        plan: PlannedAppend,
         write: impl FnOnce(&Partition) -> Result<(LogAppendInfo, Option<DueSync>), ReplicaError> + Send + 'static,
     ) -> Option<Result<(LogAppendInfo, Option<Syncing>), ReplicaError>> {
         let turn = self.gate.pool_turn(log_dir).await;
         if let Some(slot) = self.gate.inline_slot(log_dir).await
-            && !partition.may_sync_in_write()
+            && !partition.append_may_wait(&plan)
         {
             let written = write(&partition);
             drop(slot);
@@ -540,14 +607,17 @@ impl ReplicaManager {
         }
         // Otherwise one job on the pool writes and syncs, and reports the offsets in between.
         let (sender, has_offsets) = oneshot::channel();
-        let job = turn.start(move || match write(&partition) {
-            Ok((info, due)) => {
-                let _ = sender.send(Ok(info));
-                due.map_or(Ok(()), |due| partition.sync(due))
-            }
-            Err(error) => {
-                let _ = sender.send(Err(error));
-                Ok(())
+        let job = turn.start(move || {
+            partition.prepare_append(&plan);
+            match write(&partition) {
+                Ok((info, due)) => {
+                    let _ = sender.send(Ok(info));
+                    due.map_or(Ok(()), |due| partition.sync(due))
+                }
+                Err(error) => {
+                    let _ = sender.send(Err(error));
+                    Ok(())
+                }
             }
         });
         match has_offsets.await {

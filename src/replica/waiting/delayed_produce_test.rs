@@ -644,3 +644,54 @@ async fn sync_that_fails_at_a_change_of_the_role_fails_its_append() {
     assert!(partition.sync(due).is_err());
     assert_eq!(partition.log().high_watermark(), 0);
 }
+
+/// The runtime has one thread, so a sync that hung on it would end the test.
+#[tokio::test]
+async fn partitions_of_a_request_sync_their_rolls_side_by_side_while_others_go_on() {
+    let (fixture, names) = (Fixture::new(), ["a", "b", "c", "d", "other"]);
+    for (number, name) in (0..).zip(names) {
+        fixture.publish(&topic(name, id(number), &[NODE], &[NODE]));
+        fixture.fill(name, b"value");
+    }
+    fixture.clock.advance(30 * 86_400_000);
+    let mut builder = kavka_record::BatchBuilder::new(Default::default());
+    builder.append(fixture.manager.clock.now_ms(), None, Some(b"value"), &[]);
+    let rolling = builder.build().unwrap();
+    // The first partition shows that the request has to wait. It has its gap mark, so it does not hang.
+    let first = fixture.manager.get_partition(&topic_partition("a")).unwrap();
+    first.prepare_append(&PlannedAppend::of(&rolling));
+    fixture
+        .stalls
+        .stall("/data".as_ref(), kavka_io::stalling_disk::StallingCall::Sync);
+    let entry = |name| (TopicIdPartition::new(uuid::Uuid::nil(), name, 0), rolling.clone());
+    let (entries, guards) = (
+        Vec::from_iter(names[..4].iter().copied().map(entry)),
+        Default::default(),
+    );
+    let meanwhile = async {
+        while fixture.stalls.hanging() < 3 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        fixture.fill("other", b"value");
+        assert!(
+            fixture
+                .manager
+                .get_partition(&topic_partition("b"))
+                .unwrap()
+                .log()
+                .write_in_progress()
+                .is_some()
+        );
+        fixture.stalls.release();
+    };
+    let (appended, ()) = tokio::join!(
+        fixture.manager.append_records(1000, 1, false, entries, &guards),
+        meanwhile
+    );
+    assert!(
+        appended
+            .results()
+            .iter()
+            .all(|(_, result)| result.base_offset == 1)
+    );
+}
