@@ -2,10 +2,13 @@
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 
 use tokio::sync::Notify;
 
@@ -16,6 +19,7 @@ use kavka_api::Broker;
 use kavka_config::KafkaConfig;
 use kavka_io::sim_disk::{SimDisk, SimOperation};
 use kavka_io::sim_network::{HostId, SimNetwork};
+use kavka_io::threads::allowing_syncs;
 use kavka_server::ServerError;
 
 pub const NEVER: i64 = i64::MAX;
@@ -35,6 +39,8 @@ pub struct Machine {
     /// The log directories that fail, each with true if it can still be read. They fail only while the node
     /// runs, so that the invariants can still read them.
     pub broken_dirs: BTreeMap<PathBuf, bool>,
+    /// How long a sync of its disk takes, and the share of reads that miss the page cache.
+    pub slowness: (Duration, u8),
 }
 
 pub struct RunningNode {
@@ -81,6 +87,7 @@ impl Machine {
             ended_ms: 0,
             may_fail: false,
             broken_dirs: BTreeMap::new(),
+            slowness: Default::default(),
         }
     }
 
@@ -95,9 +102,12 @@ impl Machine {
         );
         process.spawn(async move {
             let on_built = |services| drop(shared.services.set(services));
-            let exit =
-                kavka_server::run_simulated(config, disk, clock, bucket, on_built, shared.stop.notified())
-                    .await;
+            let stop = shared.stop.notified();
+            let mut life = pin!(kavka_server::run_simulated(
+                config, disk, clock, bucket, on_built, stop
+            ));
+            // The main task starts and stops the node, and no partition waits for it meanwhile.
+            let exit = poll_fn(|context| allowing_syncs(true, || life.as_mut().poll(context))).await;
             shared.exit.replace(Some(exit));
         });
         self.node = Some(RunningNode {
@@ -117,7 +127,8 @@ impl Machine {
                 let offset_ms = self.wall_offset_ms.load(Ordering::Relaxed);
                 self.disk.set_now_ms(WALL_CLOCK_START_MS + now_ms() + offset_ms);
                 self.disk.set_broken(self.broken_dirs.clone());
-                node.process.run();
+                self.disk.set_slowness(self.slowness.0, self.slowness.1);
+                allowing_syncs(false, || node.process.run());
                 self.disk.set_broken(BTreeMap::new());
                 return true;
             }

@@ -16,7 +16,8 @@
 //! prints the faults and the changes of partitions that led to it.
 //!
 //! Of a node, only the sockets are replaced (`network/simulated.rs`). A turn of a thread is atomic here, so
-//! the simulation finds no races between threads.
+//! the simulation finds no races between threads. On a slow disk, the time of a turn's syncs passes after it.
+//! A sync in work that partitions share fails the run (`threads::allowing_syncs`).
 
 mod bucket;
 mod faults;
@@ -37,6 +38,8 @@ mod tiering_test;
 mod timings;
 mod workloads;
 mod world;
+
+use std::time::Duration;
 
 use super::isolation::Isolated;
 use bucket::Mood;
@@ -88,6 +91,9 @@ fn simulate_with_operator(seed: u64) {
 fn run(mut setup: Setup, choose: fn(&Setup) -> Vec<Box<dyn Workload>>) {
     setup.timings = timings::draw(&setup);
     let mut world = World::start(setup);
+    for machine in world.machines.values_mut() {
+        machine.slowness = (Duration::from_millis(pick(&[0, 2, 2, 10])), pick(&[0, 5, 30]));
+    }
     let has_tiers = world.setup.tiers.is_some();
     let (workloads, mut activities) = (choose(&world.setup), Activities::default());
     for topic in workloads.iter().flat_map(|workload| workload.topics()) {
@@ -201,6 +207,37 @@ fn advice_deletes_stored_records_if_the_store_serves_no_damage() {
         1,
         "a disk or the store has each record",
     );
+}
+
+#[test]
+fn roll_in_a_task_fails_the_run() {
+    let simulation = Isolated::new(|_seed| {
+        let mut world = World::start(Setup::random());
+        let (id, name) = (world.setup.brokers[0], workloads::producers::PLAIN.partition(0));
+        world.complete("a record is written", async move |mut client| {
+            client
+                .create_topic(workloads::producers::PLAIN, || vec![id])
+                .await;
+            let (name, mut producer) = (
+                workloads::producers::PLAIN.partition(0),
+                client.new_producer().await,
+            );
+            client
+                .produce_until_acknowledged(&name, &mut producer, &[(None, Some(0))])
+                .await;
+        });
+        let node = world.node(id).unwrap();
+        let log = node
+            .services()
+            .unwrap()
+            .replica_manager
+            .log_manager()
+            .get(&name)
+            .unwrap();
+        node.process.spawn(async move { log.roll() });
+        world.run_for(100);
+    });
+    simulation.expect_violation(0, "work that partitions share syncs");
 }
 
 #[test]
