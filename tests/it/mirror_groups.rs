@@ -100,6 +100,9 @@ fn topic_that_waits_keeps_no_group_from_its_floor_and_no_log_from_its_start() {
     mirror.expect("verify --topics views", 1, &["views could not be compared"]);
     wait_for(&new, "get-offsets --topic orders --time earliest", "orders:0:2");
     assert_eq!(offsets(&new, "billing"), [2]);
+    mirror.kill();
+    change(&old, "add", "topic", "admin@orders");
+    mirror.expect("verify --topics orders", 1, &["with it the positions on it"]);
 }
 
 #[test]

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    COPYING_POSITIONS, GroupsHere, Positions, PositionsRead, TopicIds, about_own_offset, hidden_groups,
-    offset_in, read, stored, stored_at,
+    COPYING_POSITIONS, Group, GroupsHere, Positions, PositionsRead, TopicIds, about_own_offset,
+    hidden_groups, offset_in, read, stored, stored_at,
 };
 use crate::completeness::{Judgement, Kind, Part};
 use crate::error::At;
-use crate::reading::{answer_for, some_offsets};
+use crate::reading::{answer_for, hidden_topics, some_offsets};
 use crate::survey::is_taken_back;
 use crate::{Mirror, MirrorResult, Patterns};
 use kavka_cluster_client::mirror_state::{Phase, State};
@@ -27,6 +27,27 @@ impl Mirror {
             judgement.add(Kind::Excluded, Part::Groups, text);
         }
         Ok(judgement)
+    }
+
+    /// A coordinator silently leaves out the positions on a topic that the user may not describe. So that
+    /// right is checked after they were read.
+    async fn source_positions(
+        &self,
+        known: BTreeSet<Group>,
+        topics: &TopicIds,
+        judgement: &mut Judgement,
+    ) -> MirrorResult<PositionsRead> {
+        let read = self
+            .settings
+            .selection
+            .read_positions(&self.source, known, topics);
+        let read = read.await.at_source()?;
+        let names = topics.keys().map(String::as_str).collect();
+        for name in hidden_topics(&self.source, names).await.at_source()? {
+            let text = format!("The source hides {name} from this user, and with it the positions on it.");
+            judgement.add(Kind::Unseen, Part::Groups, text);
+        }
+        Ok(read)
     }
 
     /// Also returns the destination's positions. Each thing is read before that which it follows, so that it
@@ -93,10 +114,8 @@ impl Mirror {
             return Ok(judgement);
         }
         let source = self
-            .settings
-            .selection
-            .read_positions(&self.source, BTreeSet::new(), &topics);
-        let source = source.await.at_source()?;
+            .source_positions(BTreeSet::new(), &topics, &mut judgement)
+            .await?;
         judgement.seen(Part::Groups, "Some positions", source.check().at_source());
         let groups = Vec::from_iter(source.positions.keys().cloned());
         let here = read(&self.destination, &groups, &topics).await;
@@ -154,12 +173,7 @@ impl Mirror {
             );
         }
         let known = stored(&self.state(), &topics).into_keys().collect();
-        let source = self
-            .settings
-            .selection
-            .read_positions(&self.source, known, &topics)
-            .await
-            .at_source()?;
+        let source = self.source_positions(known, &topics, &mut judgement).await?;
         let began = Instant::now();
         let here = loop {
             let (here, risks) = self.risks_of_skipping(&source.positions, &topics).await?;
