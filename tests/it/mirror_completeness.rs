@@ -324,8 +324,7 @@ fn dead_promotion_and_a_source_that_is_made_anew_after_one_are_losses() {
     mirror.start("promote --force --topics orders");
     // It then waits three seconds for the copier's last commits.
     wait_until("the topic is sealed", || {
-        let segment = fs::read(new.data().join("_kavka_mirrors-0/00000000000000000000.log"));
-        String::from_utf8_lossy(&segment.unwrap()).contains("sealing")
+        values(&new, "_kavka_mirrors").contains("sealing")
     });
     mirror.kill();
     for line in ["verify", "check"] {
@@ -333,8 +332,11 @@ fn dead_promotion_and_a_source_that_is_made_anew_after_one_are_losses() {
     }
     mirror.expect("promote --force --topics orders", 0, &[]);
     run(&old, "topics --delete --topic orders");
+    wait_until("the broker has dropped it", || {
+        !run(&old, "topics --list").contains("orders")
+    });
     create_topics(&old, "orders");
-    produce(&old, "orders", "late").unwrap();
+    wait_until("it takes a record", || produce(&old, "orders", "late").is_ok());
     mirror.start("run");
     Operator::at(&new).sees("mirror_incomplete", "made anew at the source");
     Operator::at(&new).sees("mirror_loss", "from offset 0 on");
