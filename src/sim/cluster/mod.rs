@@ -213,10 +213,11 @@ fn advice_deletes_stored_records_if_the_store_serves_no_damage() {
 fn roll_in_a_task_fails_the_run() {
     let simulation = Isolated::new(|_seed| {
         let mut world = World::start(Setup::random());
-        let (id, name) = (world.setup.brokers[0], workloads::producers::PLAIN.partition(0));
+        let brokers = world.setup.brokers.clone();
+        let (id, name) = (brokers[0], workloads::producers::PLAIN.partition(0));
         world.complete("a record is written", async move |mut client| {
             client
-                .create_topic(workloads::producers::PLAIN, || vec![id])
+                .create_topic(workloads::producers::PLAIN, || brokers.clone())
                 .await;
             let (name, mut producer) = (
                 workloads::producers::PLAIN.partition(0),
