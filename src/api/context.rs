@@ -15,6 +15,8 @@ use super::refused::Sender;
 use super::request::RequestHead;
 use super::topics_in_creation::AutoTopicCreation;
 use super::unsent::UnsentDeliveries;
+use kavka_activity::clients::{ClientTable, Tally};
+use kavka_activity::trail::AuditTrail;
 use kavka_client::ControllerChannel;
 use kavka_client_metrics::ClientMetrics;
 use kavka_concepts::node_report::{CONSOLE_CLIENT_ID, STATUS_CLIENT_ID};
@@ -78,6 +80,12 @@ pub struct Broker {
     pub listener_use: ListenerUse,
     #[doc(hidden)]
     pub rehearse: Rehearse,
+    #[doc(hidden)]
+    pub to_controllers: kavka_client::Connector,
+    #[doc(hidden)]
+    pub clients: Arc<ClientTable>,
+    #[doc(hidden)]
+    pub audit: Arc<AuditTrail>,
 }
 
 /// Has the node with the id rehearse its start, and returns the obstacles. That is this node, or a controller
@@ -192,11 +200,21 @@ pub struct LastContext {
     /// True once the connection has produced or consumed.
     pub(super) has_worked: bool,
     idempotent_partition: Option<PartitionKey>,
+    tally: Option<Arc<Tally>>,
 }
 
 impl LastContext {
     /// An idle connection does not keep a longer client id.
     const CLIENT_ID_BYTES_MAX: usize = 256;
+
+    /// An empty one, for a connection whose requests count in `tally`.
+    #[doc(hidden)]
+    pub fn counting_in(tally: Option<Arc<Tally>>) -> Self {
+        Self {
+            tally,
+            ..Self::default()
+        }
+    }
 
     pub(super) fn client_id(&self) -> Option<&StrBytes> {
         self.context.as_ref()?.client_id.as_ref()
@@ -218,7 +236,12 @@ impl LastContext {
     ) -> Box<RequestContext> {
         let mut context = match self.context.take() {
             Some(last) if Arc::ptr_eq(&last.connection, connection) => last,
-            _ => return Box::new(RequestContext::new(broker, connection, head, api_version)),
+            _ => {
+                let mut context = Box::new(RequestContext::new(broker, connection, head, api_version));
+                context.tally = self.tally.clone();
+                context.name_client_in_tally();
+                return context;
+            }
         };
         context.api_key = head.api_key;
         context.api_version = api_version;
@@ -227,6 +250,7 @@ impl LastContext {
         if context.client_id != head.client_id {
             context.client_id = head.client_id;
             context.listener_view.take();
+            context.name_client_in_tally();
         }
         context.now_ms = broker.clock.now_ms();
         context
@@ -269,6 +293,8 @@ pub struct RequestContext {
     pub(super) listener_view: OnceLock<Arc<ListenerView>>,
     /// A produce leaves this for [`LastContext::take_idempotent_partition`].
     pub(super) idempotent_partition: OnceLock<PartitionKey>,
+    /// It is `None` for a request that has no connection of its own.
+    pub(super) tally: Option<Arc<Tally>>,
 }
 
 impl RequestContext {
@@ -294,6 +320,16 @@ impl RequestContext {
             unsent: None,
             listener_view: OnceLock::new(),
             idempotent_partition: OnceLock::new(),
+            tally: None,
+        }
+    }
+
+    #[cold]
+    pub(super) fn name_client_in_tally(&self) {
+        let Some(tally) = &self.tally else { return };
+        tally.set_client_id(self.client_id_or_empty());
+        if let Some(client) = self.connection.client_information.get() {
+            tally.set_library(&client.software_name, &client.software_version);
         }
     }
 

@@ -17,6 +17,7 @@
 //! | `cluster/` | versions and features, envelopes, what nodes tell the active controller |
 //! | `quorum/` | KRaft |
 //! | `clients/` | the metrics that clients push |
+//! | `changes/` | no handlers, but what the audit trail gets of each request that is a change |
 //!
 //! The other modules are the machinery. Each imports only those listed below it, and only `table` imports
 //! handlers.
@@ -37,6 +38,7 @@
 //! ```
 
 mod before_login;
+mod changes;
 pub(crate) mod clients;
 pub mod cluster;
 pub(crate) mod configs;

@@ -7,6 +7,8 @@ use std::fmt::Display;
 use bytes::{Buf, Bytes};
 
 use super::request_error::RequestError;
+use kavka_concepts::activity::ActivityRequest;
+use kavka_protocol::messages::DescribeClusterRequest;
 use kavka_protocol::{ApiKey, Decodable, StrBytes, java_text, layout};
 
 /// One request may carry this many array elements. Each takes about 200 bytes once it is decoded.
@@ -107,6 +109,16 @@ fn unsigned_varint(frame: &mut Bytes) -> Option<u32> {
 pub fn decode<T: Decodable>(api_key: ApiKey, version: i16, body: Bytes) -> Result<T, RequestError> {
     let mut body = checked_body(api_key, version, body)?;
     T::decode(&mut body, version).map_err(|error| unreadable(api_key, version, &error))
+}
+
+/// Returns the question of `kavka clients` or `kavka changes`, if the request carries one.
+#[inline]
+pub(crate) fn activity_request(api_key: ApiKey, version: i16, body: &Bytes) -> Option<ActivityRequest> {
+    if api_key != ApiKey::DescribeCluster {
+        return None;
+    }
+    let request: DescribeClusterRequest = decode(api_key, version, body.clone()).ok()?;
+    ActivityRequest::in_request(&request.unknown_tagged_fields)?.ok()
 }
 
 fn unreadable(api_key: ApiKey, version: i16, reason: &dyn Display) -> RequestError {

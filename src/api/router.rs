@@ -65,6 +65,11 @@ impl Router {
         &self.broker.refusals
     }
 
+    #[doc(hidden)]
+    pub fn broker(&self) -> &Broker {
+        &self.broker
+    }
+
     /// Ends what lives only as long as its connection.
     pub fn on_connection_closed(&self, connection: &ConnectionContext) {
         self.broker.share_partitions.on_connection_closed(connection.id);
@@ -101,6 +106,7 @@ impl Router {
         }
         let mut context = last.take_for(&self.broker, connection, head, api_version);
         context.unsent = unsent;
+        context.count_request();
         if bulk::is_bulky(&context, &frame) {
             return Box::pin(self.bulk.handle(row, *context, frame, size)).await;
         }

@@ -9,6 +9,7 @@
 //! A topic is *marked* while its own `max.message.bytes` is 27. It then takes only *copy appends*, by which a
 //! mirror writes batches at given offsets. A *copy ticket* is the number that lets one writer do that.
 
+pub mod activity;
 pub mod client_quotas;
 mod config_resource;
 pub mod copy_append;

@@ -1,9 +1,10 @@
-//! What the console and the schema registry may read directly from the node that serves them, without sending
-//! it a request.
+//! What the console and the schema registry may read from the node that serves them, or tell it, without
+//! sending it a request.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use super::activity::changes::Change;
 use kavka_config::Endpoint;
 use kavka_metrics::Distribution;
 use kavka_security::acl::{AccessControlEntry, AclFilter, AclOperation, ClientIdentity, ResourceType};
@@ -15,6 +16,9 @@ pub trait NodeView: Send + Sync {
     fn advertised(&self) -> &[Endpoint];
 
     fn totals(&self) -> ClientTotals;
+
+    /// Adds a change or a login to the node's audit trail.
+    fn audit(&self, event: Change);
 
     /// True if the broker might refuse every connection from this address. With `None`, true if it might do
     /// so for some address.

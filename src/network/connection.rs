@@ -31,6 +31,8 @@ use super::peer_watch::PeerWatch;
 use super::pending::{InFlightLimits, PendingAnswers};
 use super::request_metrics::{RequestMetrics, TimedRequest};
 use super::sendfile::write_frame;
+use kavka_activity::clients::{OpenTally, Tally};
+use kavka_activity::trail;
 use kavka_api::reply::EncodeError;
 use kavka_api::{Answer, ConnectionContext, LastContext, RequestError, ResponseFrame};
 use kavka_io::seldom::Seldom;
@@ -145,6 +147,8 @@ pub struct ServedConnection {
     /// True once a request has got no answer, because the peer had closed. The peer's later requests are
     /// still handled, but their answers are not written, because no answer may follow a lost one.
     pub(super) has_lost_answer: bool,
+    /// What it has done, for `kavka clients`. A connection to a node has one while it runs.
+    pub(super) tally: Option<Arc<Tally>>,
 }
 
 /// What a running request borrows. It is kept apart from `ServedConnection`, which must stay free to write
@@ -166,17 +170,28 @@ impl ServedConnection {
                 None => std::future::pending().await,
             }
         };
+        let router = self.handler.router();
+        let open = router.map(|router| OpenTally::new(&router.broker().clients, self.context.id));
+        self.tally = open.as_ref().map(|OpenTally(tally)| tally.clone());
         // Eviction and the idle timeout interrupt every wait, even a write to a peer that does not read.
         let max_idle = self.max_idle;
         let activity = Activity::new(self.bytes_moved.clone(), usage.clone());
         let mut pending = PendingAnswers::new(self.in_flight);
-        let interrupted = pin!(async {
+        let closed = async {
+            match &open {
+                Some(OpenTally(tally)) => tally.closed_by_administrator().await,
+                None => std::future::pending().await,
+            }
+        };
+        // A client that floods uses up tokio's budget in each poll, and must be interrupted all the same.
+        let interrupted = pin!(tokio::task::unconstrained(async {
             tokio::select! {
                 biased;
                 () = evicted => ConnectionEnd::Evicted,
+                () = closed => ConnectionEnd::Write(io::Error::other("an administrator has closed the connection")),
                 () = activity.idle_for(max_idle) => ConnectionEnd::Idle,
             }
-        });
+        }));
         let end = tokio::select! {
             biased;
             end = self.serve_and_finish(&activity, &mut pending) => end,
@@ -193,7 +208,27 @@ impl ServedConnection {
                 router.refusals().count_connection(listener, address, reason);
             }
         }
+        let failed_login = match end {
+            ConnectionEnd::Login(_) => Some("SASL"),
+            ConnectionEnd::Handshake(_) if end.is_misbehaviour() => Some("TLS"),
+            _ => None,
+        };
+        if let Some(mechanism) = failed_login {
+            self.audit_login(mechanism, Err(end.reason_to_report().unwrap_or_default()));
+        }
         end
+    }
+
+    /// `result` has the user, or else why the login has failed.
+    pub(super) fn audit_login(&self, mechanism: &str, result: Result<String, String>) {
+        if let Some(router) = self.handler.router() {
+            let event = trail::login(mechanism, &self.context.listener_name, self.host(), result);
+            router.broker().audit.record(event);
+        }
+    }
+
+    fn host(&self) -> String {
+        self.context.peer.ip().to_canonical().to_string()
     }
 
     async fn serve_and_finish(&mut self, activity: &Activity, pending: &mut PendingAnswers) -> ConnectionEnd {
@@ -215,6 +250,7 @@ impl ServedConnection {
         activity: &Activity,
         pending: &mut PendingAnswers,
     ) -> Result<(), ConnectionEnd> {
+        let uses_tls = self.tls.is_some();
         if let Some(tls) = self.tls.take() {
             Box::pin(self.handshake(&tls)).await?;
         }
@@ -223,6 +259,10 @@ impl ServedConnection {
         if let Some(usage) = &self.usage {
             usage.finish_login();
         }
+        if let Some(tally) = &self.tally {
+            let user = self.context.principal.to_string();
+            tally.set_login(&user, self.host(), &self.context.listener_name, uses_tls);
+        }
         // All connections share the channel of this signal. So the wait begins once, not for each request.
         let mut shutdown = self.shutdown.clone();
         let stopped = pin!(super::wait_for_signal(&mut shutdown));
@@ -230,7 +270,7 @@ impl ServedConnection {
         let handler = self.handler.clone();
         let mut dispatcher = Dispatcher {
             handler: &*handler,
-            last_context: LastContext::default(),
+            last_context: LastContext::counting_in(self.tally.clone()),
         };
         loop {
             self.handle_arrived_requests(&mut dispatcher, pending, activity.last())
@@ -277,7 +317,7 @@ impl ServedConnection {
             drop(memory);
             self.finish(pending).await?;
             // The kept context has the old principal, and would keep the login from storing the new one.
-            dispatcher.last_context = LastContext::default();
+            dispatcher.last_context = LastContext::counting_in(self.tally.clone());
             return self.log_in(Some(bytes)).await;
         }
         self.request_bytes.set_complete(bytes.len());

@@ -687,6 +687,7 @@ impl Acceptor {
             shutdown: self.shutdown.clone(),
             in_flight: shared.in_flight,
             has_lost_answer: false,
+            tally: None,
         }
     }
 

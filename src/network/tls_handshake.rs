@@ -9,6 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::connection::{ConnectionEnd, ServedConnection};
+use kavka_security::Principal;
 use kavka_security::tls::{HandshakeError, ListenerTls};
 
 /// Kafka's clients do not wait longer than this either (`socket.connection.setup.timeout.max.ms`).
@@ -25,6 +26,9 @@ impl ServedConnection {
         };
         let error = match accepted {
             Ok(Ok(principal)) => {
+                if self.sasl.is_none() && principal != Principal::anonymous() {
+                    self.audit_login("TLS", Ok(principal.to_string()));
+                }
                 // No request has been handled yet, so nothing else holds the context.
                 Arc::get_mut(&mut self.context)
                     .ok_or(ConnectionEnd::Panicked)?

@@ -9,7 +9,8 @@ pub const LOG_REPORTS_TAG: i32 = 27_489;
 pub const HEALTH_TAG: i32 = 27_480;
 /// In ApiVersions: whether a controller has ever been part of a quorum.
 pub const FOUNDING_TAG: i32 = 27_481;
-/// In DescribeCluster and DescribeQuorum: the question for a node's troubles, and its report.
+/// In DescribeCluster and DescribeQuorum: the question for a node's troubles, and its report. In
+/// OffsetFetch: since when each offset has not moved.
 pub const REPORT_TAG: i32 = 27_482;
 /// In DescribeShareGroupOffsets: the question for a group's records in flight, and its answer.
 pub const IN_FLIGHT_TAG: i32 = 27_483;
@@ -22,3 +23,5 @@ pub const REHEARSAL_TAG: i32 = 27_485;
 pub const COPY_TAG: i32 = 27_486;
 /// In a partition of Produce: the batches of a copy append.
 pub const COPIED_BATCHES_TAG: i32 = 27_487;
+/// In DescribeCluster: a question of `kavka clients` or `kavka changes`, and its answer.
+pub const ACTIVITY_TAG: i32 = 27_488;

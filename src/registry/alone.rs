@@ -9,6 +9,7 @@ use super::cluster::Identity;
 use super::port::RegistryPort;
 use super::remote;
 use super::service::{Registry, RegistrySettings};
+use kavka_activity::trail::{AuditSettings, AuditTrail};
 use kavka_cluster_client::{ClientSettings, Properties};
 use kavka_concepts::web_port::ListenAddress;
 use kavka_config::ConfigError;
@@ -129,13 +130,21 @@ impl LoneRegistry {
     }
 
     /// Returns when a signal has stopped it.
-    pub async fn serve(self, connections_max: usize) -> io::Result<()> {
+    pub async fn serve(mut self, connections_max: usize) -> io::Result<()> {
         let mut signals = StopSignals::listen()?;
         info!("The schema registry is at {}", self.settings.identity.url());
+        let clock = Arc::new(SystemClock::new());
+        let trail = AuditTrail::start(
+            AuditSettings::ONLY_LOG,
+            clock.clone(),
+            &tokio::runtime::Handle::current(),
+        )?;
+        let auditor = trail.clone();
+        self.settings.auditor = Box::new(move |event| auditor.record(event));
         let registry = Registry::new(
             self.settings,
             self.client,
-            Arc::new(SystemClock::new()),
+            clock,
             remote::forwarder(self.ssl_keys),
         );
         let connections_per_port = connections_max / self.ports.len();
@@ -153,6 +162,7 @@ impl LoneRegistry {
         }
         // Leaving the instances' group spares the others the wait for this one's session timeout.
         registry.leave().await;
+        trail.finish().await;
         Ok(())
     }
 }

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 use super::api::Caller;
+use super::auditing::RequestOrigin;
 use super::remote::{RemoteError, RemoteRegistry};
 use super::service::Registry;
 use super::{ApiRequest, ApiResponse, subject};
@@ -206,7 +207,7 @@ enum WayToRegistry {
         gave_up_at: Arc<Mutex<Option<Instant>>>,
     },
     /// The registry's connections belong to its runtime, so a request must run there.
-    InProcess(Arc<Registry>, Handle, Caller),
+    InProcess(Arc<Registry>, Handle, Caller, RequestOrigin),
 }
 
 impl RegistryClient {
@@ -240,8 +241,13 @@ impl RegistryClient {
         self
     }
 
-    pub(super) fn in_process(registry: Arc<Registry>, runtime: Handle, caller: Caller) -> Self {
-        Self(WayToRegistry::InProcess(registry, runtime, caller))
+    pub(super) fn in_process(
+        registry: Arc<Registry>,
+        runtime: Handle,
+        caller: Caller,
+        origin: RequestOrigin,
+    ) -> Self {
+        Self(WayToRegistry::InProcess(registry, runtime, caller, origin))
     }
 
     /// Returns the subjects in sorted order.
@@ -423,7 +429,7 @@ impl RegistryClient {
                 instances,
                 gave_up_at,
             } => look_up_remotely(instances, &gave_up_at, &request)?,
-            WayToRegistry::InProcess(_, runtime, _) => runtime.block_on(self.exchange(request))?,
+            WayToRegistry::InProcess(_, runtime, ..) => runtime.block_on(self.exchange(request))?,
         };
         body_of(&response)
     }
@@ -434,8 +440,9 @@ impl RegistryClient {
                 let exchange = threads::spawn_blocking(move || first_answer(&instances, &request));
                 exchange.await.map_err(|_| RegistryCallError::Stopped)?
             }
-            WayToRegistry::InProcess(registry, runtime, caller) => {
-                let exchange = runtime.spawn(async move { registry.handle(request, caller).await });
+            WayToRegistry::InProcess(registry, runtime, caller, origin) => {
+                let exchange =
+                    runtime.spawn(async move { registry.handle_from(origin, request, caller).await });
                 exchange.await.map_err(|_| RegistryCallError::Stopped)
             }
         }

@@ -9,6 +9,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use super::api::Permissions;
+use super::auditing::RequestOrigin;
 use super::client::RegistryClient;
 use super::gate::UserOfNode;
 use super::service::Registry;
@@ -81,7 +82,12 @@ impl OwnRegistry {
                 address: guest.address,
             })
         });
-        Ok(RegistryClient::in_process(registry, runtime, caller))
+        let origin = RequestOrigin {
+            user: guest.user.map(|name| Principal::user(name.to_owned())),
+            address: guest.address,
+            listener: "console",
+        };
+        Ok(RegistryClient::in_process(registry, runtime, caller, origin))
     }
 
     /// Returns the user whose ACLs apply, or `None` if the port too lets everybody do everything.

@@ -16,7 +16,9 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::api::Permissions;
+use super::auditing::PORT_NAME;
 use super::error::{Code, RegistryResult};
+use kavka_activity::trail;
 use kavka_client::{Address, Connector, LoginFailure};
 use kavka_cluster_client::{ClientSettings, Cluster, ClusterError, Route};
 use kavka_concepts::node_view::NodeView;
@@ -73,7 +75,7 @@ impl Gate {
         &self,
         header: Option<&HeaderValue>,
         address: IpAddr,
-    ) -> RegistryResult<Arc<dyn Permissions>> {
+    ) -> RegistryResult<Arc<UserOfNode>> {
         // An address to which `max.connections.per.ip` allows no connection is kept out of the registry too.
         // As in the console, a client on the node's own machine is exempt.
         if !address.is_loopback() && self.node.may_shut_out(Some(address)) {
@@ -134,6 +136,10 @@ impl Gate {
         if let Some(principal) = self.known_login(&digest) {
             return Ok(principal);
         }
+        let audit = |result| {
+            self.node
+                .audit(trail::login("Basic", PORT_NAME, client.to_string(), result))
+        };
         let logins = self
             .listener
             .mechanisms
@@ -155,13 +161,16 @@ impl Gate {
             }
             let principal = Principal::user(user);
             self.remember_login(digest, &principal);
+            audit(Ok(principal.to_string()));
             return Ok(principal);
         }
         // The broker logs the refusal too, but with the registry's address, and not with the client's.
         if REFUSALS.admits_now() {
             info!(%client, "the broker refused a login to the schema registry");
         }
-        Err(Code::NoLogin.because("The broker refused this name or password."))
+        let reason = "The broker refused this name or password.";
+        audit(Err(reason.to_owned()));
+        Err(Code::NoLogin.because(reason))
     }
 }
 

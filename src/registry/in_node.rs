@@ -142,6 +142,8 @@ impl NodeRegistry {
         let mut client = ClientSettings::without_bootstrap(connector, self.settings.request_timeout);
         client.bootstrap.push(own);
         info!("The schema registry is at {}", self.settings.identity.url());
+        let audited_node = node.clone();
+        self.settings.auditor = Box::new(move |event| audited_node.audit(event));
         let registry = Registry::new(
             self.settings,
             client,

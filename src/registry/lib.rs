@@ -5,6 +5,7 @@
 //! in_node, alone   the two ways to start it: the settings of a node, or Confluent's properties
 //! port, gate       HTTP with its bounds; logins, and what the ACLs allow
 //! service          the way of a request: answer it, forward it, or write it
+//! auditing         puts changes into the audit trail
 //! cluster/         follows the topic, appends to it, and takes part in the election
 //! api/             what a request means, given the state (pure)
 //! state, records   the subjects in memory, and the JSON of the topic (pure)
@@ -28,6 +29,7 @@
 
 pub mod alone;
 mod api;
+mod auditing;
 pub mod client;
 mod cluster;
 pub mod copying;

@@ -15,6 +15,8 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::api::Permissions;
+use super::auditing::{PORT_NAME, RequestOrigin};
 use super::error::{Code, RegistryError, RegistryResult};
 use super::gate::Gate;
 use super::service::Registry;
@@ -116,17 +118,24 @@ impl PortHandler {
         if head.headers.contains_key(header::ORIGIN) && ![Method::GET, Method::HEAD].contains(&head.method) {
             return Err(Code::Forbidden.because("The registry takes no changes from web pages."));
         }
-        let caller = match &self.gate {
-            Some(gate) => {
-                let peer = head
-                    .extensions
-                    .get::<ConnectionEnds>()
-                    .map(|ends| ends.peer.ip().to_canonical());
-                let peer = peer.ok_or_else(|| Code::Forbidden.because("The client's address is unknown."))?;
-                Some(gate.admit(head.headers.get(header::AUTHORIZATION), peer).await?)
-            }
+        let address = head
+            .extensions
+            .get::<ConnectionEnds>()
+            .map(|ends| ends.peer.ip().to_canonical());
+        let address = address.ok_or_else(|| Code::Forbidden.because("The client's address is unknown."))?;
+        let user = match &self.gate {
+            Some(gate) => Some(
+                gate.admit(head.headers.get(header::AUTHORIZATION), address)
+                    .await?,
+            ),
             None => None,
         };
+        let origin = RequestOrigin {
+            user: user.as_ref().map(|user| user.principal.clone()),
+            address,
+            listener: PORT_NAME,
+        };
+        let caller = user.map(|user| user as Arc<dyn Permissions>);
         // A body of unknown length counts as the largest that is allowed.
         let size = match body.size_hint().upper() {
             Some(size) => usize::try_from(size).unwrap_or(usize::MAX),
@@ -150,7 +159,7 @@ impl PortHandler {
             method: head.method,
             body: body.map_err(|_| too_large())?,
         };
-        self.within_budget(self.registry.handle(request, caller).await)
+        self.within_budget(self.registry.handle_from(origin, request, caller).await)
     }
 
     /// Refuses a large answer for which `large_answers` has no room. Otherwise the permits become part of the

@@ -13,10 +13,12 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use super::api::{ApiRequest, ApiResponse, Call, Caller, Decider, Defaults, Outcome};
+use super::auditing::{AuditedCall, Auditor, RequestOrigin};
 use super::cluster::{Appended, Identity, Member, Store, TopicSettings, Writer};
 use super::error::{Code, RegistryResult};
 use super::state::State;
 use kavka_cluster_client::{ClientSettings, Cluster};
+use kavka_concepts::activity::changes::Deed;
 use kavka_io::clock::Clock;
 use kavka_io::threads;
 use kavka_metrics::lower_priority;
@@ -46,6 +48,7 @@ pub struct RegistrySettings {
     pub(crate) group: String,
     pub(crate) identity: Identity,
     pub(crate) defaults: Defaults,
+    pub(crate) auditor: Auditor,
     /// The other instances notice the end of this one after this time.
     pub session_timeout: Duration,
     /// The limit for one request to a broker. A call with its retries has twice as long.
@@ -63,6 +66,7 @@ impl RegistrySettings {
             group: "schema-registry".to_owned(),
             identity,
             defaults: Defaults::default(),
+            auditor: Box::new(drop),
             // This is the shortest that brokers allow by default.
             session_timeout: Duration::from_secs(6),
             request_timeout: Duration::from_secs(5),
@@ -83,6 +87,7 @@ pub struct Registry {
     defaults: Defaults,
     clock: Arc<dyn Clock>,
     forwarder: Forwarder,
+    auditor: Auditor,
     /// `leader.eligibility`: this instance may be elected as the writer.
     is_eligible: bool,
     /// The limit for a whole change, including the wait for an election.
@@ -116,6 +121,7 @@ impl Registry {
                 settings.session_timeout,
             ),
             defaults: settings.defaults,
+            auditor: settings.auditor,
             clock,
             forwarder,
             write_timeout: 2 * settings.session_timeout + 2 * settings.request_timeout,
@@ -164,13 +170,41 @@ impl Registry {
         }
     }
 
+    /// Answers a request, and records it in the audit trail if it is a change.
+    pub(crate) async fn handle_from(
+        self: &Arc<Self>,
+        origin: RequestOrigin,
+        request: ApiRequest,
+        caller: Caller,
+    ) -> ApiResponse {
+        let mut audited = AuditedCall {
+            auditor: &self.auditor,
+            origin,
+            is_forwarded: request.is_forwarded,
+            deed: None,
+            response: None,
+        };
+        let answer = self.answer(request, caller, &mut audited.deed).await;
+        audited
+            .response
+            .insert(answer.unwrap_or_else(ApiResponse::from))
+            .clone()
+    }
+
+    #[cfg(any(test, feature = "testing"))]
     pub async fn handle(self: &Arc<Self>, request: ApiRequest, caller: Caller) -> ApiResponse {
-        self.answer(request, caller)
+        self.answer(request, caller, &mut None)
             .await
             .unwrap_or_else(ApiResponse::from)
     }
 
-    async fn answer(self: &Arc<Self>, request: ApiRequest, caller: Caller) -> RegistryResult<ApiResponse> {
+    /// It leaves in `deed` what the request changes, or would have changed.
+    async fn answer(
+        self: &Arc<Self>,
+        request: ApiRequest,
+        caller: Caller,
+        deed: &mut Option<Deed>,
+    ) -> RegistryResult<ApiResponse> {
         let has_login = caller.is_some();
         let call = Arc::new(Call::new(&request, caller)?);
         if call.asks_for_cluster() {
@@ -179,9 +213,21 @@ impl Registry {
             let answer = json!({ "id": "", "scope": { "path": [], "clusters": clusters } });
             return Ok(Outcome::from(answer).response);
         }
+        *deed = call.deed();
         let decided = self.decide_on_fresh_state(&request, &call).await?;
         if decided.outcome.records.is_empty() {
+            // Each producer registers its schema again when it starts.
+            *deed = None;
             return Ok(decided.outcome.response);
+        }
+        if let Some(deed) = deed {
+            let (state, defaults, call) = (&*decided.state, &self.defaults, &*call);
+            Decider {
+                state,
+                defaults,
+                call,
+            }
+            .resolve_alias(deed);
         }
         let change = self.forward_or_write(&request, &call, decided, has_login);
         timeout(self.write_timeout, change)

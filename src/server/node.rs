@@ -74,7 +74,7 @@ impl Node {
         let listeners = NodeListeners::bind(config, &environment.security)?;
         let plane = ControlPlane::start(&environment, &storage, &listeners.advertised_controller)?;
         environment.security.sasl.load_credentials(config, &plane);
-        let broker = services::build(&environment, &storage, &plane);
+        let broker = services::build(&environment, &storage, &plane)?;
         if let Some(store) = store {
             services::enable_tiering(&environment, &plane, &broker, store);
         }
@@ -439,6 +439,7 @@ impl Node {
         drop((self.metrics, self.log_tasks, self.listeners));
         self.broker.share_partitions.close_all();
         self.sockets.shutdown(CONNECTIONS_GRACE).await;
+        self.broker.audit.finish().await;
         self.broker.transaction_coordinator.shutdown();
         self.broker.group_coordinator.shutdown();
         self.broker.share_coordinator.shutdown();
@@ -458,6 +459,7 @@ impl Node {
     /// Stops without marking the logs as clean, so that the next start recovers them.
     pub(super) async fn stop_after_failure(self) {
         self.sockets.shutdown(CONNECTIONS_GRACE).await;
+        self.broker.audit.finish().await;
         if let Some(lifecycle) = &self.lifecycle {
             lifecycle.shutdown().await;
         }

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use kavka_api::Broker;
+use kavka_concepts::activity::changes::Change;
 use kavka_concepts::node_view::{ClientTotals, NodeView};
 use kavka_config::Endpoint;
 use kavka_network::ConnectionLimits;
@@ -52,6 +53,10 @@ impl NodeView for Observation {
             let acls = &self.broker.metadata.load().acls.index;
             authorizer.authorize(acls, client, operation, kind, name).is_ok()
         })
+    }
+
+    fn audit(&self, event: Change) {
+        self.broker.audit.record(event);
     }
 
     fn totals(&self) -> ClientTotals {

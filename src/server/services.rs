@@ -5,9 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::NodeEnvironment;
 use super::control_plane::ControlPlane;
 use super::storage::Storage;
+use super::{NodeEnvironment, ServerError};
+use kavka_activity::clients::ClientTable;
+use kavka_activity::trail::{AuditSettings, AuditTrail};
 use kavka_api::context::Refusals;
 use kavka_api::{Broker, auto_topic_creation};
 use kavka_client_metrics::ClientMetrics;
@@ -32,8 +34,15 @@ use kavka_security::acl::Authorizer;
 use kavka_share::{SharePartitionParts, SharePartitionService};
 use kavka_telemetry::{error, warn};
 
-pub(super) fn build(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane) -> Arc<Broker> {
-    let broker = Arc::new(build_broker(node, storage, plane));
+pub(super) fn build(
+    node: &NodeEnvironment,
+    storage: &Storage,
+    plane: &ControlPlane,
+) -> Result<Arc<Broker>, ServerError> {
+    let settings = AuditSettings::of(&node.config, &storage.identities.cluster_id)?;
+    let audit = AuditTrail::start(settings, node.clock.clone(), &node.bulk);
+    let audit = audit.map_err(ServerError::system("start the thread of the audit file"))?;
+    let broker = Arc::new(build_broker(node, storage, plane, audit));
     // The broker owns the persister, so a strong reference in this callback would be a cycle.
     let weak = Arc::downgrade(&broker);
     broker.share_persister.create_topic_with(move || {
@@ -41,21 +50,26 @@ pub(super) fn build(node: &NodeEnvironment, storage: &Storage, plane: &ControlPl
             auto_topic_creation::create_as_broker(&broker, SHARE_GROUP_STATE_TOPIC);
         }
     });
-    broker
+    Ok(broker)
 }
 
-fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane) -> Broker {
+fn build_broker(
+    node: &NodeEnvironment,
+    storage: &Storage,
+    plane: &ControlPlane,
+    audit: Arc<AuditTrail>,
+) -> Broker {
     let (config, clock, cache) = (&node.config, &node.clock, plane.loader.cache().clone());
     let current_config = Arc::new(CurrentConfig::new(config.clone()));
-    let replica_manager = build_replica_manager(node, storage, plane, current_config.clone());
-    let coordinator_log = Arc::new(ReplicaLog::new(replica_manager.clone()));
+    let replicas = build_replica_manager(node, storage, plane, current_config.clone());
+    let coordinator_log = Arc::new(ReplicaLog::new(replicas.clone()));
     let (group_coordinator, share_coordinator) = build_group_coordinators(node, &coordinator_log, &cache);
     let producer_ids = ProducerIdManager::new(producer_id_allocator(node, plane), clock.clone());
-    let markers = marker_writer(node, &replica_manager, &group_coordinator);
+    let markers = marker_writer(node, &replicas, &group_coordinator);
     let cluster_id = &storage.identities.cluster_id;
     let to_brokers = node.security.to_brokers.in_cluster(cluster_id);
     let brokers = BrokerDirectory::new(config, cache.clone(), to_brokers.clone());
-    let transaction_coordinator = TransactionCoordinatorService::new(TransactionCoordinatorParts {
+    let transactions = TransactionCoordinatorService::new(TransactionCoordinatorParts {
         node_id: config.node_id,
         config: TransactionConfig::new(config),
         log: coordinator_log,
@@ -66,13 +80,13 @@ fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane)
         executor: node.data.clone(),
     });
     // A new coordinator asks the former one whether it has resigned, before it lets transactions begin.
-    transaction_coordinator.reach_predecessors_through(brokers.clone());
+    transactions.reach_predecessors_through(brokers.clone());
     let share_persister = SharePersister::new(share_coordinator.clone(), brokers.clone());
     let share_partitions = SharePartitionService::new(SharePartitionParts {
         config: current_config.clone(),
         metadata: cache.clone(),
         clock: clock.clone(),
-        replicas: replica_manager.clone(),
+        replicas: replicas.clone(),
         persister: share_persister.clone(),
         producer: BrokerProducer::new(config, cache.clone(), to_brokers),
         controller: plane.channel.with_own_connection(),
@@ -86,13 +100,16 @@ fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane)
         tls: node.security.tls.clone(),
         clock: clock.clone(),
         client_metrics: ClientMetrics::new(cache.clone(), clock.clone(), config.telemetry_max_bytes),
+        clients: client_table(node, cache.clone()),
+        audit,
+        to_controllers: node.security.to_controllers.clone(),
         metadata: cache,
         authorizer: Authorizer::from_config(config).map(Arc::new),
         denial_log: Default::default(),
         raft: plane.raft.clone(),
         controller: plane.controller.clone(),
         controller_channel: plane.channel.with_own_connection(),
-        replica_manager: replica_manager.clone(),
+        replica_manager: replicas.clone(),
         published_offset: plane.loader.published_offset(),
         auto_topic_creation: Default::default(),
         refusals: Refusals::new(clock.clone()),
@@ -102,18 +119,18 @@ fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane)
         share_persister,
         share_partitions,
         share_coordinator,
-        latest_offsets: LatestOffsets::new(replica_manager.clone(), brokers.clone()),
+        latest_offsets: LatestOffsets::new(replicas.clone(), brokers.clone()),
         producer_ids,
         quotas: Arc::new(ClientQuotas::new(config, clock.clone())),
-        transaction_verifier: TransactionVerifier::new(
-            replica_manager.clone(),
-            transaction_coordinator.clone(),
-            brokers,
-            config,
-        ),
-        transaction_coordinator,
+        transaction_verifier: TransactionVerifier::new(replicas, transactions.clone(), brokers, config),
+        transaction_coordinator: transactions,
         markers,
     }
+}
+
+fn client_table(node: &NodeEnvironment, cache: MetadataCache) -> Arc<ClientTable> {
+    let topic_exists = move |topic: &str| cache.load().topics.by_name(topic).is_some();
+    ClientTable::new(node.config.node_id, node.clock.now_ms(), topic_exists)
 }
 
 fn marker_writer(

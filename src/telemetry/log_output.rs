@@ -17,6 +17,7 @@ struct LineQueue {
     bytes: Vec<u8>,
     dropped_lines: u64,
     has_writer: bool,
+    has_write_failed: bool,
     is_closed: bool,
     /// Goes to stderr after the last log line.
     final_error: Option<String>,
@@ -27,6 +28,7 @@ impl LineQueue {
         bytes: Vec::new(),
         dropped_lines: 0,
         has_writer: false,
+        has_write_failed: false,
         is_closed: false,
         final_error: None,
     };
@@ -70,6 +72,13 @@ impl Write for LogOutput {
     }
 }
 
+/// False if a line would now be dropped, or if the last write has failed.
+#[doc(hidden)]
+pub fn takes_lines() -> bool {
+    let queue = QUEUE.lock();
+    queue.bytes.len() < QUEUED_BYTES_MAX && !queue.has_write_failed
+}
+
 fn write_until_closed() {
     loop {
         let mut queue = QUEUE.lock();
@@ -77,7 +86,8 @@ fn write_until_closed() {
         let (lines, is_closed, error) = (queue.take(), queue.is_closed, queue.final_error.take());
         drop(queue);
         // The node goes on when the reader is gone or its disk is full.
-        let _ = io::stdout().write_all(&lines);
+        let written = io::stdout().write_all(&lines);
+        QUEUE.lock().has_write_failed = written.is_err();
         if let Some(error) = error {
             kavka_io::print_error(&error);
         }

@@ -24,13 +24,13 @@ use crate::support::node::{Node, wait_until};
 use crate::support::ports::Port;
 use crate::support::topic;
 
-const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+pub const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 const SCRAM: &str = "SCRAM-SHA-512";
-const PLAIN_JAAS_KEY: &str = "listener.name.plaintext.plain.sasl.jaas.config";
+pub const PLAIN_JAAS_KEY: &str = "listener.name.plaintext.plain.sasl.jaas.config";
 const STORED_SETTINGS: &str = "kavka.stored.sasl.settings.enable";
 /// The broker listener keeps the name that all test nodes give it.
-const PLAIN_LISTENER: [(&str, &str); 4] = [
+pub const PLAIN_LISTENER: [(&str, &str); 4] = [
     (
         "listener.security.protocol.map",
         "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
@@ -53,7 +53,7 @@ fn log_in(address: SocketAddr, mechanism: &'static str, password: &str) -> Optio
     authenticate(Client::connect(address), mechanism, &login_line(password))
 }
 
-fn authenticate(mut client: Client, mechanism: &'static str, login_line: &str) -> Option<Client> {
+pub fn authenticate(mut client: Client, mechanism: &'static str, login_line: &str) -> Option<Client> {
     let config = KafkaConfig::development_with(&[("sasl.jaas.config", login_line)]).unwrap();
     let sasl = SaslClient::new(&ListenerSettings::new(&config, ""), mechanism).unwrap();
     let mut exchange = sasl.mechanism.start("localhost");

@@ -35,7 +35,7 @@ impl Http {
         }
     }
 
-    fn with_login(mut self, login: &str) -> Self {
+    pub fn with_login(mut self, login: &str) -> Self {
         self.headers = format!("Authorization: Basic {}\r\n", BASE64_STANDARD.encode(login));
         self
     }

@@ -61,6 +61,7 @@ pub(crate) fn answer(
             return Err(ErrorCode::InvalidRequest.into());
         }
         remember_client(context, request);
+        context.name_client_in_tally();
     }
     let image = context.broker.metadata.load();
     let kraft_version = context.broker.raft.kraft_version();

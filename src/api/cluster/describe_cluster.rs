@@ -6,6 +6,7 @@
 use super::troubles;
 use crate::topics::cluster_view::{BrokerNode, ClusterView};
 use crate::{ApiError, ErrorResponse, ListenerScope, Reply, RequestContext};
+use kavka_concepts::activity::ActivityRequest;
 use kavka_concepts::node_report::NodeReport;
 use kavka_concepts::rehearsal;
 use kavka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -15,7 +16,7 @@ use kavka_security::acl::AclOperation;
 
 // The endpoint types.
 const BROKERS: i8 = 1;
-const CONTROLLERS: i8 = 2;
+pub(super) const CONTROLLERS: i8 = 2;
 
 const NO_CONTROLLER: BrokerId = BrokerId(-1);
 
@@ -23,8 +24,24 @@ pub async fn handle(
     context: &RequestContext,
     request: DescribeClusterRequest,
 ) -> Result<Reply<DescribeClusterResponse>, ApiError> {
+    if let Some(asked) = ActivityRequest::in_request(&request.unknown_tagged_fields) {
+        // A newer tool may have a question that this node does not know.
+        let answer = super::activity::answer(context, asked.or(Err(ErrorCode::UnsupportedVersion))?).await?;
+        return Ok(DescribeClusterResponse::default()
+            .with_unknown_tagged_fields(answer.to_fields())
+            .into());
+    }
     if let Some(node_id) = rehearsal::node_asked_in(&request.unknown_tagged_fields) {
         return Ok(Reply::Value(rehearse(context, node_id).await));
+    }
+    // The active controller asks this of a standby, with the right of a node.
+    if matches!(context.scope(), ListenerScope::Controller)
+        && NodeReport::is_asked_in(&request.unknown_tagged_fields)
+        && context.has_cluster_permission(AclOperation::ClusterAction)
+    {
+        let mut response = DescribeClusterResponse::default();
+        troubles::introduction(&context.broker).add_to(&mut response.unknown_tagged_fields);
+        return Ok(Reply::Value(response));
     }
     let own_type = match context.scope() {
         ListenerScope::Broker => BROKERS,

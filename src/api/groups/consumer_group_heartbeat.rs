@@ -26,7 +26,7 @@ pub async fn handle(
     if !coordinator.serves_consumer_protocol() {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
-    context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
+    context.authorize_use_of_group(&request.group_id)?;
     for topic in request.subscribed_topic_names.iter().flatten() {
         context.authorize(AclOperation::Describe, ResourceType::Topic, topic)?;
     }

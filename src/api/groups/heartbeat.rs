@@ -4,13 +4,12 @@
 
 use crate::{ApiError, ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
-use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
     request: HeartbeatRequest,
 ) -> Result<Reply<HeartbeatResponse>, ApiError> {
-    context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
+    context.authorize_use_of_group(&request.group_id)?;
     context.broker.group_coordinator.heartbeat(request).await?;
     Ok(Reply::Value(HeartbeatResponse::default()))
 }

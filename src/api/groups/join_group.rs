@@ -9,13 +9,12 @@ use crate::{ApiError, ErrorResponse, Reply, RequestContext};
 use kavka_coordinator::group::{JoiningClient, random_uuid};
 use kavka_protocol::StrBytes;
 use kavka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
-use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
     mut request: JoinGroupRequest,
 ) -> Result<Reply<JoinGroupResponse>, ApiError> {
-    context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
+    context.authorize_use_of_group(&request.group_id)?;
     if context.api_version == 0 {
         request.rebalance_timeout_ms = request.session_timeout_ms;
     }

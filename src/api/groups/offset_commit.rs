@@ -7,13 +7,12 @@
 use super::committed_topics::{CommitResults, CommitTopic};
 use crate::{ApiError, ErrorResponse, Reply, RequestContext};
 use kavka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
-use kavka_security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
     mut request: OffsetCommitRequest,
 ) -> Result<Reply<OffsetCommitResponse>, ApiError> {
-    context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
+    context.authorize_use_of_group(&request.group_id)?;
     let names_topics_by_id = context.api_version >= 10;
     let mut answer = CommitResults::new(names_topics_by_id);
     let topics = std::mem::take(&mut request.topics);

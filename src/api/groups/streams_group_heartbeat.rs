@@ -27,7 +27,7 @@ pub async fn handle(
     if !coordinator.serves_streams_protocol() {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
-    context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
+    context.authorize_use_of_group(&request.group_id)?;
     if let Some(topology) = &request.topology {
         check_topics(context, topology)?;
     }

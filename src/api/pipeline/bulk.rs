@@ -35,6 +35,7 @@ pub(crate) fn is_bulky(context: &RequestContext, body: &Bytes) -> bool {
     }
     match api_key {
         ApiKey::Metadata => lists_many_partitions(&context.broker.metadata.load().topics, version, body),
+        ApiKey::DescribeCluster => request::activity_request(api_key, version, body).is_some(),
         // A small push may inflate to `telemetry.max.bytes`.
         ApiKey::PushTelemetry => true,
         // These are rare, and their answers grow with the cluster.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::forwarding;
 use crate::context::{ListenerScope, RequestContext};
 use crate::reply::{Answer, ErrorResponse, Reply, ResponseFrame, ResponseHead, ResponsePart};
-use crate::request::decode;
+use crate::request::{activity_request, decode};
 use crate::request_error::RequestError;
 use crate::row::{Check, Handling, Refuse};
 use kavka_protocol::{ApiError, ApiKey, Decodable, Encodable, ErrorCode};
@@ -115,6 +115,10 @@ fn answer_failure(
     // The throttling looks at the error to decide whether the request is exempt from quotas.
     context.charges.error.get_or_init(|| error.code);
     let response = refuse(context, body.clone(), &error)?;
+    // Tools also ask this unbidden, and go on without the answer.
+    if activity_request(context.api_key, context.api_version, &body).is_some() {
+        return Ok(Answer::Ready(response));
+    }
     Ok(counted(context, &body, response))
 }
 

@@ -35,6 +35,7 @@ use crate::quorum::metadata_fetch;
 use crate::reply::ResponseHead;
 use crate::row::Handling;
 use crate::{Answer, ApiError, ErrorResponse, ListenerScope, Reply, RequestContext, ResponsePart};
+use kavka_activity::clients::Access;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::layout::{Failure, Named};
@@ -199,12 +200,15 @@ fn respond<T>(
         Err(_) if is_throttled => return encode(&without_partitions(ErrorCode::None, INVALID_SESSION_ID)),
         Err(error) => return encode(&without_partitions(session_error(*error), INVALID_SESSION_ID)),
     };
+    let is_from_follower = params.is_from_follower();
+    if !is_from_follower && !is_throttled {
+        count_reads(context, fetch);
+    }
     // Only now is the session updated, because a throttled response is empty and must not count as sent.
     let finished = fetch.finish(is_throttled, context.broker.clock.now_ms());
     if let Err(error) = finished {
         return encode(&without_partitions(session_error(error), fetch.session_id()));
     }
-    let is_from_follower = params.is_from_follower();
     with_body(
         context,
         fetch.session_id(),
@@ -218,6 +222,19 @@ fn respond<T>(
             encode(body)
         },
     )
+}
+
+/// A consumer that only waits for records is a reader too, also where its session skips the partition.
+fn count_reads(context: &RequestContext, fetch: &OpenFetch<'_>) {
+    let Some(tally) = &context.tally else { return };
+    for answer in fetch.answers().filter(|answer| answer.data.error.is_none()) {
+        if let Some(topic) = &answer.partition.topic {
+            context.count_bytes(Access::Read, topic, answer.data.records_size());
+        }
+    }
+    fetch.visit_idle_topics(|| tally.is_due_for_waiting_topics(context.now_ms), &mut |topic| {
+        context.count_bytes(Access::Read, topic, 0)
+    });
 }
 
 #[cold]

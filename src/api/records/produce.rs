@@ -35,6 +35,7 @@ use crate::pipeline::dispatch;
 use crate::reply::{EncodeError, ResponseHead};
 use crate::row::Handling;
 use crate::{Answer, ApiError, Reply, RequestContext, RequestError, ResponseFrame};
+use kavka_activity::clients::Access;
 use kavka_metadata::{MetadataImage, TopicImage};
 use kavka_protocol::messages::{ProduceRequest, ProduceResponse};
 use kavka_protocol::{ApiKey, ErrorCode, StrBytes};
@@ -252,6 +253,13 @@ fn split_request(
     };
     for topic in &mut fields.topics {
         let writable = writable_topic(context, image, topic);
+        if let Ok(known) = writable {
+            let batches = topic
+                .partitions
+                .iter()
+                .filter_map(|(_, records)| records.as_ref());
+            context.count_bytes(Access::Write, &known.name, batches.map(Bytes::len).sum());
+        }
         let mut answered = AnsweredTopic::new(std::mem::take(&mut topic.name), topic.topic_id);
         for (index, records) in topic.partitions.drain(..) {
             match writable {

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::produce::writable_topic;
 use super::produce_request::SentTopic;
 use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_activity::clients::Access;
 use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
 use kavka_log::TopicPartition;
 use kavka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -38,6 +39,9 @@ pub(super) async fn handle(
         let name = authorized_name(context, topic);
         for data in &topic.partition_data {
             let append = copy_in(data)?;
+            if let Ok(name) = &name {
+                context.count_bytes(Access::Write, name, append.batches.len());
+            }
             let partition = name.clone().map(|name| TopicPartition::new(name, data.index));
             if partition
                 .as_ref()

@@ -24,7 +24,7 @@ pub(super) fn check_member(
 ) -> Result<(StrBytes, StrBytes), ApiError> {
     super::check_share_version(context)?;
     let group_id = group_id.as_ref().ok_or(ErrorCode::InvalidRequest)?;
-    context.authorize(AclOperation::Read, ResourceType::Group, group_id)?;
+    context.authorize_use_of_group(group_id)?;
     let is_valid = |id: &&StrBytes| (1..=MEMBER_ID_LENGTH_MAX).contains(&id.encode_utf16().count());
     let member_id = member_id
         .as_ref()

@@ -19,6 +19,7 @@ use super::acknowledgements::{
 use super::share_fetch_response::{ListedPartition, PartitionAnswer, ShareFetchBody};
 use crate::records::current_leader::CurrentLeaders;
 use crate::{ApiError, ErrorResponse, Reply, RequestContext, ResponsePart};
+use kavka_activity::clients::Access;
 use kavka_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 use kavka_protocol::{ErrorCode, StrBytes};
 use kavka_replica::PartitionKey;
@@ -74,6 +75,7 @@ pub(crate) async fn handle(
     if is_throttled {
         answers.clear();
     }
+    count_reads(context, &answers);
     remove_unchanged(&session, &mut answers);
     // The outcome of an acknowledgement is always listed, if need be in an answer without records.
     for (key, outcome) in outcomes {
@@ -90,6 +92,16 @@ pub(crate) async fn handle(
         None => deliveries.for_each(Delivery::count_as_sent),
     }
     Ok(Reply::Encoded(response))
+}
+
+fn count_reads(context: &RequestContext, answers: &Answers) {
+    let image = context.broker.metadata.load();
+    for ((topic_id, _), answer) in answers.iter().filter(|(_, answer)| !answer.error.is_error()) {
+        if let Some(topic) = image.topics.by_id(*topic_id) {
+            let bytes = answer.delivery.as_ref().map_or(0, |delivery| delivery.bytes);
+            context.count_bytes(Access::Read, &topic.name, bytes);
+        }
+    }
 }
 
 /// Waits until the acknowledgements are stored, and returns their outcomes. Meanwhile the locks of the

@@ -17,7 +17,7 @@ pub async fn handle(
     request: ShareGroupHeartbeatRequest,
 ) -> Result<Reply<ShareGroupHeartbeatResponse>, ApiError> {
     check_share_version(context)?;
-    context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
+    context.authorize_use_of_group(&request.group_id)?;
     if !(1..=MEMBER_ID_LENGTH_MAX).contains(&request.member_id.encode_utf16().count()) {
         return Err(ErrorCode::InvalidRequest.into());
     }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::pipeline::auditing::Deeds;
 use crate::pipeline::forwarding;
 pub use crate::topics_in_creation::AutoTopicCreation;
 use crate::{ApiError, Broker, RequestContext};
@@ -18,7 +19,7 @@ use kavka_protocol::internal_topics::{
 };
 use kavka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kavka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
-use kavka_protocol::{ErrorCode, StrBytes};
+use kavka_protocol::{ApiKey, ErrorCode, StrBytes};
 use kavka_telemetry::{complaints, warn};
 
 /// Every KRaft controller serves this version.
@@ -46,7 +47,7 @@ pub fn create(context: &RequestContext, names: Vec<String>) {
         .filter(|name| !(has_tiering && *name == REMOTE_LOG_METADATA_TOPIC))
         .map(|name| creatable_topic(&context.broker.config, name));
     start(&context.broker, topics, CreatedFor::AnyClient, |request| {
-        forwarding::forward(context, &request, CREATE_TOPICS_VERSION)
+        forward_and_audit(context, request)
     });
 }
 
@@ -72,9 +73,23 @@ pub(crate) fn create_whole(
     }
     let created_for = CreatedFor::StreamsGroup { failure_pause_ms };
     start(broker, to_create, created_for, |request| {
-        forwarding::forward(context, &request, CREATE_TOPICS_VERSION)
+        forward_and_audit(context, request)
     });
     paused
+}
+
+/// The client's own request is no change, so the router table does not record this one.
+fn forward_and_audit(
+    context: &RequestContext,
+    request: CreateTopicsRequest,
+) -> impl Future<Output = Result<CreateTopicsResponse, ApiError>> + use<> {
+    let mut deeds = Deeds::new(context, ApiKey::CreateTopics);
+    let forwarded = forwarding::forward(context, &request, CREATE_TOPICS_VERSION);
+    async move {
+        let response = forwarded.await;
+        deeds.record(&request, response.as_ref().ok());
+        response
+    }
 }
 
 /// Creates the topic of a coordinator, for which a client needs no permission.

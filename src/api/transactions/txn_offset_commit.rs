@@ -29,7 +29,7 @@ pub async fn handle(
         ResourceType::TransactionalId,
         &request.transactional_id,
     )?;
-    context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
+    context.authorize_use_of_group(&request.group_id)?;
     let mut answer = CommitResults::new(context.api_version >= FIRST_VERSION_WITH_TOPIC_IDS);
     let topics = std::mem::take(&mut request.topics);
     // Partitions that are unknown or denied get their errors in `answer`. Only the others stay in the

@@ -275,6 +275,7 @@ impl ServedConnection {
                 || ConnectionEnd::Login("a request of the previous session is still running".to_owned());
             Arc::get_mut(&mut self.context).ok_or_else(in_use)?.principal = session.principal.clone();
         }
+        self.audit_login(&session.mechanism_name, Ok(session.principal.to_string()));
         let counters = &listener.counters;
         if renewed_ms.is_some() {
             counters.count(LoginEvent::Reauthenticated);

@@ -5,6 +5,7 @@
 //! reads      the answers that change nothing, with `views` for their JSON
 //! changes    registers and deletes versions
 //! contracts  the metadata and the rules that a new version gets
+//! deeds      what the audit trail gets of a change
 //! scopes     the config and the mode of a subject or a context
 //! schemas    resolves references, finds the same schema again, and checks compatibility
 //! ```
@@ -15,6 +16,7 @@
 mod call;
 mod changes;
 mod contracts;
+mod deeds;
 mod reads;
 mod schemas;
 mod scopes;

@@ -4,6 +4,8 @@
 //! must not learn of a response that a quota withholds. All steps work on one list of partitions, whose
 //! memory a session keeps for its next request.
 
+use std::sync::Arc;
+
 use super::fetch_session::{
     FetchKind, INVALID_SESSION_ID, SHARD_PARTITIONS_MAX, SessionError, SessionPartition, SessionRequest,
     SessionResponse,
@@ -97,6 +99,18 @@ impl<'a> OpenFetch<'a> {
     /// After `finish`, these are the content of the response.
     pub fn answers(&self) -> impl Iterator<Item = &SessionResponse> {
         self.work.partitions.iter().map(|fetched| &fetched.answer)
+    }
+
+    /// Visits the topic of each idle partition, if there are any and `is_due` agrees. That costs as much as
+    /// the session is large, so it must be rare.
+    #[doc(hidden)]
+    pub fn visit_idle_topics(&self, is_due: impl FnOnce() -> bool, visit: &mut dyn FnMut(&Arc<str>)) {
+        if self.session.as_ref().is_some_and(SessionFetch::has_idle) && is_due() {
+            let mut shard = self.manager.fetch_sessions().shard_of(self.session_id);
+            if let Some(partitions) = shard.partitions_mut(self.session_id) {
+                partitions.idle_topics().for_each(visit);
+            }
+        }
     }
 
     /// Returns the answers that the response would hold. The session stays as it is.

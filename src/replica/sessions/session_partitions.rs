@@ -191,6 +191,11 @@ impl SessionPartitions {
         Some(cached)
     }
 
+    pub(super) fn idle_topics(&self) -> impl Iterator<Item = &Arc<str>> {
+        let idle = self.all.values().filter(|cached| cached.is_idle);
+        idle.filter_map(|cached| cached.partition.topic.as_ref())
+    }
+
     /// Visits the active partitions in their order. It first tries to name the topics that were unknown.
     pub(super) fn for_each_active(
         &mut self,

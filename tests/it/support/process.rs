@@ -12,6 +12,11 @@ pub fn resident_kib(process: u32) -> u64 {
     status(process, "VmRSS:")
 }
 
+/// Unlike `resident_kib`, it leaves out the pages of the program, which a node gives back after its start.
+pub fn anonymous_kib(process: u32) -> u64 {
+    status(process, "RssAnon:")
+}
+
 /// The most that it ever was.
 pub fn resident_peak_kib(process: u32) -> u64 {
     status(process, "VmHWM:")

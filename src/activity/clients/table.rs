@@ -1,0 +1,154 @@
+//! Knows the open connections, remembers what closed ones have done, and answers questions about both.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+
+use super::counts::Counts;
+use super::tally::{Tally, TallyState};
+use crate::bounds::{Remembered, cut_name, payer, to_forget};
+use kavka_concepts::activity::clients::{Application, ApplicationId, ClientsQuestion, NodeClients};
+
+const PAST_BYTES_MAX: usize = 16 << 20;
+/// What an application takes besides its names, topics and groups.
+const APPLICATION_BYTES: usize = 1024;
+
+pub struct ClientTable {
+    node_id: i32,
+    started_ms: i64,
+    topic_exists: Box<dyn Fn(&str) -> bool + Send + Sync>,
+    state: Mutex<TableState>,
+    /// The memory of the topics and groups in all open tallies.
+    pub(super) open_bytes: AtomicUsize,
+}
+
+/// A clone copies only pointers, so a question keeps new connections waiting for no longer than that.
+#[derive(Clone, Default)]
+struct TableState {
+    open: HashMap<u64, Arc<Tally>>,
+    past: HashMap<Arc<ApplicationId>, Arc<Counts>>,
+    past_bytes: usize,
+    /// The existing topics of forgotten applications, so that no flood makes a topic look unused.
+    forgotten: Arc<Counts>,
+    forgotten_until_ms: i64,
+}
+
+impl ClientTable {
+    pub fn new(
+        node_id: i32,
+        now_ms: i64,
+        topic_exists: impl Fn(&str) -> bool + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node_id,
+            started_ms: now_ms,
+            topic_exists: Box::new(topic_exists),
+            state: Mutex::default(),
+            open_bytes: AtomicUsize::new(0),
+        })
+    }
+
+    pub(super) fn add_open(&self, connection_id: u64, tally: Arc<Tally>) {
+        self.state.lock().open.insert(connection_id, tally);
+    }
+
+    /// Adds the counts of a tally to those of its application. `closed` is its connection, if that has ended.
+    pub(super) fn take_over(&self, TallyState { id, counts, .. }: &TallyState, closed: Option<u64>) {
+        self.open_bytes.fetch_sub(counts.bytes, Ordering::Relaxed);
+        let state = &mut *self.state.lock();
+        if let Some(connection_id) = closed {
+            state.open.remove(&connection_id);
+        }
+        if counts.first_ms.is_none() {
+            return;
+        }
+        let past = state.past.entry(Arc::new(id.clone())).or_insert_with(|| {
+            state.past_bytes += bytes_of(id);
+            Arc::default()
+        });
+        let bytes_before = past.bytes;
+        Arc::make_mut(past).add(counts);
+        state.past_bytes += past.bytes - bytes_before;
+        if state.past_bytes > PAST_BYTES_MAX {
+            self.make_room(state);
+        }
+    }
+
+    fn make_room(&self, state: &mut TableState) {
+        let entries = state.past.iter().map(|(id, counts)| Remembered {
+            key: id.clone(),
+            payer: payer(&id.user, &id.host),
+            last_ms: counts.requests.last_ms,
+            bytes: bytes_of(id) + counts.bytes,
+        });
+        let forgotten = Arc::make_mut(&mut state.forgotten);
+        for id in to_forget(entries, PAST_BYTES_MAX) {
+            if let Some(counts) = state.past.remove(&id) {
+                state.past_bytes -= bytes_of(&id) + counts.bytes;
+                state.forgotten_until_ms = state.forgotten_until_ms.max(counts.requests.last_ms);
+                forgotten.add_topics(&counts);
+            }
+        }
+        forgotten.topics.retain(|topic, _| (self.topic_exists)(topic));
+    }
+
+    /// Tells all connections of `user` but one to close, and returns their number.
+    pub fn close(&self, user: &str, spared_connection_id: u64) -> usize {
+        let (mut open, user) = (self.state.lock().open.clone(), cut_name(user));
+        // A connection has no user until its login is complete.
+        open.retain(|id, tally| {
+            *id != spared_connection_id && !user.is_empty() && tally.state.lock().id.user == user
+        });
+        open.values().for_each(|tally| tally.closing.notify_one());
+        open.len()
+    }
+
+    /// The caller removes what its user may not describe.
+    pub fn answer(&self, question: &ClientsQuestion, now_ms: i64) -> NodeClients {
+        let mut copy = self.state.lock().clone();
+        let mut connections = HashMap::<_, u32>::new();
+        for tally in copy.open.values() {
+            let state = tally.state.lock();
+            if state.counts.first_ms.is_some() {
+                let id = Arc::new(state.id.clone());
+                Arc::make_mut(copy.past.entry(id.clone()).or_default()).add(&state.counts);
+                *connections.entry(id).or_default() += 1;
+            }
+        }
+        let is_wanted = |topic: &str| question.topic.as_ref().is_none_or(|wanted| wanted == topic);
+        let (mut applications, mut all) = (Vec::new(), Arc::unwrap_or_clone(copy.forgotten));
+        for (id, counts) in copy.past {
+            let first_ms = counts.first_ms.unwrap_or(now_ms);
+            let topics = counts.topic_uses(is_wanted, first_ms, now_ms);
+            if question.topic.is_some() && topics.is_empty() {
+                continue;
+            }
+            all.add_topics(&counts);
+            applications.push(Application {
+                is_node: counts.has_acted_as_node && counts.topics.is_empty() && counts.groups.is_empty(),
+                connections: connections.get(&id).copied().unwrap_or(0),
+                first_seen_ms: first_ms,
+                requests: counts.requests.traffic(first_ms, now_ms).unwrap_or_default(),
+                topics,
+                groups: counts.groups.iter().cloned().collect(),
+                id: Arc::unwrap_or_clone(id),
+            });
+        }
+        applications.sort_unstable_by(|one, other| one.id.cmp(&other.id));
+        let is_listed = |topic: &str| is_wanted(topic) && (self.topic_exists)(topic);
+        NodeClients {
+            node_id: self.node_id,
+            now_ms,
+            started_ms: self.started_ms,
+            complete_since_ms: self.started_ms.max(copy.forgotten_until_ms),
+            applications,
+            topics: all.topic_uses(is_listed, self.started_ms, now_ms),
+        }
+    }
+}
+
+fn bytes_of(id: &ApplicationId) -> usize {
+    APPLICATION_BYTES + id.user.len() + id.client_id.len() + id.library.len() + id.version.len()
+}

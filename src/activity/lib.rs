@@ -1,0 +1,13 @@
+//! What a node remembers of its clients: who uses it, and who has changed what.
+//!
+//! ```text
+//! clients/   the table of applications, for `kavka clients`
+//! trail/     the audit trail: log lines, a file of OCSF events, and the recent changes for `kavka changes`
+//! bounds     how long a name may be, and what is forgotten first
+//! ```
+//!
+//! Clients choose most of what is kept here, so all of it is bounded. Nothing here knows requests or ACLs.
+
+pub mod bounds;
+pub mod clients;
+pub mod trail;

@@ -1,0 +1,86 @@
+//! The parts of the trail that need hours or floods. `tests/it/audit_trail.rs` has real requests.
+
+use std::fs;
+
+use super::budget::{AuditBudget, Overdrawn};
+use super::recent::RecentEvents;
+use super::*;
+
+const DAY_MS: i64 = 86_400_000;
+
+fn event(user: &str, action: &str, value: i64, at_ms: i64) -> Change {
+    let mut event = login("", "", String::new(), Ok(user.to_owned()));
+    (event.first_ms, event.last_ms, event.times) = (at_ms, at_ms, 1);
+    event.deed.action = action.to_owned();
+    event.deed.values.push(("key".to_owned(), value.to_string()));
+    event
+}
+
+fn times<'a>(events: impl IntoIterator<Item = &'a Change>) -> Vec<u64> {
+    events.into_iter().map(|event| event.times).collect()
+}
+
+#[test]
+fn day_of_purges_takes_few_lines_whose_counts_add_up() {
+    let (mut recent, mut written) = (RecentEvents::default(), Vec::new());
+    for now_ms in (0..DAY_MS).step_by(30_000) {
+        written.extend(recent.add(event("app", DELETE_RECORDS, now_ms, now_ms), 10_000));
+        written.extend(recent.take_sums(now_ms));
+    }
+    let later_ms = DAY_MS + 600_000;
+    written.extend(recent.take_sums(later_ms));
+    assert!((24..36).contains(&written.len()), "{}", written.len());
+    assert_eq!(times(&written).iter().sum::<u64>(), 2880);
+    assert_eq!(written.last().unwrap().deed.values[0].1, "86370000");
+    assert_eq!(
+        times(&recent.add(event("app", DELETE_RECORDS, 0, later_ms), 10_000)),
+        [1]
+    );
+    assert_eq!(times(recent.events()), [1, 1, 1, 2877, 1]);
+}
+
+#[test]
+fn flood_loses_no_sum_and_displaces_no_other_user() {
+    let mut recent = RecentEvents::default();
+    let mut written = recent.add(event("admin", "delete topic", 0, 0), 50_000);
+    for number in 0..1000 {
+        written.extend(recent.add(event("app", "alter configs", number / 5, number), 50_000));
+    }
+    written.extend(recent.take_sums(i64::MAX));
+    assert_eq!((written.len(), times(&written).iter().sum::<u64>()), (801, 1001));
+    let kept = Vec::from_iter(recent.events());
+    assert!(kept.len() < 60 && kept[0].actor.user == "admin");
+    assert_eq!(recent.forgotten_until_ms + 1, kept[1].first_ms);
+}
+
+#[test]
+fn budgets_leave_room_for_changes_and_for_quiet_users_and_come_back() {
+    let mut budget = AuditBudget::new(3200, 12_800);
+    let mut flood = |user: &str, quarters, now_ms| {
+        (0..)
+            .find_map(|count| Some((count, budget.spend(user, 1, quarters, now_ms).err()?)))
+            .unwrap()
+    };
+    assert_eq!(flood("a", 2, 0), (1600, Overdrawn::User));
+    assert_eq!(flood("a", 4, 0), (1600, Overdrawn::User));
+    assert_eq!([flood("b", 4, 0).0, flood("c", 4, 0).0], [3200; 2]);
+    assert_eq!(flood("quiet", 2, 0), (100, Overdrawn::Node));
+    let by_many: i32 = (0..100).map(|user| flood(&user.to_string(), 4, 0).0).sum();
+    assert_eq!(by_many, 3100);
+    assert_eq!(flood("a", 4, DAY_MS / 2), (1600, Overdrawn::User));
+}
+
+#[test]
+fn rotation_keeps_the_newest_lines_whole_and_in_eight_files() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("audit").display().to_string();
+    let read = |ending: &str| fs::read_to_string(path.clone() + ending).unwrap();
+    for number in 10..40 {
+        file::append(&path, &format!("{number}\n"), 7).unwrap();
+    }
+    assert_eq!(fs::read_dir(&folder).unwrap().count(), 8);
+    assert_eq!([".7", ".1", ""].map(read), ["24\n25\n", "36\n37\n", "38\n39\n"]);
+    fs::write(&path, "4").unwrap();
+    file::append(&path, "41\n", 7).unwrap();
+    assert_eq!(read(""), "4\n41\n");
+}

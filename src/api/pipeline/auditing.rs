@@ -1,0 +1,266 @@
+//! Puts the requests that the router table calls changes into the audit trail.
+//!
+//! It reads the request and the response from their bytes. So no handler has to report anything, and it makes
+//! no difference whether this node, another kavka or Apache Kafka has decided.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use uuid::Uuid;
+
+use crate::context::{Broker, IN_PROCESS_CONNECTION_ID, RequestContext};
+use crate::reply::{Answer, ResponseFrame};
+use crate::request::decode;
+use crate::row::Handling;
+use kavka_activity::trail::bounded_values;
+use kavka_concepts::activity::changes::{Actor, Change, ChangeOutcome, Deed, ResourceKind};
+use kavka_concepts::ids::uuid_text;
+use kavka_metadata::MetadataImage;
+use kavka_protocol::{ApiKey, ErrorCode, Request};
+
+/// Anybody may name a million resources in one request. Beyond these numbers, those with errors are only
+/// counted. What was done is always named, so that nobody can hide it among refusals.
+const REFUSED_MAX: usize = 1000;
+const UNKNOWN_MAX: usize = 10_000;
+
+/// A request that changes something. `changes/` has the implementations.
+pub(crate) trait Audited: Request<Response: Default> {
+    /// False if this body is certainly no change. It spares frequent requests the second decoding.
+    fn may_change(_version: i16, _body: &Bytes) -> bool {
+        true
+    }
+
+    /// Adds a deed for each resource. If no response has come, `response` is empty.
+    fn report(&self, response: &Self::Response, deeds: &mut Deeds);
+}
+
+/// Runs `begin` and records what it has done. The handler is passed only for the type of its request.
+pub(crate) fn audited<'a, R: Audited, Handled>(
+    context: &'a RequestContext,
+    body: Bytes,
+    _: impl FnOnce(&'a RequestContext, R) -> Handled,
+    begin: impl FnOnce(Bytes) -> Handling<'a>,
+) -> Handling<'a> {
+    let is_recorded_by_own_broker = context.is_forwarded && context.connection.id == IN_PROCESS_CONNECTION_ID;
+    if is_recorded_by_own_broker || !R::may_change(context.api_version, &body) {
+        return begin(body);
+    }
+    let attempt = RunningChange {
+        context,
+        body: body.clone(),
+        response: None,
+        deeds: Deeds::new(context, context.api_key),
+        report: report::<R>,
+    };
+    attempt.around(begin(body))
+}
+
+/// It is recorded when it is dropped, so a request that is cut off is in the trail too.
+struct RunningChange<'a> {
+    context: &'a RequestContext,
+    body: Bytes,
+    response: Option<ResponseFrame>,
+    deeds: Deeds,
+    report: fn(&mut RunningChange<'_>),
+}
+
+impl<'a> RunningChange<'a> {
+    fn around(mut self, handling: Handling<'a>) -> Handling<'a> {
+        Box::pin(async move {
+            let answer = handling.await;
+            if let Ok(Answer::Ready(frame)) = &answer {
+                self.response = Some(frame.clone());
+            }
+            drop(self);
+            answer
+        })
+    }
+}
+
+impl Drop for RunningChange<'_> {
+    fn drop(&mut self) {
+        // What has made the handler panic might do so again, and a second panic ends the process.
+        if !std::thread::panicking() {
+            (self.report)(self);
+        }
+    }
+}
+
+fn report<R: Audited>(change: &mut RunningChange<'_>) {
+    let context = change.context;
+    let Ok(request) = decode::<R>(context.api_key, context.api_version, change.body.clone()) else {
+        return;
+    };
+    let response = change.response.take().and_then(|frame| {
+        let bytes = Bytes::from(Vec::from_iter(frame.walkable().map(|(bytes, _)| bytes)).concat());
+        let without_size = bytes.slice(size_of::<i32>()..);
+        kavka_client::decode_response::<R>(without_size, context.api_version, context.correlation_id).ok()
+    });
+    change.deeds.record(&request, response.as_ref());
+}
+
+/// What a deed is done to: a resource, and for the offsets of a group also their topic.
+#[derive(Clone, Copy)]
+pub(crate) struct DeedTarget<'a>(pub ResourceKind, pub &'a str, pub Option<&'a str>);
+
+/// The error code of each partition in a response, by its topic and index.
+pub(crate) type PartitionCodes<'a> = HashMap<(&'a str, i32), i16>;
+
+/// Records the deeds of one request.
+pub(crate) struct Deeds {
+    pub broker: Arc<Broker>,
+    /// It is from before the request, so it still has what the request deletes.
+    pub image: Arc<MetadataImage>,
+    /// The error code of the whole response. Unless it is 0, it holds for every deed.
+    pub overall_code: i16,
+    pub actor: Actor,
+    request: ApiKey,
+    has_response: bool,
+    /// How many deeds that are not done were recorded, and how many were only counted.
+    named: usize,
+    left_out: usize,
+    last_error: Option<ErrorCode>,
+}
+
+impl Deeds {
+    pub fn new(context: &RequestContext, request: ApiKey) -> Self {
+        let broker = context.broker.clone();
+        Self {
+            actor: Actor {
+                user: match context.connection.id {
+                    IN_PROCESS_CONNECTION_ID => format!("Node:{}", broker.node_id),
+                    _ => context.principal.to_string(),
+                },
+                host: context.client_address.to_canonical().to_string(),
+                client_id: context.client_id_or_empty().to_owned(),
+                listener: context.listener_name().to_owned(),
+                is_forwarded: context.is_forwarded,
+            },
+            image: broker.metadata.image(),
+            broker,
+            overall_code: 0,
+            request,
+            has_response: false,
+            named: 0,
+            left_out: 0,
+            last_error: None,
+        }
+    }
+
+    pub fn record<R: Audited>(&mut self, request: &R, response: Option<&R::Response>) {
+        self.has_response = response.is_some();
+        request.report(response.unwrap_or(&R::Response::default()), self);
+        if self.left_out > 0 {
+            self.named = 0;
+            let values = [("resources".to_owned(), self.left_out.to_string())];
+            let (target, code) = (
+                DeedTarget(ResourceKind::Other, "", None),
+                self.last_error.map(ErrorCode::code),
+            );
+            self.add("change further resources", target, values, code.as_ref());
+        }
+    }
+
+    /// For the versions of a request that may name a topic by its id.
+    pub fn topic_name(&self, name: &str, id: Uuid) -> Arc<str> {
+        match id.is_nil() {
+            true => name.into(),
+            false => self
+                .image
+                .topics
+                .name_of(id)
+                .unwrap_or_else(|| uuid_text(id).into()),
+        }
+    }
+
+    /// `code` is `None` if the response says nothing of this resource.
+    pub fn add(
+        &mut self,
+        action: &str,
+        target: DeedTarget<'_>,
+        values: impl IntoIterator<Item = (String, String)>,
+        code: Option<&i16>,
+    ) {
+        self.add_event(action, target, &mut values.into_iter(), code.copied());
+    }
+
+    /// Adds a deed for each outcome that the partitions of one topic have. Each comes with its value.
+    pub fn add_partitions(
+        &mut self,
+        action: &str,
+        target: DeedTarget<'_>,
+        partitions: impl Iterator<Item = (i32, impl ToString)>,
+        codes: &PartitionCodes<'_>,
+    ) {
+        let DeedTarget(_, name, topic) = target;
+        let mut by_code = BTreeMap::<_, Vec<_>>::new();
+        for (index, value) in partitions {
+            by_code
+                .entry(codes.get(&(topic.unwrap_or(name), index)))
+                .or_default()
+                .push((index, value));
+        }
+        for (code, partitions) in by_code {
+            let values = partitions
+                .into_iter()
+                .map(|(index, value)| (format!("partition {index}"), value.to_string()));
+            self.add(action, target, values, code);
+        }
+    }
+
+    fn add_event(
+        &mut self,
+        action: &str,
+        DeedTarget(kind, name, topic): DeedTarget<'_>,
+        values: &mut dyn Iterator<Item = (String, String)>,
+        code: Option<i16>,
+    ) {
+        let code = if self.overall_code == 0 {
+            code
+        } else {
+            Some(self.overall_code)
+        };
+        let code = code.filter(|_| self.has_response).map(ErrorCode::from_code);
+        let outcome = code.map_or(ChangeOutcome::Unknown, outcome_of);
+        let named_max = match outcome {
+            ChangeOutcome::Done => usize::MAX,
+            ChangeOutcome::Unknown => UNKNOWN_MAX,
+            ChangeOutcome::Denied | ChangeOutcome::Failed => REFUSED_MAX,
+        };
+        if self.named >= named_max {
+            self.left_out += 1;
+            self.last_error = code;
+            return;
+        }
+        self.named += usize::from(outcome != ChangeOutcome::Done);
+        self.broker.audit.record(Change {
+            actor: self.actor.clone(),
+            deed: Deed {
+                request: self.request.name().to_owned(),
+                action: action.to_owned(),
+                kind,
+                name: name.to_owned(),
+                topic: topic.map(str::to_owned),
+                values: bounded_values(values),
+            },
+            outcome,
+            error: code
+                .filter(|code| code.is_error())
+                .map(|code| code.name().to_owned()),
+            ..Change::default()
+        });
+    }
+}
+
+fn outcome_of(code: ErrorCode) -> ChangeOutcome {
+    use ErrorCode::*;
+    match code {
+        None => ChangeOutcome::Done,
+        // A leader also gives these after it has appended the change, which the next one may commit.
+        RequestTimedOut | UnknownServerError | NotController | NotLeaderOrFollower => ChangeOutcome::Unknown,
+        NotCoordinator | CoordinatorNotAvailable => ChangeOutcome::Unknown,
+        _ if code.name().ends_with("AUTHORIZATION_FAILED") => ChangeOutcome::Denied,
+        _ => ChangeOutcome::Failed,
+    }
+}

@@ -1,0 +1,49 @@
+//! Counts what a request does in the tally of its connection, for `kavka clients`.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::context::RequestContext;
+use kavka_activity::clients::Access;
+use kavka_protocol::{ApiError, ApiKey};
+use kavka_security::acl::{AclOperation, ResourceType};
+
+impl RequestContext {
+    pub(crate) fn count_request(&self) {
+        if let Some(tally) = &self.tally {
+            tally.count_request(self.now_ms, || self.is_of_node());
+        }
+    }
+
+    /// A client id proves nothing, so this goes by what only nodes ask, and by their permission.
+    fn is_of_node(&self) -> bool {
+        use ApiKey::*;
+        let is_between_nodes = match self.api_key {
+            Fetch => self.connection.is_follower.load(Ordering::Relaxed),
+            AddPartitionsToTxn => self.api_version >= 4,
+            WriteTxnMarkers | InitializeShareGroupState | ReadShareGroupState | WriteShareGroupState => true,
+            DeleteShareGroupState | ReadShareGroupStateSummary => true,
+            Vote | BeginQuorumEpoch | EndQuorumEpoch | FetchSnapshot | UpdateRaftVoter | Envelope => true,
+            BrokerRegistration | BrokerHeartbeat | ControllerRegistration => true,
+            AlterPartition | AllocateProducerIds | AssignReplicasToDirs => true,
+            _ => false,
+        };
+        is_between_nodes && self.has_cluster_permission(AclOperation::ClusterAction)
+    }
+
+    /// The topic must exist, and the client must be allowed this access.
+    pub(crate) fn count_bytes(&self, access: Access, topic: &Arc<str>, bytes: usize) {
+        if let Some(tally) = &self.tally {
+            tally.count_bytes(access, topic, bytes, self.now_ms);
+        }
+    }
+
+    /// Checks that the client may read as this group, and notes that it does.
+    pub(crate) fn authorize_use_of_group(&self, group: &str) -> Result<(), ApiError> {
+        self.authorize(AclOperation::Read, ResourceType::Group, group)?;
+        if let Some(tally) = &self.tally {
+            tally.note_group(group);
+        }
+        Ok(())
+    }
+}

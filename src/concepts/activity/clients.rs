@@ -1,0 +1,75 @@
+//! What one node knows of the applications that use it. Pure.
+//!
+//! Clients choose these names, so they may hold any character. All times are by the node's clock.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClientsQuestion {
+    /// Limits the answer to this topic and the applications that have used it.
+    pub topic: Option<String>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeClients {
+    pub node_id: i32,
+    pub now_ms: i64,
+    pub started_ms: i64,
+    /// Each application that was seen after this time is listed. It is `started_ms` until the table is full.
+    pub complete_since_ms: i64,
+    pub applications: Vec<Application>,
+    /// Each existing topic that was used since `started_ms`, also by applications that are no longer listed.
+    pub topics: Vec<TopicUse>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApplicationId {
+    /// Such as `User:alice`.
+    pub user: String,
+    pub client_id: String,
+    /// The IP address.
+    pub host: String,
+    /// This and its version are empty if the client has not named them.
+    pub library: String,
+    pub version: String,
+    pub listener: String,
+    pub uses_tls: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Application {
+    pub id: ApplicationId,
+    /// True if it has sent the requests of a node, with the right to do so, and has used no topic or group.
+    pub is_node: bool,
+    /// The connections that are open now.
+    pub connections: u32,
+    pub first_seen_ms: i64,
+    /// Its `last_ms` is when the application was last seen.
+    pub requests: Traffic,
+    /// This and `groups` have only what the user who asks may describe.
+    pub topics: Vec<TopicUse>,
+    pub groups: Vec<String>,
+}
+
+/// Counts the bytes of record batches as they travel, so after compression. Replication does not count.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TopicUse {
+    pub topic: String,
+    pub written: Option<Traffic>,
+    /// A consumer that waits for records is a reader too, with a total of 0.
+    pub read: Option<Traffic>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Traffic {
+    pub total: u64,
+    /// The mean of the last 30 to 60 seconds.
+    pub per_second: f64,
+    pub last_ms: i64,
+}
