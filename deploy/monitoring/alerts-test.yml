@@ -500,6 +500,10 @@ tests:
         values: 0x19 1x40
       - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="log_shortened"}'
         values: 0x19 1x40
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="misdated_records"}'
+        values: 0x19 1x40
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="internal_topic_deleted"}'
+        values: 0x19 1x40
       - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="not_compacted"}'
         values: 0x19 1x40
       - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="disk_filling"}'
@@ -558,6 +562,20 @@ tests:
           - exp_labels: {job: kavka, instance: a, kind: log_shortened, severity: warning}
             exp_annotations:
               summary: The start of a found a log missing or shorter than it was.
+      - {alertname: KavkaMisdatedRecords, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaMisdatedRecords
+        eval_time: 55m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: misdated_records, severity: warning}
+            exp_annotations:
+              summary: a deletes records at once, because their timestamps lie in the 1970s.
+      - {alertname: KavkaInternalTopicDeleted, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaInternalTopicDeleted
+        eval_time: 55m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: internal_topic_deleted, severity: warning}
+            exp_annotations:
+              summary: a has seen the deletion of a topic that the cluster needs.
       - {alertname: KavkaTopicNotCompacted, eval_time: 19m, exp_alerts: []}
       - alertname: KavkaTopicNotCompacted
         eval_time: 55m

@@ -240,6 +240,18 @@ groups:
         annotations:
           summary: "The start of {{ $labels.instance }} found a log missing or shorter than it was."
 
+      - alert: KavkaMisdatedRecords
+        expr: kavka_node_troubles_present{kind="misdated_records"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} deletes records at once, because their timestamps lie in the 1970s."
+
+      - alert: KavkaInternalTopicDeleted
+        expr: kavka_node_troubles_present{kind="internal_topic_deleted"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has seen the deletion of a topic that the cluster needs."
+
       - alert: KavkaTopicNotCompacted
         expr: kavka_node_troubles_present{kind="not_compacted"} > 0
         for: 30m

@@ -17,6 +17,8 @@ use uuid::Uuid;
 
 use kavka_protocol::private_tags::{COPIED_BATCHES_TAG, COPY_TAG};
 
+/// A mirror or a restore creates this topic before it copies anything. It is always marked.
+pub const MIRROR_STATE_TOPIC: &str = "_kavka_mirrors";
 pub const MARK_KEY: &str = "max.message.bytes";
 pub const MARK: i32 = 27;
 /// It is added to each copied producer id. No controller gives out ids that high.

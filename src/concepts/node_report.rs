@@ -47,6 +47,15 @@ pub struct NodeReport {
     /// out a partition that could not be loaded, without an error. So only this field shows whether the lists
     /// of all nodes are complete.
     pub loaded_transaction_partitions: Vec<i32>,
+    /// The version of kavka. It is empty for a node that is too old to protect topics.
+    pub version: String,
+    /// The entries of `kavka.protected.topics` that the node enforces, if the report is complete.
+    pub protected_topics: Option<Vec<String>>,
+    /// The marked topics, if the topic with the state of mirrors does not exist.
+    pub marks_without_state: Vec<String>,
+    /// From the active controller: the versions and the protected topics of the other voters that are no
+    /// brokers.
+    pub standbys: Vec<NodeReport>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -227,6 +236,14 @@ pub enum TroubleKind {
         min_isr: usize,
         replicas: usize,
     },
+    /// Within the last day, retention has met records whose timestamps lie in the early 1970s.
+    MisdatedRecords {
+        partition: Partition,
+    },
+    /// Within the last day, a topic was deleted in which the cluster keeps its own state.
+    InternalTopicDeleted {
+        topic: String,
+    },
     /// A trouble that only a newer node knows.
     #[serde(untagged)]
     Unknown(serde_json::Value),
@@ -298,4 +315,13 @@ impl NodeReport {
     pub fn in_response(response: &TaggedFields) -> Option<serde_json::Result<Self>> {
         Some(serde_json::from_slice(response.get(&REPORT_TAG)?))
     }
+}
+
+/// Answers [`NodeReport::question`] in OffsetFetch: a partition's offset has not moved since this time.
+pub fn add_unchanged_since(partition: &mut TaggedFields, since_ms: i64) {
+    partition.insert(REPORT_TAG, Bytes::copy_from_slice(&since_ms.to_be_bytes()));
+}
+
+pub fn unchanged_since_in(partition: &TaggedFields) -> Option<i64> {
+    Some(i64::from_be_bytes(*partition.get(&REPORT_TAG)?.first_chunk()?))
 }

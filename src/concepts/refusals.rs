@@ -4,6 +4,7 @@
 //! client that fails with a new name each time, and outlives a flood of names.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +12,9 @@ use serde::{Deserialize, Serialize};
 const PERIOD_MS: i64 = 90_000;
 /// Clients try again within a second, and send a heartbeat every three or five.
 const TRANSIENT_PAUSE_MAX_MS: i64 = 6000;
+/// A failure that comes back after such a pause has returned, as that of a job that runs every few minutes.
+const RETURN_PAUSES_MS: RangeInclusive<i64> = 30_000..=1_000_000;
+const RETURNS_MIN: u32 = 2;
 const COUNTS_MAX: usize = 2000;
 const NAME_CHARS_MAX: usize = 300;
 
@@ -68,6 +72,41 @@ pub fn bounded(text: &str) -> String {
     text.chars().take(NAME_CHARS_MAX).collect()
 }
 
+/// The failures that have come without a pause longer than `RETURN_PAUSES_MS`.
+#[derive(Debug, Default)]
+struct Recurrence {
+    first_ms: i64,
+    last_ms: i64,
+    times: u32,
+    returns: u32,
+    /// The pause before the latest return.
+    pause_ms: i64,
+}
+
+impl Recurrence {
+    fn add(&mut self, now_ms: i64) {
+        let pause_ms = now_ms - self.last_ms;
+        if !self.may_return(now_ms) {
+            *self = Self {
+                first_ms: now_ms,
+                ..Self::default()
+            };
+        } else if RETURN_PAUSES_MS.contains(&pause_ms) {
+            (self.returns, self.pause_ms) = (self.returns.saturating_add(1), pause_ms);
+        }
+        (self.times, self.last_ms) = (self.times.saturating_add(1), now_ms);
+    }
+
+    fn may_return(&self, now_ms: i64) -> bool {
+        self.times > 0 && now_ms - self.last_ms <= *RETURN_PAUSES_MS.end()
+    }
+
+    /// It is shown between its times too, until it has clearly missed one.
+    fn is_shown(&self, now_ms: i64) -> bool {
+        self.returns >= RETURNS_MIN && now_ms - self.last_ms < self.pause_ms * 3 / 2
+    }
+}
+
 #[derive(Debug, Default)]
 struct Count {
     first_ms: i64,
@@ -76,6 +115,7 @@ struct Count {
     times: [u32; 2],
     weights: [u32; 2],
     shown_until_ms: i64,
+    recurrence: Recurrence,
     latest: Example,
 }
 
@@ -105,19 +145,34 @@ impl Count {
         self.times[0] = self.times[0].saturating_add(1);
         self.weights[0] = self.weights[0].saturating_add(weight);
         self.last_ms = now_ms;
-        if self.weights[0].saturating_add(self.weights[1]) >= weight_min {
+        let is_repeated = self.weights[0].saturating_add(self.weights[1]) >= weight_min;
+        if is_repeated {
             self.shown_until_ms = self.shown_until_ms.max(now_ms + shown_ms);
+        }
+        // Over many minutes, a healthy cluster has passing errors, and mistakes with unrelated subjects.
+        if throttle_ms == 0 && !is_of_any && (is_repeated || !kind.is_transient()) {
+            self.recurrence.add(now_ms);
         }
     }
 
-    fn times(&self) -> u32 {
-        self.times[0].saturating_add(self.times[1])
+    fn is_shown(&self, now_ms: i64) -> bool {
+        now_ms < self.shown_until_ms || self.recurrence.is_shown(now_ms)
+    }
+
+    /// Since when it has come, and how often.
+    fn extent(&self) -> (i64, u32) {
+        match self.recurrence.returns {
+            0 => (self.first_ms, self.times[0].saturating_add(self.times[1])),
+            _ => (self.recurrence.first_ms, self.recurrence.times),
+        }
     }
 
     /// A full table keeps the counts of which this is highest.
     fn worth(&self, refusal: &Refusal, now_ms: i64) -> (bool, bool, u32) {
-        let is_recent = now_ms < self.shown_until_ms || now_ms - self.last_ms < 2 * PERIOD_MS;
-        (is_recent, refusal.subject.is_none(), self.times())
+        let is_recent = self.is_shown(now_ms)
+            || now_ms - self.last_ms < 2 * PERIOD_MS
+            || self.recurrence.may_return(now_ms);
+        (is_recent, refusal.subject.is_none(), self.extent().1)
     }
 }
 
@@ -156,17 +211,17 @@ impl RefusalCounts {
     /// Each refusal that comes again and again, with the time since when, how often it came in the last
     /// minutes, and its latest case. One of any subject is left out if a subject of its kind is shown.
     pub fn repeated(&self, now_ms: i64) -> impl Iterator<Item = (&Refusal, i64, u32, &Example)> {
-        let shown = self
-            .0
-            .iter()
-            .filter(move |(_, count)| now_ms < count.shown_until_ms);
+        let shown = self.0.iter().filter(move |(_, count)| count.is_shown(now_ms));
         let mut with_subject = BTreeSet::new();
         for (refusal, _) in shown.clone().filter(|(refusal, _)| refusal.subject.is_some()) {
             with_subject.insert((&refusal.kind, &refusal.user));
         }
         shown
             .filter(move |(it, _)| it.subject.is_some() || !with_subject.contains(&(&it.kind, &it.user)))
-            .map(|(refusal, count)| (refusal, count.first_ms, count.times(), &count.latest))
+            .map(|(refusal, count)| {
+                let (since_ms, times) = count.extent();
+                (refusal, since_ms, times, &count.latest)
+            })
     }
 }
 

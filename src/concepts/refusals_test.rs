@@ -39,8 +39,24 @@ fn error_is_shown_from_its_third_time_on_and_goes_after_two_minutes() {
     assert!(!is_shown(error(false), 0, 0..2, 2));
     assert!(is_shown(error(false), 0, 0..3, 120_000));
     assert!(!is_shown(error(false), 0, 0..3, 121_000));
-    let rarely = (0..10).map(|time| time * 100_000);
-    assert!(!is_shown(error(false), 0, rarely, 900_000));
+    let rarely = (0..10).map(|time| time * 1_200_000);
+    assert!(!is_shown(error(false), 0, rarely, 10_800_000));
+}
+
+#[test]
+fn failure_that_returns_every_few_minutes_is_shown_until_it_misses_a_time() {
+    let runs = |count: i64, seconds: i64| {
+        (0..count).flat_map(move |run| (0..seconds).map(move |second| run * 300_000 + second * 1000))
+    };
+    assert!(!is_shown(error(false), 0, runs(2, 1), 300_000));
+    assert!(is_shown(error(false), 0, runs(3, 1), 899_000));
+    assert!(!is_shown(error(false), 0, runs(3, 1), 1_050_000));
+    assert!(is_shown(error(true), 0, runs(3, 12), 899_000));
+    assert!(!is_shown(error(true), 0, runs(3, 5), 605_000));
+    assert!(
+        !is_shown(error(false), 0, runs(1, 900), 1_020_000),
+        "a steady failure has been mended"
+    );
 }
 
 #[test]

@@ -9,7 +9,7 @@ use kavka_io::clock::Clock;
 use kavka_telemetry::complaints;
 
 /// The names that the metrics always show. The partitions that wait for replicas have a metric of their own.
-const MEASURED_KINDS: [&str; 30] = [
+const MEASURED_KINDS: [&str; 32] = [
     "no_quorum",
     "disk_full",
     "disk_stalled",
@@ -40,6 +40,8 @@ const MEASURED_KINDS: [&str; 30] = [
     "disk_filling",
     "streams_group_unready",
     "min_isr_above_replicas",
+    "misdated_records",
+    "internal_topic_deleted",
 ];
 
 fn name_of(kind: &TroubleKind) -> &'static str {
@@ -78,6 +80,8 @@ fn name_of(kind: &TroubleKind) -> &'static str {
         TroubleKind::DiskFilling { .. } => "disk_filling",
         TroubleKind::StreamsGroupUnready { .. } => "streams_group_unready",
         TroubleKind::MinIsrAboveReplicas { .. } => "min_isr_above_replicas",
+        TroubleKind::MisdatedRecords { .. } => "misdated_records",
+        TroubleKind::InternalTopicDeleted { .. } => "internal_topic_deleted",
         TroubleKind::Unknown(_) => "unknown",
     }
 }

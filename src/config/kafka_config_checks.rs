@@ -1,7 +1,7 @@
 //! The rules that relate several keys to each other (Kafka's `KafkaConfig.validateValues`).
 
 use super::listeners::LISTENER_LIMITS;
-use super::{ConfigError, KafkaConfig, ListenerSettings, group_config};
+use super::{ConfigError, KafkaConfig, ListenerSettings, group_config, protected_topics};
 
 /// The ids of none, gzip, snappy, lz4 and zstd.
 const COMPRESSION_IDS: std::ops::RangeInclusive<i32> = 0..=4;
@@ -18,6 +18,7 @@ macro_rules! require {
 impl KafkaConfig {
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         self.check_topic_defaults()?;
+        protected_topics::check_entries(self.file_properties())?;
         group_config::check_node_keys(self)?;
         self.check_listener_limits()?;
         self.check_log_cleaner()?;

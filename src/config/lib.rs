@@ -27,6 +27,8 @@ pub mod listener_changes;
 mod listener_settings;
 pub mod listeners;
 pub mod properties;
+#[doc(hidden)]
+pub mod protected_topics;
 pub mod providers;
 #[doc(hidden)]
 pub mod secrets;

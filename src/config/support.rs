@@ -232,6 +232,9 @@ pub const ACTED_ON: &[&str] = &[
     // Client metrics
     "telemetry.max.bytes",
     // kavka's own
+    "kavka.audit.file",
+    "kavka.audit.max.bytes",
+    "kavka.audit.user.max.bytes.per.day",
     "kavka.auto.format.enable",
     "kavka.calm.queue.enable",
     "kavka.client.metrics.enable",
@@ -257,6 +260,7 @@ pub const ACTED_ON: &[&str] = &[
     "kavka.max.in.flight.requests.per.connection",
     "kavka.metadata.log.reserve.bytes",
     "kavka.metrics.listener",
+    "kavka.protected.topics",
     "kavka.quorum.auto.found.enable",
     "kavka.quota.expiration.ms",
     "kavka.stored.sasl.settings.enable",

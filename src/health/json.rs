@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::diagnosis::{Finding, Level, worst_level};
+use super::diagnosis::{Finding, Level, headline, worst_level};
 use super::overview::{Broker, Overview, stored_bytes};
 use super::set_json;
 
@@ -10,13 +10,13 @@ pub(super) fn document(overview: &Overview, findings: &[Finding]) -> Value {
     let brokers = overview
         .brokers
         .iter()
-        .map(|(id, broker)| broker_json(*id, broker, overview.partitions.is_some()));
+        .map(|(id, broker)| broker_json(*id, broker, overview));
     let quorum = overview.voters.as_ref().map(|voters| {
         let leader = voters.iter().find(|voter| voter.is_leader).map(|voter| voter.id);
         let voters = voters.iter().map(|it| {
             json!({
                 "id": it.id, "lag": it.lag, "last_fetch_ms_ago": it.last_fetch_ms_ago,
-                "is_silent": it.is_silent(),
+                "is_silent": it.is_silent(), "version": overview.version_of(it.id),
             })
         });
         json!({ "leader_id": leader, "voters": Value::from_iter(voters) })
@@ -38,6 +38,8 @@ pub(super) fn document(overview: &Overview, findings: &[Finding]) -> Value {
             json!({
                 "group_id": it.group_id, "state": it.state, "lag": it.lag, "partitions": it.partitions,
                 "partitions_without_end": it.partitions_without_end,
+                "lag_seconds": overview.backlogs.lag_ms(it).map(|ms| ms / 1000),
+                "partitions_without_age": overview.backlogs.partitions_without_age(it),
             })
         }))
     });
@@ -47,7 +49,7 @@ pub(super) fn document(overview: &Overview, findings: &[Finding]) -> Value {
         .map(|(part, text)| json!({ "part": format!("{part:?}").to_lowercase(), "message": text }));
     json!({
         "cluster_id": overview.cluster_id, "has_trouble": worst_level(findings) == Some(Level::Trouble),
-        "findings": findings,
+        "headline": headline(findings), "findings": findings,
         "brokers": Value::from_iter(brokers),
         "quorum": quorum, "partitions": partitions, "groups": groups, "unread": Value::from_iter(unread),
         "mirrors": overview.mirrors.error.is_none().then(|| overview.mirrors.summaries()),
@@ -55,8 +57,9 @@ pub(super) fn document(overview: &Overview, findings: &[Finding]) -> Value {
     })
 }
 
-/// `has_counts` is false if the partitions could not be read, so that no replicas or leaders were counted.
-fn broker_json(id: i32, broker: &Broker, has_counts: bool) -> Value {
+fn broker_json(id: i32, broker: &Broker, overview: &Overview) -> Value {
+    // Replicas and leaders were counted only if the partitions could be read.
+    let has_counts = overview.partitions.is_some();
     let log_dirs = broker.log_dirs.as_ref().map(|log_dirs| {
         Value::from_iter(log_dirs.iter().map(|it| {
             json!({
@@ -69,7 +72,7 @@ fn broker_json(id: i32, broker: &Broker, has_counts: bool) -> Value {
     let node = broker.node.as_ref();
     json!({
         "id": id, "address": node.map(|it| it.address.to_string()),
-        "rack": node.and_then(|it| it.rack.as_ref()),
+        "rack": node.and_then(|it| it.rack.as_ref()), "version": overview.version_of(id),
         "state": broker.state_name(), "replicas": has_counts.then_some(broker.replicas),
         "leaders": has_counts.then_some(broker.leaders), "bytes": broker.bytes(), "log_dirs": log_dirs,
     })

@@ -7,7 +7,8 @@
 //! large_topics        asks how the topics that fill a disk can be shortened
 //! mirrors             asks for the state of mirrors, backups and restores, and for the marks of topics
 //! routes              tries each bootstrap address, and the addresses of other listeners
-//! stuck_partitions    asks how old the records are at which a group stands
+//! backlogs            asks how old the records are that groups have left to read
+//! stuck_partitions    compares the partitions of a group, which also works with Apache Kafka
 //! overview            makes one value of the answers
 //! diagnosis/          says what is wrong, and what helps
 //! screen, json        show both
@@ -18,6 +19,7 @@
 //! A node's report is kavka's own addition to a response, in which the node lists its troubles. Apache Kafka
 //! sends none.
 
+mod backlogs;
 pub mod diagnosis;
 mod json;
 mod large_topics;

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use uuid::Uuid;
 
+use super::backlogs::Backlogs;
 use super::mirrors::Mirrors;
 use super::routes::DeadEnd;
 use super::stuck_partitions::LaggingPartition;
@@ -15,12 +16,16 @@ use kavka_cluster_client::admin::quorum::Quorum;
 use kavka_cluster_client::admin::reassignments::Reassignment;
 use kavka_cluster_client::admin::registrations::Registrations;
 use kavka_cluster_client::admin::replica_sets::{ReplicaSet, VOTER_PATIENCE};
+use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_cluster_client::{ClusterError, ClusterResult, Metadata, Node};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::TopicPartition;
 use kavka_concepts::node_report::{NodeReport, TroubleKind};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
+
+/// A broker that has fetched the metadata log less than this long ago is taken to be alive.
+const RECENT_FETCH_MS: i64 = 1000;
 
 pub struct Answers {
     /// The brokers that are not fenced.
@@ -43,6 +48,8 @@ pub struct Answers {
     pub(crate) bootstrap: Vec<(Address, ClusterResult<Registrations>)>,
     pub(crate) lagging_partitions: Vec<LaggingPartition>,
     pub(crate) unassigned_groups: Vec<String>,
+    pub(crate) backlogs: Backlogs,
+    pub(crate) has_ignored_protection: bool,
     pub(crate) mirrors: Mirrors,
 }
 
@@ -142,6 +149,9 @@ pub struct Overview {
     pub(crate) bootstrap: Vec<(Address, ClusterResult<Registrations>)>,
     pub(crate) lagging_partitions: Vec<LaggingPartition>,
     pub(crate) unassigned_groups: Vec<String>,
+    pub(crate) backlogs: Backlogs,
+    /// True if the cluster's configs name protected topics, but no broker knows that key.
+    pub(crate) has_ignored_protection: bool,
     pub mirrors: Mirrors,
     /// What could not be read, and why.
     pub unread: Vec<(Part, String)>,
@@ -166,6 +176,8 @@ pub struct Broker {
     /// True if it answers other requests, but not the one that touches its disks.
     pub(crate) are_disks_silent: bool,
     pub(crate) report: Option<NodeReport>,
+    /// True if it has answered without a report, although this user may have one.
+    pub(crate) gives_no_report: bool,
     pub(crate) clock_ms: Option<Range<i64>>,
     pub(crate) dead_ends: Vec<DeadEnd>,
     /// Who has answered at its address in its place, such as "broker 2".
@@ -223,6 +235,8 @@ impl Overview {
             bootstrap: answers.bootstrap,
             lagging_partitions: answers.lagging_partitions,
             unassigned_groups: answers.unassigned_groups,
+            backlogs: answers.backlogs,
+            has_ignored_protection: answers.has_ignored_protection,
             ..Self::default()
         };
         overview.add_brokers(answers.brokers, answers.registrations, answers.reports_of_fenced);
@@ -249,6 +263,13 @@ impl Overview {
             overview.note_unread(Part::Mirrors, "the mirrors and backups", error);
         }
         overview.mirrors = answers.mirrors;
+        if overview.metadata.topic(STATE_TOPIC).is_err() {
+            let marked = Vec::from_iter(overview.reports().flat_map(|it| it.marks_without_state.clone()));
+            overview
+                .mirrors
+                .marks
+                .extend(marked.into_iter().map(|topic| (topic, true)));
+        }
         overview
     }
 
@@ -363,6 +384,7 @@ impl Overview {
             } else {
                 BrokerState::Running
             },
+            gives_no_report: log_dirs.is_some() && matches!(report, Some(None)),
             log_dirs,
             are_disks_silent,
             report: report.flatten(),
@@ -454,8 +476,12 @@ impl Overview {
 
     fn trouble_of(&self, metadata: &Metadata, set: &ReplicaSet) -> Option<Trouble> {
         // A partition whose leader does not answer counts as offline, although the metadata names that
-        // leader: without a quorum, nobody takes a partition from a broker that has died.
-        let leader = set.leader.and_then(|id| self.brokers.get(&id));
+        // leader: without a quorum, nobody takes a partition from a broker that has died. One that is in
+        // touch with the controllers may only be turning this tool away.
+        let leader = set
+            .leader
+            .filter(|id| !self.is_in_touch(*id))
+            .and_then(|id| self.brokers.get(&id));
         if leader.is_some_and(|broker| broker.state == BrokerState::Silent) {
             return Some(Trouble::Offline);
         }
@@ -484,6 +510,31 @@ impl Overview {
     pub(crate) fn reports(&self) -> impl Iterator<Item = &NodeReport> {
         let of_brokers = self.brokers.values().flat_map(|broker| &broker.report);
         of_brokers.chain(&self.controller_report)
+    }
+
+    /// Each node that has answered, with its report unless it is Apache Kafka.
+    pub(crate) fn answering_nodes(&self) -> BTreeMap<i32, Option<&NodeReport>> {
+        let mut nodes = BTreeMap::new();
+        let brokers = self.brokers.iter().filter(|(_, it)| it.gives_no_report);
+        nodes.extend(brokers.map(|(id, _)| (*id, None)));
+        let leader = self.voters.iter().flatten().find(|voter| voter.is_leader);
+        nodes.extend(leader.map(|voter| (voter.id, None)));
+        let standbys = self.controller_report.iter().flat_map(|it| &it.standbys);
+        nodes.extend(standbys.chain(self.reports()).map(|it| (it.node_id, Some(it))));
+        nodes
+    }
+
+    /// The version of kavka on a node. Apache Kafka and older versions of kavka do not tell theirs.
+    pub fn version_of(&self, node_id: i32) -> Option<&str> {
+        let report = self.answering_nodes().remove(&node_id)??;
+        Some(report.version.as_str()).filter(|version| !version.is_empty())
+    }
+
+    /// Each broker fetches the metadata log, so the quorum's leader knows whether the process is alive.
+    pub(crate) fn is_in_touch(&self, broker: i32) -> bool {
+        self.last_fetches_ms_ago
+            .get(&broker)
+            .is_some_and(|ms| *ms < RECENT_FETCH_MS)
     }
 
     /// True if the partition may seem to have no leader only because that one lacks the tool's listener.

@@ -1,9 +1,11 @@
 //! Shows the findings and the overview of a cluster as text. Pure.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::ROWS_MAX;
-use super::diagnosis::{self, Finding, Level};
+use super::backlogs::BEHIND_MS;
+use super::diagnosis::{self, Finding};
 use super::mirrors::Activity;
 use super::overview::{Broker, BrokerState, Overview, Part, Trouble};
 use kavka_cluster_client::admin::log_dirs::LogDir;
@@ -22,14 +24,7 @@ pub(super) fn text(overview: &Overview, findings: &[Finding], shows_all: bool) -
         true => (usize::MAX, usize::MAX),
         false => (ROWS_MAX, diagnosis::FINDINGS_OF_A_KIND_SHOWN_MAX),
     };
-    let verdict = match diagnosis::worst_level(findings) {
-        Some(Level::Trouble) => "there is trouble",
-        Some(Level::Unread) => "no trouble was seen, but not everything could be read",
-        Some(Level::Advice) => "no trouble was seen, but there is advice",
-        // No request has failed, but this cluster has no way to report some kinds of trouble.
-        Some(Level::Unseen) => "no trouble was seen",
-        Some(Level::Note) | None => "all is well",
-    };
+    let verdict = diagnosis::headline(findings);
     let mut text = format!(
         "Cluster {}: {verdict}.\n",
         overview.cluster_id.as_deref().unwrap_or(UNKNOWN)
@@ -62,7 +57,26 @@ pub(super) fn text(overview: &Overview, findings: &[Finding], shows_all: bool) -
         lines.extend(unread_lines(overview, part, rows_max));
         text.extend(lines.iter().map(|line| format!("  {line}\n")));
     }
-    text
+    text + &versions(overview)
+}
+
+/// It is empty if no node tells its version.
+fn versions(overview: &Overview) -> String {
+    let mut nodes = BTreeMap::<Option<&str>, Vec<i32>>::new();
+    for id in overview.answering_nodes().into_keys() {
+        nodes.entry(overview.version_of(id)).or_default().push(id);
+    }
+    if nodes.keys().all(Option::is_none) {
+        return String::new();
+    }
+    let parts = nodes.iter().rev().map(|(version, ids)| {
+        let program = version.map_or("Apache Kafka or an older kavka".to_owned(), |it| {
+            format!("kavka {}", it.escape_debug())
+        });
+        let noun = if ids.len() == 1 { "node" } else { "nodes" };
+        format!("{program} on {noun} {}", joined(ids, ", "))
+    });
+    format!("\nVersions: {}\n", joined(parts, "; "))
 }
 
 /// The names of the columns and at most `rows_max` rows. A table that has only the names is left out.
@@ -248,7 +262,20 @@ fn partitions(overview: &Overview) -> Option<Section> {
 fn groups(overview: &Overview) -> Option<Section> {
     let groups = overview.groups.as_ref()?;
     let lagging = groups.iter().filter(|group| group.lag > 0);
-    let heading = format!("{} of {} lagging", lagging.clone().count(), groups.len());
+    // A healthy group has unread records between two commits. One whose records have no known age counts.
+    let backlogs = &overview.backlogs;
+    let keeping_up = lagging
+        .clone()
+        .filter(|it| backlogs.partitions_without_age(it) == 0 && backlogs.lag_ms(it) < Some(BEHIND_MS))
+        .count();
+    let mut heading = format!(
+        "{} of {} lagging",
+        lagging.clone().count() - keeping_up,
+        groups.len()
+    );
+    if keeping_up > 0 {
+        heading.push_str(&format!(", and {keeping_up} less than a minute behind"));
+    }
     let rows = lagging.map(|it| {
         // A plus says that the lag may be higher, because the end of some partition is unknown.
         let lag = format!(

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use kavka_cluster_client::admin::group_members::GroupDescription;
 use kavka_cluster_client::admin::lag::{GroupLag, Position};
-use kavka_cluster_client::{ByPartition, Cluster, Metadata};
+use kavka_cluster_client::{ByPartition, Cluster, ClusterResult, Metadata};
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_concepts::TopicPartition;
 use kavka_io::clock::{Clock, SystemClock};
@@ -29,19 +30,10 @@ pub(super) async fn ask(cluster: &Cluster, metadata: &Metadata, lags: &[GroupLag
     let stable = lags.iter().filter(|group| group.state == "Stable");
     let uneven = stable.filter(|group| standing_out(group).next().is_some());
     let groups = Vec::from_iter(uneven.take(GROUPS_MAX));
-    let ids = |are_streams| {
-        let of_kind = groups
-            .iter()
-            .filter(|group| group.is_streams_group == are_streams);
-        Vec::from_iter(of_kind.map(|group| group.group_id.clone()))
-    };
     if groups.is_empty() {
         return Vec::new();
     }
-    let mut described = cluster.describe_consumer_groups(&ids(false)).await;
-    for (id, group) in cluster.describe_streams_groups(&ids(true)).await {
-        described.insert(id, group.map(|group| group.description()));
-    }
+    let described = describe(cluster, &groups).await;
     // A group keeps its offsets in topics that it no longer reads, so only assigned partitions count.
     let mut suspects = BTreeMap::<TopicPartition, LaggingPartition>::new();
     for group in groups {
@@ -66,6 +58,23 @@ pub(super) async fn ask(cluster: &Cluster, metadata: &Metadata, lags: &[GroupLag
         }
     }
     with_ages(cluster, metadata, suspects).await
+}
+
+pub(super) async fn describe(
+    cluster: &Cluster,
+    groups: &[&GroupLag],
+) -> BTreeMap<String, ClusterResult<GroupDescription>> {
+    let ids = |are_streams| {
+        let of_kind = groups
+            .iter()
+            .filter(|group| group.is_streams_group == are_streams);
+        Vec::from_iter(of_kind.map(|group| group.group_id.clone()))
+    };
+    let mut described = cluster.describe_consumer_groups(&ids(false)).await;
+    for (id, group) in cluster.describe_streams_groups(&ids(true)).await {
+        described.insert(id, group.map(|group| group.description()));
+    }
+    described
 }
 
 /// Producers may set old timestamps, so a partition stays a suspect only if its newest records are much

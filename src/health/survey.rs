@@ -7,13 +7,14 @@ use futures_util::future::{join, join_all};
 use tokio::time::Instant;
 
 use super::overview::{Answers, BrokerAnswers, ExpiringTopic};
-use super::{large_topics, mirrors, open_transactions, routes, stuck_partitions};
+use super::{backlogs, large_topics, mirrors, open_transactions, routes, stuck_partitions};
 use kavka_cluster_client::admin::lag::{Commits, GroupLag};
 use kavka_cluster_client::admin::registrations::Registrations;
 use kavka_cluster_client::internal_retention;
 use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Node, Topic};
 use kavka_concepts::ConfigResource;
 use kavka_concepts::node_report::NodeReport;
+use kavka_config::protected_topics::PROTECTED_TOPICS;
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_protocol::ErrorCode;
 
@@ -64,16 +65,19 @@ pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
         expiring_topics(cluster, &metadata),
         ask_fenced_brokers(cluster, &registrations)
     );
-    let (lagging_partitions, unassigned_groups) = match (&metadata, &lags) {
+    let (lagging_partitions, unassigned_groups, backlogs) = match (&metadata, &lags) {
         (Ok(metadata), Ok(lags)) => tokio::join!(
             stuck_partitions::ask(cluster, metadata, lags),
-            unassigned_groups(cluster, lags)
+            unassigned_groups(cluster, lags),
+            backlogs::ask(cluster, metadata, lags, now_ms(&brokers))
         ),
         _ => Default::default(),
     };
     let for_mirrors = metadata.as_ref().ok().filter(|_| depth.mirrors);
     Ok(Answers {
         mirrors: mirrors::ask(cluster, for_mirrors, now_ms(&brokers)).await,
+        has_ignored_protection: has_ignored_protection(cluster, &brokers).await,
+        backlogs,
         bootstrap,
         lagging_partitions,
         unassigned_groups,
@@ -97,6 +101,20 @@ pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
 fn now_ms(brokers: &BTreeMap<i32, BrokerAnswers>) -> i64 {
     let clock = brokers.values().find_map(|broker| broker.clock_ms.as_ref());
     clock.map_or_else(|| SystemClock::new().now_ms(), |clock| clock.end)
+}
+
+/// True if the cluster's configs name protected topics, although no broker knows that key. Such a broker
+/// shows the key, but not its value.
+async fn has_ignored_protection(cluster: &Cluster, brokers: &BTreeMap<i32, BrokerAnswers>) -> bool {
+    let mut reports = brokers.values().flat_map(|it| it.report.iter().flatten());
+    if reports.any(|it| !it.version.is_empty()) || brokers.values().all(|it| it.log_dirs.is_err()) {
+        return false;
+    }
+    let stored = cluster.configs_of(&ConfigResource::broker_default()).await;
+    stored
+        .iter()
+        .flatten()
+        .any(|it| it.name.as_str() == PROTECTED_TOPICS)
 }
 
 type TopicAnswers = (

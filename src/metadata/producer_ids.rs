@@ -3,10 +3,9 @@
 use std::ops::Range;
 
 use super::image::{MetadataImage, ReplayError};
+use kavka_concepts::copy_append::MIRROR_STATE_TOPIC;
 use kavka_protocol::records::metadata::ProducerIdsRecord;
 
-/// A mirror or a restore creates this topic before it copies anything.
-const MIRROR_STATE_TOPIC: &str = "_kavka_mirrors";
 /// No cluster gets here by counting from 0, and the ids in copied batches are higher still.
 const DISTANT_IDS: Range<i64> = 1 << 40..1 << 47;
 

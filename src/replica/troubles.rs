@@ -1,4 +1,5 @@
-//! The troubles of this broker's partitions: stalled disks, open transactions and moves. No file is touched.
+//! The troubles of this broker's partitions: stalled disks, open transactions, moves, and deleted internal
+//! topics. No file is touched.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -7,15 +8,18 @@ use std::time::Duration;
 
 use super::isr::handover::STALL_MS_MIN;
 use super::{Partition, ReplicaManager};
-use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
+use kavka_concepts::copy_append::{MIRROR_STATE_TOPIC, PRODUCER_ID_SHIFT};
 use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::trouble_list::TroubleList;
 use kavka_log::label_of;
+use kavka_metadata::MetadataDelta;
+use kavka_protocol::internal_topics::is_internal;
 
 /// How long a look at a log's transactions waits for a write to end.
 const LOG_PATIENCE: Duration = Duration::from_millis(20);
 /// Once the look at all logs has taken this long, none is waited for any more. Their disk may have stalled.
 const ALL_LOGS_PATIENCE_MS: i64 = 100;
+const DELETION_SHOWN_MS: i64 = 86_400_000;
 
 impl ReplicaManager {
     pub(super) fn note_stalled_dirs(&self, stalled: &BTreeSet<Arc<Path>>) {
@@ -31,7 +35,23 @@ impl ReplicaManager {
         }
     }
 
+    /// Such a topic soon comes back empty, and then nothing else shows the loss.
+    pub(super) fn note_deleted_internal_topics(&self, delta: &MetadataDelta) {
+        for topic in delta.topics_delta().deleted_topics() {
+            if is_internal(&topic.name) || ["_schemas", MIRROR_STATE_TOPIC].contains(&&*topic.name) {
+                let mut deleted = self.context.deleted_internal_topics.lock();
+                deleted.insert(topic.name.clone(), self.context.now_ms());
+            }
+        }
+    }
+
     pub fn add_troubles(&self, list: &mut TroubleList) {
+        for (topic, since_ms) in &*self.context.deleted_internal_topics.lock() {
+            if list.monotonic_ms - since_ms < DELETION_SHOWN_MS {
+                let topic = topic.to_string();
+                list.add(Some(*since_ms), TroubleKind::InternalTopicDeleted { topic });
+            }
+        }
         for (dir, since_ms) in &*self.context.stalled_dirs.lock() {
             list.add(Some(*since_ms), TroubleKind::DiskStalled { path: label_of(dir) });
         }

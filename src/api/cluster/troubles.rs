@@ -8,12 +8,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::listener_troubles::add_listener_troubles;
+use super::standbys;
 use crate::{Broker, RequestContext};
 use kavka_client::Address;
-use kavka_concepts::node_report::{NodeReport, TroubleKind};
+use kavka_concepts::copy_append::{MARK, MARK_KEY, MIRROR_STATE_TOPIC};
+use kavka_concepts::node_report::{NodeReport, TROUBLES_OF_A_KIND_MAX, TroubleKind};
 use kavka_concepts::trouble_list::TroubleList;
 use kavka_config::support::is_security_class;
 use kavka_config::value::split_list;
+use kavka_controller::settings::protection::protected_topics;
 use kavka_metadata::{ConfigResource, ConfigResourceType, MetadataImage};
 use kavka_protocol::internal_topics::{TRANSACTION_STATE_TOPIC, is_internal};
 use kavka_security::acl::{AclOperation, ResourceType};
@@ -63,7 +66,24 @@ pub(crate) async fn broker_report(context: &RequestContext) -> Option<NodeReport
     let topic = image.topics.by_name(TRANSACTION_STATE_TOPIC);
     report.transaction_partitions = topic.map_or(0, |topic| topic.partitions.len());
     report.loaded_transaction_partitions = broker.transaction_coordinator.active_partitions();
+    report.marks_without_state = marks_without_state(&image);
     Some(report)
+}
+
+fn marks_without_state(image: &MetadataImage) -> Vec<String> {
+    if image.topics.by_name(MIRROR_STATE_TOPIC).is_some() {
+        return Vec::new();
+    }
+    let marked = image.configs.iter().filter(|(resource, configs)| {
+        resource.resource_type == ConfigResourceType::Topic
+            && configs
+                .get(MARK_KEY)
+                .is_some_and(|it| it.trim().parse() == Ok(MARK))
+    });
+    marked
+        .take(TROUBLES_OF_A_KIND_MAX)
+        .map(|(topic, _)| topic.name.to_string())
+        .collect()
 }
 
 /// The caller has authorized the request. A node with both roles lists only the controller's troubles here,
@@ -79,16 +99,38 @@ pub(crate) async fn controller_report(context: &RequestContext) -> NodeReport {
         // quorum look lost.
         let _ = tokio::time::timeout(WAIT_MAX, controller.add_troubles(&mut list)).await;
     }
-    report(context, list)
+    let mut report = report(context, list);
+    report.standbys = Box::pin(standbys::reports(broker)).await;
+    for standby in &mut report.standbys {
+        standby.protected_topics.take_if(|_| !report.is_complete);
+    }
+    report
+}
+
+/// A report that says only what the node runs and protects.
+pub(super) fn introduction(broker: &Broker) -> NodeReport {
+    let protected = protected_topics(&broker.config, &broker.metadata.image());
+    NodeReport {
+        node_id: broker.node_id,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        protected_topics: Some(protected.entries().cloned().collect()),
+        ..NodeReport::default()
+    }
 }
 
 fn report(context: &RequestContext, list: TroubleList) -> NodeReport {
-    let mut report = list.into_report(context.broker.node_id);
+    let NodeReport { now_ms, troubles, .. } = list.into_report(context.broker.node_id);
+    let mut report = NodeReport {
+        now_ms,
+        troubles,
+        ..introduction(&context.broker)
+    };
     report.cluster_id = context.broker.cluster_id.clone();
     report.listener = context.listener_name().to_owned();
     // Refusals name users and their addresses, and log lines quote configs.
     report.is_complete = context.has_cluster_permission(AclOperation::DescribeConfigs);
     if !report.is_complete {
+        report.protected_topics = None;
         let troubles = &mut report.troubles;
         troubles.retain(|it| {
             !matches!(
@@ -131,6 +173,7 @@ pub fn known_at_once(broker: &Broker) -> TroubleList {
             broker.replica_manager.is_damage_in_store(log, offsets)
         });
         logs.add_shortened_logs(&mut list);
+        logs.add_misdated_logs(&mut list);
         let has_cleaner = config.log_cleaner_enable && broker.current_config.load().log_cleaner_threads > 0;
         logs.add_uncompacted_logs(&mut list, has_cleaner);
         broker.replica_manager.add_troubles(&mut list);

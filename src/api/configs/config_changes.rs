@@ -14,6 +14,7 @@ use kavka_config::dynamic_config::{self, ListChange};
 use kavka_controller::settings::configs::{
     AlterOperation, ConfigAlteration, RequestRoute, ResourceAlteration, ResourceChanges,
 };
+use kavka_controller::settings::protection::ProtectionCheck;
 use kavka_metadata::{ConfigResource, ConfigResourceType};
 use kavka_protocol::messages::IncrementalAlterConfigsRequest;
 use kavka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -248,7 +249,26 @@ fn on_broker(context: &RequestContext, asked: &ConfigChanges) -> LocalResults {
             results.push(resource_on_broker(context, asked, resource));
         }
     }
+    refuse_harm_to_protected(context, asked, &mut results);
     results
+}
+
+/// The controller checks this too, but only a broker knows the defaults in its own file.
+fn refuse_harm_to_protected(context: &RequestContext, asked: &ConfigChanges, results: &mut LocalResults) {
+    let image = context.broker.metadata.image();
+    let mut protection = ProtectionCheck::new(&context.broker.config, &image, context.is_forwarded);
+    for (resource, result) in asked.resources.iter().zip(results) {
+        if matches!(result, Ok(LocalOutcome::ToBeStored))
+            && let Some(alteration) = alteration(resource, asked.is_incremental)
+            && let Err(refusal) = protection.admit(&alteration)
+        {
+            // The refusal quotes configs, so a denial comes first.
+            let (type_id, name) = (resource.resource_type, &resource.resource_name);
+            *result = context
+                .authorize_configs(AclOperation::AlterConfigs, type_id, name)
+                .and(Err(refusal));
+        }
+    }
 }
 
 /// Makes a change of loggers at once, and only checks any other change.

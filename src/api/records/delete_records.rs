@@ -2,7 +2,7 @@
 //!
 //! It raises log start offsets and responds when the live replicas have followed. Clients lose the records at
 //! once, and the next retention pass deletes the segments. The offset -1 stands for the high watermark. It
-//! refuses topics that are only compacted, internal topics, and offsets above the high watermark.
+//! refuses topics that are only compacted, internal or protected, and offsets above the high watermark.
 
 use std::sync::Arc;
 
@@ -10,6 +10,7 @@ use indexmap::IndexMap;
 
 use crate::error_map::replica_error;
 use crate::{ApiError, ErrorResponse, Reply, RequestContext};
+use kavka_controller::settings::protection::protected_topics;
 use kavka_io::threads;
 use kavka_log::TopicPartition;
 use kavka_protocol::ErrorCode;
@@ -41,8 +42,15 @@ pub async fn handle(
     );
     let (known, unknown): (Vec<_>, Vec<_>) =
         wanted.into_iter().partition(|(partition, _)| is_known(partition));
+    let protected = protected_topics(&context.broker.config, &image);
+    let (refused, known): (Vec<_>, Vec<_>) = known
+        .into_iter()
+        .partition(|(partition, _)| protected.forbids_deleting_records(&partition.topic));
 
     let mut answers = ResultsByTopic::default();
+    for (partition, _) in refused {
+        answers.add(&partition, INVALID_LOW_WATERMARK, ErrorCode::PolicyViolation);
+    }
     if !known.is_empty() {
         let replicas = context.broker.replica_manager.clone();
         // This replaces files of each partition, so it must not block an async worker thread.

@@ -12,6 +12,7 @@ use crate::coordinators::FIRST_OFFSET_FETCH_WITH_MANY_GROUPS;
 use crate::{ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Node, Route, check};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::TopicPartition;
+use kavka_concepts::node_report::{NodeReport, unchanged_since_in};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::list_groups_response::ListedGroup;
 use kavka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -35,7 +36,14 @@ pub struct Commits {
 struct GroupCommits {
     state: String,
     is_streams_group: bool,
-    offsets: Vec<(TopicPartition, i64)>,
+    offsets: Vec<Commit>,
+}
+
+#[derive(Debug)]
+struct Commit {
+    partition: TopicPartition,
+    offset: i64,
+    unchanged_since_ms: Option<i64>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -56,6 +64,8 @@ pub struct GroupLag {
 pub struct Position {
     pub partition: TopicPartition,
     pub committed: i64,
+    /// Only kavka tells it, and only while members of the group subscribe to the topic.
+    pub unchanged_since_ms: Option<i64>,
     log: Range<i64>,
 }
 
@@ -64,6 +74,7 @@ impl Position {
         Self {
             partition: partition.clone(),
             committed,
+            unchanged_since_ms: None,
             log: log.clone(),
         }
     }
@@ -75,6 +86,11 @@ impl Position {
 
     pub fn lag(&self) -> i64 {
         self.log.end.saturating_sub(self.unread().start)
+    }
+
+    /// The share of the log's offsets that is left to read.
+    pub fn unread_share(&self) -> f64 {
+        self.lag() as f64 / self.log.end.saturating_sub(self.log.start).max(1) as f64
     }
 
     /// The records between the offset and the log's start, which were deleted unread.
@@ -147,9 +163,11 @@ impl Cluster {
         groups: &[ListedGroup],
     ) -> ClusterResult<Vec<OffsetFetchResponseGroup>> {
         let wanted = |index: usize| {
-            OffsetFetchRequestGroup::default()
+            let mut group = OffsetFetchRequestGroup::default()
                 .with_topics(None)
-                .with_group_id(groups[index].group_id.clone())
+                .with_group_id(groups[index].group_id.clone());
+            group.unknown_tagged_fields = NodeReport::question();
+            group
         };
         let (is_old, require_stable) = (AtomicBool::new(false), false);
         let request = |version: i16| {
@@ -184,7 +202,7 @@ impl Cluster {
     ) -> ClusterResult<Vec<GroupLag>> {
         let committed = commits.groups.values().flat_map(|group| &group.offsets);
         let mut partitions: BTreeSet<_> = committed
-            .map(|(partition, _)| partition.clone())
+            .map(|commit| commit.partition.clone())
             .collect_by_insert();
         partitions.retain(|partition| {
             let leader = metadata.partition(partition).ok().and_then(|state| state.leader);
@@ -239,14 +257,18 @@ fn unread_records(positions: &[Position]) -> i64 {
     positions.iter().map(Position::lag).fold(0, i64::saturating_add)
 }
 
-fn commits_in(group: &OffsetFetchResponseGroup) -> Vec<(TopicPartition, i64)> {
+fn commits_in(group: &OffsetFetchResponseGroup) -> Vec<Commit> {
     let mut offsets = Vec::new();
     for topic in &group.topics {
         let name = std::sync::Arc::<str>::from(topic.name.as_str());
         for answer in &topic.partitions {
             if answer.committed_offset >= 0 {
                 let partition = TopicPartition::new(name.clone(), answer.partition_index);
-                offsets.push((partition, answer.committed_offset));
+                offsets.push(Commit {
+                    partition,
+                    offset: answer.committed_offset,
+                    unchanged_since_ms: unchanged_since_in(&answer.unknown_tagged_fields),
+                });
             }
         }
     }
@@ -273,12 +295,14 @@ impl GroupCommits {
             partitions: self.offsets.len(),
             ..GroupLag::default()
         };
-        for (partition, committed) in &self.offsets {
+        for commit in &self.offsets {
+            let partition = &commit.partition;
             let (Some(Ok(start)), Some(Ok(end))) = (starts.get(partition), ends.get(partition)) else {
                 group.partitions_without_end += 1;
                 continue;
             };
-            let position = Position::new(partition, *committed, &(*start..*end));
+            let mut position = Position::new(partition, commit.offset, &(*start..*end));
+            position.unchanged_since_ms = commit.unchanged_since_ms;
             group.positions.push(position);
         }
         group.lag = unread_records(&group.positions);

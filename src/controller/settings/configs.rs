@@ -6,11 +6,13 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use super::protection::ProtectionCheck;
 use crate::state::{ControllerResult, ControllerState, check_batch_size};
 use crate::topic_admin::topic_name;
 use kavka_config::client_metrics_config::{ClientMetricsError, validate_client_metrics_config};
 use kavka_config::definition::ConfigKey;
 use kavka_config::group_config::validate_group_config;
+use kavka_config::protected_topics::{self, PROTECTED_TOPICS};
 use kavka_config::topic_config::validate_topic_config;
 use kavka_config::value::split_at_commas;
 use kavka_config::{ConfigDefinition, ConfigError, ConfigType};
@@ -107,8 +109,11 @@ impl ControllerState {
     ) -> Result<ControllerResult<Vec<Result<(), ApiError>>>, ApiError> {
         let mut records: Vec<VersionedRecord> = Vec::new();
         let mut answers = Vec::with_capacity(alterations.len());
+        let is_forwarded = route == RequestRoute::Forwarded;
+        let mut protection = ProtectionCheck::new(self.static_config(), self.image(), is_forwarded);
         for alteration in alterations {
-            match self.alter_resource(route, alteration) {
+            let changes = self.alter_resource(route, alteration);
+            match changes.and_then(|changes| protection.admit(alteration).map(|()| changes)) {
                 Ok(changes) => {
                     for change in changes {
                         records.push((config_record(&alteration.resource, change).into(), 0));
@@ -143,35 +148,7 @@ impl ControllerState {
     ) -> Result<Vec<Change>, ApiError> {
         let resource = &alteration.resource;
         let existing = self.settings_of(resource);
-        // A node's configs are written even if unchanged, so that it reloads the files that they name.
-        let must_be_written = |change: &Change| {
-            existing.get(&change.name) != change.value.as_ref()
-                || resource.resource_type == ConfigResourceType::Broker
-        };
-        let mut changes = Vec::new();
-        match &alteration.changes {
-            ResourceChanges::Incremental(operations) => {
-                for asked in operations {
-                    changes.push(Change {
-                        name: asked.name.clone(),
-                        value: altered_value(resource.resource_type, existing.get(&asked.name), asked)?,
-                    });
-                }
-                changes.retain(must_be_written);
-            }
-            ResourceChanges::Complete(asked) => {
-                for (name, value) in asked {
-                    let (name, value) = (name.clone(), value.clone());
-                    changes.push(Change { name, value });
-                }
-                changes.retain(must_be_written);
-                // The keys that the request leaves out are deleted.
-                for name in existing.keys().filter(|name| !asked.contains_key(*name)) {
-                    let (name, value) = (name.clone(), None);
-                    changes.push(Change { name, value });
-                }
-            }
-        }
+        let changes = changes_of(&existing, alteration)?;
         self.check_changes(route, resource, &existing, &changes)?;
         Ok(changes)
     }
@@ -258,7 +235,10 @@ impl ControllerState {
                 // The internal topic of tiered storage must not lose records that other topics need.
                 self.check_configs_keep_metadata(name, existing, altered)
             }
-            ConfigResourceType::Broker => self.check_node(name),
+            ConfigResourceType::Broker => {
+                self.check_node(name)?;
+                check_new_protection(name, existing, altered)
+            }
             ConfigResourceType::ClientMetrics => {
                 validate_client_metrics_config(name, altered).map_err(|error| match error {
                     ClientMetricsError::InvalidRequest(message) => invalid_request(message),
@@ -344,6 +324,75 @@ fn refuse_new_cordons(existing: &BTreeMap<String, String>, change: &Change) -> R
             "When updating cordoned.log.dirs via controllers,  the new value must be a subset of the current configuration value.",
         )),
     }
+}
+
+/// A value that Apache Kafka has stored unchecked must not block other changes.
+fn check_new_protection(
+    node: &str,
+    existing: &BTreeMap<String, String>,
+    altered: &BTreeMap<String, String>,
+) -> Result<(), ApiError> {
+    let asked = altered.get(PROTECTED_TOPICS);
+    if asked.is_none() || asked == existing.get(PROTECTED_TOPICS) {
+        return Ok(());
+    }
+    if !node.is_empty() {
+        return Err(invalid_config(format!(
+            "{PROTECTED_TOPICS} can be set only for the whole cluster, with --entity-default."
+        )));
+    }
+    protected_topics::check_entries(altered).map_err(|error| invalid_config(error.to_string()))
+}
+
+fn changes_of(
+    existing: &BTreeMap<String, String>,
+    alteration: &ResourceAlteration,
+) -> Result<Vec<Change>, ApiError> {
+    let resource = &alteration.resource;
+    // A node's configs are written even if unchanged, so that it reloads the files that they name.
+    let must_be_written = |change: &Change| {
+        existing.get(&change.name) != change.value.as_ref()
+            || resource.resource_type == ConfigResourceType::Broker
+    };
+    let mut changes = Vec::new();
+    match &alteration.changes {
+        ResourceChanges::Incremental(operations) => {
+            for asked in operations {
+                changes.push(Change {
+                    name: asked.name.clone(),
+                    value: altered_value(resource.resource_type, existing.get(&asked.name), asked)?,
+                });
+            }
+            changes.retain(must_be_written);
+        }
+        ResourceChanges::Complete(asked) => {
+            for (name, value) in asked {
+                let (name, value) = (name.clone(), value.clone());
+                changes.push(Change { name, value });
+            }
+            changes.retain(must_be_written);
+            // The keys that the request leaves out are deleted.
+            for name in existing.keys().filter(|name| !asked.contains_key(*name)) {
+                let (name, value) = (name.clone(), None);
+                changes.push(Change { name, value });
+            }
+        }
+    }
+    Ok(changes)
+}
+
+/// What would become of a resource's `configs`, whether or not that is valid.
+pub(super) fn configs_after(
+    mut configs: BTreeMap<String, String>,
+    alteration: &ResourceAlteration,
+) -> Result<BTreeMap<String, String>, ApiError> {
+    for Change { name, value } in changes_of(&configs, alteration)? {
+        match value {
+            Some(value) => configs.insert(name, value),
+            None => configs.remove(&name),
+        };
+    }
+    Ok(configs)
 }
 
 fn invalid_config(message: impl Into<String>) -> ApiError {

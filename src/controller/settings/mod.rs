@@ -1,5 +1,7 @@
-//! Configs, quotas and feature levels.
+//! Configs, the protection of topics, quotas and feature levels.
 
 pub(super) mod client_quotas;
 pub mod configs;
 pub mod features;
+#[doc(hidden)]
+pub mod protection;

@@ -10,6 +10,7 @@ use uuid::Uuid;
 use super::placement::{self, ControllerRandom, UsableBroker};
 use super::{tier_metadata, topic_name};
 use crate::runtime::context::ControllerContext;
+use crate::settings::protection::protected_topics;
 use crate::state::{ControllerResult, ControllerState, Inputs, check_batch_size};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_config::describe::{self, DescribedConfig};
@@ -461,6 +462,11 @@ impl ControllerState {
     fn check_and_charge_deletion(&self, context: &ControllerContext, topic_id: Uuid) -> Result<(), ApiError> {
         let mut partition_count = 0;
         if let Some(topic) = self.image().topics.by_id(topic_id) {
+            let protected = protected_topics(self.static_config(), self.image());
+            if protected.contains(&topic.name) {
+                let message = protected.refusal(&topic.name, "be deleted");
+                return Err(ApiError::new(ErrorCode::PolicyViolation, message));
+            }
             // The topic with the metadata of tiered storage must stay while another topic needs it.
             self.check_topic_may_be_deleted(&topic.name)?;
             partition_count = topic.partitions.len();

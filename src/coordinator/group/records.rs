@@ -138,6 +138,7 @@ impl OffsetAndMetadata {
                 leader_epoch: value.leader_epoch,
                 metadata: owned(&value.metadata),
                 commit_timestamp_ms: value.commit_timestamp,
+                unchanged_since_ms: value.commit_timestamp,
                 expire_timestamp_ms: (value.expire_timestamp != NO_TIMESTAMP)
                     .then_some(value.expire_timestamp),
                 topic_id: value.topic_id,
@@ -148,6 +149,7 @@ impl OffsetAndMetadata {
                 leader_epoch: -1,
                 metadata: owned(&value.metadata),
                 commit_timestamp_ms: value.commit_timestamp,
+                unchanged_since_ms: value.commit_timestamp,
                 expire_timestamp_ms: None,
                 topic_id: Uuid::nil(),
             }),

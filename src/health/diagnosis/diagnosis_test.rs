@@ -6,10 +6,12 @@ use std::process::Command;
 use super::finding::Kind;
 use super::wording::flag;
 use super::*;
+use crate::backlogs::Backlog;
 use crate::overview::{
     Broker, BrokerState, OpenTransaction, Partitions, Retention, TransactionOwner, Trouble, Voter,
 };
 use kavka_client::Address;
+use kavka_cluster_client::admin::lag::Position;
 use kavka_cluster_client::admin::log_dirs::{LogDir, StoredReplica};
 use kavka_cluster_client::admin::replica_sets::ReplicaSet;
 use kavka_cluster_client::{Node, Partition, Topic};
@@ -517,4 +519,51 @@ fn transaction_without_new_records_is_named_after_a_minute() {
     assert_eq!(kinds_with(0, 60_000), []);
     // Records may have old timestamps.
     assert_eq!(kinds_with(60_000, 0), []);
+}
+
+#[test]
+fn nodes_that_cannot_protect_are_named_only_if_something_is_protected() {
+    let with_list = |entries: Vec<String>| {
+        let [mut new, mut old, mut apache] = [(); 3].map(|()| broker(Vec::new()));
+        let report = new.report.as_mut().unwrap();
+        (report.node_id, report.version, report.protected_topics) = (1, "9".to_owned(), Some(entries));
+        old.report.as_mut().unwrap().node_id = 2;
+        (apache.report, apache.gives_no_report) = (None, true);
+        let mut findings = diagnosis_of(&cluster_of([new, old, apache])).into_iter();
+        findings
+            .find(|it| it.kind == Kind::ProtectionNotEnforced)
+            .map(|it| it.title)
+    };
+    assert_eq!(with_list(Vec::new()), None);
+    assert!(
+        with_list(vec!["orders".to_owned()])
+            .unwrap()
+            .ends_with("by nodes 2 and 3.")
+    );
+}
+
+#[test]
+fn group_stands_still_only_if_both_its_offset_and_its_next_record_are_old() {
+    let long = Some(PATIENCE_MS);
+    for (standing_ms, age_ms, is_denied, expected) in [
+        (long, long, false, Some(Kind::GroupStandsStill)),
+        (long, Some(0), false, None),
+        (long, Some(4000), false, None),
+        (Some(4000), long, false, None),
+        (None, long, false, None),
+        (long, None, true, Some(Kind::Unseen)),
+    ] {
+        let mut overview = cluster_of([broker(Vec::new())]);
+        let position = Position::new(&TopicPartition::new("orders", 0), 3, &(0..9));
+        let backlog = Backlog {
+            position,
+            age_ms,
+            is_denied,
+            standing_ms,
+            owner: None,
+        };
+        overview.groups = Some(vec![Default::default()]);
+        overview.backlogs.by_group.insert(String::new(), vec![backlog]);
+        assert_eq!(kinds_of(&overview), expected.as_slice());
+    }
 }

@@ -76,8 +76,9 @@ fn unseen(case: &Case<'_>) -> Option<Finding> {
     let first = mute.first()?;
     let title = format!("Some troubles cannot be seen on {}.", named("broker", &mute));
     let effect = "Apache Kafka and older versions of kavka do not report stalled disks, damaged records, their \
-                  store, open transactions, groups that rebalance or give up records, internal topics that \
-                  cannot be created, slow moves, throttles, certificates, refused requests or their warnings.";
+                  store, open transactions, groups that rebalance, stand still or give up records, internal \
+                  topics that cannot be created, slow moves, throttles, certificates, \
+                  refused requests or their warnings.";
     let finding = Finding::new(Kind::Unseen, Level::Unseen, title, effect)
         .step("Watch their logs and metrics for these. Hanging transactions can be sought on each broker:")
         .command(case.command("transactions", &format!("find-hanging --broker-id {first}")));

@@ -2,6 +2,7 @@
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
+use super::standstill::stands_still;
 use super::wording::{flag, listed, name, span};
 use crate::stuck_partitions::LaggingPartition;
 use kavka_cluster_client::admin::lag::{GroupLag, Position};
@@ -25,7 +26,17 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         }
     }
     findings.extend(case.overview.unassigned_groups.iter().map(|id| unassigned(id)));
-    let lagging = case.overview.lagging_partitions.iter();
+    // A partition that is known to stand still has a finding of its own.
+    let lagging = case.overview.lagging_partitions.iter().filter(|lagging| {
+        let mut backlogs = case
+            .overview
+            .backlogs
+            .by_group
+            .get(&lagging.group)
+            .into_iter()
+            .flatten();
+        !backlogs.any(|it| it.position == lagging.position && stands_still(case, it))
+    });
     findings.extend(lagging.filter(|it| case.is_overdue(Some(it.age_ms))).map(stuck));
     for group in case.overview.groups.iter().flatten() {
         findings.extend(before_start(case, group));
@@ -91,16 +102,17 @@ fn keeps_rebalancing(coordinator: i32, group: &str, rebalances: u32) -> Finding 
 }
 
 /// In a marked topic, a group without members has only what a mirror commits for its consumers at the source.
-fn own_positions<'a>(case: &Case<'a>, group: &'a GroupLag) -> impl Iterator<Item = &'a Position> {
-    let marks = &case.overview.mirrors.marks;
-    group
-        .positions
-        .iter()
-        .filter(move |it| group.state != "Empty" || marks.get(&*it.partition.topic) != Some(&true))
+pub(super) fn is_own_position(case: &Case<'_>, group: &GroupLag, position: &Position) -> bool {
+    group.state != "Empty" || case.overview.mirrors.marks.get(&*position.partition.topic) != Some(&true)
 }
 
 fn before_start(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
-    let outside = Vec::from_iter(own_positions(case, group).filter(|it| it.is_before_start()));
+    let outside = Vec::from_iter(
+        group
+            .positions
+            .iter()
+            .filter(|it| is_own_position(case, group, it) && it.is_before_start()),
+    );
     if outside.is_empty() {
         return None;
     }
@@ -123,7 +135,12 @@ fn before_start(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
 }
 
 fn beyond_end(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
-    let outside = Vec::from_iter(own_positions(case, group).filter(|it| it.is_beyond_end()));
+    let outside = Vec::from_iter(
+        group
+            .positions
+            .iter()
+            .filter(|it| is_own_position(case, group, it) && it.is_beyond_end()),
+    );
     if outside.is_empty() {
         return None;
     }

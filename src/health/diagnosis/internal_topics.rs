@@ -1,4 +1,5 @@
-//! Findings about the cluster's own topics: one cannot be created, expires, or has too few replicas. Pure.
+//! Findings about the cluster's own topics: one cannot be created, was deleted, expires, or has too few
+//! replicas. Pure.
 
 use std::collections::BTreeSet;
 
@@ -6,6 +7,8 @@ use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, listed};
 use crate::overview::ExpiringTopic;
+use kavka_cluster_client::internal_retention::contents_of;
+use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_protocol::internal_topics::{
     GROUP_METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
@@ -36,6 +39,14 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         .filter(|broker| broker.takes_replicas())
         .count();
     let mut findings = Vec::from_iter(overview.expiring_topics.iter().map(|topic| expires(case, topic)));
+    let mut seen = BTreeSet::new();
+    for reported in case.reported() {
+        if let TroubleKind::InternalTopicDeleted { topic } = reported.kind
+            && seen.insert(topic)
+        {
+            findings.extend(deleted(case, topic).map(|it| it.since(reported.age_ms)));
+        }
+    }
     for (topic, dependants) in TOPICS {
         let Ok(found) = overview.metadata.topic(topic) else {
             findings.extend(missing(case, topic, dependants, running));
@@ -54,6 +65,45 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         }
     }
     findings
+}
+
+fn deleted(case: &Case<'_>, topic: &str) -> Option<Finding> {
+    let title = format!(
+        "The topic {topic} was deleted, and with it {}.",
+        contents_of(topic)?
+    );
+    let (effect, step) = match topic {
+        GROUP_METADATA_TOPIC | SHARE_GROUP_STATE_TOPIC => (
+            "Groups begin where their reset policy says, so they skip or repeat records.",
+            "Check the position of each group, and reset it where it is wrong.",
+        ),
+        TRANSACTION_STATE_TOPIC => (
+            "The transactions that were open may hang, and their producers fail.",
+            "Restart the transactional producers, and ask again to find what hangs.",
+        ),
+        STATE_TOPIC => (
+            "The copied topics stay read-only, but no mirror can go on with them or promote them.",
+            "Delete the copies and copy them again, if their source still has the records. Otherwise remove \
+             their marks, and set their retention and the offsets of their groups yourself.",
+        ),
+        _ if case.overview.metadata.topic(topic).is_ok() => (
+            "It was created again, so ids begin at 1 again. Old records may be decoded with the wrong schema.",
+            "Unless the schemas were imported with their old ids, stop the producers that register schemas, and \
+             import them from a backup or a mirror; see docs/schema-registry.md.",
+        ),
+        _ => (
+            "A running registry may have the last copy in its memory. With a new topic, ids begin at 1 again, so \
+             old records would be decoded with the wrong schema.",
+            "Do not create the topic or restart a registry yet. First save each schema from the registry's \
+             /schemas/ids/ID, or find a backup. Then import them with their old ids before any producer \
+             registers one; see docs/schema-registry.md.",
+        ),
+    };
+    let finding = Finding::new(Kind::InternalTopicDeleted, Level::Advice, title, effect)
+        .step(step)
+        .step("If it was a mistake, add the topic to kavka.protected.topics. This shows who has deleted it:")
+        .command(case.command("changes", &flag("topic", topic)));
+    Some(finding)
 }
 
 fn expires(case: &Case<'_>, topic: &ExpiringTopic) -> Finding {

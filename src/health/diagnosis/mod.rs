@@ -5,7 +5,7 @@
 //! finding        what a finding consists of, and the order of its kinds
 //! wording        names and lists in sentences
 //! nodes, routes, disks, damage, store, security, partitions, topics, internal_topics, transactions, groups,
-//! shares, mirrors, backups, moves, lopsided
+//! standstill, protection, shares, mirrors, backups, moves, lopsided
 //!                one subject each
 //! refusals, complaints
 //!                what nodes refuse and log, whatever the cause
@@ -27,10 +27,12 @@ mod mirrors;
 mod moves;
 mod nodes;
 mod partitions;
+mod protection;
 mod refusals;
 mod routes;
 mod security;
 mod shares;
+mod standstill;
 mod store;
 mod topics;
 mod transactions;
@@ -41,6 +43,7 @@ pub use finding::{Finding, Level};
 
 use std::ops::Range;
 
+use self::finding::Kind;
 use super::overview::Overview;
 use kavka_cluster_client::internal_retention::is_guarded;
 use kavka_collections::stable_sort::StableSort;
@@ -66,7 +69,7 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
         overview,
         circumstances,
     };
-    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 17] = [
+    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 19] = [
         nodes::findings,
         routes::findings,
         topics::findings,
@@ -78,6 +81,8 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
         internal_topics::findings,
         transactions::findings,
         groups::findings,
+        standstill::findings,
+        protection::findings,
         shares::findings,
         mirrors::findings,
         backups::findings,
@@ -98,6 +103,31 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
 pub fn worst_level(findings: &[Finding]) -> Option<Level> {
     // The worst level sorts first.
     findings.iter().map(|finding| finding.level).min()
+}
+
+/// What applications suffer now, for a headline. It is no trouble, because one bad client can cause it.
+pub fn plight_of_clients(findings: &[Finding]) -> Option<&'static str> {
+    findings.iter().find_map(|finding| match finding.kind {
+        Kind::FailedConnections | Kind::RefusedRequests => Some("clients keep failing"),
+        Kind::GroupStandsStill | Kind::StuckPartition | Kind::StreamsGroupUnready => {
+            Some("a group stands still")
+        }
+        _ => None,
+    })
+}
+
+pub(crate) fn headline(findings: &[Finding]) -> String {
+    match (worst_level(findings), plight_of_clients(findings)) {
+        (Some(Level::Trouble), Some(plight)) => format!("there is trouble, and {plight}"),
+        (Some(Level::Unread), Some(plight)) => format!("{plight}, and not everything could be read"),
+        (_, Some(plight)) => plight.to_owned(),
+        (Some(Level::Trouble), None) => "there is trouble".to_owned(),
+        (Some(Level::Unread), None) => "no trouble was seen, but not everything could be read".to_owned(),
+        (Some(Level::Advice), None) => "no trouble was seen, but there is advice".to_owned(),
+        // No request has failed, but this cluster has no way to report some kinds of trouble.
+        (Some(Level::Unseen), None) => "no trouble was seen".to_owned(),
+        (Some(Level::Note) | None, None) => "all is well".to_owned(),
+    }
 }
 
 /// For each kind, the findings to show and the number of those that are left out. `findings` must be sorted

@@ -12,9 +12,6 @@ use kavka_concepts::ids::uuid_text;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_shell::units::counted;
 
-/// A broker that has fetched the metadata log less than this long ago is taken to be alive.
-const RECENT_FETCH_MS: i64 = 1000;
-
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     if case.overview.is_quorum_lost {
@@ -98,9 +95,11 @@ fn silent_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
          If that is still so when you ask again, open the network to that address. Correct the broker's \
          advertised.listeners and restart it, if the address is wrong."
     );
-    // Each broker fetches the metadata log, so the quorum's leader knows whether the process is alive.
     match case.overview.last_fetches_ms_ago.get(&id) {
-        Some(age_ms) if *age_ms < RECENT_FETCH_MS => finding.step(unreachable),
+        _ if case.overview.is_in_touch(id) => finding.step(unreachable).step(
+            "If its log says that it is at max.connections or max.connections.per.ip, the clients that are \
+             connected go on. Stop the one that leaks connections, or raise the limit.",
+        ),
         age_ms => finding.since(age_ms.copied()).step(format!(
             "Start it if it has stopped, and restart it if it hangs. If it runs, see whether this machine \
              reaches {address}."

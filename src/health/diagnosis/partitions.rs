@@ -144,7 +144,15 @@ fn with_ways_to_replicas(case: &Case<'_>, mut finding: Finding, sets: &[&Replica
 
 fn offline(case: &Case<'_>, sets: &[&ReplicaSet]) -> Finding {
     let title = format!("{} offline.", partitions_are(sets.len()));
-    let effect = format!("Nobody can read or write {}.", names(sets));
+    let (leaderless, led): (Vec<&ReplicaSet>, Vec<_>) =
+        sets.iter().copied().partition(|set| set.leader.is_none());
+    let effects = [
+        ("Nobody can read or write", leaderless),
+        ("This tool gets no answer from the leader of", led),
+    ];
+    let effects = effects.iter().filter(|(_, sets)| !sets.is_empty());
+    let effect =
+        Vec::from_iter(effects.map(|(opening, sets)| format!("{opening} {}.", names(sets)))).join(" ");
     with_ways_to_replicas(
         case,
         Finding::new(Kind::Offline, Level::Trouble, title, effect),

@@ -8,11 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Case;
 use super::finding::{Finding, Kind, Level};
 use super::wording::{flag, name, named};
+use kavka_cluster_client::internal_retention::is_guarded;
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::refusals::{Example, Refusal, RefusalKind, Subject};
 use kavka_protocol::ErrorCode;
 use kavka_shell::units::counted;
+
+const LOST_STATE: &str = "If this topic was deleted, do not simply create it again. Its clients would go on from an \
+                          empty state, and a schema registry would give old ids to other schemas.";
 
 /// One refusal on all nodes.
 struct Sum<'a> {
@@ -93,7 +97,12 @@ fn finding(case: &Case<'_>, refusal: &Refusal, sum: &Sum<'_>) -> Finding {
             );
             let copies = &case.overview.mirrors.state.topics;
             let is_mirrored = matches!(&refusal.subject, Some(Subject::Topic(it)) if copies.contains_key(it));
-            let step = remedy(request, error, is_mirrored);
+            let step = match (&refusal.subject, error) {
+                (Some(Subject::Topic(topic)), ErrorCode::UnknownTopicOrPartition) if is_guarded(topic) => {
+                    LOST_STATE
+                }
+                _ => remedy(request, error, is_mirrored),
+            };
             let finding = Finding::new(Kind::RefusedRequests, Level::Advice, title, effect).step(step);
             match way_to_look(case, error, refusal.subject.as_ref()) {
                 Some(command) => finding.step("If you need the present settings:").command(command),
@@ -167,6 +176,12 @@ fn remedy(request: &str, error: ErrorCode, is_mirrored: bool) -> &'static str {
         }
         PolicyViolation if request == "Produce" => {
             "A topic is read-only while it is restored or mirrored. Start its producers when that has ended."
+        }
+        PolicyViolation if request == "DeleteRecords" => {
+            "The topic is only compacted, or it is protected until you take it out of kavka.protected.topics."
+        }
+        PolicyViolation if request.ends_with("AlterConfigs") || request == "DeleteTopics" => {
+            "If the topic is protected and the change is wanted, take it out of kavka.protected.topics."
         }
         MessageTooLarge => {
             "Raise the topic's max.message.bytes, or lower the producer's batch.size or its records."

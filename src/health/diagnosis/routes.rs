@@ -149,15 +149,29 @@ fn of_bootstrap(case: &Case<'_>) -> Vec<Finding> {
 fn disagreement(one: (&Address, &Registrations), other: (&Address, &Registrations)) -> Option<Finding> {
     let addresses = format!("The bootstrap addresses {} and {}", one.0, other.0);
     let ids = [&one.1.cluster_id, &other.1.cluster_id];
+    let effect = "A client uses whichever answers first, so its records and offsets end up in both.";
     if ids[0] != ids[1] {
         let title = format!(
             "{addresses} lead to different clusters, {}.",
             listed(ids.map(|id| name(id)))
         );
-        let effect = "A client uses whichever answers first, so its records and offsets end up in both.";
         return Some(Finding::new(Kind::OtherCluster, Level::Trouble, title, effect).step(
             "Take the wrong one out of bootstrap.servers. If they were meant to be one cluster, they were \
              formatted with different cluster ids; see docs/cluster.md.",
+        ));
+    }
+    // Even a broker that is cut off, or lags, still lists some broker that the others list.
+    let [these, those] = [one.1, other.1].map(|it| Vec::from_iter(it.nodes.iter().map(|it| it.node.id)));
+    if !these.is_empty() && !those.is_empty() && !these.iter().any(|id| those.contains(id)) {
+        let title = format!(
+            "{addresses} lead to separate clusters with the same id: one has {}, and the other {}.",
+            named("broker", these),
+            named("broker", those)
+        );
+        return Some(Finding::new(Kind::OtherCluster, Level::Trouble, title, effect).step(
+            "Give clients only the addresses of one. If they were meant to be one cluster, each has founded a \
+             quorum, as when several nodes are formatted with --standalone. They cannot be merged, so copy the \
+             records that you need, and let the other nodes join with empty disks; see docs/quorum.md.",
         ));
     }
     let (here, there) = one.1.nodes.iter().find_map(|here| {

@@ -1,5 +1,5 @@
-//! Findings about topics whose logs have come back shorter, are not compacted, or have a min ISR that
-//! protects nothing. Pure.
+//! Findings about topics whose logs have come back shorter, expire by wrong timestamps, are not compacted, or
+//! have a min ISR that protects nothing. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +12,7 @@ use kavka_shell::units::counted;
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     let mut findings = shortened(case);
+    let mut misdated_topics = BTreeSet::new();
     let mut uncompacted = BTreeMap::<(i32, bool), BTreeSet<&str>>::new();
     for reported in case.reported() {
         match reported.kind {
@@ -30,6 +31,9 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
                 replicas,
             } => {
                 findings.push(min_isr_above_replicas(case, topic, *min_isr, *replicas));
+            }
+            TroubleKind::MisdatedRecords { partition } if misdated_topics.insert(&partition.0) => {
+                findings.push(misdated(case, &partition.0));
             }
             _ => {}
         }
@@ -93,6 +97,22 @@ fn shortened(case: &Case<'_>) -> Vec<Finding> {
         .chain(copied)
         .map(|finding| finding.step(step))
         .collect()
+}
+
+fn misdated(case: &Case<'_>, topic: &str) -> Finding {
+    let title = format!(
+        "The topic {} loses records at once, because their timestamps lie in the early 1970s.",
+        name(topic)
+    );
+    let effect =
+        "Retention goes by timestamps. A producer probably gives them in seconds, not in milliseconds.";
+    let topic = flag("topic", topic);
+    let change = format!("--alter {topic} --add-config message.timestamp.type=LogAppendTime");
+    Finding::new(Kind::MisdatedRecords, Level::Advice, title, effect)
+        .step("Mend the producer, and this goes a day after its last such record. It is among these clients:")
+        .command(case.command("clients", &topic))
+        .step("If it cannot be mended now, let the brokers stamp the records:")
+        .command(case.command("configs", &change))
 }
 
 fn min_isr_above_replicas(case: &Case<'_>, topic: &str, min_isr: usize, replicas: usize) -> Finding {

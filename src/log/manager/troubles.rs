@@ -111,6 +111,19 @@ impl LogManager {
     }
 
     #[doc(hidden)]
+    pub fn add_misdated_logs(&self, list: &mut TroubleList) {
+        for log in self.logs.load().values() {
+            if log.misdated_ms().is_some_and(|ms| list.now_ms - ms < DAY_MS)
+                && log.config().message_timestamp_type == "CreateTime"
+                && log.retention().ms >= 0
+            {
+                let partition = log.topic_partition().into();
+                list.add(None, TroubleKind::MisdatedRecords { partition });
+            }
+        }
+    }
+
+    #[doc(hidden)]
     pub fn add_uncompacted_logs(&self, list: &mut TroubleList, has_cleaner: bool) {
         let mut add = |partition: &TopicPartition| {
             let (partition, has_failed) = (partition.into(), has_cleaner);

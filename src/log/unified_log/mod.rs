@@ -144,6 +144,8 @@ pub struct UnifiedLog {
     has_seen_damage: AtomicBool,
     /// It stands while a timestamp in the future holds up retention.
     future_timestamp: Cause,
+    /// When retention has last met an expired segment from the early 1970s, or 0 if it never has.
+    misdated_ms: AtomicI64,
     // The six locks of the table above.
     flushing: Mutex<()>,
     removal: Mutex<()>,
@@ -197,6 +199,7 @@ impl UnifiedLog {
             is_closed: AtomicBool::new(false),
             is_follower: AtomicBool::new(false),
             future_timestamp: Cause::new(),
+            misdated_ms: AtomicI64::new(0),
             flushing: Mutex::new(()),
             removal: Mutex::new(()),
             preparing: Mutex::new(()),

@@ -25,6 +25,8 @@ use kavka_telemetry::{info, warn};
 
 /// A timestamp may be this far ahead without a warning, unless the retention is shorter.
 const CLOCK_SKEW_MS: i64 = 60_000;
+/// This is in 1973. A timestamp that was given in seconds lies before it.
+const PLAUSIBLE_TIMESTAMP_MIN: i64 = 100_000_000_000;
 
 /// The limits of a whole log, with any remote part. A negative one is never reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -346,10 +348,19 @@ impl UnifiedLog {
     fn age_ms(&self, segments: &[Arc<LogSegment>], now_ms: i64) -> Result<i64, LogError> {
         for segment in segments {
             if let Some(largest) = self.unless_lost(segment, segment.largest_timestamp())? {
-                return Ok(now_ms.saturating_sub(largest));
+                let age_ms = now_ms.saturating_sub(largest);
+                if largest < PLAUSIBLE_TIMESTAMP_MIN && (0..age_ms).contains(&self.retention().ms) {
+                    self.misdated_ms.store(now_ms, Ordering::Relaxed);
+                }
+                return Ok(age_ms);
             }
         }
         Ok(0)
+    }
+
+    /// When retention has last met records that expire only because their timestamps cannot be right.
+    pub(crate) fn misdated_ms(&self) -> Option<i64> {
+        Some(self.misdated_ms.load(Ordering::Relaxed)).filter(|ms| *ms > PLAUSIBLE_TIMESTAMP_MIN)
     }
 
     /// When the newest records were written, by their timestamps or by their file, whichever is earlier.

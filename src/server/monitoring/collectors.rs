@@ -30,6 +30,7 @@ pub(crate) fn registry(
         "ControllerServer"
     };
     let (progress, mut registry) = (node.progress.clone(), Registry::default());
+    let histories = group_lag::EndHistories::default();
     registry.add(move |page| {
         process::collect_metrics(server_type, page);
         page.text_value(
@@ -62,7 +63,7 @@ pub(crate) fn registry(
                 f64::from(progress.broker_state() as u8),
             );
             broker.group_coordinator.collect_metrics(page);
-            group_lag::collect_metrics(&broker, &data, page);
+            group_lag::collect_metrics(&broker, &data, &histories, page);
             broker.replica_manager.log_manager().collect_metrics(page);
             broker.replica_manager.collect_metrics(page);
             broker.share_coordinator.collect_metrics(page);

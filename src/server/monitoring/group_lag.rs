@@ -7,9 +7,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 
+use super::end_history::EndHistory;
 use kavka_api::Broker;
 use kavka_coordinator::group::OffsetKey;
 use kavka_log::TopicPartition;
@@ -29,18 +31,34 @@ const LEADERS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The high watermarks by topic and partition.
 type Ends<'a> = HashMap<(&'a str, i32), i64>;
 
+pub(super) type EndHistories = Mutex<HashMap<TopicPartition, EndHistory>>;
+
 /// The lags of one group in the partitions of one topic.
 #[derive(Debug, Default, PartialEq)]
 struct TopicLag {
     sum: f64,
     largest: f64,
+    seconds: f64,
 }
 
 /// This blocks while the requests to other leaders run on `runtime`.
-pub(super) fn collect_metrics(broker: &Broker, runtime: &Handle, page: &mut Page) {
+pub(super) fn collect_metrics(broker: &Broker, runtime: &Handle, histories: &EndHistories, page: &mut Page) {
     let (commits, unread) = broker.group_coordinator.committed_offsets(OFFSETS_MAX);
     let ends = runtime.block_on(high_watermarks(broker, &commits));
-    let (lags, omitted) = topic_lags(&commits, &ends);
+    let (mut lags, omitted) = topic_lags(&commits, &ends);
+    let (mut histories, now_ms) = (histories.lock(), broker.clock.monotonic_ms());
+    note_ends(&mut histories, &commits, &ends, now_ms);
+    for (key, committed) in commits.iter().filter(|(_, committed)| *committed >= 0) {
+        if let Some(lag) = lags
+            .get_mut(&(key.group.as_str(), key.topic.as_str()))
+            .filter(|lag| lag.sum > 0.0)
+            && let Some(history) = histories.get(&TopicPartition::new(key.topic.as_str(), key.partition))
+        {
+            lag.seconds = lag
+                .seconds
+                .max((history.waited_ms(*committed, now_ms) / 1000) as f64);
+        }
+    }
     let rows = lags
         .into_iter()
         .map(|((group, topic), lag)| ([("group", group), ("topic", topic)], lag));
@@ -50,7 +68,34 @@ pub(super) fn collect_metrics(broker: &Broker, runtime: &Handle, page: &mut Page
     page.gauge(mbean("Records"), sums);
     let largest = rows.iter().map(|(labels, lag)| (&labels[..], lag.largest));
     page.gauge(mbean("Largest"), largest);
+    let seconds = rows.iter().map(|(labels, lag)| (&labels[..], lag.seconds));
+    page.gauge(mbean("Seconds"), seconds);
     page.value(mbean("OmittedOffsets"), (unread + omitted) as f64);
+}
+
+/// A partition whose leader has not answered keeps its history, and one without commits loses it.
+fn note_ends(
+    histories: &mut HashMap<TopicPartition, EndHistory>,
+    commits: &[(OffsetKey, i64)],
+    ends: &Ends<'_>,
+    now_ms: i64,
+) {
+    let mut lowest_offsets = HashMap::new();
+    for (key, committed) in commits.iter().filter(|(_, committed)| *committed >= 0) {
+        let lowest = lowest_offsets
+            .entry((key.topic.as_str(), key.partition))
+            .or_insert(i64::MAX);
+        *lowest = (*committed).min(*lowest);
+    }
+    let mut former = std::mem::take(histories);
+    for ((topic, index), lowest) in lowest_offsets {
+        let name = TopicPartition::new(topic, index);
+        let mut history = former.remove(&name).unwrap_or_default();
+        if let Some(end) = ends.get(&(topic, index)) {
+            history.note(*end, lowest, now_ms);
+        }
+        histories.insert(name, history);
+    }
 }
 
 /// Returns the lags by group and topic, and the number of offsets that are left out because of a limit or
@@ -156,6 +201,7 @@ mod group_lag_test {
         let lag = TopicLag {
             sum: 8.0,
             largest: 5.0,
+            seconds: 0.0,
         };
         assert_eq!(topic_lags(&commits, &ends), ([(("g", "t"), lag)].into(), 2));
         let many = Vec::from_iter((0..SERIES_MAX + 3).map(|group| commit(&group.to_string(), 0, 0)));

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! collectors    asks each part of the node for its metrics (with `request_threads`)
-//!   group_lag   compares committed offsets with the ends of their partitions
+//!   group_lag   compares committed offsets with the ends of their partitions (with `end_history`)
 //! agent/        stands in for the Prometheus JMX agent that the JVM's options name
 //! ```
 //!
@@ -10,6 +10,7 @@
 
 mod agent;
 mod collectors;
+mod end_history;
 mod group_lag;
 mod request_threads;
 

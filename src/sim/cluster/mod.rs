@@ -102,6 +102,7 @@ fn run(mut setup: Setup, choose: fn(&Setup) -> Vec<Box<dyn Workload>>) {
             admin.create_topic(topic, || shuffled(&brokers)).await;
         });
     }
+    workloads.iter().for_each(|workload| workload.prepare(&mut world));
     // In some runs, this throttles the moves between log directories, or fills one with idle logs.
     workloads::log_dirs::prepare(&mut world);
     levels::prepare(&mut world, &workloads);

@@ -57,7 +57,7 @@ fn refused_requests_are_advice_that_names_their_subject_and_the_setting() {
         "topic invoices keep failing with OFFSET_OUT_OF_RANGE",
     );
     gauges.count("refused_requests", 4);
-    assert!(operator.status("").1.contains("but there is advice"));
+    assert!(operator.status("").1.contains(": clients keep failing.\n"));
 }
 
 #[test]

@@ -80,6 +80,8 @@ pub struct OffsetAndMetadata {
     pub leader_epoch: i32,
     pub metadata: StrBytes,
     pub commit_timestamp_ms: i64,
+    /// The time of the first commit of this offset. A consumer that is stuck may commit it again and again.
+    pub unchanged_since_ms: i64,
     /// Set if the request had a retention time of its own.
     pub expire_timestamp_ms: Option<i64>,
     /// Nil in records from before topic ids.
@@ -166,12 +168,15 @@ impl OffsetStore {
         self.groups_of(topic).next().is_some()
     }
 
-    fn insert_committed(&mut self, record_offset: i64, key: OffsetKey, value: OffsetAndMetadata) {
+    fn insert_committed(&mut self, record_offset: i64, key: OffsetKey, mut value: OffsetAndMetadata) {
         let topic_and_group = (key.topic.clone(), key.group.clone());
-        let count_before = self.committed.len();
+        let previous = self.committed.get(&key);
+        let is_new_key = previous.is_none();
+        if let Some(same) = previous.filter(|it| it.committed_offset == value.committed_offset) {
+            value.unchanged_since_ms = same.unchanged_since_ms;
+        }
         self.committed.insert(record_offset, key, value);
         // Only a new key can be the group's first for its topic, so other commits are spared the lookup.
-        let is_new_key = self.committed.len() > count_before;
         if is_new_key && self.groups_by_topic.get(&topic_and_group).is_none() {
             self.groups_by_topic.insert(record_offset, topic_and_group, ());
         }

@@ -29,6 +29,7 @@ fn value(offset: i64, record_offset: i64) -> OffsetAndMetadata {
         leader_epoch: -1,
         metadata: StrBytes::new(),
         commit_timestamp_ms: 1_000_000,
+        unchanged_since_ms: 1_000_000,
         expire_timestamp_ms: None,
         topic_id: Uuid::nil(),
     }

@@ -24,6 +24,9 @@ const WINDOW_MS: i64 = 300_000;
 const CALM_MS: i64 = 60_000;
 /// A group whose only member crashes at its first record is nearly always empty. It counts for this long.
 const RESTART_MS: i64 = 15_000;
+/// A group with members keeps its history for this long. One that is stuck rebalances after each
+/// `max.poll.interval.ms`, and must not look newly started each time.
+const OCCUPIED_MS: i64 = 1_800_000;
 /// A shard keeps the histories of at most this many groups.
 const GROUPS_MAX: usize = 1000;
 /// A history keeps the times of at most this many rebalances.
@@ -31,6 +34,8 @@ const TIMES_MAX: usize = 256;
 
 #[derive(Debug)]
 struct History {
+    /// The first rebalance that is known, or the one that ended a time of `CALM_MS` without members.
+    started_ms: i64,
     /// The time of the last rebalance, and the number of members after it.
     last_ms: i64,
     members: usize,
@@ -44,6 +49,9 @@ struct History {
 
 impl History {
     fn note(&mut self, members: usize, now_ms: i64) {
+        if self.members == 0 && !is_within(CALM_MS, self.last_ms, now_ms) {
+            self.started_ms = now_ms;
+        }
         let change = members.cmp(&self.members);
         match change {
             Ordering::Greater if self.has_shrunk => self.counted.extend([self.last_ms, now_ms]),
@@ -96,6 +104,7 @@ impl RecentRebalances {
             history.note(members, now_ms);
         } else if self.groups.len() < GROUPS_MAX {
             let history = History {
+                started_ms: now_ms,
                 last_ms: now_ms,
                 members,
                 // The size before is unknown, so this rebalance is taken to have changed it.
@@ -107,11 +116,22 @@ impl RecentRebalances {
         }
     }
 
+    /// Since when the group has had members at least. It is `None` if it has not rebalanced for long.
+    pub(in crate::group) fn started_ms(&self, group_id: &StrBytes) -> Option<i64> {
+        self.groups.get(group_id).map(|history| history.started_ms)
+    }
+
     /// Removes old histories, at most once in `CALM_MS`.
     fn sweep_if_due(&mut self, now_ms: i64) {
         if !is_within(CALM_MS, self.swept_ms, now_ms) {
-            self.groups
-                .retain(|_, history| is_within(WINDOW_MS, history.last_ms, now_ms));
+            self.groups.retain(|_, history| {
+                let kept_ms = if history.members > 0 {
+                    OCCUPIED_MS
+                } else {
+                    WINDOW_MS
+                };
+                is_within(kept_ms, history.last_ms, now_ms)
+            });
             self.swept_ms = now_ms;
         }
     }
@@ -155,6 +175,16 @@ mod rebalances_test {
         }
         let trouble = recent.groups[&group_id].trouble(now_ms + pause_ms);
         trouble.map(|(_, count)| count)
+    }
+
+    #[test]
+    fn group_starts_anew_only_after_it_was_empty_for_a_while() {
+        let (mut recent, group_id) = (RecentRebalances::default(), StrBytes::from_static_str("g"));
+        for (second, members, started) in [(0, 1, 0), (310, 0, 0), (320, 1, 0), (400, 0, 0), (500, 1, 500)] {
+            recent.now_ms = Some(second * 1000);
+            recent.note(&group_id, members);
+            assert_eq!(recent.started_ms(&group_id), Some(started * 1000));
+        }
     }
 
     #[test]

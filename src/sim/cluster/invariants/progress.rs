@@ -54,6 +54,8 @@ pub fn outdated_trouble(world: &World) -> Option<String> {
         | TroubleKind::StoreLags { .. }
         | TroubleKind::ListenerMissing { .. }
         | TroubleKind::SharedAddress { .. }
+        | TroubleKind::MisdatedRecords { .. }
+        | TroubleKind::InternalTopicDeleted { .. }
         | TroubleKind::Move { .. } => true,
         _ => false,
     })

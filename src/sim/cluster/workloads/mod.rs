@@ -15,6 +15,7 @@ pub mod log_dirs;
 pub mod offsets;
 mod operator;
 pub mod producers;
+mod protected_topic;
 mod reading;
 pub mod recreated_topic;
 mod share_groups;
@@ -36,6 +37,8 @@ pub trait Workload {
     fn needed_feature(&self) -> Option<&'static str> {
         None
     }
+    /// Runs before any client starts.
+    fn prepare(&self, _world: &mut World) {}
     /// Starts the clients.
     fn start(&self, world: &World, activities: &mut Activities);
     /// Judges what the clients saw, after they have ended and the cluster has recovered.
@@ -54,11 +57,13 @@ pub fn choose(setup: &Setup) -> Vec<Box<dyn Workload>> {
     chosen
 }
 
-/// Each run with this choice has changing settings, and a topic that is deleted while it is in use.
+/// Each run with this choice has changing settings, a topic that is deleted while it is in use, and one that
+/// is protected.
 pub fn choose_with_administrator(_: &Setup) -> Vec<Box<dyn Workload>> {
     vec![
         Box::new(changing_topic::ChangingTopic),
         Box::new(recreated_topic::RecreatedTopic),
+        Box::new(protected_topic::ProtectedTopic),
     ]
 }
 

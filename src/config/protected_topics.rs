@@ -1,0 +1,133 @@
+//! Reads `kavka.protected.topics`, and says which topics it names. Pure.
+//!
+//! Unlike with any other key, the cluster's default does not replace the file's value but adds to it. So no
+//! request can lift what a file protects.
+
+use std::collections::BTreeMap;
+
+use super::value::split_list;
+use super::{ConfigError, KafkaConfig};
+
+pub const PROTECTED_TOPICS: &str = "kavka.protected.topics";
+
+/// Each entry is a topic's name, or a prefix with `*` after it.
+#[derive(Debug)]
+pub struct ProtectedTopics {
+    node_id: i32,
+    of_file: Vec<String>,
+    of_cluster: Vec<String>,
+}
+
+impl ProtectedTopics {
+    /// `cluster_default` holds the stored default configs of all brokers.
+    pub fn of(config: &KafkaConfig, cluster_default: Option<&BTreeMap<String, String>>) -> Self {
+        Self {
+            node_id: config.node_id,
+            of_file: entries_in(config.file_properties()),
+            of_cluster: cluster_default.map(entries_in).unwrap_or_default(),
+        }
+    }
+
+    pub fn entries(&self) -> impl Iterator<Item = &String> {
+        self.of_file.iter().chain(&self.of_cluster)
+    }
+
+    pub fn contains(&self, topic: &str) -> bool {
+        self.entries().any(|entry| covers(entry, topic))
+    }
+
+    /// Kafka Streams keeps its repartition topics for ever and purges them itself, so a prefix that was meant
+    /// for an application's other topics would fill the disks.
+    pub fn forbids_deleting_records(&self, topic: &str) -> bool {
+        match is_purged_by_streams(topic) {
+            true => self.entries().any(|entry| entry == topic),
+            false => self.contains(topic),
+        }
+    }
+
+    /// The message for a client. `harm` completes the sentence "It cannot ...".
+    pub fn refusal(&self, topic: &str, harm: &str) -> String {
+        let in_file = format!(
+            "in the properties file of node {} and of each other node that has it, and restart them",
+            self.node_id
+        );
+        let in_cluster = "with `kavka configs --alter --entity-type brokers --entity-default`";
+        let mut ways = Vec::new();
+        for (entries, place) in [(&self.of_cluster, in_cluster), (&self.of_file, &in_file)] {
+            let covering = entries.iter().filter(|entry| covers(entry, topic));
+            let covering = Vec::from_iter(covering.map(String::as_str)).join(" and ");
+            if !covering.is_empty() {
+                ways.push(format!("take {covering} out of {PROTECTED_TOPICS} {place}"));
+            }
+        }
+        format!(
+            "The topic {topic} is protected, so it cannot {harm}. To lift the protection, {}.",
+            ways.join(". Also ")
+        )
+    }
+}
+
+/// True if `entry` protects the topic `name`. If `name` is an entry too, true if `entry` makes it needless.
+pub fn covers(entry: &str, name: &str) -> bool {
+    match entry.strip_suffix('*') {
+        Some(prefix) => name.starts_with(prefix),
+        None => entry == name,
+    }
+}
+
+/// Refuses an entry that no topic could match, because its writer would feel safe.
+pub fn check_entries(configs: &BTreeMap<String, String>) -> Result<(), ConfigError> {
+    let is_legal = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+    for entry in entries_in(configs) {
+        if !entry.strip_suffix('*').unwrap_or(&entry).chars().all(is_legal) {
+            let expected = "Each entry must be the name of a topic, or a prefix with * after it";
+            return Err(ConfigError::invalid(PROTECTED_TOPICS, entry, expected));
+        }
+    }
+    Ok(())
+}
+
+fn entries_in(configs: &BTreeMap<String, String>) -> Vec<String> {
+    let lists = configs.get(PROTECTED_TOPICS).into_iter();
+    let entries = lists.flat_map(|text| split_list(text));
+    entries.filter(|entry| !entry.is_empty()).collect()
+}
+
+/// A join on a foreign key has two repartition topics with other names, in capitals unless the join is named.
+fn is_purged_by_streams(topic: &str) -> bool {
+    let has = |part: &str| topic.to_ascii_lowercase().contains(part);
+    topic.ends_with("-repartition")
+        || (topic.ends_with("-topic")
+            && (has("-subscription-registration-") || has("-subscription-response-")))
+}
+
+#[cfg(test)]
+mod protected_topics_test {
+    use super::*;
+
+    #[test]
+    fn prefix_lets_streams_purge_but_a_name_does_not() {
+        let file =
+            KafkaConfig::development_with(&[(PROTECTED_TOPICS, "app-*, app-kept-repartition")]).unwrap();
+        let list = ProtectedTopics::of(&file, None);
+        for (topic, is_forbidden) in [
+            ("app-counts-changelog", true),
+            ("app-kept-repartition", true),
+            ("app-counts-repartition", false),
+            ("app-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-0000000014-topic", false),
+            ("app-join-subscription-registration-topic", false),
+        ] {
+            assert!(list.contains(topic));
+            assert_eq!(list.forbids_deleting_records(topic), is_forbidden, "{topic}");
+        }
+        assert!(!list.contains("app"));
+    }
+
+    #[test]
+    fn entry_that_can_match_nothing_stops_the_start() {
+        for list in ["*-orders", "a b", "a;b", "\"a\"", "a**"] {
+            let error = KafkaConfig::development_with(&[(PROTECTED_TOPICS, list)]).unwrap_err();
+            assert!(error.to_string().contains("or a prefix"), "{list}: {error}");
+        }
+    }
+}

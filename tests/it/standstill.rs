@@ -1,0 +1,208 @@
+//! `kavka status` sees what fails without any error, and claims no more than it knows.
+
+use std::net::TcpStream;
+
+use kavka::protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kavka::protocol::messages::{ConsumerGroupHeartbeatRequest, OffsetCommitRequest};
+use kavka::record::BatchBuilder;
+
+use crate::copy_append::MARKED;
+use crate::diagnosis::{Operator, kinds, own_kinds};
+use crate::groups::{find_coordinator, group};
+use crate::metrics;
+use crate::offsets::commit;
+use crate::schema_registry::{Http, node_with_registry};
+use crate::support::client::Client;
+use crate::support::cluster::Cluster;
+use crate::support::node::{Node, wait_until};
+use crate::support::ports::Port;
+use crate::support::topic;
+
+const HOUR_MS: i64 = 3_600_000;
+
+fn produce_at(client: &mut Client, name: &str, time_ms: i64, records: usize) {
+    let mut batch = BatchBuilder::new(Default::default());
+    for _ in 0..records {
+        batch.append(time_ms, None, Some(&[0; 100]), &[]);
+    }
+    topic::produce(client, name, 0, batch.build().unwrap()).unwrap();
+}
+
+/// Joins the group `billing`, and returns a function by which the member commits an offset of `orders`.
+fn member(node: &Node) -> impl Fn(i64) {
+    let (address, mut epoch) = (node.address(), 0);
+    let join = ConsumerGroupHeartbeatRequest::default()
+        .with_group_id(group("billing"))
+        .with_member_id("only".into())
+        .with_rebalance_timeout_ms(60_000)
+        .with_subscribed_topic_names(Some(vec![topic::name("orders")]))
+        .with_topic_partitions(Some(Vec::new()));
+    wait_until("it has the partition", || {
+        let response = Client::connect(address).call(1, &join);
+        epoch = response.member_epoch;
+        response
+            .assignment
+            .is_some_and(|it| !it.topic_partitions.is_empty())
+    });
+    move |offset| {
+        let topic = OffsetCommitRequestTopic::default()
+            .with_name(topic::name("orders"))
+            .with_partitions(vec![
+                OffsetCommitRequestPartition::default().with_committed_offset(offset),
+            ]);
+        let request = OffsetCommitRequest::default()
+            .with_group_id(group("billing"))
+            .with_member_id("only".into())
+            .with_generation_id_or_member_epoch(epoch)
+            .with_topics(vec![topic]);
+        assert_eq!(
+            Client::connect(address).call(9, &request).topics[0].partitions[0].error_code,
+            0
+        );
+    }
+}
+
+#[test]
+fn group_that_commits_one_offset_again_and_again_stands_still_until_it_moves() {
+    let page = Port::free();
+    let node = Node::start(&[("kavka.metrics.listener", &format!("127.0.0.1:{page}"))]);
+    let (mut client, operator) = (
+        Client::connect(node.address()),
+        Operator::at(&node).with_flags("--patience 3"),
+    );
+    // Neither a topic that the group no longer reads counts, nor a group without members.
+    for name in ["former", "orders"] {
+        topic::create(&mut client, name, 1, &[]);
+        produce_at(&mut client, name, topic::now_ms() - HOUR_MS, 100);
+        for id in ["billing", "stopped"] {
+            find_coordinator(&mut client, id);
+            commit(&mut client, id, name, &[(0, 3)]);
+        }
+    }
+    let seconds = || metrics::value(&metrics::page(page.number()), "kavka_group_lag_seconds").unwrap();
+    assert_eq!(seconds(), 0.0);
+    let commit_as_member = member(&node);
+    let document = operator.waits_for("the standstill", |code, document| {
+        commit_as_member(3);
+        (code == 0 && own_kinds(document) == ["group_stands_still"]).then(|| document.clone())
+    });
+    assert_eq!(document["headline"], "a group stands still");
+    assert!((3600..3900).contains(&document["groups"][0]["lag_seconds"].as_i64().unwrap()));
+    operator.sees(
+        "group_stands_still",
+        "billing has members, but stands still in orders-0.",
+    );
+    operator.sees("group_stands_still", "at 127.0.0.1");
+    assert!(seconds() >= 2.0);
+
+    let offset = std::cell::Cell::new(4);
+    operator.waits_for("a group that catches up is no finding", |_, document| {
+        commit_as_member(offset.replace(offset.get() + 1).min(99));
+        own_kinds(document).is_empty().then_some(())
+    });
+}
+
+#[test]
+fn group_is_warned_before_retention_reaches_its_records_by_time_or_by_size() {
+    let node = Node::start(&[]);
+    let (mut client, operator) = (Client::connect(node.address()), Operator::at(&node));
+    for (name, config, age_ms) in [
+        ("timed", ("retention.ms", "4000000"), HOUR_MS),
+        ("sized", ("retention.bytes", "12000"), HOUR_MS),
+        ("fresh", ("retention.bytes", "12000"), 0),
+    ] {
+        topic::create(&mut client, name, 1, &[config]);
+        produce_at(&mut client, name, topic::now_ms() - age_ms, 100);
+        find_coordinator(&mut client, name);
+        commit(&mut client, name, name, &[(0, 1)]);
+    }
+    for name in ["timed", "sized"] {
+        let finding = operator.sees("group_near_retention", &format!("unread records of {name}-0"));
+        assert_eq!(finding.exit_code, 0);
+        operator.follows(&finding, "keep the records");
+    }
+    operator.sees_it_go("group_near_retention");
+    let heading = "Groups: 2 of 3 lagging, and 1 less than a minute behind";
+    wait_until(heading, || operator.status("").1.contains(heading));
+}
+
+#[test]
+fn topic_whose_records_are_stamped_in_seconds_is_named() {
+    let node = Node::start(&[
+        ("log.retention.check.interval.ms", "100"),
+        ("log.initial.task.delay.ms", "0"),
+    ]);
+    let (mut client, operator) = (Client::connect(node.address()), Operator::at(&node));
+    for (name, time_ms) in [
+        ("old", topic::now_ms() - 1000 * HOUR_MS),
+        ("sensors", topic::now_ms() / 1000),
+    ] {
+        topic::create(&mut client, name, 1, &[]);
+        produce_at(&mut client, name, time_ms, 1);
+    }
+    operator.follows(
+        &operator.sees("misdated_records", "sensors"),
+        "let the brokers stamp",
+    );
+    operator.sees_it_go("misdated_records");
+}
+
+#[test]
+fn two_quorums_with_one_cluster_id_are_trouble() {
+    let [mut one, mut other] =
+        [1, 2].map(|id| Cluster::formatted(&[(id, "broker,controller")], &[]).started());
+    let servers = format!(
+        "--bootstrap-server {},{}",
+        one.node(1).address(),
+        other.node(2).address()
+    );
+    let finding =
+        Operator::with_connection(&servers).sees("other_cluster", "separate clusters with the same id");
+    assert_eq!(finding.exit_code, 2);
+}
+
+#[test]
+fn partitions_of_a_broker_that_only_turns_the_tool_away_are_not_offline() {
+    let mut cluster = Cluster::formatted(&[(1, "broker,controller"), (2, "broker")], &[]);
+    cluster.node(2).configure(&[("max.connections.per.ip", "10")]);
+    let mut cluster = cluster.started();
+    cluster.create_topic("orders", &[&[2]], &[]);
+    cluster.produce("orders", 0, "first");
+    let mut producer = cluster.client(2);
+    let _leaked = [(); 20].map(|()| TcpStream::connect(cluster.node(2).address()).unwrap());
+    let operator = Operator::at(cluster.node(1)).with_flags("--timeout 1");
+    operator.waits_for("a silent broker alone", |_, document| {
+        assert!(!document.to_string().contains("Nobody can"), "{document:#}");
+        let kinds = kinds(document);
+        (kinds.contains(&"broker_silent") && !kinds.contains(&"offline")).then_some(())
+    });
+    produce_at(&mut producer, "orders", topic::now_ms(), 1);
+}
+
+#[test]
+fn deleted_state_of_the_cluster_is_told_also_after_its_topic_is_back() {
+    let (node, port) = node_with_registry(&[]);
+    let (mut client, operator, mut registry) = (
+        Client::connect(node.address()),
+        Operator::at(&node),
+        Http::to(&port),
+    );
+    assert_eq!(registry.register("orders-value", "Order"), 1);
+    for name in ["_kavka_mirrors", "copy"] {
+        topic::create(&mut client, name, 1, &[MARKED]);
+    }
+    let names = ["_schemas", "_kavka_mirrors"].map(topic::name).to_vec();
+    let deletion = kavka::protocol::messages::DeleteTopicsRequest::default().with_topic_names(names);
+    client.call(5, &deletion.with_timeout_ms(30_000));
+    operator.sees("internal_topic_deleted", "no mirror can go on");
+    operator.sees("mark_without_owner", "The topic copy ");
+    operator.sees("internal_topic_deleted", "Do not create the topic");
+    assert!(
+        registry.get("/schemas/ids/1").to_string().contains("Order"),
+        "the advice relies on this"
+    );
+    topic::create(&mut client, "_schemas", 1, &[("cleanup.policy", "compact")]);
+    operator.sees("internal_topic_deleted", "It was created again");
+}
