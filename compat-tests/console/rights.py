@@ -35,6 +35,7 @@ USERS = {
     "operator": [f"All {ALL}"],
 }
 SPARE_BROKER = 4
+CLOSING = "clients-close?user=absent"
 
 
 @dataclasses.dataclass
@@ -83,6 +84,11 @@ LOOKS = [
         "users", "configs --describe --entity-type users --entity-name shown-user", "shown-user", "iterations"
     ),
     Look("quotas", "configs --describe --entity-type clients", "shown-client"),
+    Look("clients", "clients", "console-producer"),
+    Look("idle-topics", "clients --idle-topics", "uneven"),
+    Look("changes?topic=shown", "changes --topic shown", "424242424"),
+    Look("mirror?name=shown-mirror", "status", "A mirror of", "shown-mirror"),
+    Look("backup?url=shown-backup", "status", "A backup of", "shown-backup"),
     Look("schemas", "schemas list", "shown-value"),
     Look("schema?subject=shown-value", "schemas show shown-value", '"long"'),
     Look("schema-diff?subject=shown-value&from=1&to=2", "schemas show shown-value", '"long"'),
@@ -316,6 +322,12 @@ class Comparison:
         shows = answer.status == 200 and re.search(look.in_page, answer.text)
         return bool(shows), bool(re.search(look.in_tool or look.in_page, printed))
 
+    def close(self, user: str) -> tuple[bool, bool]:
+        """It cannot be among the changes, which run while a broker is down."""
+        answer = self.visitors[user].submit(self.visitors[user].send(CLOSING).changes[0])
+        check_refusal(answer, user, CLOSING)
+        return "Closed 0" in answer.text, "Closed 0" in self.stage.tool("clients --close --user absent", user)
+
     def is_made(self, change: Change, name: str) -> bool:
         printed = self.stage.tool(change.probe.replace("@", name), "admin")
         found = re.search(change.evidence.removeprefix("!").replace("@", name), printed)
@@ -373,6 +385,7 @@ def differences(page: str, judge: Callable[[str], tuple[bool, bool]]) -> list[st
 
 def console_allows_what_the_tools_allow() -> None:
     covered = [look.page for look in LOOKS] + [page for change in CHANGES for page in change.pages]
+    covered.append(CLOSING)
     expect({page.split("?")[0] for page in covered}, routes(), "the routes of this test")
     stage = Stage(USERS, [Node(SPARE_BROKER, roles=BROKER)], registry=True)
     with stage:
@@ -393,6 +406,7 @@ def console_allows_what_the_tools_allow() -> None:
         open_transaction(stage, "shown-payer", "undecided")
         stage.tool("configs --alter --group shown-jobs --add-config share.record.lock.duration.ms=59999")
         stage.tool("share-groups --reset-offsets --group shown-jobs --topic queued --to-earliest --execute")
+        stage.report_copies("shown-mirror", "shown-backup")
         both, found = Comparison(stage), []
         with ShareMember(stage, "shown-jobs", "queued") as member:
             for look in LOOKS:
@@ -400,6 +414,7 @@ def console_allows_what_the_tools_allow() -> None:
                     member.acquire()
                     records_in_flight_need_the_group_and_the_topic(stage)
                 found += differences(look.page, functools.partial(both.look, look))
+        found += differences(CLOSING, both.close)
         # A move to a broker that is down goes on until it is cancelled.
         stage.stop(SPARE_BROKER)
         for change in CHANGES:

@@ -15,9 +15,12 @@ from collections.abc import Iterator
 from playwright.sync_api import Browser, expect
 
 import results
+import wire
 from asking import ask_any, produce, reassign
 from chromium import HOSTILE, Tab, chromium
+from cluster import wait_for
 from raw_clients import RELEASE, ShareMember, fresh, open_transaction
+from secured import password_of
 from stage import Stage
 from web import link, url_of
 
@@ -238,13 +241,15 @@ def healthy_cluster_has_its_graphs(stage: Stage, tab: Tab, browser: Browser) -> 
     tab.follow("Overview")
     sees_no_trouble(tab)
     for title in (
-        "Throughput of broker 1",
+        "Throughput of all brokers",
         "Produce latency of broker 1",
         "Records produced",
         "Lag of all groups",
     ):
         expect(tab.page.get_by_role("img", name=title)).to_be_visible()
     tab.sees("archive", picture="overview")
+    tab.open("broker?id=1", picture="broker-graphs")
+    expect(tab.page.get_by_role("img", name="Throughput of broker 1")).to_be_visible()
     tab.page.locator("#theme").click()
     tab.page.reload()
     expect(tab.page.locator("html")).to_have_css("color-scheme", "dark")
@@ -271,6 +276,35 @@ def user_with_few_rights_sees_only_their_own(stage: Stage, tab: Tab, browser: Br
     guest.page.close()
 
 
+def clients_and_changes_are_shown(stage: Stage, tab: Tab, browser: Browser) -> None:
+    tab.open("topic?name=orders", "Written byconsole-producer", HOSTILE, picture="topic-users")
+    tab.follow("Delete the topic", "Written byconsole-producer", HOSTILE, picture="topic-delete-users")
+    tab.follow("Clients", "console-producer", HOSTILE, "group billing", picture="clients")
+    tab.follow(HOSTILE, "group billing", picture="clients-filtered")
+    expect(tab.main.locator("tbody tr")).to_have_count(1)
+    tab.follow("Idle topics", "audit", "on nodes 1, 2, 3", picture="idle-topics")
+    expect(tab.main).not_to_contain_text("orders")
+    address = f"{stage[2].host}:{stage[2].other_ports['USERS']}"
+    with wire.Connection(address, "leaked", login=("PLAIN", "guest", password_of("guest"))) as connection:
+        connection.ask("Metadata", 12, topics=[])
+        tab.open("clients?user=guest&connected=yes", "leaked")
+        tab.follow("Close this user's connections", "connect again", picture="clients-close")
+        tab.follow("Close the connections", "Closed ")
+        wait_for("the end", lambda: "leaked" not in stage.tool("clients --connected yes"))
+    tab.follow("Changes", "delete topic", "denied", HOSTILE, picture="changes")
+    tab.follow("trial", "retention.ms=3600000", "User:admin", picture="changes-filtered")
+    expect(tab.main).not_to_contain_text("orders")
+
+
+def mirror_and_backup_have_pages(stage: Stage, tab: Tab, browser: Browser) -> None:
+    stage.report_copies(HOSTILE, "s3://backups/shop", stopped_topic="payments")
+    tab.open("")
+    tab.follow(HOSTILE, "old-site", "payments", "The source has deleted it.", picture="mirror")
+    tab.open("")
+    tab.follow("s3://backups/shop", "kavka backup list --from s3://backups/shop", picture="backup")
+    tab.open("topic-delete?name=_kavka_mirrors", "cannot be promoted", picture="topic-delete-internal")
+
+
 def dead_broker_is_named_first_and_hides_nothing(stage: Stage, tab: Tab, browser: Browser) -> None:
     tab.open("")
     sees_no_trouble(tab)
@@ -282,6 +316,7 @@ def dead_broker_is_named_first_and_hides_nothing(stage: Stage, tab: Tab, browser
     texts = ["Broker 3", "down", "audit", "Partitions", "customer", "billing", "moving", "User:guest"]
     for page, text in zip(SCREENS, texts, strict=True):
         tab.open(page, text, picture=f"dead-{page.split('?')[0] or 'overview'}")
+    tab.open("clients", "does not cover node 3", "console-producer", picture="dead-clients")
     tab.open("records?topic=audit", "leader", picture="dead-audit")
     tab.open("broker-restart?id=2", "cannot stop now", picture="dead-restart")
     tab.open("moves-cancel", "moving", picture="moves-cancel")
@@ -303,7 +338,9 @@ def run() -> None:
             access_is_listed_and_changed,
             user_with_few_rights_sees_only_their_own,
             healthy_cluster_has_its_graphs,
+            clients_and_changes_are_shown,
             dead_broker_is_named_first_and_hides_nothing,
+            mirror_and_backup_have_pages,
         ):
             results.check(
                 "Chromium", test.__name__.replace("_", " "), functools.partial(test, stage, tab, browser)

@@ -1,7 +1,9 @@
 """Three nodes on which users log in, and only ACLs let them do anything."""
 
+import json
 import subprocess
 import tempfile
+import time
 from collections.abc import Iterable
 
 import servers
@@ -56,3 +58,35 @@ class Stage(Cluster):
         done = subprocess.run(command, input=given, capture_output=True, text=True, timeout=120, check=False)
         assert user or done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
         return done.stdout
+
+    def report_copies(self, mirror: str, backup: str, stopped_topic: str = "") -> None:
+        """Writes the state that a mirror and a backup would have left."""
+        now_ms = int(time.time() * 1000)
+        report = {"at_ms": now_ms, "failures": {}}
+        entries: dict[str, object] = {
+            f"mirror/{mirror}": {"owner": 1, "source_cluster_id": "old-site", "is_reversed": False},
+            f"report/{mirror}": report | {"lag": 1200, "checkpoint_ms": now_ms, "topics": {}, "left_out": {}},
+            f"backup/{backup}": report
+            | {
+                "first_ms": now_ms,
+                "complete_ms": now_ms,
+                "checkpoint": 1,
+                "topics": 3,
+                "max_age_ms": 900_000,
+            },
+        }
+        if stopped_topic:
+            phase = {"stopped": {"reason": "The source has deleted it.", "is_source_gone": True}}
+            entries[f"topic/{stopped_topic}"] = {
+                "mirror": mirror,
+                "max_message_bytes": "1",
+                "reversals": 0,
+                "phase": phase,
+            }
+        lines = [f"{key}\t{json.dumps({'version': 1, 'entry': it})}\n" for key, it in entries.items()]
+        self.tool(
+            "topics --create --topic _kavka_mirrors --replica-assignment 1 --config cleanup.policy=compact"
+        )
+        self.tool(
+            "console-producer --topic _kavka_mirrors --reader-property parse.key=true", given="".join(lines)
+        )

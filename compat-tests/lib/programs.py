@@ -10,6 +10,7 @@ COMPAT = ROOT / "compat-tests"
 PYTHON_PACKAGES = {
     "librdkafka": ["confluent-kafka==2.16.1"],
     "aiokafka": ["aiokafka==0.14.0", "cramjam"],
+    "ocsf": ["ocsf-json-schema==1.2.0", "jsonschema==4.26.0"],
     "playwright": ["playwright==1.66.1"],
     "schema-registry": [
         "confluent-kafka[avro,json,protobuf]==2.16.1",

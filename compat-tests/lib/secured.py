@@ -142,7 +142,7 @@ class SecuredCluster(Cluster):
 
     def __init__(self, nodes: Iterable[Node], **options: Any) -> None:
         super().__init__(nodes, **options)
-        authority = Authority(self.directory / "authority")
+        authority = self.authority = Authority(self.directory / "authority")
         self.client_config = write_client_properties(
             self.directory / "writer.properties", authority, "writer"
         )

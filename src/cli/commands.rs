@@ -6,7 +6,7 @@ use super::basic_command::BasicCommand;
 use super::{check, daemon, docker, dump_log, node_scripts, schema_registry, setup, storage, strimzi};
 use kavka_shell::{Manner, Tool};
 use kavka_tools::{
-    cluster, configs, consume, groups, partitions, produce, records, schemas, security, topics,
+    activity, cluster, configs, consume, groups, partitions, produce, records, schemas, security, topics,
 };
 
 pub(super) enum Entry {
@@ -42,6 +42,7 @@ static TOOLS_BY_FOLDER: &[&[Tool]] = &[
     produce::TOOLS,
     cluster::TOOLS,
     kavka_health::TOOLS,
+    activity::TOOLS,
     topics::TOOLS,
     consume::TOOLS,
     configs::TOOLS,

@@ -37,8 +37,8 @@ const SUBJECTS: [(&str, &str); 8] = [
     ),
     (
         "The cluster",
-        "console status backup restore mirror balance drain add-replicas restart-check reassign-partitions \
-         leader-election log-dirs metadata-quorum cluster features broker-api-versions",
+        "console status clients changes backup restore mirror balance drain add-replicas restart-check \
+         reassign-partitions leader-election log-dirs metadata-quorum cluster features broker-api-versions",
     ),
     (
         "A node",

@@ -1,9 +1,9 @@
-//! Tells whether retention may delete records that the cluster itself still needs. Pure.
+//! Tells whether retention or a deletion takes records that the cluster itself still needs. Pure.
 
 use crate::mirror_state::STATE_TOPIC;
 use kavka_config::value::split_list;
 use kavka_protocol::internal_topics::{
-    GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
+    GROUP_METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
 };
 
 const POLICY: &str = "cleanup.policy";
@@ -28,6 +28,26 @@ pub const GUARDED: [(&str, &str); 5] = [
 pub fn contents_of(topic: &str) -> Option<&'static str> {
     let (_, contents) = GUARDED.into_iter().find(|(name, _)| *name == topic)?;
     Some(contents)
+}
+
+/// What to tell a user who is about to delete this topic or its records, if the cluster itself needs them.
+pub fn deletion_warning(topic: &str) -> Option<String> {
+    if topic == REMOTE_LOG_METADATA_TOPIC {
+        return Some(format!(
+            "{topic} says which segments are in tiered storage. So other topics, the tiered ones, may lose \
+             the records that only tiered storage has."
+        ));
+    }
+    let effect = match topic {
+        "_schemas" => "Records that use them can then not be decoded, and their ids may go to other schemas.",
+        STATE_TOPIC => "The topics of a mirror then stay read-only, and cannot be promoted.",
+        TRANSACTION_STATE_TOPIC => "Open transactions may then hang.",
+        _ => "Groups may then skip records, or read them again.",
+    };
+    let contents = contents_of(topic)?;
+    Some(format!(
+        "{topic} holds {contents}, which are lost with its records. {effect}"
+    ))
 }
 
 pub fn is_guarded(topic: &str) -> bool {

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! admin/               typed calls that return values
+//! activity/            asks all nodes who uses them, and who has changed what
 //! producer/            batches, partitioning and idempotence
 //! consumer/            the fetcher, and the members of groups
 //! mirror_state         reads what mirrors, backups and restores store in a cluster
@@ -19,6 +20,7 @@
 //!
 //! Nothing here prints, and nothing reads the command line.
 
+pub mod activity;
 pub mod admin;
 mod cluster;
 pub mod consumer;

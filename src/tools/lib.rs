@@ -10,6 +10,7 @@
 //! and the names of its exceptions belong where the value is printed. Where that order decides more, such as
 //! which of several errors is reported, a comment that begins with "Java's order decides" says what.
 
+pub mod activity;
 pub mod cluster;
 pub mod configs;
 pub mod consume;

@@ -9,6 +9,8 @@ import java.util.*;
 import java.util.concurrent.ExecutionException;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.*;
+import org.apache.kafka.common.Metric;
+import org.apache.kafka.common.MetricName;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.*;
 
@@ -56,19 +58,26 @@ public class SecureAgent {
         return config;
     }
 
-    static String produceAndFetch(JsonNode test) throws Exception {
+    static Object total(Map<MetricName, ? extends Metric> metrics, String name) {
+        return metrics.values().stream().filter(it -> it.metricName().name().equals(name)).findAny().get().metricValue();
+    }
+
+    static Map<String, Object> produceAndFetch(JsonNode test) throws Exception {
         var partition = new TopicPartition(test.get("topic").asText(), 0);
         var record = new ProducerRecord<String, String>(partition.topic(), test.get("value").asText());
         long offset;
+        Object written;
         try (var producer = new KafkaProducer<>(config(test), new StringSerializer(), new StringSerializer())) {
             producer.send(record).get();
             Thread.sleep(test.get("pause_ms").asLong());
             offset = producer.send(record).get().offset();
+            written = total(producer.metrics(), "byte-total");
         }
         try (var consumer = new KafkaConsumer<>(config(test), new StringDeserializer(), new StringDeserializer())) {
             consumer.assign(List.of(partition));
             consumer.seek(partition, offset);
-            return consumer.poll(Duration.ofSeconds(60)).iterator().next().value();
+            String value = consumer.poll(Duration.ofSeconds(60)).iterator().next().value();
+            return Map.of("value", value, "written", written, "read", total(consumer.metrics(), "bytes-consumed-total"));
         }
     }
 
@@ -76,9 +85,9 @@ public class SecureAgent {
         var json = new ObjectMapper();
         var input = new BufferedReader(new InputStreamReader(System.in));
         for (String line = input.readLine(); line != null; line = input.readLine()) {
-            Map<String, String> outcome;
+            Map<String, Object> outcome;
             try {
-                outcome = Map.of("value", produceAndFetch(json.readTree(line)));
+                outcome = produceAndFetch(json.readTree(line));
             } catch (Exception error) {
                 Throwable cause = error instanceof ExecutionException ? error.getCause() : error;
                 outcome = Map.of("error", cause.getClass().getSimpleName(), "message", "" + cause.getMessage());

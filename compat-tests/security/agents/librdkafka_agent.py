@@ -10,6 +10,8 @@ from typing import Any
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 PATIENCE_SECONDS = 60
+statistics: list[str] = []
+counted: dict[str, int] = {}
 
 
 def config_of(case: dict[str, Any]) -> dict[str, Any]:
@@ -30,7 +32,18 @@ def config_of(case: dict[str, Any]) -> dict[str, Any]:
         config["sasl.kerberos.min.time.before.relogin"] = "0"
     elif case["mechanism"]:
         config |= {"sasl.username": case["user"], "sasl.password": case["password"]}
+    if case.get("counts"):
+        config |= {"statistics.interval.ms": 50, "stats_cb": statistics.append}
     return {key: value for key, value in config.items() if value}
+
+
+def next_statistic(client: Any, name: str) -> int:
+    """A report that is waiting already may be older than the last record."""
+    client.poll(0)
+    statistics.clear()
+    while len(statistics) < 2:
+        client.poll(0.02)
+    return int(json.loads(statistics[-1])[name])
 
 
 def with_kcat(case: dict[str, Any]) -> str:
@@ -50,6 +63,8 @@ def produce(case: dict[str, Any]) -> int:
         error, message = events.pop(0)
         if error:
             raise KafkaException(error)
+    if case.get("counts"):
+        counted["written"] = next_statistic(producer, "txmsg_bytes")
     return int(message.offset())
 
 
@@ -60,7 +75,10 @@ def produce_and_fetch(case: dict[str, Any]) -> str:
     config = config_of(case) | {"group.id": "matrix", "enable.auto.commit": False, "fetch.wait.max.ms": 10}
     with contextlib.closing(Consumer(config)) as consumer:
         consumer.assign([TopicPartition(case["topic"], 0, offset)])
-        return str(consumer.poll(PATIENCE_SECONDS).value().decode())
+        value = str(consumer.poll(PATIENCE_SECONDS).value().decode())
+        if case.get("counts"):
+            counted["read"] = next_statistic(consumer, "rxmsg_bytes")
+        return value
 
 
 for line in sys.stdin:
@@ -73,4 +91,4 @@ for line in sys.stdin:
             outcome["error"] = "_SSL"
     except subprocess.SubprocessError as failure:
         outcome = {"error": "kcat failed", "message": str(failure)}
-    print(json.dumps(outcome), flush=True)
+    print(json.dumps(outcome | counted), flush=True)

@@ -125,6 +125,8 @@ def with_members(it: Comparison) -> None:
     running = "streams-application-reset @B --application-id st-live --dry-run"
     assert b"still active" in it.differs(running, "streams protocol")[1].stderr
     assert raw.has_topic(it, shuffled) and raw.committed(it, "st-live") == [("st-live", "st-in", 0, 4)]
+    aged = it.json(f"{TOOL} --describe --group st-live --lag-seconds")["groups"][0]["offsets"]
+    assert [row["current_offset"] for row in aged if row["lag_seconds"] is not None] == [4], aged
     rows = it.json(f"{TOOL} --describe --group st-live")["groups"][0]["offsets"]
     assert sorted(row["lag"] for row in rows) == [0, 0, 0, 2, 3], rows
     topology = it.json(f"{TOOL} --describe --group st-live --topology")["groups"][0]["topology"]

@@ -1,7 +1,7 @@
 //! Finds the time of the record at an offset, within bounds on time and bytes. It needs the right to read.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
+use super::lag::Position;
 use crate::{ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Route, check};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
@@ -25,12 +26,20 @@ const FETCHES_IN_FLIGHT: usize = 4;
 /// The searches of all partitions share one budget.
 struct SearchBudget {
     deadline: Instant,
-    fetched_bytes: Cell<usize>,
+    bytes_left: Cell<usize>,
 }
 
 impl SearchBudget {
+    /// A search that may take longer than `TIME_MAX` may fetch that much more.
+    fn of(time_max: Duration) -> Self {
+        Self {
+            deadline: Instant::now() + time_max,
+            bytes_left: Cell::new((FETCHED_BYTES_MAX as f64 * time_max.div_duration_f64(TIME_MAX)) as usize),
+        }
+    }
+
     fn is_used_up(&self) -> bool {
-        self.fetched_bytes.get() >= FETCHED_BYTES_MAX || Instant::now() >= self.deadline
+        self.bytes_left.get() == 0 || Instant::now() >= self.deadline
     }
 }
 
@@ -57,10 +66,7 @@ impl Cluster {
         metadata: &Metadata,
         ranges: &BTreeMap<TopicPartition, Range<i64>>,
     ) -> ByPartition<Option<i64>> {
-        let budget = &SearchBudget {
-            deadline: Instant::now() + TIME_MAX,
-            fetched_bytes: Cell::new(0),
-        };
+        let budget = &SearchBudget::of(TIME_MAX);
         let search = |(partition, range): (&TopicPartition, &Range<i64>)| {
             let (partition, range) = (partition.clone(), range.clone());
             async move {
@@ -77,6 +83,40 @@ impl Cluster {
             .map(search)
             .buffer_unordered(FETCHES_IN_FLIGHT);
         searches.collect::<Vec<_>>().await.into_iter().flatten().collect()
+    }
+
+    /// The age in milliseconds of the first unread record at each position, or 0 if none is left. It is
+    /// `None` if the record has no timestamp, or if the budget was used up by the positions before it.
+    pub async fn unread_ages(
+        &self,
+        metadata: &Metadata,
+        positions: &[&Position],
+        now_ms: i64,
+        time_max: Duration,
+    ) -> Vec<Option<ClusterResult<i64>>> {
+        let budget = &SearchBudget::of(time_max);
+        let places = Vec::from_iter(positions.iter().map(|it| (&it.partition, it.unread())));
+        let mut seen = HashSet::new();
+        let searches = places
+            .iter()
+            .filter(|place| seen.insert(*place))
+            .map(|place| async move {
+                let age = match self
+                    .first_record_time(metadata, place.0, place.1.clone(), budget)
+                    .await
+                {
+                    Ok(SearchEnd::Time(time_ms @ 0..)) => Some(Ok(now_ms.saturating_sub(time_ms).max(0))),
+                    Ok(SearchEnd::NoRecord) => Some(Ok(0)),
+                    Ok(SearchEnd::Time(_) | SearchEnd::BudgetUsedUp) => None,
+                    Err(error) => Some(Err(error)),
+                };
+                (place, age)
+            });
+        let ages: HashMap<_, _> = stream::iter(searches)
+            .buffer_unordered(FETCHES_IN_FLIGHT)
+            .collect()
+            .await;
+        places.iter().map(|place| ages.get(place)?.clone()).collect()
     }
 
     /// Goes through `range` batch by batch.
@@ -96,7 +136,9 @@ impl Cluster {
                 return Ok(SearchEnd::BudgetUsedUp);
             };
             let bytes = fetched?;
-            budget.fetched_bytes.set(budget.fetched_bytes.get() + bytes.len());
+            budget
+                .bytes_left
+                .set(budget.bytes_left.get().saturating_sub(bytes.len()));
             match look_into(&bytes, range.start) {
                 Ok(Finding::Time(time_ms)) => return Ok(SearchEnd::Time(time_ms)),
                 // The search moves on by at least one offset, whatever the batch says.

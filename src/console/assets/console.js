@@ -65,7 +65,8 @@ async function keepFresh(main) {
     if (hasFailed || answer.status !== 200) return location.reload();
     for (const part of main.querySelectorAll(".live")) {
       const fresh = answer.page.getElementById(part.id);
-      if (fresh) replacePart(part, fresh);
+      // A list that the reader has unfolded would fold again.
+      if (fresh && !part.querySelector("details[open]")) replacePart(part, fresh);
     }
   }
 }

@@ -8,6 +8,8 @@
 //! log is the offsets from its first record to its end.
 
 mod access;
+mod activity;
+mod behind;
 mod cluster;
 mod configs;
 mod confirmation;
@@ -37,6 +39,7 @@ static FOLDERS: &[&[Route]] = &[
     transactions::ROUTES,
     moves::ROUTES,
     access::ROUTES,
+    activity::ROUTES,
 ];
 
 type Handler = for<'a> fn(&'a Visit) -> LocalBoxFuture<'a, ConsoleResult>;

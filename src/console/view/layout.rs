@@ -15,22 +15,26 @@ pub(crate) enum Section {
     Topics,
     Schemas,
     Groups,
+    Clients,
     Transactions,
     Moves,
     Access,
+    Changes,
     None,
 }
 
 /// Each section with its path and its label.
-const NAVIGATION: [(Section, &str, &str); 8] = [
+const NAVIGATION: [(Section, &str, &str); 10] = [
     (Section::Overview, "", "Overview"),
     (Section::Brokers, "brokers", "Brokers"),
     (Section::Topics, "topics", "Topics"),
     (Section::Schemas, "schemas", "Schemas"),
     (Section::Groups, "groups", "Groups"),
+    (Section::Clients, "clients", "Clients"),
     (Section::Transactions, "transactions", "Transactions"),
     (Section::Moves, "moves", "Moves"),
     (Section::Access, "access", "Access"),
+    (Section::Changes, "changes", "Changes"),
 ];
 
 const RETRY_SECONDS: u32 = 5;

@@ -76,6 +76,16 @@ pub(crate) fn time(timestamp_ms: i64) -> String {
     }
 }
 
+/// How long ago a time was. The time itself shows when the pointer rests on it.
+pub(crate) fn ago(at_ms: i64, now_ms: i64) -> Markup {
+    let age_ms = now_ms.saturating_sub(at_ms);
+    html! {
+        span title={ (time(at_ms)) " UTC" } {
+            @if age_ms < 1000 { "now" } @else { (duration(age_ms / 1000 * 1000)) " ago" }
+        }
+    }
+}
+
 /// Spells out the hidden characters, so that two names that differ look different.
 pub(crate) fn printable(name: &str) -> String {
     with_escapes(name, &[])

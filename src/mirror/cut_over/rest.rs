@@ -11,13 +11,16 @@ use crate::error::{At, refuse};
 use crate::positions::{self, Group, Positions, TopicIds};
 use crate::reading::{Offsets, about, answer_for, offsets, partitions_of};
 use crate::{Mirror, MirrorError, MirrorResult};
+use kavka_cluster_client::activity::{Direction, one_line};
 use kavka_cluster_client::admin::groups::ListedGroup;
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::LATEST;
+use kavka_shell::escapes::with_escapes;
 
 const REST_SECONDS: u32 = 10;
+const WRITERS_NAMED_MAX: usize = 20;
 
 /// The source at one time, with no open transaction and no active group.
 pub(super) struct Standstill {
@@ -49,6 +52,7 @@ impl Mirror {
             "Waiting until the source has stood still for {REST_SECONDS} seconds, and all is copied."
         ));
         let (began, mut last, mut told) = (Instant::now(), None::<(Standstill, Instant)>, BTreeSet::new());
+        let mut named_writers = BTreeSet::new();
         loop {
             let looked_at = Instant::now();
             let obstacle = match (Box::pin(self.standstill(topics)).await, last.take()) {
@@ -64,11 +68,19 @@ impl Mirror {
                     obstacle
                 }
                 (Ok(now), before) => {
+                    if before.as_ref().is_some_and(|(before, _)| before.ends != now.ends) {
+                        Box::pin(self.name_writers(topics, began, &mut named_writers)).await;
+                    }
                     let obstacle = before.and_then(|(before, _)| before.check_unchanged(&now).err());
                     last = Some((now, Instant::now()));
                     obstacle
                 }
-                (Err(error), _) => Some(error),
+                (Err(error @ MirrorError::Source(_)), _) => Some(error),
+                // An open transaction or an active group ends the look before it can see who else writes.
+                (Err(error), _) => {
+                    Box::pin(self.name_writers(topics, began, &mut named_writers)).await;
+                    Some(error)
+                }
             };
             match obstacle {
                 Some(error @ MirrorError::Source(_)) if began.elapsed() >= patience => {
@@ -89,6 +101,27 @@ impl Mirror {
                 .map(|(_, since)| *since + self.seconds(REST_SECONDS));
             let is_near = |at: &Instant| (Instant::now()..next + looked_at.elapsed()).contains(at);
             sleep_until(rested.filter(is_near).unwrap_or(next)).await;
+        }
+    }
+
+    /// Names each application that has written since the wait `began`, unless it is among the `named` ones.
+    /// Only a kavka source tells, and only to a user who may see its clients.
+    async fn name_writers(&self, topics: &TopicIds, began: Instant, named: &mut BTreeSet<String>) {
+        let source = self.source.with_timeouts(self.seconds(2), self.seconds(2));
+        let names = Vec::from_iter(topics.keys().map(String::as_str));
+        let Ok(usage) = source.usage_of(&names).await else {
+            return;
+        };
+        let since_ms = usage
+            .now_ms
+            .saturating_sub((began.elapsed() + self.seconds(1)).as_millis() as i64);
+        for topic in names {
+            for (id, last_ms) in usage.users_of(topic, Direction::Writes) {
+                let line = with_escapes(&format!("{topic} is still written by {}.", one_line(id)), &[]);
+                if last_ms >= since_ms && named.len() < WRITERS_NAMED_MAX && named.insert(line.clone()) {
+                    self.remark(line);
+                }
+            }
         }
     }
 

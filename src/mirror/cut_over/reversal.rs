@@ -10,7 +10,7 @@ use futures_util::{StreamExt, stream};
 
 use crate::clusters::removal_of_parts;
 use crate::configs::{self, COPIED_KEYS, Retention, Values, limits};
-use crate::destination::first_of;
+use crate::destination::{Unset, first_of};
 use crate::error::{At, refuse, stop};
 use crate::matching::{LastCopied, Tail, end_of, match_tails};
 use crate::reading::{Place, answer_for, id_of, offsets, partitions_of, some_offsets};
@@ -124,6 +124,14 @@ impl Sides<'_> {
     }
 }
 
+/// The copy can do without another config that the destination refuses, but not without the mark.
+fn check_marked(unset: Unset) -> MirrorResult {
+    match unset.refused.into_iter().find(|(_, key, _)| key == MARK_KEY) {
+        Some((.., error)) => Err(error).at_destination(),
+        None => first_of(unset.failures),
+    }
+}
+
 impl Mirror {
     /// `names` must be `Relation::Returning`. One that has gone its own way is stopped. It keeps the mark,
     /// because `recopy` would delete whatever producers still wrote to it, unless it is in use.
@@ -152,8 +160,8 @@ impl Mirror {
         let in_use = self.still_in_use(&sides, &claims).await?;
         let unused = || claims.keys().filter(|topic| !in_use.contains(*topic));
         let marks = unused().map(|topic| (topic.clone(), marked.clone()));
-        result = result.and(first_of(
-            self.destination.set_configs(&marks.collect()).await?.failures,
+        result = result.and(check_marked(
+            self.destination.set_configs(&marks.collect()).await?,
         ));
         self.destination.settle().await;
         let all = Vec::from_iter(unused().flat_map(|topic| sides.partitions(topic)));
@@ -188,7 +196,8 @@ impl Mirror {
                     }
                 }
                 Err(error) => {
-                    result = Err(error);
+                    // A refused mark, as on a protected topic, is the cause of this error and says more.
+                    result = result.and(Err(error));
                     continue;
                 }
             };

@@ -16,7 +16,7 @@ use super::table::{
     CLIENT_ID, CONSUMER_ID, COORDINATOR, Column, GROUP, HOST, MEMBER_COUNT, PARTITION, TOPIC, TRAILING_SPACE,
     assignment_json, assignment_text, fixed, growing, or_blank,
 };
-use super::{deletion, listing, offset_deletion, reset, syntax};
+use super::{deletion, lag_seconds, listing, offset_deletion, reset, syntax};
 use kavka_cluster_client::admin::group_members::{GroupDescription, GroupMember, is_consumer_protocol};
 use kavka_cluster_client::admin::groups::CommittedOffset;
 use kavka_cluster_client::{ClusterResult, take_group};
@@ -137,6 +137,9 @@ async fn describe(session: &Session<'_>) -> Outcome {
             .map_err(failed_at(Stage::ReadOffsets))?,
         false => BTreeMap::new(),
     };
+    lag_seconds::add(session, offsets.values_mut().flatten(), "current_offset")
+        .await
+        .map_err(failed_at(Stage::ReadOffsets))?;
     let mut summaries = Vec::new();
     for (name, group) in &groups {
         remark_on_state(session, name, group);
@@ -237,10 +240,9 @@ fn print_offsets(session: &Session<'_>, rows: &[Value]) {
         fixed("CURRENT-OFFSET", "current_offset", 15),
         fixed("LOG-END-OFFSET", "log_end_offset", 15),
         fixed("LAG", "lag", 15),
-        CONSUMER_ID,
-        HOST,
-        fixed("CLIENT-ID", "client_id", 0),
     ]);
+    columns.extend(lag_seconds::column(session));
+    columns.extend([CONSUMER_ID, HOST, fixed("CLIENT-ID", "client_id", 0)]);
     session.print_table(&columns, rows);
 }
 

@@ -5,6 +5,7 @@
 //! application_reset                                streams-application-reset
 //! listing                                          --list, and the tool `groups`
 //! deletion, offset_deletion, reset                 the actions that the three tools share
+//! lag_seconds                                      --lag-seconds, which Kafka's tools lack
 //! reset_report                                     what a reset prints
 //! syntax, session                                  their flags; their client, and how they end
 //! plan, plan_file, target                          the planner of resets, its CSV files, and its flags
@@ -17,6 +18,7 @@ mod consumer_groups;
 mod deletion;
 mod failure;
 mod internal_topics;
+mod lag_seconds;
 mod listing;
 pub mod logs;
 mod names;

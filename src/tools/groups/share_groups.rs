@@ -10,7 +10,7 @@ use super::table::{
     CLIENT_ID, CONSUMER_ID, COORDINATOR, GROUP, HOST, MEMBER_COUNT, PARTITION, TOPIC, assignment_json,
     assignment_text, fixed,
 };
-use super::{deletion, listing, offset_deletion, reset, syntax, target};
+use super::{deletion, lag_seconds, listing, offset_deletion, reset, syntax, target};
 use kavka_cluster_client::admin::group_members::GroupDescription;
 use kavka_cluster_client::admin::share_offsets::ShareOffset;
 use kavka_collections::stable_sort::StableSort;
@@ -73,7 +73,7 @@ async fn describe(session: &Session<'_>) -> Outcome {
         let mut summary = session.summary(name, group);
         if let Some(offsets) = offsets.remove(name) {
             let readable = session.readable(name, offsets);
-            summary["offsets"] = print_offsets(session, name, readable).into();
+            summary["offsets"] = print_offsets(session, name, readable).await?.into();
         } else {
             report_if_dead_or_empty(session, name, group);
             match session.has("members") {
@@ -99,11 +99,11 @@ fn report_if_dead_or_empty(session: &Session<'_>, name: &str, group: &GroupDescr
 }
 
 /// Prints the table of offsets, and returns its rows for the JSON output.
-fn print_offsets(
+async fn print_offsets(
     session: &Session<'_>,
     name: &str,
     mut offsets: Vec<(TopicPartition, ShareOffset)>,
-) -> Vec<Value> {
+) -> Outcome<Vec<Value>> {
     offsets.stable_sort_by(|(one, _), (other, _)| one.cmp(other));
     let rows = offsets.iter().map(|(partition, it)| {
         json!({
@@ -115,18 +115,23 @@ fn print_offsets(
             "lag": it.lag,
         })
     });
-    let rows: Vec<Value> = rows.collect();
+    let mut rows: Vec<Value> = rows.collect();
+    lag_seconds::add(session, &mut rows, "start_offset")
+        .await
+        .map_err(failed_at(Stage::ReadOffsets))?;
     // `fixed` takes a column's title, the key of its value in a row, and its width.
     let mut columns = vec![GROUP, TOPIC, PARTITION];
     if session.has("verbose") {
         columns.push(fixed("LEADER-EPOCH", "leader_epoch", 13));
     }
-    columns.extend([fixed("START-OFFSET", "start_offset", 13), fixed("LAG", "lag", 0)]);
+    columns.push(fixed("START-OFFSET", "start_offset", 13));
+    columns.extend(lag_seconds::column(session));
+    columns.push(fixed("LAG", "lag", 0));
     match rows.is_empty() {
         true => say!(session.call, "\nShare group '{name}' has no offset information."),
         false => session.print_table(&columns, &rows),
     }
-    rows
+    Ok(rows)
 }
 
 /// Prints the table of members, and returns its rows for the JSON output.

@@ -14,7 +14,7 @@ use super::table::{
     CLIENT_ID, COORDINATOR, Column, GROUP, MEMBER_COUNT, PARTITION, TOPIC, coordinator_json,
     coordinator_text, fixed, growing, or_blank, table,
 };
-use super::{deletion, listing, offset_deletion, reset, syntax, topology};
+use super::{deletion, lag_seconds, listing, offset_deletion, reset, syntax, topology};
 use kavka_cluster_client::admin::groups::CommittedOffset;
 use kavka_cluster_client::admin::streams_groups::StreamsGroup;
 use kavka_cluster_client::{ByGroup, ClusterResult};
@@ -108,7 +108,10 @@ async fn describe(session: &Session<'_>) -> Outcome<u8> {
             .map_err(|error| Failure::Cluster(Stage::Describe, error.clone()))?;
         let mut summary = summary(name, group);
         if let Some(offsets) = &offsets {
-            let rows = offsets.rows(name, group)?;
+            let mut rows = offsets.rows(name, group)?;
+            lag_seconds::add(session, &mut rows, "current_offset")
+                .await
+                .map_err(failed_at(Stage::ReadLag))?;
             // The rows are those of the members' tasks, so a group without members gets no table.
             if !group.described.members.is_empty() {
                 print_offsets(session, &rows);
@@ -241,6 +244,7 @@ fn active_partitions(group: &StreamsGroup) -> Vec<TopicPartition> {
 /// the width 0 means no padding.
 fn print_offsets(session: &Session<'_>, rows: &[Value]) {
     let mut columns = vec![GROUP, TOPIC, PARTITION];
+    columns.extend(lag_seconds::column(session));
     match session.has("verbose") {
         true => columns.extend([
             fixed("CURRENT-OFFSET", "current_offset", 15),

@@ -3,7 +3,7 @@
 use clap::Command;
 
 use super::session::Kind;
-use super::target;
+use super::{lag_seconds, target};
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{optional_value, switch, value};
 use kavka_shell::{Flags, ToolResult, misuse};
@@ -31,6 +31,10 @@ pub(super) fn common_flags(command: Command, kind: Kind) -> Command {
         ),
         switch(all_topics, "Each topic for which the group has offsets."),
         switch("offsets", "Describes offsets and lag. This is the default."),
+        switch(
+            lag_seconds::FLAG,
+            "Adds the age of the first unread record to the offsets. It needs Read on the topic.",
+        ),
         switch("members", "Describes the members."),
         optional_value(
             "state",
@@ -83,13 +87,14 @@ pub(super) fn at_most_one(flags: &Flags, names: &[&str]) -> ToolResult {
 
 pub(super) fn check(flags: &Flags, kind: Kind) -> ToolResult {
     let (topic, all_topics) = kind.topic_flags();
-    for name in ["members", "offsets", "topology", "verbose"] {
+    for name in ["members", "offsets", "topology", "verbose", lag_seconds::FLAG] {
         if flags.declares(name) {
             require(flags, name, &["describe"])?;
         }
     }
     require(flags, "state", &["describe", "list"])?;
     at_most_one(flags, &VIEWS)?;
+    at_most_one(flags, &[lag_seconds::FLAG, "members", "state", "topology"])?;
     if flags.has("describe") && !flags.texts("state").is_empty() {
         misuse!("With --describe, --state takes no value.");
     }

@@ -6,8 +6,10 @@ use clap::Command;
 use serde_json::json;
 
 use super::json_file::{JsonFile, duplicates};
+use crate::activity::deletion;
 use kavka_cluster_client::ClusterError;
 use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::file;
 use kavka_shell::java_style::joined;
@@ -27,6 +29,11 @@ pub(super) const TOOL: Tool = Tool {
     main: |call| Box::pin(run(call)),
 };
 
+/// Explains POLICY_VIOLATION, because the response of DeleteRecords has no room for a message.
+pub const WHY_RECORDS_STAY: &str = "The topic's cleanup.policy lacks delete, or the topic is protected. To lift a \
+    protection, take the topic out of kavka.protected.topics, in the cluster's default configs and in the \
+    nodes' files.";
+
 fn flags(command: Command) -> Command {
     let help = concat!(
         "The first offset to keep, or -1 to keep nothing, as in ",
@@ -39,6 +46,9 @@ async fn run(call: &Call) -> ToolResult {
     let json_file = JsonFile::read(call.flags.required("offset-json-file")?, &call.out)?;
     let offsets = offsets(&json_file)?;
     let cluster = call.cluster()?;
+    let mut topics = Vec::from_iter(offsets.keys().map(|it| &*it.topic));
+    topics.dedup();
+    deletion::warn_of_internal_topics(call, &topics);
     // If the whole request fails, as after a failed login, Kafka's tool prints that error for each partition
     // and exits with 0. So does this one.
     let results = match cluster.delete_records(&offsets).await {
@@ -60,6 +70,12 @@ async fn run(call: &Call) -> ToolResult {
                 .out
                 .problem(&format!("partition: {partition}\terror: {}", error.java_text())),
         }
+    }
+    if results.values().any(|it| {
+        it.as_ref()
+            .is_err_and(|error| error.code() == ErrorCode::PolicyViolation)
+    }) {
+        call.out.note(WHY_RECORDS_STAY);
     }
     if call.out.is_json() {
         let entries = results.iter().map(|(it, result)| {

@@ -21,6 +21,8 @@ use kavka_cluster_client::Cluster;
 use kavka_shell::java_style::{DEFAULT_CAPACITY, distinct, sort_by_hash};
 use kavka_shell::{Call, Tool, ToolError, ToolResult};
 
+pub use delete_records::WHY_RECORDS_STAY;
+
 pub const TOOLS: &[Tool] = &[
     get_offsets::TOOL,
     delete_records::TOOL,

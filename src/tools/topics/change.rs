@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use super::arguments;
 use super::show::existing;
+use crate::activity::deletion;
 use kavka_cluster_client::admin::topics::{ByTopic, NewPartitions, NewTopic};
 use kavka_cluster_client::{Cluster, Metadata};
 use kavka_concepts::topic_name;
@@ -74,6 +75,8 @@ pub(super) async fn delete(call: &Call, cluster: &Cluster) -> ToolResult {
     if names.is_empty() {
         return Ok(());
     }
+    deletion::warn_of_internal_topics(call, &names);
+    deletion::warn_of_users(call, cluster, &names).await;
     finish(cluster, cluster.delete_topics(&names).await?).await
 }
 

@@ -27,6 +27,19 @@ func (lost *lostRequests) OnBrokerE2E(_ kgo.BrokerMetadata, _ int16, request kgo
 	}
 }
 
+// byteCounts holds the bytes of records that franz-go has counted in the present case.
+type byteCounts struct{ written, read atomic.Int64 }
+
+var counted *byteCounts
+
+func (counts *byteCounts) OnProduceBatchWritten(_ kgo.BrokerMetadata, _ string, _ int32, batch kgo.ProduceBatchMetrics) {
+	counts.written.Add(int64(batch.CompressedBytes))
+}
+
+func (counts *byteCounts) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32, batch kgo.FetchBatchMetrics) {
+	counts.read.Add(int64(batch.CompressedBytes))
+}
+
 func franzMechanism(test testCase) sasl.Mechanism {
 	credentials := scram.Auth{User: test.User, Pass: test.Password, IsToken: test.IsDelegated}
 	switch test.Mechanism {
@@ -53,7 +66,7 @@ func withFranzGo(test testCase) ([]byte, error) {
 	if test.Mechanism != "" {
 		options = append(options, kgo.SASL(franzMechanism(test)))
 	}
-	producer := must(kgo.NewClient(append(options, kgo.WithHooks(&lost))...))
+	producer := must(kgo.NewClient(append(options, kgo.WithHooks(&lost, counted))...))
 	defer producer.Close()
 	if err := producer.Ping(ctx); err != nil {
 		return nil, err
@@ -70,7 +83,7 @@ func withFranzGo(test testCase) ([]byte, error) {
 		return nil, errors.New("a request got no answer")
 	}
 	start := map[string]map[int32]kgo.Offset{test.Topic: {0: kgo.NewOffset().At(record.Offset)}}
-	consumer := must(kgo.NewClient(append(options, kgo.ConsumePartitions(start))...))
+	consumer := must(kgo.NewClient(append(options, kgo.ConsumePartitions(start), kgo.WithHooks(counted))...))
 	defer consumer.Close()
 	fetches := consumer.PollFetches(ctx)
 	if err := fetches.Err(); err != nil {

@@ -66,10 +66,11 @@ func main() {
 		if err := input.Decode(&test); err != nil {
 			panic(err)
 		}
+		counted = &byteCounts{}
 		value, err := clients[os.Args[1]](test)
-		outcome := map[string]string{"value": string(value)}
+		outcome := map[string]any{"value": string(value), "written": counted.written.Load(), "read": counted.read.Load()}
 		if err != nil {
-			outcome = map[string]string{"error": classOf(err), "message": err.Error()}
+			outcome = map[string]any{"error": classOf(err), "message": err.Error()}
 		}
 		fmt.Printf("%s\n", must(json.Marshal(outcome)))
 	}

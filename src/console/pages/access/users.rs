@@ -271,7 +271,8 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
             (widgets::notice(Tone::Warn, html! {
                 @if credentials.len() > 1 { "The user can still log in with the other mechanism." }
                 @else { "The user can no longer log in with SCRAM." }
-                " Open connections, ACLs and quotas stay."
+                " Open connections, ACLs and quotas stay. You can "
+                a href=(Link::to("clients-close").with("user", user)) { "close the connections" } " afterwards."
                 @if visit.session.user.as_deref() == Some(user) { " " strong { "This is your own user." } }
             }))
             (forms::confirm("Delete the password", &Link::to(USERS.path)))

@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 
+use super::graphs;
 use super::overview::as_far_as_allowed;
 use crate::link::Link;
 use crate::pages::configs;
@@ -50,6 +51,7 @@ fn table_of_brokers(visit: &Visit, overview: &Overview) -> Markup {
             state,
             node.map(|node| node.address.to_string()),
             node.and_then(|node| node.rack.as_ref()),
+            overview.version_of(**id),
             if_counted(broker.leaders),
             if_counted(broker.replicas),
             broker.bytes(),
@@ -65,6 +67,7 @@ fn table_of_brokers(visit: &Visit, overview: &Overview) -> Markup {
                 td { (widgets::badge(tone, state)) }
                 td.nowrap { (text::or_unknown(node.map(|node| text::name(&node.address.to_string())))) }
                 td { (text::or_unknown(node.and_then(|node| node.rack.as_deref()).map(text::name))) }
+                td { (text::or_unknown(overview.version_of(**id).map(text::name))) }
                 td.number { (text::or_unknown(if_counted(broker.leaders).map(text::number))) }
                 td.number { (text::or_unknown(if_counted(broker.replicas).map(text::number))) }
                 td.number { (text::or_unknown(broker.bytes().map(text::bytes))) }
@@ -80,6 +83,7 @@ fn table_of_brokers(visit: &Visit, overview: &Overview) -> Markup {
         TableColumn::text("State"),
         TableColumn::text("Address"),
         TableColumn::text("Rack"),
+        TableColumn::text("Version"),
         TableColumn::number("Leaders"),
         TableColumn::number("Replicas"),
         TableColumn::number("Data"),
@@ -161,8 +165,15 @@ pub(super) async fn disks(visit: &Visit) -> ConsoleResult {
         .describe_log_dirs(id)
         .await
         .explain_denial(&[Need::Cluster(Describe)]);
-    let body = log_dirs
-        .map(|log_dirs| html! { (directories(visit, &log_dirs)) (largest_replicas(visit, &log_dirs)) });
+    let body = log_dirs.map(|log_dirs| {
+        html! {
+            (directories(visit, &log_dirs))
+            @if let Some(own) = graphs::of_node(visit).filter(|it| it.node_id == id) {
+                .grid.pairs { (own.throughput) (own.latency) }
+            }
+            (largest_replicas(visit, &log_dirs))
+        }
+    });
     let subtitle = html! {
         (text::name(&node.address.to_string())) @if let Some(rack) = &node.rack { ", in rack " (text::name(rack)) }
     };

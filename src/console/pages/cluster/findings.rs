@@ -12,7 +12,12 @@ use kavka_health::diagnosis::{self, FINDINGS_OF_A_KIND_SHOWN_MAX, Finding, Level
 /// `is_all_seen` is false if the user's rights or the size of the cluster hide something from the diagnosis.
 pub(super) fn of(findings: &[Finding], is_all_seen: bool) -> Markup {
     html! {
+        @let plight = diagnosis::plight_of_clients(findings);
+        @if let Some(plight) = plight {
+            (widgets::notice(Tone::Warn, html! { strong { "Applications are affected: " (plight) "." } }))
+        }
         @match diagnosis::worst_level(findings) {
+            _ if plight.is_some() => {},
             None | Some(Level::Note) if is_all_seen => (widgets::notice(Tone::Good, html! {
                 strong { "All is well. " } "Each broker runs, each partition has a leader and all its replicas in sync, \
                 and no client keeps being refused."

@@ -1,7 +1,7 @@
 //! The graphs of the overview.
 //!
-//! Kafka's protocol tells neither bytes nor latencies, so those come from the node that serves the console.
-//! Records and lag can be sampled on any cluster, while the page is open.
+//! Kafka's protocol tells neither bytes nor latencies, so those need kavka's brokers. The node that serves
+//! the console keeps its own. All else is sampled while the page is open.
 
 use maud::{Markup, html};
 
@@ -21,10 +21,46 @@ const PARTITIONS_MAX: usize = 5000;
 const TRAFFIC_STEP_MAX_MS: i64 = TRAFFIC_INTERVAL_MS * 3 / 2;
 const SAMPLING: &str = "It is sampled while this page is open.";
 
-pub(super) fn of_node(visit: &Visit) -> Markup {
-    let Some(id) = visit.console.node.as_ref().map(|node| node.observation.node_id()) else {
-        return html! {};
+/// The throughput of the cluster. It is `None` if no broker tells it to this user.
+pub(super) async fn of_brokers(visit: &Visit) -> Option<Markup> {
+    let ([bytes_in, bytes_out], coverage) = visit
+        .cluster_with_short_timeouts()
+        .bytes_of_clients()
+        .await
+        .ok()?;
+    // A broker that joins the sum would look like a flood of bytes, so other brokers begin new series.
+    let line = |name, bytes| {
+        (
+            name,
+            rates(&visit.sample(&format!("bytes {name} of {:?}", coverage.nodes), bytes)),
+        )
     };
+    let chart = Chart {
+        title: &match (coverage.nodes.len(), coverage.missing.len()) {
+            (_, 0) => "Throughput of all brokers".to_owned(),
+            (counted, missing) => format!("Throughput of {counted} of {} brokers", counted + missing),
+        },
+        lines: vec![line("in", bytes_in), line("out", bytes_out)],
+        step_max_ms: SAMPLE_STEP_MAX_MS,
+        unit: bytes_per_second,
+        while_empty: SAMPLING,
+    };
+    Some(chart.card(visit.now_ms))
+}
+
+fn bytes_per_second(bytes: f64) -> String {
+    format!("{}B/s", with_blank(text::amount(bytes)))
+}
+
+/// The graphs of the node that serves the console.
+pub(super) struct NodeGraphs {
+    pub(super) node_id: i32,
+    pub(super) throughput: Markup,
+    pub(super) latency: Markup,
+}
+
+pub(super) fn of_node(visit: &Visit) -> Option<NodeGraphs> {
+    let id = visit.console.node.as_ref()?.observation.node_id();
     let history = visit.console.traffic.borrow();
     let line = |value: fn(&Traffic) -> Option<f64>| {
         Vec::from_iter(
@@ -41,7 +77,7 @@ pub(super) fn of_node(visit: &Visit) -> Markup {
             ("out", line(|traffic| Some(traffic.bytes_out))),
         ],
         step_max_ms: TRAFFIC_STEP_MAX_MS,
-        unit: |bytes| format!("{}B/s", with_blank(text::amount(bytes))),
+        unit: bytes_per_second,
         while_empty: "The broker notes it every 10 seconds.",
     };
     let latency = Chart {
@@ -60,7 +96,11 @@ pub(super) fn of_node(visit: &Visit) -> Markup {
         },
         while_empty: "It appears when clients produce to this broker.",
     };
-    html! { (throughput.card(visit.now_ms)) (latency.card(visit.now_ms)) }
+    Some(NodeGraphs {
+        node_id: id,
+        throughput: throughput.card(visit.now_ms),
+        latency: latency.card(visit.now_ms),
+    })
 }
 
 /// Makes an amount ready for its unit: `12` needs a blank to become `12 B/s`, but `3 k` becomes `3 kB/s`.

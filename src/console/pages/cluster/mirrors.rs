@@ -2,6 +2,7 @@
 
 use maud::{Markup, html};
 
+use crate::link::Link;
 use crate::view::table::{TableColumn, sort_keys};
 use crate::view::{Tone, text, widgets};
 use crate::visit::Visit;
@@ -63,7 +64,7 @@ pub(super) fn backups_card(visit: &Visit, backups: &[BackupSummary<'_>]) -> Mark
         };
         html! {
             tr {
-                td.wide { (text::name(it.url)) }
+                td.wide { a href=(Link::to("backup").with("url", it.url)) { (text::name(it.url)) } }
                 td { (widgets::badge(tone, it.state)) }
                 td.number { (text::number(it.topics)) }
                 td.number { (text::or_unknown(it.complete_ms_ago.map(text::duration))) }
@@ -83,7 +84,7 @@ fn row(mirror: &MirrorSummary<'_>) -> Markup {
     };
     html! {
         tr {
-            td.wide { (text::name(mirror.name)) }
+            td.wide { a href=(Link::to("mirror").with("name", mirror.name)) { (text::name(mirror.name)) } }
             td { (widgets::badge(tone, mirror.state.name())) }
             td.number { (text::number(mirror.topics)) }
             td.number { (text::number(mirror.stopped_topics)) }

@@ -8,6 +8,7 @@ use maud::{Markup, html};
 
 use super::{findings, graphs, mirrors};
 use crate::link::Link;
+use crate::pages::behind::{RecentOffsets, state_badge};
 use crate::reply::{ConsoleResult, Problem, ProblemKind};
 use crate::view::table::{TableColumn, sort_keys};
 use crate::view::{Page, Tone, text, widgets};
@@ -18,6 +19,7 @@ use kavka_health::diagnosis::{self, Circumstances, PATIENCE_MS};
 use kavka_health::overview::{Answers, BrokerAnswers, BrokerState, Overview, Part, Trouble, Voter};
 use kavka_health::survey::{self, Depth};
 use kavka_shell::quoting::flag;
+use kavka_tools::groups::is_inactive;
 
 /// With more groups, the lag of all of them is too much to ask for every few seconds.
 const GROUPS_MAX: usize = 500;
@@ -36,10 +38,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         lags: groups <= GROUPS_MAX,
     };
     let answers = survey::ask(&visit.cluster, depth).await?;
-    // The node's own graphs come from no request that a broker could deny. So they are shown only if a
-    // request that needs Describe on the cluster has succeeded.
-    let may_describe_cluster =
-        answers.quorum.is_ok() || answers.brokers.values().any(|broker| broker.log_dirs.is_ok());
+    let traffic_graphs = graphs_of_traffic(visit, &answers).await;
     // A cluster counts as new if it is known to have only internal topics. Its page shows the first steps.
     let is_new_cluster = match &answers.metadata {
         Ok(metadata) => metadata.known_topics().all(|(_, topic)| topic.is_internal),
@@ -56,10 +55,11 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         lags.iter()
             .fold(0, |sum: i64, group| sum.saturating_add(group.lag))
     });
+    let (behind, lagging) = lagging_groups(visit, lags.unwrap_or_default()).await;
     let body = html! {
         (widgets::live("findings", html! {
             (diagnosis_of(visit, &overview, depth, is_cluster_hidden))
-            (figures(&overview, groups, lag))
+            (figures(&overview, groups, lags.map(|_| behind)))
             @if is_new_cluster { (first_steps(visit, &overview)) }
             (partitions_in_trouble(visit, &overview))
             (mirrors::card(visit, &overview.mirrors.summaries()))
@@ -67,7 +67,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         }))
         (widgets::live("graphs", html! {
             .grid.pairs {
-                @if may_describe_cluster { (graphs::of_node(visit)) }
+                (traffic_graphs)
                 (records_graph)
                 @if let Some(lag) = lag { (graphs::of_lag(visit, lag)) }
             }
@@ -75,7 +75,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         (widgets::live("tables", html! {
             .grid.pairs {
                 @if let Some(voters) = &overview.voters { (quorum(visit, voters)) }
-                @if let Some(lags) = lags { (most_lag(visit, lags)) }
+                @if !lagging.is_empty() { (most_lag(visit, &lagging)) }
             }
         }))
     };
@@ -85,6 +85,21 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         .with_subtitle(subtitle)
         .refreshed_every(5)
         .into())
+}
+
+async fn graphs_of_traffic(visit: &Visit, answers: &Answers) -> Markup {
+    // The node's own graphs come from no request that a broker could deny. So they are shown only if a
+    // request that needs Describe on the cluster has succeeded.
+    let may_describe_cluster =
+        answers.quorum.is_ok() || answers.brokers.values().any(|broker| broker.log_dirs.is_ok());
+    let own = graphs::of_node(visit).filter(|_| may_describe_cluster);
+    let (of_node, latency) = own.map(|it| (it.throughput, it.latency)).unzip();
+    // The graph of the only broker shows the same, and reaches further back.
+    let throughput = match of_node.is_some() && answers.brokers.len() == 1 {
+        true => of_node,
+        false => graphs::of_brokers(visit).await.or(of_node),
+    };
+    html! { @for graph in throughput.iter().chain(&latency) { (graph) } }
 }
 
 /// Only the brokers that have just answered are asked for the ends of their partitions.
@@ -156,7 +171,7 @@ pub(super) fn as_far_as_allowed(mut answers: Answers) -> (Overview, bool) {
     (overview, is_cluster_hidden)
 }
 
-fn figures(overview: &Overview, groups: usize, lag: Option<i64>) -> Markup {
+fn figures(overview: &Overview, groups: usize, lagging: Option<usize>) -> Markup {
     let running = overview
         .brokers
         .values()
@@ -191,7 +206,7 @@ fn figures(overview: &Overview, groups: usize, lag: Option<i64>) -> Markup {
             "Groups",
             linked("groups", text::number(groups)),
             html! {
-                @if let Some(lag) = lag { (text::counted(lag, "record")) " behind" }
+                @if let Some(count) = lagging { (text::number(count)) " lagging by over a minute" }
             },
         ),
     ])
@@ -297,14 +312,25 @@ fn quorum(visit: &Visit, voters: &[Voter]) -> Markup {
     )
 }
 
+/// The number of groups that are behind, and the groups to list. Those also include the ones that will soon
+/// be behind, because they have unread records and no members.
+async fn lagging_groups<'a>(visit: &Visit, lags: &'a [GroupLag]) -> (usize, Vec<&'a GroupLag>) {
+    let recent = RecentOffsets::ask(visit, lags.iter().flat_map(|group| &group.positions)).await;
+    let is_behind = |group: &&GroupLag| recent.is_behind(&group.positions);
+    let listed = lags
+        .iter()
+        .filter(|it| is_behind(it) || (it.lag > 0 && is_inactive(&it.state)));
+    (lags.iter().filter(is_behind).count(), listed.collect())
+}
+
 /// `lags` come with the largest first. A `+` marks a lag that lacks partitions whose end is not known.
-fn most_lag(visit: &Visit, lags: &[GroupLag]) -> Markup {
+fn most_lag(visit: &Visit, lags: &[&GroupLag]) -> Markup {
     let keys = |group: &&GroupLag| sort_keys![&group.group_id, &group.state, group.lag];
     let row = |group: &&GroupLag| {
         html! {
             tr {
                 td.wide { a href=(Link::group(&group.group_id)) { (text::name(&group.group_id)) } }
-                td { (text::name(&group.state)) }
+                td { (state_badge(&group.state, true)) }
                 td.number { (text::number(group.lag)) @if group.partitions_without_end > 0 { "+" } }
             }
         }
@@ -318,7 +344,7 @@ fn most_lag(visit: &Visit, lags: &[GroupLag]) -> Markup {
         .table(columns)
         .named("groups")
         .already_sorted_descending_by("Lag");
-    let most = Vec::from_iter(lags.iter().take(LAGGING_GROUPS_SHOWN_MAX));
+    let most = Vec::from_iter(lags.iter().copied().take(LAGGING_GROUPS_SHOWN_MAX));
     let all = html! { a href=(Link::to("groups").with("sort", "-lag")) { "All groups" } };
     widgets::card_with("Groups with the most lag", all, table.whole(most, keys, row))
 }

@@ -9,9 +9,10 @@ use super::in_flight::Flights;
 use super::pace::{self, Pace};
 use super::partitions::{self, host};
 use super::reading::{self, span_in};
-use super::{hindrances, link, state_badge, topic_link};
+use super::{hindrances, link, topic_link};
 use crate::history::SAMPLE_STEP_MAX_MS;
 use crate::link::Link;
+use crate::pages::behind::{RecentOffsets, state_badge};
 use crate::pages::{configs, confirmation};
 use crate::reply::{ConsoleResult, ProblemKind, Reply};
 use crate::view::chart::Chart;
@@ -54,7 +55,8 @@ fn page(visit: &Visit, group: &Group, tab: &str, content: Markup) -> Page {
         };
         page = page.with_subtitle(html! {
             "A " (text::name(name)) " group, coordinated by "
-            a href=(Link::broker(description.coordinator.id)) { "broker " (description.coordinator.id) }
+            a href=(Link::broker(description.coordinator.id)) { "broker " (description.coordinator.id) } ". See "
+            a href=(Link::to("changes").with("group", id)) { "who changed it" } "."
         });
     }
     if visit.may_change() {
@@ -76,10 +78,12 @@ pub(super) async fn partitions(visit: &Visit) -> ConsoleResult {
     let logs = Logs::read(&visit.cluster, all.iter().copied(), Wanted::RANGES).await;
     let lag = group.lag(|partition| span_in(&logs, partition));
     let pace = sample_pace(visit, &group, &logs, &lag);
+    let positions = reading::positions_in(&logs, &group);
     // `held_back` has the partitions in which an open transaction lies ahead of the group.
-    let (held_back, in_flight) = tokio::join!(
+    let (held_back, in_flight, recent) = tokio::join!(
         hindrances::held_back(visit, &group, &logs),
-        in_flight(visit, &group)
+        in_flight(visit, &group),
+        RecentOffsets::ask(visit, &positions)
     );
     let has_members = !group.members().is_empty();
     let mut pace_figures = pace::figures(pace, &lag, has_members);
@@ -100,7 +104,7 @@ pub(super) async fn partitions(visit: &Visit) -> ConsoleResult {
     let content = html! {
         (hindrances::outside_notice(&group, &lag.outside))
         (hindrances::transaction_notice(&held_back))
-        (figures(&group, &lag))
+        (figures(&group, &lag, recent.is_behind(&positions)))
         @if !all.is_empty() { (widgets::figures(&pace_figures)) (sample_and_draw_lag(visit, &group, &lag)) }
         (widgets::card("Partitions", table))
     };
@@ -146,7 +150,7 @@ fn sample_pace(visit: &Visit, group: &Group, logs: &ClusterResult<Logs>, lag: &L
     Pace::of(&written, &read)
 }
 
-fn figures(group: &Group, lag: &Lag) -> Markup {
+fn figures(group: &Group, lag: &Lag, is_behind: bool) -> Markup {
     let description = group.description.as_ref().ok();
     let assignor = description
         .map(|description| &description.assignor)
@@ -156,7 +160,7 @@ fn figures(group: &Group, lag: &Lag) -> Markup {
     widgets::figures(&[
         (
             "State",
-            text::or_unknown(description.map(|description| state_badge(&description.state))),
+            text::or_unknown(description.map(|description| state_badge(&description.state, is_behind))),
             html! {},
         ),
         (

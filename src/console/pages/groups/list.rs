@@ -6,8 +6,9 @@ use futures_util::future::join_all;
 use maud::{Markup, html};
 
 use super::group::{Group, Lag};
-use super::{reading, state_badge, topic_link};
+use super::{reading, topic_link};
 use crate::link::Link;
+use crate::pages::behind::{RecentOffsets, state_badge};
 use crate::pages::measuring::{LARGE_BATCH, MeasuredTable};
 use crate::reply::{ConsoleResult, Problem};
 use crate::view::lists::Listing;
@@ -82,6 +83,7 @@ struct Summary {
     members: Option<usize>,
     topics: Vec<String>,
     lag: Lag,
+    is_behind: bool,
 }
 
 /// Returns a summary for each of `listed`, in the same order.
@@ -101,7 +103,11 @@ async fn summaries(visit: &Visit, listed: &[ListedGroup]) -> Vec<Summary> {
         .collect_by_insert();
     let partitions = groups.values().flat_map(|group| group.partitions());
     let logs = Logs::read(&visit.cluster, partitions, Wanted::RANGES).await;
+    let active = groups.values().filter(|group| !group.members().is_empty());
+    let positions = Vec::from_iter(active.flat_map(|group| reading::positions_in(&logs, group)));
+    let recent = RecentOffsets::ask(visit, &positions).await;
     let summary = |group: &&Group| Summary {
+        is_behind: recent.is_behind(&reading::positions_in(&logs, group)),
         state: group
             .description
             .as_ref()
@@ -159,7 +165,7 @@ fn row(listed: &ListedGroup, summary: &Summary) -> Markup {
         tr {
             td.wide { a href=(Link::group(&listed.group_id)) { (text::name(&listed.group_id)) } }
             td.number { (lag.outside.badge()) (lag.shown()) }
-            td { (state_badge(summary.state.as_ref().unwrap_or(&listed.state))) }
+            td { (state_badge(summary.state.as_ref().unwrap_or(&listed.state), summary.is_behind)) }
             td { (text::name(&type_of(listed))) }
             td.number { (text::or_unknown(summary.members.map(text::number))) }
             td.wide {

@@ -29,7 +29,7 @@ use maud::{Markup, html};
 use super::Route;
 use crate::link::Link;
 use crate::view::Section::Groups;
-use crate::view::{Page, Tone, text, widgets};
+use crate::view::{Page, text};
 
 /// A route that `prepares` is the form or the preview of a change. One that `changes` takes the POST.
 pub(super) const ROUTES: &[Route] = &[
@@ -67,15 +67,6 @@ fn page_under(id: &str, title: &str, body: Markup) -> Page {
     Page::new(title, body)
         .under(Link::to("groups"), "Groups")
         .under(Link::group(id), id)
-}
-
-fn state_badge(state: &str) -> Markup {
-    let tone = match state {
-        "Stable" => Tone::Good,
-        "Empty" | "Dead" => Tone::Plain,
-        _ => Tone::Warn,
-    };
-    widgets::badge(tone, text::name(state))
 }
 
 fn topic_link(topic: &str) -> Markup {

@@ -9,6 +9,7 @@ use crate::reply::{ConsoleResult, Problem};
 use crate::visit::Visit;
 use kavka_cluster_client::admin::group_members::GroupDescription;
 use kavka_cluster_client::admin::groups::GroupOffsets;
+use kavka_cluster_client::admin::lag;
 use kavka_cluster_client::{ByGroup, ByPartition, Cluster, ClusterResult, take_group};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
@@ -117,4 +118,10 @@ fn mapped<T, U>(groups: ByGroup<T>, change: impl Fn(T) -> U) -> ByGroup<U> {
 pub(super) fn span_in(logs: &ClusterResult<Logs>, partition: &TopicPartition) -> Option<Range<i64>> {
     let range = logs.as_ref().ok()?.range(partition).ok()?;
     Some(range.start..range.end.max(range.start))
+}
+
+/// Where the group stands in each partition whose offset and log are known.
+pub(super) fn positions_in(logs: &ClusterResult<Logs>, group: &Group) -> Vec<lag::Position> {
+    let position = |it| Some(lag::Position::new(it, group.offset(it)?, &span_in(logs, it)?));
+    group.partitions().into_iter().filter_map(position).collect()
 }

@@ -11,6 +11,7 @@ use super::groups::{Readers, SEARCH_TIME_MAX};
 use super::measures::Measures;
 use super::subject::NamedTopic;
 use crate::link::Link;
+use crate::pages::activity::clients;
 use crate::pages::refusal::{self, ExplainDenial, Need};
 use crate::reply::{ConsoleResult, Problem, Reply};
 use crate::view::{Page, Tone, forms, text, widgets};
@@ -81,20 +82,29 @@ async fn deletion_page(visit: &Visit, topic: &NamedTopic<'_>) -> Page {
     let all = topic.partitions();
     // The readers are the groups that have committed on the topic. They are searched by ascending id.
     let lowest_group_id = "";
-    let (measures, readers, further_losses) = tokio::join!(
+    let (measures, readers, further_losses, users) = tokio::join!(
         Measures::of(visit, &topic.brokers, &all),
         Readers::of(visit, topic, lowest_group_id, SEARCH_TIME_MAX),
-        topic.further_losses(visit)
+        topic.further_losses(visit),
+        clients::facts_of_topic(visit, topic.name)
     );
+    let mut facts = vec![
+        ("Topic", text::name(topic.name)),
+        ("Partitions", html! { (text::number(all.len())) }),
+        (
+            "Records",
+            html! { (measures.offsets(&all).number()) span.muted { " (counted by offsets)" } },
+        ),
+        ("Size on disk", measures.size(&all).bytes()),
+        (
+            "Groups",
+            readers.map_or_else(|_| text::unknown(), |readers| names(&readers)),
+        ),
+    ];
+    facts.extend(users);
     let fields = html! {
         (topic.id_field())
-        (widgets::facts(&[
-            ("Topic", text::name(topic.name)),
-            ("Partitions", html! { (text::number(all.len())) }),
-            ("Records", html! { (measures.offsets(&all).number()) span.muted { " (counted by offsets)" } }),
-            ("Size on disk", measures.size(&all).bytes()),
-            ("Groups", readers.map_or_else(|_| text::unknown(), |readers| names(&readers))),
-        ]))
+        (widgets::facts(&facts))
         (widgets::notice(Tone::Warn, html! {
             strong { "This cannot be undone." }
             " All records go, with the topic's configs and the offsets that groups have committed on it."

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::measures::{Total, spans};
 use super::subject::NamedTopic;
 use crate::link::Link;
+use crate::pages::behind::{RecentOffsets, state_badge};
 use crate::pages::lag::Outside;
 use crate::pages::measuring;
 use crate::reply::ConsoleResult;
@@ -41,14 +42,16 @@ pub(super) struct Reader {
     lag: Total,
     /// Counts its offsets that lie before the start or beyond the end of their logs.
     outside: Outside,
+    positions: Vec<Position>,
 }
 
 impl Reader {
-    /// Sets `outside` and `lag`, which is a sum that also counts its unknown terms.
+    /// Sets `outside`, `positions` and `lag`, which is a sum that also counts its unknown terms.
     fn measure(&mut self, spans: &BTreeMap<TopicPartition, Range<i64>>) {
         let lags = self.offsets.iter().map(|(id, offset)| {
             let position = Position::new(id, (*offset)?, spans.get(id)?);
             self.outside.add(&position);
+            self.positions.push(position.clone());
             Some(position.lag())
         });
         self.lag = lags.collect();
@@ -147,6 +150,7 @@ impl Readers {
                 offsets: offsets.collect(),
                 lag: Total::default(),
                 outside: Outside::default(),
+                positions: Vec::new(),
             });
         }
     }
@@ -172,22 +176,20 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     };
     let first = visit.query.exact("from").unwrap_or_default();
     let body = match Readers::of(visit, &topic, first, time_max).await {
-        Ok(readers) => list(visit, &table, &topic, &readers),
+        Ok(readers) => list(visit, &table, &topic, &readers).await,
         Err(problem) => html! { .card { (widgets::unread(problem)) } },
     };
     Ok(topic.tab(visit, "Groups", body).into())
 }
 
-fn list(visit: &Visit, table: &Table<4>, topic: &NamedTopic<'_>, readers: &Readers) -> Markup {
+async fn list(visit: &Visit, table: &Table<4>, topic: &NamedTopic<'_>, readers: &Readers) -> Markup {
+    let recent = RecentOffsets::ask(visit, readers.found.iter().flat_map(|it| &it.positions)).await;
     let keys = |reader: &&Reader| sort_keys![&reader.id, &reader.state, reader.offsets.len(), reader.lag];
     let row = |reader: &&Reader| {
         html! {
             tr {
                 td.wide { a href=(Link::group(&reader.id)) { (text::name(&reader.id)) } }
-                td {
-                    @let tone = if reader.state == "Stable" { Tone::Good } else { Tone::Plain };
-                    (widgets::badge(tone, text::name(&reader.state)))
-                }
+                td { (state_badge(&reader.state, recent.is_behind(&reader.positions))) }
                 td.number {
                     (text::number(reader.offsets.len())) " of " (text::number(topic.metadata.partitions.len()))
                 }

@@ -8,6 +8,7 @@ use super::graph;
 use super::measures::{self, Measures};
 use super::subject::NamedTopic;
 use crate::link::Link;
+use crate::pages::activity::clients;
 use crate::pages::configs;
 use crate::reply::ConsoleResult;
 use crate::view::table::{TableColumn, sort_keys};
@@ -23,7 +24,10 @@ const REFRESH_SECONDS: u32 = 60;
 pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let topic = NamedTopic::of(visit, "name").await?;
     let all = topic.partitions();
-    let measures = Measures::of(visit, &topic.brokers, &all).await;
+    let (measures, users) = tokio::join!(
+        Measures::of(visit, &topic.brokers, &all),
+        clients::facts_of_topic(visit, topic.name)
+    );
     let figures = widgets::figures(&[
         (
             "Partitions",
@@ -50,6 +54,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let is_marked = marks.is_ok_and(|marks| marks.get(topic.name) == Some(&true));
     let body = html! {
         (widgets::live("figures", html! { @if is_marked { (read_only_notice(topic.name)) } (figures) }))
+        (widgets::live("users", users_card(topic.name, &users)))
         (widgets::live("graph", graph::card(visit, &topic, &measures).await))
         (widgets::live("partitions", partitions(visit, &topic, &measures)))
         @if visit.may_change() {
@@ -65,6 +70,18 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         page = page.with_actions(html! {});
     }
     Ok(page.refreshed_every(REFRESH_SECONDS).into())
+}
+
+fn users_card(topic: &str, users: &[(&str, Markup)]) -> Markup {
+    let links = html! {
+        a href=(Link::to("clients").with("topic", topic)) { "All its clients" }
+        a href=(Link::to("changes").with("topic", topic)) { "Who changed it" }
+    };
+    widgets::card_with(
+        "Who uses it",
+        links,
+        html! { .padded { (widgets::facts(users)) } },
+    )
 }
 
 fn read_only_notice(topic: &str) -> Markup {

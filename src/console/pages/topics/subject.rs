@@ -11,7 +11,6 @@ use kavka_cluster_client::internal_retention;
 use kavka_cluster_client::{Node, Partition, Topic};
 use kavka_concepts::{ConfigResource, TopicPartition};
 use kavka_protocol::ErrorCode;
-use kavka_protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use kavka_security::acl::AclOperation::Describe;
 
 const TOPIC_ID: &str = "topic-id";
@@ -81,13 +80,7 @@ impl<'a> NamedTopic<'a> {
         html! {
             @if is_tiered == Some(true) { " The records are deleted from tiered storage too." }
             @if is_tiered.is_none() { " If the topic is tiered, the records are deleted from tiered storage too." }
-            @if let Some(contents) = internal_retention::contents_of(self.name) {
-                " This topic holds " (contents) ", which are lost with its records."
-            }
-            @if self.name == REMOTE_LOG_METADATA_TOPIC {
-                " This topic says which segments are in tiered storage. So other topics, the tiered ones, may "
-                "lose the records that only tiered storage has."
-            }
+            @if let Some(warning) = internal_retention::deletion_warning(self.name) { " " strong { (warning) } }
         }
     }
 

@@ -16,7 +16,9 @@ use crate::view::{Page, Tone, forms, text, widgets};
 use crate::visit::Visit;
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
 use kavka_security::acl::AclOperation::Delete;
+use kavka_tools::partitions::WHY_RECORDS_STAY;
 
 const TITLE: &str = "Delete records";
 
@@ -177,7 +179,10 @@ pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
             format!("The records were deleted from {done}."),
         ));
     };
-    let Problem { kind, message } = refusal::problem(error, &[Need::Topic(Delete, topic.name)]);
+    let Problem { kind, message } = match error.code() {
+        ErrorCode::PolicyViolation => Problem::invalid(WHY_RECORDS_STAY),
+        _ => refusal::problem(error, &[Need::Topic(Delete, topic.name)]),
+    };
     let (failed, index) = (text::number(failures.len()), id.partition);
     let summary =
         format!("The deletion is confirmed for {done}, and not for {failed}. Partition {index}: {message}");

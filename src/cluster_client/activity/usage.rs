@@ -1,0 +1,202 @@
+//! Adds up what the brokers know of applications and topics. Pure.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::Coverage;
+use crate::{Metadata, Topic, internal_retention};
+use kavka_collections::stable_sort::StableSort;
+use kavka_concepts::activity::clients::{Application, ApplicationId, NodeClients, TopicUse, Traffic};
+use kavka_concepts::node_report::{CONSOLE_CLIENT_ID, STATUS_CLIENT_ID};
+
+#[derive(Debug, Default)]
+pub struct Usage {
+    /// The one that was seen last comes first.
+    pub applications: Vec<Application>,
+    /// In the order of their names. It also counts the applications that a full table has dropped.
+    topics: Vec<TopicUse>,
+    pub coverage: Coverage,
+    /// The time by the brokers' clocks, which also give all other times.
+    pub now_ms: i64,
+    /// `topics` is complete from this time on.
+    last_start_ms: i64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Direction {
+    Writes,
+    Reads,
+}
+
+impl Direction {
+    pub fn of(self, topic: &TopicUse) -> Option<Traffic> {
+        match self {
+            Self::Writes => topic.written,
+            Self::Reads => topic.read,
+        }
+    }
+
+    pub fn sum(self, topics: &[TopicUse]) -> Traffic {
+        topics
+            .iter()
+            .filter_map(|it| self.of(it))
+            .fold(Traffic::default(), added)
+    }
+
+    pub fn names(self, topics: &[TopicUse]) -> Vec<&str> {
+        Vec::from_iter(
+            topics
+                .iter()
+                .filter(|it| self.of(it).is_some())
+                .map(|it| &*it.topic),
+        )
+    }
+}
+
+impl Usage {
+    pub(super) fn of(brokers: impl IntoIterator<Item = NodeClients>, coverage: Coverage) -> Self {
+        let mut usage = Self {
+            coverage,
+            ..Self::default()
+        };
+        let mut applications = BTreeMap::<ApplicationId, Application>::new();
+        for broker in brokers {
+            usage.coverage.complete_since_ms = usage.coverage.complete_since_ms.max(broker.complete_since_ms);
+            usage.last_start_ms = usage.last_start_ms.max(broker.started_ms);
+            usage.now_ms = usage.now_ms.max(broker.now_ms);
+            usage.topics.extend(broker.topics);
+            for part in broker.applications {
+                let Some(whole) = applications.get_mut(&part.id) else {
+                    applications.insert(part.id.clone(), part);
+                    continue;
+                };
+                whole.is_node |= part.is_node;
+                whole.connections = whole.connections.saturating_add(part.connections);
+                whole.first_seen_ms = whole.first_seen_ms.min(part.first_seen_ms);
+                whole.requests = added(whole.requests, part.requests);
+                whole.topics.extend(part.topics);
+                whole.groups.extend(part.groups);
+            }
+        }
+        add_up(&mut usage.topics);
+        for mut application in applications.into_values() {
+            add_up(&mut application.topics);
+            application.groups.stable_sort();
+            application.groups.dedup();
+            application.is_node &= application.topics.is_empty() && application.groups.is_empty();
+            usage.applications.push(application);
+        }
+        usage
+            .applications
+            .stable_sort_by_key(|it| Reverse(it.requests.last_ms));
+        usage
+    }
+
+    /// Who has written or read the topic, and when for the last time. The latest comes first.
+    pub fn users_of(&self, topic: &str, direction: Direction) -> Vec<(&ApplicationId, i64)> {
+        let mut users = Vec::from_iter(self.applications.iter().filter_map(|application| {
+            Some((
+                &application.id,
+                direction.of(find(&application.topics, topic)?)?.last_ms,
+            ))
+        }));
+        users.stable_sort_by_key(|(_, last_ms)| Reverse(*last_ms));
+        users
+    }
+
+    /// The topics that no client was seen to write or read since `since_ms`, and how far back that is known.
+    pub fn idle_topics(&self, metadata: &Metadata, since_ms: i64) -> (Vec<TopicUse>, Coverage) {
+        let complete_since_ms = self.last_start_ms.max(since_ms);
+        // Readers can be told apart only if no application of that time was dropped.
+        let topics = match self.coverage.complete_since_ms <= complete_since_ms {
+            true => &self.topics_without_probes(),
+            false => &self.topics,
+        };
+        // Nothing can be said of a topic whose leader has not answered.
+        let is_covered = |topic: &Topic| {
+            topic
+                .partitions
+                .iter()
+                .all(|it| it.leader.is_some_and(|id| self.coverage.nodes.contains(&id)))
+        };
+        let idle = metadata
+            .known_topics()
+            // The cluster needs its own topics even if no client touches them.
+            .filter(|(name, topic)| internal_retention::deletion_warning(name).is_none() && is_covered(topic))
+            .map(|(name, _)| match find(topics, name) {
+                Some(used) => used.clone(),
+                None => TopicUse {
+                    topic: name.to_owned(),
+                    ..TopicUse::default()
+                },
+            })
+            .filter(|it| {
+                it.written
+                    .iter()
+                    .chain(&it.read)
+                    .all(|traffic| traffic.last_ms < since_ms)
+            });
+        let coverage = Coverage {
+            complete_since_ms,
+            ..self.coverage.clone()
+        };
+        (idle.collect(), coverage)
+    }
+
+    /// `kavka status` and the console fetch records to measure lag, also that of a group that is long gone.
+    /// That must not make a topic look used.
+    fn topics_without_probes(&self) -> Vec<TopicUse> {
+        let (mut probed, mut others) = (Vec::new(), Vec::new());
+        for Application { id, topics, .. } in &self.applications {
+            match id.client_id.as_str() {
+                STATUS_CLIENT_ID | CONSOLE_CLIENT_ID => probed.extend_from_slice(topics),
+                _ => others.extend_from_slice(topics),
+            }
+        }
+        add_up(&mut probed);
+        add_up(&mut others);
+        let mut topics = self.topics.clone();
+        for topic in topics.iter_mut().filter(|it| find(&probed, &it.topic).is_some()) {
+            topic.read = find(&others, &topic.topic).and_then(|it| it.read);
+        }
+        topics
+    }
+}
+
+/// The library with its version. It is empty if the client has not named them.
+pub fn library_of(id: &ApplicationId) -> String {
+    format!("{} {}", id.library, id.version).trim().to_owned()
+}
+
+/// Names an application within a sentence. The caller must escape the text.
+pub fn one_line(id: &ApplicationId) -> String {
+    format!(
+        "{} on {} with the client id \"{}\"",
+        id.user, id.host, id.client_id
+    )
+}
+
+fn find<'a>(topics: &'a [TopicUse], name: &str) -> Option<&'a TopicUse> {
+    topics.get(topics.binary_search_by(|it| it.topic.as_str().cmp(name)).ok()?)
+}
+
+fn added(one: Traffic, other: Traffic) -> Traffic {
+    Traffic {
+        total: one.total.saturating_add(other.total),
+        per_second: one.per_second + other.per_second,
+        last_ms: one.last_ms.max(other.last_ms),
+    }
+}
+
+/// Leaves one entry for each topic, in the order of the names.
+fn add_up(topics: &mut Vec<TopicUse>) {
+    topics.stable_sort_by(|one, other| one.topic.cmp(&other.topic));
+    topics.dedup_by(|part, whole| {
+        let is_same = part.topic == whole.topic;
+        if is_same {
+            whole.written = whole.written.into_iter().chain(part.written).reduce(added);
+            whole.read = whole.read.into_iter().chain(part.read).reduce(added);
+        }
+        is_same
+    });
+}

@@ -1,0 +1,89 @@
+//! Who uses the cluster, and who has changed it.
+//!
+//! ```text
+//! clients   the applications, also those of one topic, and the idle topics
+//! closing   closes a user's connections
+//! changes   the recent changes
+//! ```
+
+mod changes;
+pub(super) mod clients;
+mod closing;
+
+use maud::{Markup, html};
+
+use super::Route;
+use crate::reply::{ConsoleResult, Problem};
+use crate::view::Section::{Changes, Clients};
+use crate::view::{Page, Tone, text, widgets};
+use crate::visit::Visit;
+use kavka_cluster_client::ClusterError;
+use kavka_cluster_client::activity::Coverage;
+use kavka_protocol::ErrorCode;
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::shows("clients", Clients, |visit| Box::pin(clients::list(visit))),
+    Route::shows("idle-topics", Clients, |visit| {
+        Box::pin(clients::idle_topics(visit))
+    }),
+    Route::prepares("clients-close", Clients, |visit| {
+        Box::pin(closing::preview(visit))
+    }),
+    Route::changes("clients-close", Clients, |visit| Box::pin(closing::close(visit))),
+    Route::shows("changes", Changes, |visit| Box::pin(changes::list(visit))),
+];
+
+/// Says why no node has answered.
+fn reason(error: &ClusterError) -> String {
+    match error.code() {
+        ErrorCode::ClusterAuthorizationFailed => {
+            "This needs Describe and DescribeConfigs on the cluster.".to_owned()
+        }
+        _ => error.to_string(),
+    }
+}
+
+/// A cluster of Apache Kafka does not know the question, which is no failure.
+fn unanswered(title: &str, error: &ClusterError) -> ConsoleResult {
+    match error.code() {
+        ErrorCode::UnsupportedVersion => {
+            let note = widgets::empty("These brokers do not tell", html! { p { (reason(error)) } });
+            Ok(Page::new(title, html! { .card { (note) } }).into())
+        }
+        ErrorCode::ClusterAuthorizationFailed => Err(Problem::denied(reason(error))),
+        _ => Err(error.into()),
+    }
+}
+
+fn missing_nodes(coverage: &Coverage) -> Markup {
+    html! { @for warning in coverage.warnings() { (widgets::notice(Tone::Warn, text::name(&warning))) } }
+}
+
+/// The value of a filter in the address. Blanks count in a name, and a form sends an unused field as empty.
+fn filter_value<'a>(visit: &'a Visit, name: &str) -> Option<&'a str> {
+    visit.query.exact(name).filter(|value| !value.is_empty())
+}
+
+/// A button for each of these filters that the address has. It removes the filter.
+fn chosen_filters<'a>(visit: &Visit, names: impl IntoIterator<Item = &'a str>) -> Markup {
+    html! {
+        @for name in names {
+            @if let Some(value) = filter_value(visit, name) {
+                a.button.filter href=(visit.here.clone().without(name).without("page")) title="Remove this filter" {
+                    span { span.muted { (name) } " " (text::name(value)) " ×" }
+                }
+            }
+        }
+    }
+}
+
+/// A value as a link to the same page, narrowed to the rows that have it.
+fn narrowing(visit: &Visit, name: &str, value: &str) -> Markup {
+    html! { a.narrows href=(visit.here.clone().without("page").with(name, value)) { (text::name(value)) } }
+}
+
+fn since_field(visit: &Visit) -> Markup {
+    html! {
+        label.check { "Since" input name="since" value=[visit.query.text("since")] placeholder="12h, or a time" size="14"; }
+    }
+}

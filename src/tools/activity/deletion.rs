@@ -1,0 +1,44 @@
+//! Warns on stderr of who needs the topics that are about to be deleted. The deletion goes on, as in Kafka.
+
+use std::time::Duration;
+
+use super::common::ago;
+use kavka_cluster_client::activity::{Direction, one_line};
+use kavka_cluster_client::{Cluster, internal_retention};
+use kavka_shell::Call;
+use kavka_shell::escapes::with_escapes;
+use kavka_shell::units::counted;
+
+/// A broker that is gone must not hold up the deletion for long.
+const TIMEOUT: Duration = Duration::from_secs(2);
+const USERS_SHOWN_MAX: usize = 5;
+
+pub(crate) fn warn_of_internal_topics(call: &Call, topics: &[&str]) {
+    for warning in topics
+        .iter()
+        .filter_map(|it| internal_retention::deletion_warning(it))
+    {
+        call.out.warn(&warning);
+    }
+}
+
+/// It says nothing if the brokers are Apache Kafka's, or if the user may not see the clients.
+pub(crate) async fn warn_of_users(call: &Call, cluster: &Cluster, topics: &[&str]) {
+    let cluster = cluster.with_timeouts(TIMEOUT, TIMEOUT).without_delay_reports();
+    let Ok(usage) = cluster.usage_of(topics).await else {
+        return;
+    };
+    for topic in topics {
+        for (direction, verb) in [(Direction::Writes, "written"), (Direction::Reads, "read")] {
+            let users = usage.users_of(topic, direction);
+            for (id, last_ms) in users.iter().take(USERS_SHOWN_MAX) {
+                let (when, who) = (ago(*last_ms, usage.now_ms), with_escapes(&one_line(id), &[]));
+                call.out.warn(&format!("{topic} was {verb} {when} by {who}."));
+            }
+            if users.len() > USERS_SHOWN_MAX {
+                let others = counted(users.len() - USERS_SHOWN_MAX, "more application");
+                call.out.warn(&format!("{topic} was {verb} by {others}."));
+            }
+        }
+    }
+}
