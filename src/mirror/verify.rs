@@ -95,6 +95,13 @@ impl Mirror {
                 .cleaned_here
                 .saturating_add(it.cleaned_at_source.count)
                 .saturating_add(cleaned);
+            if it.untraced.count > 0 {
+                self.remark(format!(
+                    "Note: {partition} lacks {}. Applications may have deleted those keys since the promotion, \
+                     which is too long ago to tell.",
+                    it.untraced
+                ));
+            }
             faults.extend(it.judge(&partition, judgement));
         }
         if !faults.is_empty()

@@ -4,6 +4,9 @@
 //! key. It also removes an old tombstone, and a marker whose transaction has no records left. So a lacking
 //! record stays in doubt until the walk over the log meets its key again, or its abort marker. An old
 //! tombstone goes only after the records that it deletes, so a second walk looks for those in the copy.
+//!
+//! Where both logs have offsets, only the source's records explain anything. One that only the copy has may
+//! be of another history.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -18,6 +21,14 @@ enum Lack {
     OldTombstone,
     /// It is old too, but the copy still has a value for its key.
     NeededTombstone,
+}
+
+/// The offsets that the copy lacks, and that compaction does not explain.
+pub(super) struct Unexplained {
+    /// They ascend.
+    pub records: Vec<i64>,
+    /// Tombstones and markers whose records the copy still has. No later cleaning excuses them.
+    pub needed: Vec<i64>,
 }
 
 pub(super) struct Doubts {
@@ -98,9 +109,16 @@ impl Doubts {
         }
     }
 
-    pub fn copy_has(&mut self, content: &Content) {
+    pub fn both_have(&mut self, content: &Content) {
         self.pass(content);
-        if content.is_transactional && !content.is_marker {
+        self.copy_has(content);
+    }
+
+    /// Follows the copy's transactions, and settles no doubt.
+    pub fn copy_has(&mut self, content: &Content) {
+        if content.is_marker {
+            self.need_marker.remove(&content.producer.0);
+        } else if content.is_transactional {
             self.need_marker.insert(content.producer.0);
         }
     }
@@ -153,17 +171,17 @@ impl Doubts {
         }
     }
 
-    /// The offsets that compaction does not explain, in ascending order.
-    pub fn unexplained(self) -> Vec<i64> {
-        let mut offsets = Vec::from_iter(
-            self.offsets
-                .into_iter()
-                .filter(|(_, lack)| *lack != Lack::OldTombstone)
-                .map(|((_, offset), _)| offset)
-                .chain(self.lost_markers),
-        );
-        offsets.sort_unstable();
-        offsets
+    pub fn unexplained(self) -> Unexplained {
+        let (mut records, mut needed) = (Vec::new(), self.lost_markers);
+        for ((_, offset), lack) in self.offsets {
+            match lack {
+                Lack::Record => records.push(offset),
+                Lack::NeededTombstone => needed.push(offset),
+                Lack::OldTombstone => {}
+            }
+        }
+        records.sort_unstable();
+        Unexplained { records, needed }
     }
 }
 
@@ -171,15 +189,22 @@ impl Doubts {
 mod compaction_test {
     use bytes::Bytes;
 
+    use super::super::{Cleaning, Comparison};
     use super::*;
     use kavka_record::Record;
 
-    /// Each word is a record, whose time is its offset. The copy lacks those with a minus. `a=` is a
-    /// tombstone, and the value `t` is part of a transaction.
+    const CLEANING: Cleaning = Cleaning {
+        is_at_source: true,
+        horizon_here_ms: Some(1),
+        may_leave_no_trace: false,
+    };
+
+    /// Each word is a record, whose time is its offset. The copy lacks those with a minus, and the source
+    /// those with a plus. `a=` is a tombstone, and the value `t` is part of a transaction.
     fn after(log: &str) -> Doubts {
         let (mut doubts, mut copy) = (Doubts::new(3, 1), Vec::new());
         for (offset, word) in (0..).zip(log.split(' ')) {
-            let (key, value) = match word.trim_start_matches('-') {
+            let (key, value) = match word.trim_start_matches(['-', '+']) {
                 "commit" => (ControlRecordType::Commit.key().to_vec(), "t"),
                 "abort" => (ControlRecordType::Abort.key().to_vec(), "t"),
                 pair => (pair[..1].into(), &pair[2..]),
@@ -196,10 +221,8 @@ mod compaction_test {
                 is_transactional: value == "t",
                 producer: (7, 0),
             };
-            match word.starts_with('-') {
-                true => doubts.copy_lacks(&content),
-                false => doubts.copy_has(&content),
-            }
+            let sides = ['+', '-'].map(|lack| (!word.starts_with(lack)).then_some(&content));
+            Comparison::default().count(offset, sides, CLEANING, &mut doubts);
             copy.extend((!word.starts_with('-')).then_some(content));
         }
         copy.iter().for_each(|it| doubts.copy_still_has(it));
@@ -225,8 +248,14 @@ mod compaction_test {
             ("-a=1 -a=t -abort", vec![0]),
             ("-a=1 a=t commit", vec![]),
             ("a=t -abort", vec![1]),
+            ("-a=1 +a=2", vec![0]),
+            ("-a=1 +a=2 a=3", vec![]),
+            ("-a=t +abort commit", vec![0]),
+            ("+a=t -commit", vec![1]),
+            ("+a=t +commit -abort", vec![]),
         ] {
-            assert_eq!(after(log).unexplained(), expected, "{log}");
+            let Unexplained { records, needed } = after(log).unexplained();
+            assert_eq!([records, needed].concat(), expected, "{log}");
         }
     }
 

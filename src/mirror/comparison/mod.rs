@@ -18,7 +18,7 @@ use crate::error::At;
 use crate::reading::records::{Content, RecordWalk};
 use crate::reading::{Place, offsets};
 use crate::{Mirror, MirrorError, MirrorResult};
-use compaction::Doubts;
+use compaction::{Doubts, Unexplained};
 use kavka_cluster_client::ClusterResult;
 use kavka_cluster_client::mirror_state::TopicEntry;
 use kavka_concepts::TopicPartition;
@@ -85,6 +85,8 @@ pub(crate) struct Comparison {
     /// Retention or compaction has removed these on one side so far.
     pub cleaned_at_source: Tally,
     pub cleaned_here: i64,
+    /// Those of them that only a tombstone from after the promotion can explain, which has expired since.
+    pub untraced: Tally,
     /// The source still has so many offsets before the start of the copy. The survey judges those.
     pub deleted_here: i64,
     pub lag: i64,
@@ -106,8 +108,10 @@ impl Comparison {
                 doubts.copy_lacks(original);
             }
         }
-        if let ([_, Some(copied)], Some(_)) = (sides, cleaning.horizon_here_ms) {
-            doubts.copy_has(copied);
+        match (sides, cleaning.horizon_here_ms) {
+            ([Some(_), Some(copied)], Some(_)) => doubts.both_have(copied),
+            ([None, Some(copied)], Some(_)) => doubts.copy_has(copied),
+            _ => {}
         }
     }
 
@@ -262,8 +266,8 @@ impl Mirror {
                 }
             } else if doubts.is_settled() {
                 break;
-            } else {
-                sides.into_iter().flatten().for_each(|it| doubts.pass(it));
+            } else if let [Some(original), _] = sides {
+                doubts.pass(original);
             }
             let [source_has_it, copy_has_it] = sides.map(|it| it.is_some());
             if source_has_it {
@@ -280,14 +284,45 @@ impl Mirror {
         self.find_undeleted_records(copy, cleaning, &mut doubts)
             .await
             .at_destination()?;
-        let unexplained = doubts.unexplained();
-        if !cleaning.may_leave_no_trace || unexplained.len() as i64 > removed {
-            found.cleaned_here -= unexplained.len() as i64;
-            unexplained
-                .into_iter()
-                .for_each(|offset| found.missing.add(offset..offset + 1));
+        let Unexplained { records, mut needed } = doubts.unexplained();
+        let records = self
+            .still_at_source(source, records, accepts_gap)
+            .await
+            .at_source()?;
+        match cleaning.may_leave_no_trace && records.len() as i64 <= removed {
+            true => records.iter().for_each(|it| found.untraced.add(*it..it + 1)),
+            false => needed.extend(records),
         }
+        needed.sort_unstable();
+        found.cleaned_here -= needed.len() as i64;
+        needed.iter().for_each(|it| found.missing.add(*it..it + 1));
         Ok(compared_to)
+    }
+
+    /// Returns those of the ascending `offsets` at which the source still has a record. Its cleaner may have
+    /// overtaken the walk, and removed both a record in doubt and the later one that would have explained it.
+    async fn still_at_source(
+        &self,
+        source: &Place,
+        offsets: Vec<i64>,
+        accepts_gap: bool,
+    ) -> ClusterResult<Vec<i64>> {
+        let (Some(&first), Some(&last)) = (offsets.first(), offsets.last()) else {
+            return Ok(offsets);
+        };
+        let mut originals = RecordWalk::new(&self.source, source, first..last + 1, accepts_gap);
+        let mut remaining = Vec::new();
+        while let Some(Content { record, .. }) = originals.next().await? {
+            if offsets.binary_search(&record.offset).is_ok() {
+                remaining.push(record.offset);
+            }
+        }
+        // Silence does not prove that a record which was just read has gone.
+        Ok(if originals.has_met_silence {
+            offsets
+        } else {
+            remaining
+        })
     }
 
     /// Looks for the records that the copy's lacking tombstones should have deleted.
