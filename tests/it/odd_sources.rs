@@ -36,6 +36,38 @@ fn disk_that_is_put_back_is_not_taken_for_the_same_history() {
 }
 
 #[test]
+fn records_that_return_after_a_purge_are_backed_up() {
+    let (mut old, new, folder) = (Node::start(&[]), Node::start(&[]), Folder::new());
+    topic::create(&mut Client::connect(old.address()), "orders", 1, &[]);
+    produce(&old, "orders", "a b").unwrap();
+    produce(&old, "orders", "c").unwrap();
+    old.terminate();
+    let [snapshot, cut] = ["snapshot", "cut.json"].map(|it| old.data().with_file_name(it));
+    copy_dir(&old.data(), &snapshot);
+    std::fs::write(
+        &cut,
+        r#"{"partitions":[{"topic":"orders","partition":0,"offset":2}]}"#,
+    )
+    .unwrap();
+    old.start_again();
+    wait_for(&old, "get-offsets --topic orders", "orders:0:3");
+    tool::run(
+        old.address(),
+        &format!("delete-records --offset-json-file {}", cut.display()),
+    );
+    wait_for(&old, "get-offsets --topic orders --time earliest", "orders:0:2");
+    folder.expect(&old, "backup run --once", 0, &["It is complete"]);
+    old.terminate();
+    std::fs::remove_dir_all(old.data()).unwrap();
+    copy_dir(&snapshot, &old.data());
+    old.start_again();
+    wait_for(&old, "get-offsets --topic orders", "orders:0:3");
+    folder.expect(&old, "backup run --once", 0, &["It is complete"]);
+    folder.expect(&new, "restore", 0, &[]);
+    assert_eq!(values(&new, "orders"), "a b c");
+}
+
+#[test]
 fn cold_and_rebuilt_batch_is_recognized() {
     let source = node_behind(|request, answer| {
         // The backup also reads the state of the cluster's mirrors, whose records have keys.

@@ -113,6 +113,7 @@ impl<S: Sink> Track<'_, S> {
                     let member = Member::<S> {
                         attempt,
                         log,
+                        starts_earlier: start < copied.start,
                         is_compacted: tail.is_compacted,
                         accepts_gap: tail.accepts_gap,
                         matching_began,

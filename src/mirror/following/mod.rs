@@ -91,6 +91,8 @@ pub(crate) struct Opened<'a, S: Sink> {
 pub(crate) struct Member<S: Sink> {
     pub attempt: Attempt<S::Target>,
     pub log: S::Log,
+    /// True if the source's log began before the copy's when they were matched.
+    pub starts_earlier: bool,
     is_compacted: bool,
     accepts_gap: bool,
     matching_began: Instant,

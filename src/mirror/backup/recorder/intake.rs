@@ -39,6 +39,26 @@ impl Recorder<'_> {
         }
     }
 
+    /// The start of a generation never falls, so it ends if the source has earlier records. ListOffsets and
+    /// Fetch must both say so, or a broker whose two answers differ would be copied anew for ever.
+    fn check_start(&self, member: &Member<Self>) -> MirrorResult {
+        if !member.starts_earlier {
+            return Ok(());
+        }
+        let (attempt, name) = (&member.attempt, member.attempt.name());
+        let fetched = self
+            .following
+            .during(attempt, |it| it.current_source_end().map(|_| it.source_start()));
+        let mut ledger = self.ledger.borrow_mut();
+        let start = ledger.topic_of(attempt)?.manifest.partitions[name.partition as usize].start;
+        if fetched.flatten().is_some_and(|it| (0..start).contains(&it)) {
+            let reason = format!("{name} has records before offset {start} again.");
+            ledger.end(&name.topic, Cause::Undeleted, reason.clone());
+            refuse!("{reason}");
+        }
+        Ok(())
+    }
+
     /// The manifest of the newest checkpoint, if that has this offset of the present generation.
     async fn stored_manifest(&self, name: &TopicPartition, offset: i64) -> MirrorResult<Option<Manifest>> {
         let Some(newest) = self.newest.borrow().clone() else {
@@ -151,6 +171,7 @@ impl Sink for Recorder<'_> {
             })?,
             News::GapTo(end) => Run::of_gap(*end),
         };
+        self.check_start(member)?;
         let mut ledger = self.ledger.borrow_mut();
         ledger.append(attempt, &run, self.now_ms())?;
         if let News::GapTo(end) = news {

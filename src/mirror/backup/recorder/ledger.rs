@@ -74,6 +74,8 @@ pub(super) enum Cause {
     Diverged,
     Compacted,
     TooSlow,
+    /// The source has records again that it had deleted, as after its disk was put back.
+    Undeleted,
 }
 
 /// What this process knows of a partition beyond its manifest.
@@ -176,7 +178,7 @@ impl Topic {
         new.manifest.min_isr = old.min_isr;
         new.cursors.resize(self.cursors.len(), Cursor::default());
         new.set_places(self.places.clone());
-        if cause == Cause::Diverged {
+        if matches!(cause, Cause::Diverged | Cause::Undeleted) {
             // Other records may now have the offsets that the groups had passed.
             let positions = new
                 .manifest
