@@ -6,9 +6,9 @@
 //! followers. After a crash the producer retries them all, and OUT_OF_ORDER_SEQUENCE_NUMBER for the first one
 //! would be fatal for it.
 
-use crate::UnifiedLog;
 use crate::producer_state::{BatchMetadata, ProducerStateEntry};
 use crate::segment::floor_segment;
+use crate::{LogAppendInfo, UnifiedLog};
 use kavka_record::BatchHeader;
 
 /// This bounds the time for which one request holds the writer lock.
@@ -30,17 +30,45 @@ impl UnifiedLog {
         self.search_backwards(batch, end_offset)
     }
 
-    /// Batches can only be walked forwards, so this walks windows of doubling size, from `end_offset` back.
-    /// It gives up at the first segment's start, after `HEADERS_MAX` headers, and where a read fails.
-    fn search_backwards(&self, batch: &BatchHeader, mut end_offset: i64) -> Option<BatchMetadata> {
-        let identity = |header: &BatchHeader| {
+    /// If `batch` may be a retry of a forgotten one, this returns the offset below which that would lie.
+    #[doc(hidden)]
+    pub fn forgotten_below(&self, batch: &BatchHeader) -> Option<i64> {
+        let writer = self.writer.lock();
+        writer
+            .producer_state
+            .entry(batch.producer_id)?
+            .forgotten_below(batch)
+    }
+
+    #[doc(hidden)]
+    pub fn is_retry_of(batch: &BatchHeader, original: &BatchHeader) -> bool {
+        let identity = |it: &BatchHeader| {
             (
-                header.producer_id,
-                header.producer_epoch,
-                header.base_sequence,
-                header.last_sequence(),
+                it.producer_id,
+                it.producer_epoch,
+                it.base_sequence,
+                it.last_sequence(),
             )
         };
+        identity(batch) == identity(original)
+    }
+
+    /// The result of appending a retry of `original`.
+    #[doc(hidden)]
+    pub fn duplicate_of(&self, original: &BatchHeader, leader_epoch: i32) -> LogAppendInfo {
+        LogAppendInfo {
+            duplicate: true,
+            first_offset: original.base_offset,
+            last_offset: original.last_offset(),
+            last_leader_epoch: leader_epoch,
+            log_append_time: original.max_timestamp,
+            ..self.nothing_appended()
+        }
+    }
+
+    /// Batches can only be walked forwards, so this walks windows of doubling size, from `end_offset` back.
+    /// It gives up at the first segment's start, after `HEADERS_MAX` headers, and where a read fails.
+    pub(super) fn search_backwards(&self, batch: &BatchHeader, mut end_offset: i64) -> Option<BatchMetadata> {
         let segments = self.segments();
         let (mut window, mut headers_left) = (FIRST_WINDOW_OFFSETS, HEADERS_MAX);
         loop {
@@ -52,7 +80,7 @@ impl UnifiedLog {
                 if header.base_offset >= end_offset {
                     break;
                 }
-                if identity(&header) == identity(batch) {
+                if Self::is_retry_of(batch, &header) {
                     return Some(BatchMetadata {
                         last_sequence: header.last_sequence(),
                         last_offset: header.last_offset(),

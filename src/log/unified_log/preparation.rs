@@ -1,9 +1,10 @@
 //! Tells whether an append would wait for the disk, and does that waiting beforehand.
 //!
 //! An append usually needs only the page cache, so it runs on a thread that all partitions share. One that
-//! rolls may have to sync, and the first one after a start reads the active segment. Its caller moves such an
-//! append to a thread that may wait, and prepares it there. The preparation does not hold the `writer` lock
-//! while it waits, because the fetches of followers need that lock, and they serve many partitions.
+//! rolls may have to sync, the first one after a start reads the active segment, and a retry may search older
+//! batches. Its caller moves such an append to a thread that may wait, and prepares it there. The preparation
+//! does not hold the `writer` lock while it waits, because the fetches of followers need that lock, and they
+//! serve many partitions.
 //!
 //! Nothing depends on a preparation. The append does by itself whatever is still missing.
 
@@ -24,8 +25,7 @@ pub struct PlannedAppend {
     bytes: usize,
     offset_count: i64,
     max_timestamp: i64,
-    /// The base offset and the leader epoch of the first batch.
-    first: Option<(i64, i32)>,
+    first: Option<BatchHeader>,
     has_gap: bool,
 }
 
@@ -45,10 +45,8 @@ impl PlannedAppend {
     }
 
     pub(super) fn with(self, header: &BatchHeader) -> Self {
-        let first = self
-            .first
-            .unwrap_or((header.base_offset, header.partition_leader_epoch));
-        let follows = header.base_offset == first.0.saturating_add(self.offset_count);
+        let first = self.first.unwrap_or(*header);
+        let follows = header.base_offset == first.base_offset.saturating_add(self.offset_count);
         Self {
             bytes: self.bytes + header.size_in_bytes(),
             offset_count: self.offset_count + i64::from(header.last_offset_delta) + 1,
@@ -75,22 +73,27 @@ impl UnifiedLog {
     /// For a follower's append, whose batches also keep their leader epochs.
     #[doc(hidden)]
     pub fn replication_may_wait(&self, plan: &PlannedAppend) -> bool {
-        self.leaves_gap(plan) || plan.first.is_some_and(|(_, epoch)| self.may_wait(plan, epoch))
+        self.leaves_gap(plan)
+            || plan
+                .first
+                .is_some_and(|it| self.may_wait(plan, it.partition_leader_epoch))
     }
 
     fn leaves_gap(&self, plan: &PlannedAppend) -> bool {
-        let begins_elsewhere = |(offset, _)| offset != self.log_end_offset();
+        let begins_elsewhere = |first: BatchHeader| first.base_offset != self.log_end_offset();
         plan.has_gap || plan.first.is_some_and(begins_elsewhere)
     }
 
     fn may_wait(&self, plan: &PlannedAppend, leader_epoch: i32) -> bool {
-        if plan.first.is_none() {
+        let Some(first) = &plan.first else {
             return false;
-        }
+        };
         let Some(writer) = self.writer.try_lock_for(LOCK_PATIENCE) else {
             return true;
         };
+        let producer = writer.producer_state.entry(first.producer_id);
         writer.is_truncating
+            || producer.is_some_and(|it| it.forgotten_below(first).is_some())
             || writer.are_checkpoints_stale
             || writer.epoch_file.is_stale
             || self.has_epoch_above(&writer, leader_epoch)
@@ -100,9 +103,15 @@ impl UnifiedLog {
     /// Reads and syncs what the append will need. It leaves errors to the append, which meets them too.
     #[doc(hidden)]
     pub fn prepare_append(&self, plan: &PlannedAppend) {
+        let Some(first) = &plan.first else { return };
+        let forgotten_below = self.forgotten_below(first);
         let is_roll_due = {
             let _locks = (self.preparing.lock(), self.reading.read());
-            plan.first.is_some() && matches!(self.is_roll_due(plan), Ok(true))
+            if let Some(end_offset) = forgotten_below {
+                // This brings the headers into the page cache.
+                self.search_backwards(first, end_offset);
+            }
+            matches!(self.is_roll_due(plan), Ok(true))
         };
         if is_roll_due {
             let _ = self.prepare_roll();

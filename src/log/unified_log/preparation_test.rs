@@ -10,6 +10,7 @@ use crate::lost_data_test::{NOW, TestNode};
 use crate::{AppendOrigin, LogError, TopicPartition, UnifiedLog};
 use kavka_io::sim_disk::{SimDisk, SimOperation};
 use kavka_io::stalling_disk::{StallingCall, StallingDisk};
+use kavka_record::{BatchBuilder, BatchOptions};
 
 /// A batch with this timestamp rolls the segment.
 const MUCH_LATER: i64 = NOW + 30 * 86_400_000;
@@ -53,6 +54,30 @@ fn first_append_after_a_start_waits_only_if_its_segment_is_cold() {
     assert!(node.log.append_may_wait(&plan_at(NOW)));
     node.log.prepare_append(&plan_at(NOW));
     assert!(!node.log.append_may_wait(&plan_at(NOW)));
+}
+
+#[test]
+fn retry_may_wait_if_it_has_to_search_the_log() {
+    let batches = [0, 1, 2].map(|base_sequence| {
+        let mut builder = BatchBuilder::new(BatchOptions {
+            producer_id: 7,
+            producer_epoch: 0,
+            base_sequence,
+            ..BatchOptions::default()
+        });
+        builder.append(NOW, None, Some(b"value"), &[]);
+        builder.build().unwrap()
+    });
+    let node = node_with_ten_records(true);
+    for batch in &batches[..2] {
+        node.log
+            .append_as_leader(batch, 0, AppendOrigin::Client, NOW)
+            .unwrap();
+    }
+    let node = node.restart();
+    node.log.prepare_append(&plan_at(NOW));
+    let may_wait = batches.map(|it| node.log.append_may_wait(&PlannedAppend::of(&it)));
+    assert_eq!(may_wait, [true, false, false]);
 }
 
 #[test]

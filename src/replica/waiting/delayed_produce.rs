@@ -542,8 +542,7 @@ impl ReplicaManager {
             }
             // The validation was too long for this thread.
             None => {
-                let log_dir = log.parent_dir();
-                let clock = self.clock.clone();
+                let (log_dir, clock, records) = (log.parent_dir(), self.clock.clone(), records.clone());
                 // The append is a part of the job, so that rebuilt batches cannot pile up in memory.
                 let append = move |effort: Effort| {
                     let batch = effort
@@ -555,7 +554,10 @@ impl ReplicaManager {
             }
         };
         // The gate returns `None` if the runtime has shut down.
-        let appended = appended.unwrap_or(Err(ReplicaError::RequestTimedOut));
+        let mut appended = appended.unwrap_or(Err(ReplicaError::RequestTimedOut));
+        if let Err(ReplicaError::Log(LogError::OutOfOrderSequence { .. })) = appended {
+            appended = (Box::pin(partition.find_tiered_duplicate(&records)).await).unwrap_or(appended);
+        }
         finish_append(id, partition, appended, syncing)
     }
 

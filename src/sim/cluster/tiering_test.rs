@@ -100,6 +100,40 @@ impl Scene {
     }
 }
 
+#[test]
+fn retry_is_recognized_by_a_leader_whose_disk_never_had_the_batch() {
+    passes(|variant| {
+        let mut scene = Scene::filled(variant, &[A, B]);
+        let producer = scene
+            .world
+            .complete("a producer id", async |mut it| it.new_producer().await);
+        let records = [(); 5].map(|()| [(None, Some(new_value()))]);
+        let send_all = |scene: &mut Scene| {
+            scene
+                .world
+                .complete("five batches are acknowledged", async move |mut client| {
+                    let (name, mut producer) = (TOPIC.partition(0), producer);
+                    for (offset, record) in (60..).zip(&records) {
+                        assert_eq!(
+                            client
+                                .produce_until_acknowledged(&name, &mut producer, record)
+                                .await,
+                            offset
+                        );
+                    }
+                })
+        };
+        send_all(&mut scene);
+        scene.write(40);
+        scene.await_log(A, "they have left the disk", |log| {
+            log.local_log_start_offset() >= 65
+        });
+        scene.place(TOPIC.partition(0), &[C]);
+        send_all(&mut scene);
+        assert_eq!(scene.look(C, UnifiedLog::log_end_offset), 105);
+    });
+}
+
 fn replica_with_the_shorter_disk_leads_at_the_switch(variant: u64) {
     let mut scene = Scene::filled(variant, &[A, B]);
     let kept_from = scene.renew_follower();
