@@ -17,6 +17,9 @@ const LAST_VERSION_WITH_NAMES: i16 = 12;
 /// A request with this epoch lists all partitions, closes the session that it names, and opens another.
 const OPENING_EPOCH: i32 = 0;
 const NO_SESSION_EPOCH: i32 = -1;
+/// Before Kafka 3.1, a session is a hash table by topic name and partition, in which names such as `load-10`
+/// and `load-11` collide. With thousands of those, the broker needs minutes for a fetch in a session.
+const NAMES_IN_A_SESSION_MAX: usize = 1000;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Fetched {
@@ -114,7 +117,7 @@ impl Session {
             self.goes_by_name = version <= LAST_VERSION_WITH_NAMES;
             FetchRequest::default()
                 .with_session_id(self.id)
-                .with_session_epoch(epoch)
+                .with_session_epoch(self.epoch_to_send(epoch))
                 .with_min_bytes(1)
                 .with_max_bytes(bytes_max)
                 .with_max_wait_ms(wait.as_millis() as i32)
@@ -128,6 +131,14 @@ impl Session {
             self.epoch = epoch.checked_add(1).unwrap_or(1);
         }
         Ok(self.read(response))
+    }
+
+    fn epoch_to_send(&self, epoch: i32) -> i32 {
+        let is_too_wide = self.goes_by_name && self.wanted.len() > NAMES_IN_A_SESSION_MAX;
+        match epoch {
+            OPENING_EPOCH if is_too_wide => NO_SESSION_EPOCH,
+            epoch => epoch,
+        }
     }
 
     fn topics(&self, listed: &[TopicPartition], bytes_max: i32) -> Vec<FetchTopic> {
@@ -224,6 +235,29 @@ pub(crate) async fn fetch_alone(
                     )))
                     .await?
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod session_test {
+    use super::*;
+
+    #[test]
+    fn old_broker_is_asked_for_no_wide_session() {
+        for (goes_by_name, partitions, expected) in [(true, 1000, 0), (true, 1001, -1), (false, 1001, 0)] {
+            let mut session = Session::default();
+            session.goes_by_name = goes_by_name;
+            for index in 0..partitions {
+                let place = Place {
+                    name: TopicPartition::new("wide", index),
+                    topic_id: Uuid::nil(),
+                    leader: 1,
+                    epoch: 0,
+                };
+                session.want(&place, 0);
+            }
+            assert_eq!(session.epoch_to_send(session.epoch), expected);
         }
     }
 }
