@@ -5,6 +5,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::{StreamExt, stream};
 use tokio::runtime::Handle;
 
 use super::report::{Report, Subject, some_of};
@@ -29,6 +30,7 @@ use kavka_server::security::own_connector;
 /// A topic's authorized operations have one bit for each operation's code. READ is 3, and WRITE is 4.
 const READ_AND_WRITE: i32 = 1 << 3 | 1 << 4;
 const INFLATED_BYTES_MAX: usize = 64 << 20;
+const CATALOGS_AT_ONCE: usize = 8;
 /// How long the check may read the topic in search of a segment.
 const SEARCH_TIME_MAX: Duration = TIMEOUT.saturating_mul(8);
 /// With this offset, `Survey::fetch` begins at the start of the log.
@@ -165,8 +167,10 @@ async fn finished_segment(survey: &Survey) -> Result<Option<Arc<RemoteSegment>>,
     let Some(Ok(topic)) = topics.get(TOPIC) else {
         return Ok(None);
     };
-    for partition in &topic.partitions {
-        let catalog = read_catalog(survey, partition, began).await?;
+    let mut catalogs = stream::iter(&topic.partitions)
+        .map(|partition| read_catalog(survey, partition, began))
+        .buffered(CATALOGS_AT_ONCE);
+    while let Some(catalog) = catalogs.next().await.transpose()? {
         let is_live = |segment: &&Arc<RemoteSegment>| {
             segment.state == SegmentState::CopyFinished
                 && matches!(topics.get(&*segment.partition.topic), Some(Ok(topic)) if topic.id == segment.topic_id)

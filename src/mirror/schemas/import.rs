@@ -14,6 +14,7 @@ use kavka_registry::copying::{SubjectConfig, context_and_name};
 use kavka_schema_formats::SchemaType;
 
 pub(crate) const REFERENCE_DEPTH_MAX: usize = 64;
+const KEPT_VERSIONS_MAX: usize = 8;
 
 pub(super) enum Comparison {
     /// The source still has the fingerprint that was known, and the destination has lost no version.
@@ -27,8 +28,10 @@ pub(super) struct Difference {
     /// It stands for the source's config and the numbers of its versions.
     pub fingerprint: u64,
     pub highest_id: u32,
-    /// Their texts are fetched again, so that only few are in memory at a time.
     pub missing: Vec<u32>,
+    /// The first of the missing versions, so that writing a usual subject takes no round trip to the source.
+    /// The others are fetched again, so that only few are in memory at a time.
+    kept: Vec<SubjectVersion>,
     to_delete: Vec<u32>,
     config: SubjectConfig,
     config_here: SubjectConfig,
@@ -98,6 +101,9 @@ impl<'a> Importer<'a> {
             let is_deleted_here = here.get(&number) == Some(&false);
             if !is_present(destination, &original).await? || is_held && is_live && is_deleted_here {
                 difference.missing.push(number);
+                if difference.kept.len() < KEPT_VERSIONS_MAX {
+                    difference.kept.push(original);
+                }
             }
             difference
                 .to_delete
@@ -163,7 +169,10 @@ impl<'a> Importer<'a> {
                 .await
                 .at_destination()?;
         }
-        for number in &difference.missing {
+        for original in &difference.kept {
+            self.import(original, 0).await?;
+        }
+        for number in difference.missing.iter().skip(difference.kept.len()) {
             self.import(&self.original(subject, (*number).into()).await?, 0)
                 .await?;
         }

@@ -19,6 +19,7 @@ pub(crate) mod rules;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use futures_util::{FutureExt, StreamExt, stream};
 
 use crate::completeness::Judgement;
 use crate::error::{At, refuse};
@@ -166,8 +167,12 @@ async fn find_new_ids(
         let told = unless_hidden(source.highest_id(&context, known).await)?;
         let asked = asked_ids.entry(context.clone()).or_default();
         let last = told.unwrap_or(known.max(*asked).saturating_add(10));
-        for id in asked.saturating_add(1).max(last.saturating_sub(IDS_AT_ONCE))..=last {
-            let users = unless_hidden(source.users_of_id(&context, id).await)?;
+        let ids = asked.saturating_add(1).max(last.saturating_sub(IDS_AT_ONCE))..=last;
+        let mut answers = stream::iter(ids)
+            .map(|id| source.users_of_id(&context, id).map(move |users| (id, users)))
+            .buffered(SIDE_BY_SIDE);
+        while let Some((id, users)) = answers.next().await {
+            let users = unless_hidden(users)?;
             for (subject, _) in &users {
                 if let Some(visit) = visits.get_mut(subject).filter(|it| it.highest_id < id) {
                     (visit.pass, visit.fingerprint) = (0, None);
