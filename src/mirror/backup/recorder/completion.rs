@@ -436,8 +436,10 @@ impl Recorder<'_> {
         ) else {
             return Some(Reached::default());
         };
-        let is_usable =
-            topic.end.is_none() && partition.has_caught_up && partition.end >= partition.needed_end;
+        let is_usable = topic.end.is_none()
+            && !topic.lacks_beginning
+            && partition.has_caught_up
+            && partition.end >= partition.needed_end;
         Some(Reached {
             copied_end: partition.end,
             decided_end: partition.end,

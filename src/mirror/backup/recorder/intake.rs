@@ -42,17 +42,21 @@ impl Recorder<'_> {
     /// The start of a generation never falls, so it ends if the source has earlier records. ListOffsets and
     /// Fetch must both say so, or a broker whose two answers differ would be copied anew for ever.
     fn check_start(&self, member: &Member<Self>) -> MirrorResult {
-        if !member.starts_earlier {
-            return Ok(());
-        }
-        let (attempt, name) = (&member.attempt, member.attempt.name());
-        let fetched = self
-            .following
-            .during(attempt, |it| it.current_source_end().map(|_| it.source_start()));
-        let mut ledger = self.ledger.borrow_mut();
-        let start = ledger.topic_of(attempt)?.manifest.partitions[name.partition as usize].start;
-        if fetched.flatten().is_some_and(|it| (0..start).contains(&it)) {
-            let reason = format!("{name} has records before offset {start} again.");
+        let (name, mut ledger) = (member.attempt.name(), self.ledger.borrow_mut());
+        let topic = ledger.topic_of(&member.attempt)?;
+        let manifest = &topic.manifest;
+        let fetched_start = |index| {
+            let name = TopicPartition::new(name.topic.clone(), index);
+            let follower = self.following.follower(&name, &manifest.folder)?;
+            follower.current_source_end().map(|_| follower.source_start())
+        };
+        let deleted = 0..manifest.partitions[name.partition as usize].start;
+        topic.lacks_beginning |=
+            member.starts_earlier && fetched_start(name.partition).is_some_and(|it| deleted.contains(&it));
+        // All partitions are matched first, because the same event may have cost one of them records.
+        let mut indexes = 0..manifest.partitions.len() as i32;
+        if topic.lacks_beginning && indexes.all(|it| fetched_start(it).is_some()) {
+            let reason = format!("{} has records again that were deleted.", name.topic);
             ledger.end(&name.topic, Cause::Undeleted, reason.clone());
             refuse!("{reason}");
         }

@@ -64,6 +64,8 @@ pub(super) struct Topic {
     pub end: Option<(Cause, String)>,
     /// True until it is complete, if the copy before it was too slow. A third would do no better.
     pub may_be_slow: bool,
+    /// True if the source has records before the start of one of its partitions.
+    pub lacks_beginning: bool,
     draft: Draft,
 }
 
