@@ -7,6 +7,8 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
+use tokio::time::{Instant, timeout_at};
+
 use super::{Partition, ReadLimits};
 use crate::tiering::{RemoteFetch, Tiering};
 use crate::{FetchIsolation, ReplicaError};
@@ -24,15 +26,20 @@ const LIMITS: ReadLimits = ReadLimits {
 
 impl Partition {
     /// Takes a batch that the log has refused as out of order, and returns `None` if that refusal stands.
-    /// While the store does not answer, the producer is told to try again.
+    /// While the store does not answer, the producer is told to try again. All searches of a request share
+    /// one `deadline`.
     pub(crate) async fn find_tiered_duplicate(
         &self,
         records: &[u8],
+        deadline: &mut Option<Instant>,
     ) -> Option<Result<LogAppendInfo, ReplicaError>> {
         let (tiering, log) = (self.context.tiering.get()?, self.log());
-        let batch = BatchHeader::parse(records).ok()?;
+        let batch = BatchHeader::parse(records)
+            .ok()
+            .filter(|_| log.has_remote_part())?;
         let leader_epoch = self.leader_epoch();
-        let search = tokio::time::timeout(SEARCH_TIME_MAX, self.search_store(tiering, &log, &batch));
+        let deadline = *deadline.get_or_insert_with(|| Instant::now() + SEARCH_TIME_MAX);
+        let search = timeout_at(deadline, self.search_store(tiering, &log, &batch));
         let found = search.await.unwrap_or(Err(ReplicaError::RequestTimedOut));
         Some(found.transpose()?.map(|original| {
             self.refused_batches.lock().on_appended((&batch).into());

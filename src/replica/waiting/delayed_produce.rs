@@ -188,6 +188,8 @@ struct RequestWork {
     spent: u64,
     /// An append has had to wait for the disk.
     has_waited: bool,
+    /// When its searches for retried batches in remote storage give up.
+    search_deadline: Option<Instant>,
 }
 
 /// The batches of a request. Most have only one.
@@ -556,7 +558,8 @@ impl ReplicaManager {
         // The gate returns `None` if the runtime has shut down.
         let mut appended = appended.unwrap_or(Err(ReplicaError::RequestTimedOut));
         if let Err(ReplicaError::Log(LogError::OutOfOrderSequence { .. })) = appended {
-            appended = (Box::pin(partition.find_tiered_duplicate(&records)).await).unwrap_or(appended);
+            let search = partition.find_tiered_duplicate(&records, &mut work.search_deadline);
+            appended = Box::pin(search).await.unwrap_or(appended);
         }
         finish_append(id, partition, appended, syncing)
     }
