@@ -15,7 +15,7 @@ use crate::{Mirror, MirrorError, MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_cluster_client::admin::transactions::AbortMarker;
 use kavka_cluster_client::mirror_state::{Change, Phase, State, TopicEntry};
-use kavka_cluster_client::{ClusterResult, Metadata};
+use kavka_cluster_client::{ClusterError, ClusterResult, Metadata};
 use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{MARK_KEY, PRODUCER_ID_SHIFT};
 use kavka_protocol::ErrorCode;
@@ -228,11 +228,12 @@ impl Destination {
             .at_destination()?;
         let check_decided = |name: &TopicPartition| {
             if answer_for(&stable, name)? < copy_ends[name].min(answer_for(&ends, name)?) {
-                let timeout = ErrorCode::RequestTimedOut.into();
-                return Err(about(
-                    format_args!("A transaction is still open in {name}"),
-                    &timeout,
-                ));
+                // It may be one of this cluster's own, from before a reversal, and those are not aborted on a
+                // guess.
+                let text = format!(
+                    "A transaction is still open in {name}. If it stays open, `kavka status` says how to end it."
+                );
+                return Err(ClusterError::api(ErrorCode::RequestTimedOut, text));
             }
             Ok(())
         };

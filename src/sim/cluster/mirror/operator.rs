@@ -2,10 +2,14 @@
 
 use super::super::setup::pick;
 use super::applications::{TOPICS, TRIMMED};
-use super::sites::{Link, Output, PATIENCE_MS, SECOND, SiteId, Sites};
+use super::sites::{Link, Output, PATIENCE_MS, SECOND, SiteId, Sites, add_client_settings};
 use super::successes::Inventory;
 use crate::isolation::{note, now_ms};
+use kavka_cluster_client::Properties;
+use kavka_cluster_client::admin::transactions::AbortMarker;
 use kavka_cluster_client::mirror_state::Phase;
+use kavka_cluster_client::{ClientSettings, Cluster};
+use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
 use kavka_mirror::{Patterns, Promotion};
 
 fn all_topics() -> Patterns {
@@ -114,6 +118,35 @@ impl Sites {
         hangs || self.has_stopped_topic(link)
     }
 
+    /// A site's own transaction hangs if its log has lost the marker. The copied ones are left to `promote`.
+    fn end_hanging_transactions(&mut self, site: SiteId, output: &Output) {
+        let mut names = self.partitions(site);
+        names.retain(|name| {
+            output.says(&format!("still open in {name}. If it stays open"))
+                && self.judge.ledger(site, name).lost_ms.is_some()
+        });
+        if names.is_empty() {
+            return;
+        }
+        let mut properties = Properties(Default::default());
+        add_client_settings(&mut properties, "", &self.worlds[site].setup);
+        self.complete(site, "hanging transactions are ended", async move |_| {
+            let cluster = Cluster::new(ClientSettings::new(&properties).unwrap());
+            for (name, producers) in cluster.describe_producers(&names, None).await.unwrap_or_default() {
+                for it in producers.unwrap_or_default() {
+                    if it.producer_id.0 < PRODUCER_ID_SHIFT && it.current_txn_start_offset >= 0 {
+                        let marker = AbortMarker {
+                            producer_id: it.producer_id.0,
+                            producer_epoch: it.producer_epoch as i16,
+                            coordinator_epoch: it.coordinator_epoch.max(0),
+                        };
+                        let _ = cluster.write_abort_marker(&name, marker).await;
+                    }
+                }
+            }
+        });
+    }
+
     /// A planned promotion becomes a forced one only if the faults have left no other way.
     pub fn promote(&mut self, link: Link, mut is_forced: bool) {
         if !is_forced {
@@ -162,6 +195,7 @@ impl Sites {
             }
             self.accepts_loss |= output.ends_with_error("--accept-loss") && self.begins_too_late(link);
             is_forced |= self.needs_force(link, &output);
+            self.end_hanging_transactions(link.to, &output);
             self.run_for(fastrand::i64(1..200));
         }
         self.applications.stop();
