@@ -185,6 +185,32 @@ fn wide_odd_and_hidden_groups_hold_up_no_other() {
 }
 
 #[test]
+fn forced_promotion_fails_while_it_cannot_set_a_group_back() {
+    let (old, new) = (Node::start(&[]), Node::start(&OPEN_UNLESS_DENIED));
+    create_topics(&old, "orders views");
+    produce(&old, "orders", "a b c").unwrap();
+    commit(&old, "billing", 2);
+    let mut mirror = MirrorFile::new(&old, &new, "acls=none");
+    mirror.start("run");
+    await_offset(&new, "billing", 2);
+    mirror.expect("promote --topics views --force", 0, &[]);
+    produce(&old, "views", "a").unwrap();
+    commit(&old, "billing", 3);
+    await_offset(&new, "billing", 3);
+    mirror.kill();
+    change(&new, "add", "group", "admin@billing");
+    let promote = "promote --topics orders --force";
+    mirror.expect(
+        promote,
+        1,
+        &["orders is promoted", "could not be set back: billing"],
+    );
+    change(&new, "remove", "group", "admin@billing");
+    mirror.expect(promote, 0, &[]);
+    assert_eq!(offsets(&new, "billing"), [2]);
+}
+
+#[test]
 fn forced_promotion_does_not_run_ahead_of_a_drilled_or_newly_chosen_topic() {
     let (old, new) = (Node::start(&OPEN_UNLESS_DENIED), Node::start(&[]));
     let excluding = |topics| MirrorFile::new(&old, &new, &format!("acls=none\ntopics.exclude={topics}"));

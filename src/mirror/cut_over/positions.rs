@@ -9,7 +9,7 @@ use super::promotion::{Logs, Promotion, advance};
 use super::reversal::Claims;
 use crate::check::some_of;
 use crate::completeness::{Judgement, Kind, OnLoss, Part};
-use crate::error::At;
+use crate::error::{At, refuse};
 use crate::positions::{
     self, Group, GroupPositions, GroupsHere, Outputs, Positions, Settlement, TopicIds, about_own_offset,
     offset_in, stored_at,
@@ -103,6 +103,27 @@ impl Mirror {
             .persist(set)
             .await?
             .conclude(on_loss, &self.print_remark)
+    }
+
+    /// Fails if the promotion could not take back an offset that the copier has committed. A group without
+    /// offsets is noticed, but this one would start as if all were well, and its output would be missing.
+    pub(super) fn check_no_group_is_ahead(&self, topics: &TopicIds) -> MirrorResult {
+        let state = self.state();
+        let is_ahead = |(name, it): (&TopicPartition, &Position)| {
+            let start = state.partition(name).and_then(|it| it.copy_start);
+            let owed = it.owed.as_ref().map(|(offset, _)| *offset);
+            owed.is_some() && it.offset.max(it.previous) > owed.max(start)
+        };
+        let mut ahead = positions::stored(&state, topics);
+        ahead.retain(|group, stored| self.settings.has_group(&group.id) && stored.iter().any(is_ahead));
+        if !ahead.is_empty() {
+            refuse!(
+                "Do not start these groups yet, because their offsets could not be set back: {}. Remove the \
+                 cause or name them in groups.exclude, and run this command again.",
+                some_of(ahead.into_keys().map(|it| it.id))
+            );
+        }
+        Ok(())
     }
 
     /// Gives the groups the positions that an earlier promotion of these topics still owes them.
