@@ -111,6 +111,13 @@ fn run(mut setup: Setup, choose: fn(&Setup) -> Vec<Box<dyn Workload>>) {
     }
     world.run_for(fastrand::i64(0..1500));
     faults::inject(&mut world);
+    // The ISR's disks set the pace of the clients, which can fill twenty of these tiny segments in a second.
+    // A replica that needs 10 ms to sync each append and each roll could never catch up with that.
+    if world.setup.syncs_appends {
+        for machine in world.machines.values_mut() {
+            machine.slowness.0 = machine.slowness.0.min(Duration::from_millis(2));
+        }
+    }
     progress::await_recovery(&mut world);
     activities.finish(&mut world);
     workloads.iter().for_each(|workload| workload.judge(&mut world));
