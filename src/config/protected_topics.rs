@@ -51,7 +51,8 @@ impl ProtectedTopics {
             "in the properties file of node {} and of each other node that has it, and restart them",
             self.node_id
         );
-        let in_cluster = "with `kavka configs --alter --entity-type brokers --entity-default`";
+        let in_cluster = "with `kavka configs --alter --entity-type brokers --entity-default`, whose --add-config \
+            replaces the list, and whose --delete-config removes it";
         let mut ways = Vec::new();
         for (entries, place) in [(&self.of_cluster, in_cluster), (&self.of_file, &in_file)] {
             let covering = entries.iter().filter(|entry| covers(entry, topic));

@@ -317,3 +317,26 @@ fn mirror_says_that_a_protected_topic_is_in_its_way() {
     mirror.start("reverse");
     mirror.wait_for("To lift the protection");
 }
+
+#[test]
+fn mistyped_topic_or_key_is_named() {
+    let node = Node::start(&[]);
+    write(node.address(), "job", "orders", 1);
+    let add = "configs --alter --broker-defaults --add-config";
+    for (command, right, wrong, words) in [
+        ("clients --writes", "orders", "order", "does not exist"),
+        (
+            add,
+            "kavka.protected.topics=a",
+            "protected.topics=a",
+            "knows no broker config",
+        ),
+    ] {
+        let warns = |value| {
+            run(node.address(), &format!("{command} {value}"))
+                .stderr
+                .contains(words)
+        };
+        assert_eq!([right, wrong].map(warns), [false, true], "{command}");
+    }
+}

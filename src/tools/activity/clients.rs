@@ -48,7 +48,10 @@ fn flags(command: Command) -> Command {
             timeout_flag(),
         ])
         .args(broker_flags())
-        .after_help("A filter that ends in * is a prefix. The exit code is 1 if a node has not answered.")
+        .after_help(
+            "A filter that ends in * is a prefix. A rate is the mean of up to a minute. The exit \
+             code is 1 if a node has not answered.",
+        )
 }
 
 async fn run(call: &Call) -> ToolResult {
@@ -74,7 +77,21 @@ async fn run(call: &Call) -> ToolResult {
 }
 
 async fn list(call: &Call, filter: &ClientFilter) -> ToolResult {
-    let mut usage = client(call)?.usage(ClientsQuestion::default()).await?;
+    let cluster = client(call)?;
+    let mut usage = cluster.usage(ClientsQuestion::default()).await?;
+    // Without this, a mistyped topic would look like one that nobody uses.
+    for flag in ["topic", "writes", "reads"] {
+        if let Some(topic) = call.flags.text(flag)?.filter(|it| !it.ends_with('*'))
+            && cluster
+                .metadata(Some(&[topic]))
+                .await
+                .is_ok_and(|it| it.topic(topic).is_err())
+        {
+            call.out.warn(&format!(
+                "The topic {topic} does not exist, or you may not describe it."
+            ));
+        }
+    }
     let (applications, coverage) = (&mut usage.applications, &mut usage.coverage);
     coverage.complete_since_ms = coverage.complete_since_ms.max(filter.since_ms);
     filter.apply(applications);

@@ -12,6 +12,7 @@ use kavka_cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::{ConfigResource, ConfigResourceType, topic_name};
+use kavka_config::definition::ConfigDefinition;
 use kavka_config::describe::ConfigSource;
 use kavka_protocol::ErrorCode;
 use kavka_shell::java_style::{DEFAULT_CAPACITY, joined, sort_as_java_hash_map, sort_by_hash};
@@ -45,6 +46,20 @@ pub(super) async fn alter(
     }
     if kind == ConfigResourceType::BrokerLogger {
         require_known_loggers(cluster, &resource, &changes).await?;
+    }
+    // A cluster stores any key for its brokers, since a plugin might read it.
+    for (key, _) in &changes.added {
+        let definitions = [
+            ConfigDefinition::broker(),
+            ConfigDefinition::broker_dynamic_only(),
+        ];
+        let is_known =
+            key.starts_with("listener.name.") || definitions.iter().any(|it| it.get(key).is_some());
+        if kind == ConfigResourceType::Broker && !is_known {
+            call.out.warn(&format!(
+                "kavka knows no broker config {key}. If it is misspelled, it has no effect."
+            ));
+        }
     }
     let deleted = changes.deleted.into_iter().map(ConfigChange::Delete);
     let added = changes
