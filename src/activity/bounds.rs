@@ -9,7 +9,7 @@ const NAME_BYTES_MAX: usize = 256;
 /// A text that was cut ends with this.
 pub const CUT_MARK: &str = "…";
 
-pub(crate) fn cut_name(name: &str) -> Cow<'_, str> {
+pub fn cut_name(name: &str) -> Cow<'_, str> {
     cut(name, NAME_BYTES_MAX)
 }
 

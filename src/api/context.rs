@@ -1,6 +1,7 @@
 //! Holds what a handler needs beside its request: the services of the node, the connection and the header.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -287,6 +288,8 @@ pub struct RequestContext {
     /// The wall clock when the request arrived.
     pub now_ms: i64,
     pub(super) charges: Charges,
+    /// Forwarding sets this for the audit trail, if a controller may have acted on an earlier attempt.
+    pub(super) was_resent: AtomicBool,
     /// Holds the records of a share fetch until its response is written, so that they can be taken back if it
     /// never is. With `None`, they count as delivered when the handler returns.
     pub(super) unsent: Option<UnsentDeliveries>,
@@ -317,6 +320,7 @@ impl RequestContext {
             is_forwarded: false,
             now_ms: broker.clock.now_ms(),
             charges: Charges::default(),
+            was_resent: AtomicBool::new(false),
             unsent: None,
             listener_view: OnceLock::new(),
             idempotent_partition: OnceLock::new(),

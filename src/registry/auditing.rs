@@ -15,7 +15,7 @@ pub(crate) type Auditor = Box<dyn Fn(Change) + Send + Sync>;
 /// Where a request comes from.
 #[derive(Clone)]
 pub(crate) struct RequestOrigin {
-    /// It is `None` if there are no logins.
+    /// It is `None` if the client has not logged in.
     pub user: Option<Principal>,
     pub address: IpAddr,
     pub listener: &'static str,

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::TcpListener;
+use std::net::{IpAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, HttpBody, to_bytes};
 use axum::extract::Request;
+use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -18,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::api::Permissions;
 use super::auditing::{PORT_NAME, RequestOrigin};
 use super::error::{Code, RegistryError, RegistryResult};
-use super::gate::Gate;
+use super::gate::{Gate, UserOfNode};
 use super::service::Registry;
 use super::{ApiRequest, ApiResponse, FORWARDED_HEADER, MEDIA_TYPE};
 use kavka_concepts::web_port::ListenAddress;
@@ -114,27 +115,31 @@ struct PortHandler {
 impl PortHandler {
     async fn answer(&self, request: Request) -> RegistryResult<ApiResponse> {
         let (head, body) = request.into_parts();
-        // Any web page can make a browser send a POST, also to loopback and with a login that it remembers.
-        if head.headers.contains_key(header::ORIGIN) && ![Method::GET, Method::HEAD].contains(&head.method) {
-            return Err(Code::Forbidden.because("The registry takes no changes from web pages."));
-        }
         let address = head
             .extensions
             .get::<ConnectionEnds>()
             .map(|ends| ends.peer.ip().to_canonical());
         let address = address.ok_or_else(|| Code::Forbidden.because("The client's address is unknown."))?;
-        let user = match &self.gate {
-            Some(gate) => Some(
-                gate.admit(head.headers.get(header::AUTHORIZATION), address)
-                    .await?,
-            ),
-            None => None,
+        let mut request = ApiRequest {
+            target: head
+                .uri
+                .path_and_query()
+                .map_or("/", |target| target.as_str())
+                .to_owned(),
+            is_forwarded: head.headers.contains_key(FORWARDED_HEADER),
+            method: head.method.clone(),
+            body: Bytes::new(),
         };
-        let origin = RequestOrigin {
-            user: user.as_ref().map(|user| user.principal.clone()),
+        let mut origin = RequestOrigin {
+            user: None,
             address,
             listener: PORT_NAME,
         };
+        let user = match self.admit(&head, address).await {
+            Ok(user) => user,
+            Err(error) => return Ok(self.registry.deny(origin, &request, error.into())),
+        };
+        origin.user = user.as_ref().map(|user| user.principal.clone());
         let caller = user.map(|user| user as Arc<dyn Permissions>);
         // A body of unknown length counts as the largest that is allowed.
         let size = match body.size_hint().upper() {
@@ -149,17 +154,19 @@ impl PortHandler {
         let _room = self.large_requests.acquire_many(counted_bytes).await;
         let body = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, size)).await;
         let body = body.map_err(|_| Code::BadRequest.because("The body has not arrived in time."))?;
-        let request = ApiRequest {
-            target: head
-                .uri
-                .path_and_query()
-                .map_or("/", |target| target.as_str())
-                .to_owned(),
-            is_forwarded: head.headers.contains_key(FORWARDED_HEADER),
-            method: head.method,
-            body: body.map_err(|_| too_large())?,
-        };
+        request.body = body.map_err(|_| too_large())?;
         self.within_budget(self.registry.handle_from(origin, request, caller).await)
+    }
+
+    async fn admit(&self, head: &Parts, address: IpAddr) -> RegistryResult<Option<Arc<UserOfNode>>> {
+        // Any web page can make a browser send a POST, also to loopback and with a login that it remembers.
+        if head.headers.contains_key(header::ORIGIN) && ![Method::GET, Method::HEAD].contains(&head.method) {
+            return Err(Code::Forbidden.because("The registry takes no changes from web pages."));
+        }
+        let Some(gate) = &self.gate else { return Ok(None) };
+        gate.admit(head.headers.get(header::AUTHORIZATION), address)
+            .await
+            .map(Some)
     }
 
     /// Refuses a large answer for which `large_answers` has no room. Otherwise the permits become part of the

@@ -191,6 +191,25 @@ impl Registry {
             .clone()
     }
 
+    /// Answers a request that the port does not let in, and records it if it is a change.
+    pub(crate) fn deny(
+        &self,
+        origin: RequestOrigin,
+        request: &ApiRequest,
+        response: ApiResponse,
+    ) -> ApiResponse {
+        // If the login could not be checked, nothing was denied, and the client tries again.
+        let call = Call::new(request, None).ok().filter(|_| response.status < 500);
+        drop(AuditedCall {
+            auditor: &self.auditor,
+            origin,
+            is_forwarded: false,
+            deed: call.and_then(|call| call.deed()),
+            response: Some(response.clone()),
+        });
+        response
+    }
+
     #[cfg(any(test, feature = "testing"))]
     pub async fn handle(self: &Arc<Self>, request: ApiRequest, caller: Caller) -> ApiResponse {
         self.answer(request, caller, &mut None)

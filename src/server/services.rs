@@ -130,7 +130,7 @@ fn build_broker(
 
 fn client_table(node: &NodeEnvironment, cache: MetadataCache) -> Arc<ClientTable> {
     let topic_exists = move |topic: &str| cache.load().topics.by_name(topic).is_some();
-    ClientTable::new(node.config.node_id, node.clock.now_ms(), topic_exists)
+    ClientTable::new(node.clock.now_ms(), topic_exists)
 }
 
 fn marker_writer(

@@ -118,6 +118,18 @@ impl LogLevels {
         }
     }
 
+    /// Gives the audit trail its present level as its own. It has no logger, so no request can silence it.
+    fn pin_audit_level(&mut self) {
+        const MODULE: &str = "kavka::activity";
+        let is_named = |module| self.others.iter().any(|it| it.split('=').next() == Some(module));
+        if !is_named(MODULE) {
+            // The bare name of the program asks for all its lines.
+            let level =
+                tracing_name(self.level_of_module(MODULE)).filter(|_| !is_named(loggers::WHOLE_PROGRAM));
+            self.others.push(format!("{MODULE}={}", level.unwrap_or("info")));
+        }
+    }
+
     fn level_of_module(&self, module: &str) -> &str {
         self.level_among(module, HeededLoggers::All)
     }
@@ -244,6 +256,7 @@ pub fn levels() -> LogLevels {
 pub fn change(changes: &[(&str, Option<&str>)]) {
     let Some(loggers) = LOGGERS.get() else { return };
     let mut levels = loggers.levels.lock();
+    levels.pin_audit_level();
     for (logger, level) in changes {
         levels.set(logger, *level);
     }

@@ -567,6 +567,11 @@ fn unwritable_file_blocks_no_request_and_status_names_the_loss() {
             .contains("The audit trail has lost events")
     });
     assert_eq!(recent(&mut client, 1).lost_events, 1);
+    assert!(
+        tool::run(node.address(), "changes --since 1h")
+            .stderr
+            .contains("lack 1 event")
+    );
     fs::remove_file(&path).unwrap();
     delete_topics(&mut client, ["orders"]);
     node.terminate();
@@ -609,6 +614,8 @@ fn broker_and_controller_both_record_a_forwarded_change_and_it_is_shown_once() {
         ask(&mut client, CONTROLLER_ID, question),
         Err(ErrorCode::BrokerNotAvailable)
     );
+    let made_up = (0..10_001).map(|number| text(&number.to_string()));
+    let names = [vec![text("late")], made_up.collect(), vec![text("on-first-use")]].concat();
     // This waits for a controller until its connection is closed.
     wait_until("a request that is cut off has an unknown outcome", || {
         let mut waiting = cluster.client(1);
@@ -616,12 +623,15 @@ fn broker_and_controller_both_record_a_forwarded_change_and_it_is_shown_once() {
         waiting.send(
             5,
             &with!(DeleteTopicsRequest {
-                topic_names: vec![text("late")]
+                topic_names: names.clone()
             }),
         );
         let user = "User:ANONYMOUS".to_owned();
         ask(&mut client, 1, ActivityQuestion::Close { user }).unwrap();
         told(&recent(&mut client, 1).changes).contains("unknown: delete topic late")
+    });
+    wait_until("made-up names hide no topic", || {
+        told(&recent(&mut client, 1).changes).contains("unknown: delete topic on-first-use")
     });
 }
 
@@ -646,6 +656,10 @@ fn changes_of_schemas_are_in_the_trail_of_their_node() {
     admin.ask("DELETE /subjects/orders-value/versions/1", &Value::Null);
     admin.ask("DELETE /subjects/orders-value?permanent=true", &Value::Null);
     admin.ask("PUT /mode", &json!({ "mode": "READONLY" }));
+    for mut stranger in [Http::to(&port), Http::to(&port).with_login("admin:wrong")] {
+        stranger.ask("GET /subjects", &Value::Null);
+        stranger.ask("DELETE /subjects/other", &Value::Null);
+    }
     let mut changes = recent(&mut log_in(&node, "admin").unwrap(), 1).changes;
     changes.retain(|it| it.actor.listener == "registry");
     assert_eq!(
@@ -656,11 +670,100 @@ fn changes_of_schemas_are_in_the_trail_of_their_node() {
          denied: delete subject orders-value\n\
          done: delete schema orders-value, version=1\n\
          done: delete subject orders-value, permanent=true\n\
-         done: set schema mode , mode=READONLY\n"
+         done: set schema mode , mode=READONLY\n\
+         denied: delete subject other\n\
+         denied: delete subject other\n"
     );
     let Change { actor, deed, .. } = &changes[3];
     assert_eq!(
         (&*actor.user, deed.topic.as_deref()),
         ("User:app", Some("orders"))
     );
+}
+
+#[test]
+fn only_the_operator_sets_the_level_of_the_trail() {
+    for (levels, lines) in [("info", 2), ("warn,kavka::activity=info", 2), ("warn", 0)] {
+        let mut node = Node::start_through(vec!["env".to_owned(), format!("KAVKA_LOG={levels}")], &[]);
+        let mut client = Client::connect(node.address());
+        set_configs(&mut client, 8, "1", &[("root", "WARN"), ("kavka", "ERROR")]);
+        set_configs(&mut client, 8, "1", &[("kavka", "INFO")]);
+        assert_eq!(recent(&mut client, 1).lost_events, 0);
+        node.terminate();
+        wait_until("the log is read", || node.output().contains("shut down"));
+        assert_eq!(
+            node.output().matches("audit: alter log levels").count(),
+            lines,
+            "{levels}"
+        );
+    }
+}
+
+#[test]
+fn padding_hides_no_value_that_counts() {
+    use delete_records_request::*;
+    let node = Node::start(&[]);
+    let mut client = Client::connect(node.address());
+    topic::create(&mut client, "orders", 1, &[]);
+    let keys = Vec::from_iter((0..200).map(|number| format!("made.up.{number}")));
+    let configs = keys
+        .iter()
+        .map(|key| (key.as_str(), 1, ""))
+        .chain([("retention.ms", 0, "1")]);
+    crate::configs::alter(&mut client, 2, "orders", &Vec::from_iter(configs));
+    let mut partitions = vec![DeleteRecordsPartition::default(); 201];
+    partitions[200].offset = -1;
+    let mut topics = vec![
+        DeleteRecordsTopic::default()
+            .with_name(text("orders"))
+            .with_partitions(partitions);
+        2
+    ];
+    topics[0].partitions.pop();
+    client.call(2, &DeleteRecordsRequest::default().with_topics(topics));
+    delete_topics(
+        &mut client,
+        std::iter::repeat_n("scratch", 1500).chain(["absent"]),
+    );
+    let seen = told(&recent(&mut client, 1).changes);
+    for words in [
+        "alter configs orders, retention.ms=1,",
+        "delete records orders, partition 0=all\n",
+        "failed: delete topic absent",
+    ] {
+        assert!(seen.contains(words), "{words} is not in {seen}");
+    }
+    assert!(!seen.contains("before 0"));
+}
+
+#[test]
+fn relayed_closing_is_shown_once_and_a_second_attempt_is_not_called_failed() {
+    let mut cluster = Cluster::with_own_controller(1, &[]);
+    let mut client = cluster.client(1);
+    let merged = |client: &mut Client| {
+        told(&merge(
+            [1, CONTROLLER_ID].map(|id| recent(client, id).changes).concat(),
+        ))
+    };
+    let user = "User:eve".to_owned();
+    ask(&mut client, CONTROLLER_ID, ActivityQuestion::Close { user }).unwrap();
+    assert_eq!(merged(&mut client).lines().count(), 1);
+    // If the controller dies before the broker has sent the request, there is only one attempt.
+    wait_until("the outcome is unknown", || {
+        cluster.node(CONTROLLER_ID).pause();
+        let request = DeleteTopicsRequest::default().with_topic_names(vec![text("gone")]);
+        client.send(5, &request.with_timeout_ms(30_000));
+        recent(&mut cluster.client(1), 1);
+        cluster.node(CONTROLLER_ID).kill();
+        cluster.node(CONTROLLER_ID).start_again();
+        client.receive::<DeleteTopicsRequest>(5);
+        merged(&mut client).ends_with("unknown: delete topic gone\n")
+    });
+    let failures = |seen: String| seen.matches("failed").count();
+    assert_eq!(
+        failures(merged(&mut client)),
+        failures(told(&recent(&mut client, 1).changes))
+    );
+    delete_topics(&mut client, ["absent"]);
+    assert!(merged(&mut client).ends_with("failed: delete topic absent\n"));
 }

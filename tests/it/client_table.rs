@@ -16,7 +16,7 @@ use crate::sasl::{PLAIN_JAAS_KEY, PLAIN_LISTENER, PLAIN_MODULE, authenticate};
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, wait_until};
-use crate::support::{process, topic};
+use crate::support::{process, tool, topic};
 
 /// `admin` is a super user, and `app` has no ACL.
 pub fn secured_node(overrides: &[(&str, &str)]) -> Node {
@@ -247,17 +247,7 @@ fn flood_with_client_ids(count: usize) {
     drop(job);
     allow(&mut admin, Read, ResourceType::Group, "billing");
     let before_kib = process::anonymous_kib(node.process_id());
-    for first in (0..count).step_by(100) {
-        let mut frames = Vec::new();
-        for number in first..first + 100 {
-            let id = format!("{number}-{}", "x".repeat(300));
-            let frame = kavka::client::encode_request(&heartbeat("billing"), 4, 0, Some(id.into())).unwrap();
-            frames.extend_from_slice(&(frame.len() as u32).to_be_bytes());
-            frames.extend_from_slice(&frame);
-        }
-        flood.stream().write_all(&frames).unwrap();
-        (0..100).for_each(|_| drop(flood.receive_frame()));
-    }
+    send_client_ids(&mut flood, count);
     let grown_kib = process::anonymous_kib(node.process_id()).saturating_sub(before_kib);
     println!("The node has grown by {grown_kib} KiB.");
     assert!((1024..32 * 1024).contains(&grown_kib));
@@ -270,4 +260,48 @@ fn flood_with_client_ids(count: usize) {
             .any(|it| it.id.client_id.starts_with(&format!("{number}-")))
     };
     assert_eq!([0, count - 5000, count - 1].map(is_listed), [false, true, true]);
+}
+
+fn send_client_ids(flood: &mut Client, count: usize) {
+    for first in (0..count).step_by(100) {
+        let mut frames = Vec::new();
+        for number in first..first + 100 {
+            let id = format!("{number}-{}", "x".repeat(300));
+            let frame = kavka::client::encode_request(&heartbeat("billing"), 4, 0, Some(id.into())).unwrap();
+            frames.extend_from_slice(&(frame.len() as u32).to_be_bytes());
+            frames.extend_from_slice(&frame);
+        }
+        flood.stream().write_all(&frames).unwrap();
+        (0..100).for_each(|_| drop(flood.receive_frame()));
+    }
+}
+
+#[test]
+fn deletion_warns_of_a_forgotten_writer_and_of_a_silent_broker() {
+    let mut cluster = Cluster::with_own_controller(2, &[]);
+    cluster.create_topic("orders", &[&[1]], &[]);
+    let batch = topic::large_batch(100);
+    let request = topic::produce_request("orders", 0, 1, batch);
+    cluster.client(1).call(9, &request);
+    send_client_ids(&mut cluster.client(1), 20_000);
+    cluster.node(2).terminate();
+    let warnings = tool::run(cluster.node(1).address(), "topics --delete --topic orders").stderr;
+    assert!(
+        warnings.contains("no longer listed") && warnings.contains("on node 2 are not known"),
+        "{warnings}"
+    );
+}
+
+#[test]
+fn only_the_lag_probes_of_an_operator_are_no_reads() {
+    let node = secured_node(&[]);
+    let [mut admin, mut app] = ["admin", "app"].map(|user| log_in(&node, user).unwrap());
+    topic::create(&mut admin, "orders", 1, &[]);
+    allow(&mut admin, Read, ResourceType::Topic, "orders");
+    let probe = topic::fetch_request("orders", 0, 0, 0)
+        .with_min_bytes(0)
+        .with_max_bytes(1);
+    admin.call(topic::FETCH, &probe);
+    app.call(topic::FETCH, &probe);
+    assert_eq!(only_user_of(&mut admin, "orders").id.user, "User:app");
 }

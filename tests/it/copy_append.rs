@@ -461,3 +461,15 @@ fn clusters_that_take_copies_give_out_distant_producer_ids() {
     );
     assert_ne!(ids[0], ids[1]);
 }
+
+#[test]
+fn copy_append_cannot_delete_the_state_of_the_mirrors() {
+    let node = Node::start(&[]);
+    topic::create(&mut Client::connect(node.address()), STATE_TOPIC, 1, &[MARKED]);
+    let mut copier = Copier::new(node.address(), STATE_TOPIC);
+    wait_until("the broker leads", || copier.take_ticket().is_ok());
+    copier.copy(&[record(at(0))]).unwrap();
+    copier.next.log_start = 1;
+    assert_eq!(copier.copy(&[]), Err(ErrorCode::InvalidRequest));
+    assert_eq!(copier.take_ticket().unwrap().log_start, 0);
+}

@@ -7,7 +7,7 @@ use super::*;
 
 #[test]
 fn connection_with_endless_groups_stays_bounded_and_its_topics_stay_known() {
-    let table = ClientTable::new(1, 1000, |topic| topic == "orders");
+    let table = ClientTable::new(1000, |topic| topic == "orders");
     let open = OpenTally::new(&table, 7);
     open.0.count_request(2000, || false);
     for topic in ["orders", "deleted"] {

@@ -16,7 +16,6 @@ const PAST_BYTES_MAX: usize = 16 << 20;
 const APPLICATION_BYTES: usize = 1024;
 
 pub struct ClientTable {
-    node_id: i32,
     started_ms: i64,
     topic_exists: Box<dyn Fn(&str) -> bool + Send + Sync>,
     state: Mutex<TableState>,
@@ -36,13 +35,8 @@ struct TableState {
 }
 
 impl ClientTable {
-    pub fn new(
-        node_id: i32,
-        now_ms: i64,
-        topic_exists: impl Fn(&str) -> bool + Send + Sync + 'static,
-    ) -> Arc<Self> {
+    pub fn new(now_ms: i64, topic_exists: impl Fn(&str) -> bool + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self {
-            node_id,
             started_ms: now_ms,
             topic_exists: Box::new(topic_exists),
             state: Mutex::default(),
@@ -139,7 +133,6 @@ impl ClientTable {
         applications.sort_unstable_by(|one, other| one.id.cmp(&other.id));
         let is_listed = |topic: &str| is_wanted(topic) && (self.topic_exists)(topic);
         NodeClients {
-            node_id: self.node_id,
             now_ms,
             started_ms: self.started_ms,
             complete_since_ms: self.started_ms.max(copy.forgotten_until_ms),

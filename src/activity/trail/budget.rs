@@ -45,8 +45,8 @@ impl AuditBudget {
         }
     }
 
-    /// The event may fill the budgets up to so many `quarters`.
-    pub fn spend(&mut self, payer: &str, bytes: usize, quarters: u64, now_ms: i64) -> Result<(), Overdrawn> {
+    /// The event may fill the budgets up to so many `eighths`.
+    pub fn spend(&mut self, payer: &str, bytes: usize, eighths: u64, now_ms: i64) -> Result<(), Overdrawn> {
         let has_account = self.users.len() < ACCOUNTS_MAX || self.users.contains_key(payer);
         let user = self
             .users
@@ -54,7 +54,7 @@ impl AuditBudget {
             .or_default();
         let by_user = user.spent_at(now_ms, self.user_per_day) + bytes as f64;
         let by_node = self.node.spent_at(now_ms, self.node_per_day) + bytes as f64;
-        let part = quarters as f64 / 4.0;
+        let part = eighths as f64 / 8.0;
         // The last quarter of the node's budget is kept for those who have written little.
         let part_of_node = match by_user <= self.user_per_day / 32.0 {
             true => 0.75 + part * 0.25,

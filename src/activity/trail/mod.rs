@@ -19,11 +19,21 @@ mod recent;
 mod recorder;
 
 use kavka_concepts::activity::changes::{Actor, Change, ChangeOutcome, Deed};
-pub use recorder::{AuditSettings, AuditTrail, bounded_values};
+pub use recorder::{AuditSettings, AuditTrail, VALUES_MAX, bounded_values};
 
-/// Applications do these two all day, with ever new offsets. So they are summed up even if those differ.
+/// Applications do these two all day, with ever new offsets. So they are summed up while those rise.
 pub const DELETE_RECORDS: &str = "delete records";
 pub const SET_OFFSETS: &str = "set offsets";
+/// These succeed only if something goes. Other changes, such as setting a config, may change nothing.
+const DELETIONS: [&str; 6] = [
+    "delete topic",
+    "delete group",
+    "delete ACL",
+    "delete password",
+    "delete schema",
+    "delete subject",
+];
+const LEFT_OUT: &str = "values left out";
 const LOG_IN: &str = "log in";
 /// Stands for a value that may be a secret.
 pub const HIDDEN: &str = "(hidden)";
@@ -62,15 +72,16 @@ fn is_routine(event: &Change) -> bool {
     [DELETE_RECORDS, SET_OFFSETS].contains(&&*event.deed.action)
 }
 
-/// How much of a budget events like this one may use, in quarters. So a user cannot hide a deletion behind a
-/// flood of logins, refusals or commits.
-fn quarters_for(event: &Change) -> u64 {
+/// How much of a budget events like this one may use, in eighths. So a user cannot hide a deletion behind a
+/// flood of logins, refusals, commits or requests that change nothing.
+fn eighths_for(event: &Change) -> u64 {
     match event.outcome {
-        ChangeOutcome::Denied | ChangeOutcome::Failed => 2,
-        _ if is_login(event) => 2,
-        _ if event.deed.action == SET_OFFSETS => 3,
-        ChangeOutcome::Unknown => 3,
-        ChangeOutcome::Done => 4,
+        ChangeOutcome::Denied | ChangeOutcome::Failed => 4,
+        _ if is_login(event) => 4,
+        _ if event.deed.action == SET_OFFSETS => 6,
+        ChangeOutcome::Unknown => 6,
+        ChangeOutcome::Done if DELETIONS.contains(&&*event.deed.action) => 8,
+        ChangeOutcome::Done => 7,
     }
 }
 

@@ -1,9 +1,10 @@
 //! Remembers recent events in bounded memory, and sums up those that repeat. Pure.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::BuildHasher;
+use std::sync::Arc;
 
-use super::{is_routine, quarters_for};
+use super::{LEFT_OUT, eighths_for, is_routine};
 use crate::bounds::{Remembered, payer, to_forget};
 use kavka_concepts::activity::changes::Change;
 
@@ -17,9 +18,16 @@ const SUM_INTERVAL_MS_MAX: i64 = 3_600_000;
 /// What an entry and each of its values take besides their texts.
 const ENTRY_BYTES: usize = 800;
 const VALUE_BYTES: usize = 112;
+/// A series with more partitions begins anew.
+const OFFSETS_MAX: usize = 2000;
+
+/// The last offset of each partition in a series of commits or of deletions of records.
+type SeriesOffsets = HashMap<String, i64>;
 
 struct RecentEvent {
-    event: Change,
+    event: Arc<Change>,
+    /// Only the last entry of a series has them.
+    offsets: SeriesOffsets,
     series: u64,
     /// Its place in its series, from 1. The one after the single events takes all further repeats.
     place: u32,
@@ -28,12 +36,16 @@ struct RecentEvent {
 }
 
 impl RecentEvent {
+    fn bytes(&self) -> usize {
+        bytes_of(&self.event) + self.offsets.len() * VALUE_BYTES
+    }
+
     fn take_sum(&mut self) -> Option<Change> {
         let times = std::mem::take(&mut self.unwritten_times);
         (times > 0).then(|| Change {
             times,
             first_ms: self.unwritten_since_ms,
-            ..self.event.clone()
+            ..Change::clone(&self.event)
         })
     }
 }
@@ -54,27 +66,37 @@ impl RecentEvents {
     pub fn add(&mut self, mut event: Change, bytes_max: usize) -> Vec<Change> {
         let (series, now_ms) = (self.series_of(&event), event.last_ms);
         let last_number = self.last_of_series.insert(series, self.next_number);
-        let last = last_number.and_then(|number| self.entries.get(&number));
-        let last = last.filter(|last| now_ms - last.event.last_ms <= PAUSE_MS_MAX);
-        let mut place = last.map_or(1, |last| last.place + 1);
+        let mut last = last_number.and_then(|number| self.entries.get_mut(&number));
+        let mut offsets = last
+            .as_mut()
+            .map(|last| std::mem::take(&mut last.offsets))
+            .unwrap_or_default();
+        self.bytes -= offsets.len() * VALUE_BYTES;
+        let is_repeat = !is_routine(&event) || note_offsets(&mut offsets, &event);
+        let (mut place, mut due) = (1, Vec::new());
+        match last {
+            Some(last) if is_repeat && now_ms - last.event.last_ms <= PAUSE_MS_MAX => place = last.place + 1,
+            ended => due.extend(ended.and_then(|last| last.take_sum())),
+        }
         let (mut unwritten_times, mut unwritten_since_ms) = (1, now_ms);
         if place > SINGLE_EVENTS + 1
             && let Some(sum) = last_number.and_then(|number| self.remove(number))
         {
             (place, event.first_ms, event.times) = (sum.place, sum.event.first_ms, sum.event.times + 1);
+            keep_other_values(&mut event, &sum.event);
             if sum.unwritten_times > 0 {
                 (unwritten_times, unwritten_since_ms) = (sum.unwritten_times + 1, sum.unwritten_since_ms);
             }
         }
-        self.bytes += bytes_of(&event);
+        self.bytes += bytes_of(&event) + offsets.len() * VALUE_BYTES;
         let mut entry = Box::new(RecentEvent {
-            event,
+            event: Arc::new(event),
+            offsets,
             series,
             place,
             unwritten_times,
             unwritten_since_ms,
         });
-        let mut due = Vec::new();
         if place <= SINGLE_EVENTS {
             due.extend(entry.take_sum());
         }
@@ -104,7 +126,7 @@ impl RecentEvents {
 
     fn remove(&mut self, number: u64) -> Option<Box<RecentEvent>> {
         let entry = self.entries.remove(&number)?;
-        self.bytes -= bytes_of(&entry.event);
+        self.bytes -= entry.bytes();
         if self.last_of_series.get(&entry.series) == Some(&number) {
             self.last_of_series.remove(&entry.series);
         }
@@ -116,9 +138,9 @@ impl RecentEvents {
             let event = &entry.event;
             Remembered {
                 key: *number,
-                payer: (payer(&event.actor.user, &event.actor.host), quarters_for(event)),
+                payer: (payer(&event.actor.user, &event.actor.host), eighths_for(event)),
                 last_ms: event.last_ms,
-                bytes: bytes_of(event),
+                bytes: entry.bytes(),
             }
         });
         for number in to_forget(entries, bytes_max) {
@@ -140,9 +162,38 @@ impl RecentEvents {
     }
 
     /// The oldest comes first.
-    pub fn events(&self) -> impl Iterator<Item = &Change> {
+    pub fn events(&self) -> impl Iterator<Item = &Arc<Change>> {
         self.entries.values().map(|entry| &entry.event)
     }
+}
+
+/// Returns true if the event only moves on in partitions that its series has had, as an application does.
+/// Some clients name only the partitions that have moved, so a series cannot go by the set of them.
+fn note_offsets(offsets: &mut SeriesOffsets, event: &Change) -> bool {
+    const ALL: i64 = i64::MAX;
+    if offsets.len() > OFFSETS_MAX {
+        *offsets = SeriesOffsets::new();
+    }
+    let mut moves_on = true;
+    for (partition, value) in event.deed.values.iter().filter(|(key, _)| key != LEFT_OUT) {
+        let offset = value.trim_start_matches("before ").parse().unwrap_or(ALL);
+        let former = offsets.insert(partition.clone(), offset);
+        moves_on &= former.is_some_and(|former| former == offset || (former..ALL).contains(&offset));
+    }
+    moves_on
+}
+
+/// A sum names all partitions of its events.
+fn keep_other_values(event: &mut Change, sum: &Change) {
+    let keys: HashSet<_> = event.deed.values.iter().map(|(key, _)| key).collect();
+    let others = Vec::from_iter(
+        sum.deed
+            .values
+            .iter()
+            .filter(|(key, _)| !keys.contains(key))
+            .cloned(),
+    );
+    event.deed.values.splice(..0, others);
 }
 
 fn bytes_of(

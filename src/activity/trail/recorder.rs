@@ -11,7 +11,7 @@ use super::budget::{AuditBudget, Overdrawn};
 use super::file::{AuditFile, FILES};
 use super::losses::Losses;
 use super::recent::RecentEvents;
-use super::{formats, is_login, quarters_for};
+use super::{LEFT_OUT, eighths_for, formats, is_login};
 use crate::bounds::{cut, cut_name, payer};
 use kavka_concepts::activity::changes::{Change, ChangesQuestion, NodeChanges};
 use kavka_config::{ConfigError, KafkaConfig};
@@ -22,7 +22,7 @@ const BYTES_MAX: &str = "kavka.audit.max.bytes";
 const USER_BYTES_MAX: &str = "kavka.audit.user.max.bytes.per.day";
 const RECENT_CHANGES_BYTES_MAX: usize = 16 << 20;
 const RECENT_LOGINS_BYTES_MAX: usize = 8 << 20;
-const VALUES_MAX: usize = 200;
+pub const VALUES_MAX: usize = 200;
 const VALUE_BYTES_MAX: usize = 1024;
 const TICK: Duration = Duration::from_secs(10);
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -57,12 +57,13 @@ impl AuditSettings {
     }
 }
 
-/// Collects the values of a deed, as far as an event holds them.
+/// Collects the values of a deed, as far as an event holds them. The rest is never built, so the iterator
+/// must know its length.
 pub fn bounded_values(values: &mut dyn Iterator<Item = (String, String)>) -> Vec<(String, String)> {
     let bound = |(key, value): (String, String)| (cut_name(&key).into(), cut(&value, VALUE_BYTES_MAX).into());
     let mut kept = Vec::from_iter((&mut *values).take(VALUES_MAX).map(bound));
-    if let left_out @ 1.. = values.count() {
-        kept.push(("values left out".to_owned(), left_out.to_string()));
+    if let left_out @ 1.. = values.size_hint().0 {
+        kept.push((LEFT_OUT.to_owned(), left_out.to_string()));
     }
     kept.shrink_to_fit();
     kept
@@ -170,7 +171,7 @@ impl AuditTrail {
         let spent = self
             .budget
             .lock()
-            .spend(payer, bytes, quarters_for(event), self.clock.monotonic_ms());
+            .spend(payer, bytes, eighths_for(event), self.clock.monotonic_ms());
         spent.map_err(|overdrawn| match overdrawn {
             Overdrawn::User => {
                 format!("{payer:?} has caused more than {USER_BYTES_MAX} and {BYTES_MAX} allow")
@@ -192,17 +193,19 @@ impl AuditTrail {
 
     /// The caller removes what its user may not describe.
     pub fn answer(&self, question: &ChangesQuestion) -> NodeChanges {
-        let recent = self.changes.lock();
+        // Commits wait for this lock, so only pointers are copied under it.
+        let (events, forgotten_until_ms) = {
+            let recent = self.changes.lock();
+            (
+                Vec::from_iter(recent.events().cloned()),
+                recent.forgotten_until_ms,
+            )
+        };
+        let wanted = events.into_iter().filter(|it| question.matches(it));
         NodeChanges {
-            node_id: self.settings.node_id,
-            now_ms: self.clock.now_ms(),
-            complete_since_ms: self.started_ms.max(recent.forgotten_until_ms),
+            complete_since_ms: self.started_ms.max(forgotten_until_ms),
             lost_events: self.losses.count(),
-            changes: recent
-                .events()
-                .filter(|it| question.matches(it))
-                .cloned()
-                .collect(),
+            changes: wanted.map(Arc::unwrap_or_clone).collect(),
         }
     }
 

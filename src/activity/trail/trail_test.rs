@@ -33,10 +33,10 @@ fn day_of_purges_takes_few_lines_whose_counts_add_up() {
     assert_eq!(times(&written).iter().sum::<u64>(), 2880);
     assert_eq!(written.last().unwrap().deed.values[0].1, "86370000");
     assert_eq!(
-        times(&recent.add(event("app", DELETE_RECORDS, 0, later_ms), 10_000)),
+        times(&recent.add(event("app", DELETE_RECORDS, later_ms, later_ms), 10_000)),
         [1]
     );
-    assert_eq!(times(recent.events()), [1, 1, 1, 2877, 1]);
+    assert_eq!(times(recent.events().map(|it| &**it)), [1, 1, 1, 2877, 1]);
 }
 
 #[test]
@@ -56,18 +56,18 @@ fn flood_loses_no_sum_and_displaces_no_other_user() {
 #[test]
 fn budgets_leave_room_for_changes_and_for_quiet_users_and_come_back() {
     let mut budget = AuditBudget::new(3200, 12_800);
-    let mut flood = |user: &str, quarters, now_ms| {
+    let mut flood = |user: &str, eighths, now_ms| {
         (0..)
-            .find_map(|count| Some((count, budget.spend(user, 1, quarters, now_ms).err()?)))
+            .find_map(|count| Some((count, budget.spend(user, 1, eighths, now_ms).err()?)))
             .unwrap()
     };
-    assert_eq!(flood("a", 2, 0), (1600, Overdrawn::User));
     assert_eq!(flood("a", 4, 0), (1600, Overdrawn::User));
-    assert_eq!([flood("b", 4, 0).0, flood("c", 4, 0).0], [3200; 2]);
-    assert_eq!(flood("quiet", 2, 0), (100, Overdrawn::Node));
-    let by_many: i32 = (0..100).map(|user| flood(&user.to_string(), 4, 0).0).sum();
+    assert_eq!(flood("a", 8, 0), (1600, Overdrawn::User));
+    assert_eq!([flood("b", 8, 0).0, flood("c", 8, 0).0], [3200; 2]);
+    assert_eq!(flood("quiet", 4, 0), (100, Overdrawn::Node));
+    let by_many: i32 = (0..100).map(|user| flood(&user.to_string(), 8, 0).0).sum();
     assert_eq!(by_many, 3100);
-    assert_eq!(flood("a", 4, DAY_MS / 2), (1600, Overdrawn::User));
+    assert_eq!(flood("a", 8, DAY_MS / 2), (1600, Overdrawn::User));
 }
 
 #[test]
@@ -83,4 +83,49 @@ fn rotation_keeps_the_newest_lines_whole_and_in_eight_files() {
     fs::write(&path, "4").unwrap();
     file::append(&path, "41\n", 7).unwrap();
     assert_eq!(read(""), "4\n41\n");
+}
+
+#[test]
+fn sums_hide_no_partition_no_deletion_of_all_and_no_step_back() {
+    let mut recent = RecentEvents::default();
+    let mut delete = |partition: i32, value: &str| {
+        let mut event = event("app", DELETE_RECORDS, 0, 0);
+        event.deed.values = vec![(partition.to_string(), value.to_owned())];
+        recent.add(event, 100_000)
+    };
+    for partition in 0..12 {
+        assert_eq!(times(&delete(partition, "before 1")), [1]);
+    }
+    let at_once = (24..120).flat_map(|step| delete(step % 12, &format!("before {step}")));
+    assert_eq!(at_once.count(), 2);
+    let written = delete(0, "before 0");
+    assert_eq!((times(&written), written[0].deed.values.len()), (vec![94, 1], 12));
+    (0..9).for_each(|_| drop(delete(0, "before 0")));
+    assert_eq!(times(&delete(0, "all")), [7, 1]);
+    (0..9).for_each(|_| drop(delete(0, "all")));
+    assert_eq!(times(&delete(0, "before 0")), [7, 1]);
+}
+
+#[test]
+fn changes_that_may_change_nothing_displace_no_deletion() {
+    let (mut recent, mut budget) = (RecentEvents::default(), AuditBudget::new(100, 1000));
+    let deletion = event("app", "delete topic", 0, 0);
+    recent.add(deletion.clone(), 50_000);
+    for number in 1..200 {
+        let idle = event("app", "alter configs", number, number);
+        let _ = budget.spend("app", 1, eighths_for(&idle), 0);
+        recent.add(idle, 50_000);
+    }
+    assert_eq!(**recent.events().next().unwrap(), deletion);
+    assert_eq!(budget.spend("app", 1, eighths_for(&deletion), 0), Ok(()));
+}
+
+#[test]
+fn values_that_are_left_out_are_not_built() {
+    let mut built = 0;
+    let kept = bounded_values(&mut (0..1000).map(|_| {
+        built += 1;
+        Default::default()
+    }));
+    assert_eq!((built, &*kept[200].1), (200, "800"));
 }

@@ -1,8 +1,10 @@
 //! The changes of configs and quotas.
 
+use indexmap::IndexMap;
+
 use super::{DELETED, codes_by, joined, on, value};
 use crate::pipeline::auditing::{Audited, DeedTarget, Deeds};
-use kavka_activity::trail::HIDDEN;
+use kavka_activity::trail::{HIDDEN, VALUES_MAX};
 use kavka_concepts::ConfigResourceType;
 use kavka_concepts::activity::changes::ResourceKind;
 use kavka_config::{ConfigDefinition, ConfigType, client_metrics_config, describe};
@@ -18,20 +20,42 @@ pub(super) fn shown_value<'a>(
     value: &'a Option<StrBytes>,
 ) -> &'a str {
     let Some(value) = value else { return DELETED };
+    let is_shown = match resource {
+        ConfigResourceType::BrokerLogger => kavka_telemetry::LEVELS.contains(&value.as_str()),
+        _ => is_known_and_plain(resource, key),
+    };
+    // A node ignores the blanks around a value, so they must not push it beyond what an event keeps.
+    if is_shown { value.trim() } else { HIDDEN }
+}
+
+fn is_known_and_plain(resource: ConfigResourceType, key: &str) -> bool {
     let is_plain_in = |keys: &ConfigDefinition| {
         keys.get(key)
             .is_some_and(|it| it.config_type != ConfigType::Password)
     };
-    let is_shown = match resource {
+    match resource {
         ConfigResourceType::Topic => is_plain_in(ConfigDefinition::topic()),
         ConfigResourceType::Group => is_plain_in(ConfigDefinition::group()),
         ConfigResourceType::Broker => !describe::is_sensitive(key),
-        ConfigResourceType::BrokerLogger => kavka_telemetry::LEVELS.contains(&value.as_str()),
+        ConfigResourceType::BrokerLogger => kavka_telemetry::is_logger(key),
         ConfigResourceType::ClientMetrics => client_metrics_config::KEYS.iter().any(|it| it.name == key),
         ConfigResourceType::Unknown => false,
-    };
-    // A node ignores the blanks around a value, so they must not push it beyond what an event keeps.
-    if is_shown { value.trim() } else { HIDDEN }
+    }
+}
+
+/// Keeps the last value of each key, and sees that made-up keys do not push the others out of the event.
+pub(super) fn known_first(
+    resource: ConfigResourceType,
+    values: impl Iterator<Item = (String, String)>,
+) -> IndexMap<String, String> {
+    let mut values: IndexMap<_, _> = values.collect();
+    if values.len() > VALUES_MAX {
+        values.sort_by_cached_key(|key, value| {
+            let may_be_made_up = key.starts_with("listener.name.") || !is_known_and_plain(resource, key);
+            (may_be_made_up, value == DELETED)
+        });
+    }
+    values
 }
 
 fn target(resource: ConfigResourceType, name: &str) -> DeedTarget<'_> {
@@ -61,7 +85,7 @@ impl Audited for AlterConfigsRequest {
             deeds.add(
                 "replace configs",
                 target(kind, name),
-                values,
+                known_first(kind, values),
                 codes.get(&(resource.resource_type, name)),
             );
         }
@@ -94,7 +118,7 @@ impl Audited for IncrementalAlterConfigsRequest {
             deeds.add(
                 action,
                 target(kind, name),
-                values,
+                known_first(kind, values),
                 codes.get(&(resource.resource_type, name)),
             );
         }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{codes_by, on, partition_codes};
+use super::{codes_by, codes_by_topic, on, partition_codes};
 use crate::pipeline::auditing::{Audited, DeedTarget, Deeds};
 use kavka_activity::trail::SET_OFFSETS;
 use kavka_concepts::activity::changes::ResourceKind::Group;
@@ -31,11 +31,9 @@ impl Audited for OffsetCommitRequest {
                 .iter()
                 .map(|it| deeds.topic_name(&it.name, it.topic_id)),
         );
-        let codes = codes_by(response.topics.iter().zip(&names).flat_map(|(topic, name)| {
-            topic
-                .partitions
-                .iter()
-                .map(move |it| ((&**name, it.partition_index), it.error_code))
+        let codes = codes_by_topic(response.topics.iter().zip(&names).map(|(topic, name)| {
+            let partitions = topic.partitions.iter();
+            (&**name, partitions.map(|it| (it.partition_index, it.error_code)))
         }));
         for topic in &self.topics {
             let name = deeds.topic_name(&topic.name, topic.topic_id);

@@ -11,7 +11,9 @@ mod topics;
 
 use std::collections::HashMap;
 
-use crate::pipeline::auditing::DeedTarget;
+use indexmap::IndexMap;
+
+use crate::pipeline::auditing::{DeedTarget, PartitionCodes};
 use kavka_concepts::activity::changes::ResourceKind;
 
 const DELETED: &str = "(deleted)";
@@ -40,12 +42,36 @@ fn codes_by<Key: Eq + std::hash::Hash>(results: impl Iterator<Item = (Key, i16)>
     codes
 }
 
-/// `codes_by` for topics with partitions, whose types differ in each response.
+/// A name may be long, so it is hashed once and not for each partition.
+fn codes_by_topic<'a>(
+    topics: impl Iterator<Item = (&'a str, impl Iterator<Item = (i32, i16)>)>,
+) -> PartitionCodes<'a> {
+    let topics = merged_by_topic(topics).into_iter();
+    topics
+        .map(|(name, codes)| (name, codes_by(codes.into_iter())))
+        .collect()
+}
+
+/// A message may name a topic twice.
+fn merged_by_topic<'a, Partition>(
+    topics: impl Iterator<Item = (&'a str, impl Iterator<Item = Partition>)>,
+) -> IndexMap<&'a str, Vec<Partition>> {
+    let mut merged = IndexMap::<_, Vec<_>>::new();
+    for (name, partitions) in topics {
+        merged.entry(name).or_default().extend(partitions);
+    }
+    merged
+}
+
+/// `codes_by_topic` for the topics of a response, whose types differ in each one.
 macro_rules! partition_codes {
     ($topics:expr, $name:ident) => {
-        super::codes_by($topics.iter().flat_map(|topic| {
-            let partitions = topic.partitions.iter();
-            partitions.map(|it| ((topic.$name.as_str(), it.partition_index), it.error_code))
+        super::codes_by_topic($topics.iter().map(|topic| {
+            let codes = topic
+                .partitions
+                .iter()
+                .map(|it| (it.partition_index, it.error_code));
+            (topic.$name.as_str(), codes)
         }))
     };
 }

@@ -1,8 +1,9 @@
 //! The changes of topics, of their records, and of the places of their replicas.
 
-use super::configs::shown_value;
-use super::{codes_by, joined, on, partition_codes, value};
+use super::configs::{known_first, shown_value};
+use super::{codes_by, codes_by_topic, joined, merged_by_topic, on, partition_codes, value};
 use crate::pipeline::auditing::{Audited, Deeds};
+use kavka_activity::bounds::cut_name;
 use kavka_activity::trail::DELETE_RECORDS;
 use kavka_concepts::ConfigResourceType;
 use kavka_concepts::activity::changes::ResourceKind::{Cluster, Topic};
@@ -40,7 +41,7 @@ impl Audited for CreateTopicsRequest {
             deeds.add(
                 "create topic",
                 on(Topic, &topic.name),
-                given.chain(configs),
+                given.chain(known_first(ConfigResourceType::Topic, configs)),
                 codes.get(&topic.name),
             );
         }
@@ -84,12 +85,16 @@ impl Audited for CreatePartitionsRequest {
 impl Audited for DeleteRecordsRequest {
     fn report(&self, response: &Self::Response, deeds: &mut Deeds) {
         let codes = partition_codes!(response.topics, name);
-        for topic in &self.topics {
-            let partitions = topic.partitions.iter().map(|it| match it.offset {
+        let topics = self
+            .topics
+            .iter()
+            .map(|it| (it.name.as_str(), it.partitions.iter()));
+        for (name, partitions) in merged_by_topic(topics) {
+            let partitions = partitions.iter().map(|it| match it.offset {
                 -1 => (it.partition_index, "all".to_owned()),
                 offset => (it.partition_index, format!("before {offset}")),
             });
-            deeds.add_partitions(DELETE_RECORDS, on(Topic, &topic.name), partitions, &codes);
+            deeds.add_partitions(DELETE_RECORDS, on(Topic, name), partitions, &codes);
         }
     }
 }
@@ -115,8 +120,9 @@ impl Audited for AlterReplicaLogDirsRequest {
     fn report(&self, response: &Self::Response, deeds: &mut Deeds) {
         let codes = partition_codes!(response.results, topic_name);
         for dir in &self.dirs {
+            let path = cut_name(&dir.path);
             for topic in &dir.topics {
-                let partitions = topic.partitions.iter().map(|index| (*index, dir.path.as_str()));
+                let partitions = topic.partitions.iter().map(|index| (*index, &*path));
                 deeds.add_partitions("move logs", on(Topic, &topic.name), partitions, &codes);
             }
         }
@@ -133,9 +139,12 @@ impl Audited for ElectLeadersRequest {
             "unclean"
         };
         let results = &response.replica_election_results;
-        let codes = codes_by(results.iter().flat_map(|topic| {
+        let codes = codes_by_topic(results.iter().map(|topic| {
             let partitions = topic.partition_result.iter();
-            partitions.map(|it| ((topic.topic.as_str(), it.partition_id), it.error_code))
+            (
+                topic.topic.as_str(),
+                partitions.map(|it| (it.partition_id, it.error_code)),
+            )
         }));
         for topic in self.topic_partitions.iter().flatten() {
             let partitions = topic.partitions.iter().map(|index| (*index, election));

@@ -3,16 +3,19 @@
 //! It reads the request and the response from their bytes. So no handler has to report anything, and it makes
 //! no difference whether this node, another kavka or Apache Kafka has decided.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use uuid::Uuid;
 
+use crate::ListenerScope;
 use crate::context::{Broker, IN_PROCESS_CONNECTION_ID, RequestContext};
 use crate::reply::{Answer, ResponseFrame};
 use crate::request::decode;
 use crate::row::Handling;
+use kavka_activity::bounds::cut_name;
 use kavka_activity::trail::bounded_values;
 use kavka_concepts::activity::changes::{Actor, Change, ChangeOutcome, Deed, ResourceKind};
 use kavka_concepts::ids::uuid_text;
@@ -46,6 +49,8 @@ pub(crate) fn audited<'a, R: Audited, Handled>(
     if is_recorded_by_own_broker || !R::may_change(context.api_version, &body) {
         return begin(body);
     }
+    // A connection uses its context again.
+    context.was_resent.store(false, Ordering::Relaxed);
     let attempt = RunningChange {
         context,
         body: body.clone(),
@@ -97,7 +102,9 @@ fn report<R: Audited>(change: &mut RunningChange<'_>) {
         let without_size = bytes.slice(size_of::<i32>()..);
         kavka_client::decode_response::<R>(without_size, context.api_version, context.correlation_id).ok()
     });
-    change.deeds.record(&request, response.as_ref());
+    change
+        .deeds
+        .record(&request, response.as_ref(), &context.was_resent);
 }
 
 /// What a deed is done to: a resource, and for the offsets of a group also their topic.
@@ -105,7 +112,7 @@ fn report<R: Audited>(change: &mut RunningChange<'_>) {
 pub(crate) struct DeedTarget<'a>(pub ResourceKind, pub &'a str, pub Option<&'a str>);
 
 /// The error code of each partition in a response, by its topic and index.
-pub(crate) type PartitionCodes<'a> = HashMap<(&'a str, i32), i16>;
+pub(crate) type PartitionCodes<'a> = HashMap<&'a str, HashMap<i32, i16>>;
 
 /// Records the deeds of one request.
 pub(crate) struct Deeds {
@@ -117,10 +124,13 @@ pub(crate) struct Deeds {
     pub actor: Actor,
     request: ApiKey,
     has_response: bool,
-    /// How many deeds that are not done were recorded, and how many were only counted.
-    named: usize,
+    was_resent: bool,
+    /// The targets of the recorded deeds that are not done, and how often one of them was recorded again.
+    named: HashSet<(ChangeOutcome, ResourceKind, String, Option<String>)>,
+    repeats: usize,
+    /// How many deeds were only counted, and the error that stands for them all.
     left_out: usize,
-    last_error: Option<ErrorCode>,
+    left_out_error: Option<ErrorCode>,
 }
 
 impl Deeds {
@@ -133,30 +143,40 @@ impl Deeds {
                     _ => context.principal.to_string(),
                 },
                 host: context.client_address.to_canonical().to_string(),
-                client_id: context.client_id_or_empty().to_owned(),
+                client_id: cut_name(context.client_id_or_empty()).into(),
                 listener: context.listener_name().to_owned(),
-                is_forwarded: context.is_forwarded,
+                // A broker passes the closing of connections on without an Envelope.
+                is_forwarded: context.is_forwarded
+                    || (request == ApiKey::DescribeCluster && context.scope() == ListenerScope::Controller),
             },
             image: broker.metadata.image(),
             broker,
             overall_code: 0,
             request,
             has_response: false,
-            named: 0,
+            was_resent: false,
+            named: HashSet::new(),
+            repeats: 0,
             left_out: 0,
-            last_error: None,
+            left_out_error: None,
         }
     }
 
-    pub fn record<R: Audited>(&mut self, request: &R, response: Option<&R::Response>) {
+    pub fn record<R: Audited>(
+        &mut self,
+        request: &R,
+        response: Option<&R::Response>,
+        was_resent: &AtomicBool,
+    ) {
+        self.was_resent = was_resent.load(Ordering::Relaxed);
         self.has_response = response.is_some();
         request.report(response.unwrap_or(&R::Response::default()), self);
         if self.left_out > 0 {
-            self.named = 0;
+            self.named.clear();
             let values = [("resources".to_owned(), self.left_out.to_string())];
             let (target, code) = (
                 DeedTarget(ResourceKind::Other, "", None),
-                self.last_error.map(ErrorCode::code),
+                self.left_out_error.map(ErrorCode::code),
             );
             self.add("change further resources", target, values, code.as_ref());
         }
@@ -185,7 +205,8 @@ impl Deeds {
         self.add_event(action, target, &mut values.into_iter(), code.copied());
     }
 
-    /// Adds a deed for each outcome that the partitions of one topic have. Each comes with its value.
+    /// Adds a deed for each outcome that the partitions of one topic have. Each comes with its value,
+    /// and the last one counts if it is named twice.
     pub fn add_partitions(
         &mut self,
         action: &str,
@@ -194,16 +215,19 @@ impl Deeds {
         codes: &PartitionCodes<'_>,
     ) {
         let DeedTarget(_, name, topic) = target;
-        let mut by_code = BTreeMap::<_, Vec<_>>::new();
+        let codes = codes.get(topic.unwrap_or(name));
+        let mut by_code = BTreeMap::<_, BTreeMap<_, _>>::new();
         for (index, value) in partitions {
+            let code = codes.and_then(|codes| codes.get(&index));
+            // In this order, no partition that is made up comes before one that exists.
             by_code
-                .entry(codes.get(&(topic.unwrap_or(name), index)))
+                .entry(code)
                 .or_default()
-                .push((index, value));
+                .insert(index.cast_unsigned(), (index, value));
         }
         for (code, partitions) in by_code {
             let values = partitions
-                .into_iter()
+                .into_values()
                 .map(|(index, value)| (format!("partition {index}"), value.to_string()));
             self.add(action, target, values, code);
         }
@@ -222,18 +246,15 @@ impl Deeds {
             Some(self.overall_code)
         };
         let code = code.filter(|_| self.has_response).map(ErrorCode::from_code);
-        let outcome = code.map_or(ChangeOutcome::Unknown, outcome_of);
-        let named_max = match outcome {
-            ChangeOutcome::Done => usize::MAX,
-            ChangeOutcome::Unknown => UNKNOWN_MAX,
-            ChangeOutcome::Denied | ChangeOutcome::Failed => REFUSED_MAX,
-        };
-        if self.named >= named_max {
+        let outcome = self.outcome_of(code);
+        let (name, topic) = (&*cut_name(name), topic.map(cut_name));
+        if !self.take_place(outcome, DeedTarget(kind, name, topic.as_deref())) {
+            if self.left_out == 0 || outcome == ChangeOutcome::Unknown {
+                self.left_out_error = code;
+            }
             self.left_out += 1;
-            self.last_error = code;
             return;
         }
-        self.named += usize::from(outcome != ChangeOutcome::Done);
         self.broker.audit.record(Change {
             actor: self.actor.clone(),
             deed: Deed {
@@ -241,7 +262,7 @@ impl Deeds {
                 action: action.to_owned(),
                 kind,
                 name: name.to_owned(),
-                topic: topic.map(str::to_owned),
+                topic: topic.map(String::from),
                 values: bounded_values(values),
             },
             outcome,
@@ -251,16 +272,42 @@ impl Deeds {
             ..Change::default()
         });
     }
-}
 
-fn outcome_of(code: ErrorCode) -> ChangeOutcome {
-    use ErrorCode::*;
-    match code {
-        None => ChangeOutcome::Done,
-        // A leader also gives these after it has appended the change, which the next one may commit.
-        RequestTimedOut | UnknownServerError | NotController | NotLeaderOrFollower => ChangeOutcome::Unknown,
-        NotCoordinator | CoordinatorNotAvailable => ChangeOutcome::Unknown,
-        _ if code.name().ends_with("AUTHORIZATION_FAILED") => ChangeOutcome::Denied,
-        _ => ChangeOutcome::Failed,
+    /// Returns false if the deed is only to be counted.
+    fn take_place(&mut self, outcome: ChangeOutcome, DeedTarget(kind, name, topic): DeedTarget<'_>) -> bool {
+        let named_max = match outcome {
+            ChangeOutcome::Done => return true,
+            ChangeOutcome::Unknown => UNKNOWN_MAX,
+            ChangeOutcome::Denied | ChangeOutcome::Failed => REFUSED_MAX,
+        };
+        let key = (outcome, kind, name.to_owned(), topic.map(str::to_owned));
+        if self.named.contains(&key) {
+            self.repeats += 1;
+            return self.repeats < named_max;
+        }
+        // In a request that is cut off, made-up names have an unknown outcome too.
+        let may_have_changed_topic = outcome == ChangeOutcome::Unknown
+            && kind == ResourceKind::Topic
+            && self.image.topics.by_name(name).is_some();
+        (may_have_changed_topic || self.named.len() < named_max) && self.named.insert(key)
+    }
+
+    fn outcome_of(&self, code: Option<ErrorCode>) -> ChangeOutcome {
+        use ErrorCode::*;
+        let Some(code) = code else {
+            return ChangeOutcome::Unknown;
+        };
+        match code {
+            None => ChangeOutcome::Done,
+            // A leader also gives these after it has appended the change, which the next one may commit.
+            RequestTimedOut | UnknownServerError | NotController | NotLeaderOrFollower => {
+                ChangeOutcome::Unknown
+            }
+            NotCoordinator | CoordinatorNotAvailable => ChangeOutcome::Unknown,
+            _ if code.name().ends_with("AUTHORIZATION_FAILED") => ChangeOutcome::Denied,
+            // The second attempt may have failed only because the first one has succeeded.
+            _ if self.was_resent => ChangeOutcome::Unknown,
+            _ => ChangeOutcome::Failed,
+        }
     }
 }

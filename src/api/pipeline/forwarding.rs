@@ -4,13 +4,15 @@
 //! therefore get TOPIC_ALREADY_EXISTS for the topic that it has just created.
 
 use std::net::IpAddr;
+use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::time::Instant;
 
 use crate::{ApiError, RequestContext};
-use kavka_client::{Backoff, ControllerChannel};
+use kavka_client::{Backoff, ClientError, ControllerChannel};
 use kavka_protocol::messages::{EnvelopeRequest, RequestHeader, ResponseHeader};
 use kavka_protocol::records::principal::default_principal_data::DefaultPrincipalData;
 use kavka_protocol::{ApiKey, Decodable, Encodable, ErrorCode, Request};
@@ -39,7 +41,8 @@ pub(crate) async fn forward_unchanged(
         .map_err(unexpected)?;
     frame.extend_from_slice(body);
     let envelope = wrap(context, frame.freeze());
-    let mut response = match deliver(&context.broker.controller_channel, envelope).await {
+    let mut response = match deliver(&context.broker.controller_channel, envelope, &context.was_resent).await
+    {
         Err(error) if error.code == ErrorCode::UnsupportedVersion => return Ok(None),
         response => response?,
     };
@@ -48,18 +51,28 @@ pub(crate) async fn forward_unchanged(
     Ok(Some(response))
 }
 
-/// Forwards a request that this broker has made on behalf of the client. The future may outlive `context`.
-pub(crate) fn forward<R: Request>(
+/// Forwards a request that this broker has made on behalf of the client.
+pub(crate) async fn forward<R: Request>(
     context: &RequestContext,
     request: &R,
     version: i16,
-) -> impl Future<Output = Result<R::Response, ApiError>> + use<R> {
+) -> Result<R::Response, ApiError> {
+    forward_detached(context, request, version, &context.was_resent).await
+}
+
+/// The same with a future that may outlive `context`.
+pub(crate) fn forward_detached<R: Request, Flag: Deref<Target = AtomicBool>>(
+    context: &RequestContext,
+    request: &R,
+    version: i16,
+    was_resent: Flag,
+) -> impl Future<Output = Result<R::Response, ApiError>> + use<R, Flag> {
     let correlation_id = context.correlation_id;
     let frame = kavka_client::encode_request(request, version, correlation_id, context.client_id.clone());
     let envelope = frame.map(|frame| wrap(context, frame)).map_err(unexpected);
     let channel = context.broker.controller_channel.clone();
     async move {
-        let response = deliver(&channel, envelope?).await?;
+        let response = deliver(&channel, envelope?, &was_resent).await?;
         kavka_client::decode_response::<R>(response, version, correlation_id).map_err(unexpected)
     }
 }
@@ -90,7 +103,11 @@ fn encode_principal(principal: &Principal) -> Option<Bytes> {
 }
 
 /// Sends the envelope until the active controller answers it, and returns the response that is inside.
-async fn deliver(channel: &ControllerChannel, envelope: EnvelopeRequest) -> Result<Bytes, ApiError> {
+async fn deliver(
+    channel: &ControllerChannel,
+    envelope: EnvelopeRequest,
+    was_resent: &AtomicBool,
+) -> Result<Bytes, ApiError> {
     let deadline = Instant::now() + RETRY_TIMEOUT;
     let mut backoff = RETRY_BACKOFF;
     while let Some(timeout) = deadline.checked_duration_since(Instant::now()) {
@@ -98,14 +115,19 @@ async fn deliver(channel: &ControllerChannel, envelope: EnvelopeRequest) -> Resu
             Ok(response) => match ErrorCode::from_code(response.error_code) {
                 ErrorCode::None => return Ok(response.response_data.unwrap_or_default()),
                 // The next attempt goes to the controller that is active by then.
-                ErrorCode::NotController => {}
+                ErrorCode::NotController => was_resent.store(true, Ordering::Relaxed),
                 ErrorCode::UnsupportedVersion => return Err(ErrorCode::UnsupportedVersion.into()),
                 code => {
                     kavka_client::warn_if_denied(ApiKey::Envelope, code.code());
                     return Err(unexpected(code));
                 }
             },
-            Err(error) if error.is_retriable() => debug!(%error, "a request is forwarded again"),
+            Err(error) if error.is_retriable() => {
+                use ClientError::{Connect, Login, NoController};
+                let was_sent = !matches!(error, Connect { .. } | Login { .. } | NoController);
+                was_resent.fetch_or(was_sent, Ordering::Relaxed);
+                debug!(%error, "a request is forwarded again");
+            }
             Err(error) => return Err(unexpected(error)),
         }
         tokio::time::sleep(backoff.next_delay()).await;

@@ -201,7 +201,7 @@ fn respond<T>(
         Err(error) => return encode(&without_partitions(session_error(*error), INVALID_SESSION_ID)),
     };
     let is_from_follower = params.is_from_follower();
-    if !is_from_follower && !is_throttled {
+    if !is_from_follower && !is_throttled && !is_lag_probe(context, params) {
         count_reads(context, fetch);
     }
     // Only now is the session updated, because a throttled response is empty and must not count as sent.
@@ -222,6 +222,13 @@ fn respond<T>(
             encode(body)
         },
     )
+}
+
+/// The tools and the console fetch single batches to measure lag, also that of a group that is long gone.
+/// That must not make a topic look used. The permission keeps an application from hiding in this way.
+fn is_lag_probe(context: &RequestContext, params: &FetchParams) -> bool {
+    (params.max_bytes, params.min_bytes, params.max_wait_ms) == (1, 0, 0)
+        && context.has_cluster_permission(AclOperation::DescribeConfigs)
 }
 
 /// A consumer that only waits for records is a reader too, also where its session skips the partition.

@@ -12,7 +12,7 @@ use super::produce::writable_topic;
 use super::produce_request::SentTopic;
 use crate::{ApiError, ErrorResponse, Reply, RequestContext};
 use kavka_activity::clients::Access;
-use kavka_concepts::copy_append::{CopyAnswer, CopyAppend};
+use kavka_concepts::copy_append::{CopyAnswer, CopyAppend, MIRROR_STATE_TOPIC};
 use kavka_log::TopicPartition;
 use kavka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kavka_protocol::messages::{ProduceRequest, ProduceResponse};
@@ -40,6 +40,10 @@ pub(super) async fn handle(
         for data in &topic.partition_data {
             let append = copy_in(data)?;
             if let Ok(name) = &name {
+                // Only compaction shortens this topic. Without its records, no mirror could go on.
+                if append.log_start > 0 && **name == *MIRROR_STATE_TOPIC {
+                    return Err(invalid("A copy append cannot delete the state of the mirrors."));
+                }
                 context.count_bytes(Access::Write, name, append.batches.len());
             }
             let partition = name.clone().map(|name| TopicPartition::new(name, data.index));

@@ -4,6 +4,7 @@
 //! The client does not wait for the creation. It gets a retriable error and asks again.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use crate::pipeline::auditing::Deeds;
@@ -84,10 +85,12 @@ fn forward_and_audit(
     request: CreateTopicsRequest,
 ) -> impl Future<Output = Result<CreateTopicsResponse, ApiError>> + use<> {
     let mut deeds = Deeds::new(context, ApiKey::CreateTopics);
-    let forwarded = forwarding::forward(context, &request, CREATE_TOPICS_VERSION);
+    let was_resent = Arc::new(AtomicBool::new(false));
+    let forwarded =
+        forwarding::forward_detached(context, &request, CREATE_TOPICS_VERSION, was_resent.clone());
     async move {
         let response = forwarded.await;
-        deeds.record(&request, response.as_ref().ok());
+        deeds.record(&request, response.as_ref().ok(), &was_resent);
         response
     }
 }

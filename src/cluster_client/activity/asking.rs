@@ -16,6 +16,8 @@ pub struct RecentChanges {
     /// The oldest comes first.
     pub changes: Vec<Change>,
     pub coverage: Coverage,
+    /// How many events the nodes could not write since their starts.
+    pub lost_events: u64,
 }
 
 impl Cluster {
@@ -54,16 +56,18 @@ impl Cluster {
         let since_ms = question.since_ms.unwrap_or(0);
         let (answers, mut coverage) = Box::pin(self.ask_all(ActivityQuestion::Changes(question))).await?;
         coverage.complete_since_ms = since_ms;
-        let mut all = Vec::new();
+        let (mut all, mut lost_events) = (Vec::new(), 0);
         for answer in answers {
             if let ActivityAnswer::Changes(of_node) = answer {
                 coverage.complete_since_ms = coverage.complete_since_ms.max(of_node.complete_since_ms);
                 all.extend(of_node.changes);
+                lost_events = of_node.lost_events.saturating_add(lost_events);
             }
         }
         Ok(RecentChanges {
             changes: changes::merge(all),
             coverage,
+            lost_events,
         })
     }
 

@@ -7,7 +7,6 @@ use super::Coverage;
 use crate::{Metadata, Topic, internal_retention};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::activity::clients::{Application, ApplicationId, NodeClients, TopicUse, Traffic};
-use kavka_concepts::node_report::{CONSOLE_CLIENT_ID, STATUS_CLIENT_ID};
 
 #[derive(Debug, Default)]
 pub struct Usage {
@@ -107,11 +106,6 @@ impl Usage {
     /// The topics that no client was seen to write or read since `since_ms`, and how far back that is known.
     pub fn idle_topics(&self, metadata: &Metadata, since_ms: i64) -> (Vec<TopicUse>, Coverage) {
         let complete_since_ms = self.last_start_ms.max(since_ms);
-        // Readers can be told apart only if no application of that time was dropped.
-        let topics = match self.coverage.complete_since_ms <= complete_since_ms {
-            true => &self.topics_without_probes(),
-            false => &self.topics,
-        };
         // Nothing can be said of a topic whose leader has not answered.
         let is_covered = |topic: &Topic| {
             topic
@@ -123,7 +117,7 @@ impl Usage {
             .known_topics()
             // The cluster needs its own topics even if no client touches them.
             .filter(|(name, topic)| internal_retention::deletion_warning(name).is_none() && is_covered(topic))
-            .map(|(name, _)| match find(topics, name) {
+            .map(|(name, _)| match find(&self.topics, name) {
                 Some(used) => used.clone(),
                 None => TopicUse {
                     topic: name.to_owned(),
@@ -143,23 +137,13 @@ impl Usage {
         (idle.collect(), coverage)
     }
 
-    /// `kavka status` and the console fetch records to measure lag, also that of a group that is long gone.
-    /// That must not make a topic look used.
-    fn topics_without_probes(&self) -> Vec<TopicUse> {
-        let (mut probed, mut others) = (Vec::new(), Vec::new());
-        for Application { id, topics, .. } in &self.applications {
-            match id.client_id.as_str() {
-                STATUS_CLIENT_ID | CONSOLE_CLIENT_ID => probed.extend_from_slice(topics),
-                _ => others.extend_from_slice(topics),
-            }
-        }
-        add_up(&mut probed);
-        add_up(&mut others);
-        let mut topics = self.topics.clone();
-        for topic in topics.iter_mut().filter(|it| find(&probed, &it.topic).is_some()) {
-            topic.read = find(&others, &topic.topic).and_then(|it| it.read);
-        }
-        topics
+    /// The last use of the topic, if that was by an application that a full table has dropped.
+    pub fn last_unnamed_use(&self, topic: &str, direction: Direction) -> Option<i64> {
+        let last_ms = direction.of(find(&self.topics, topic)?)?.last_ms;
+        self.users_of(topic, direction)
+            .iter()
+            .all(|(_, named_ms)| *named_ms < last_ms)
+            .then_some(last_ms)
     }
 }
 

@@ -6,6 +6,8 @@ use std::collections::HashMap;
 
 use serde::{Deserialize, Serialize};
 
+use kavka_protocol::ApiKey;
+
 /// A broker tries to forward a request for a minute, and the clocks of two nodes differ.
 const FORWARDING_MS_MAX: i64 = 120_000;
 
@@ -38,8 +40,6 @@ impl ChangesQuestion {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeChanges {
-    pub node_id: i32,
-    pub now_ms: i64,
     /// Each change after this time is listed. It is the node's start until its memory for changes is full.
     pub complete_since_ms: i64,
     /// How many events since the node's start are missing in its log or its audit file.
@@ -56,7 +56,7 @@ pub struct Change {
     pub node_id: i32,
     pub first_ms: i64,
     pub last_ms: i64,
-    /// It is above 1 if repeats were summed up. The values are then those of the last one.
+    /// It is above 1 if repeats were summed up. Each key then has its last value.
     pub times: u64,
     pub actor: Actor,
     pub deed: Deed,
@@ -153,7 +153,7 @@ impl ChangeOutcome {
 }
 
 /// Makes one list of the changes of all nodes, with the oldest first. The controller's record of a forwarded
-/// change is left out if a broker has recorded the same, with the same outcome.
+/// change is left out if a broker has recorded the same, with the same answer.
 pub fn merge(changes: Vec<Change>) -> Vec<Change> {
     let key = |change: &Change| {
         let Actor {
@@ -164,7 +164,14 @@ pub fn merge(changes: Vec<Change>) -> Vec<Change> {
         } = change.actor.clone();
         // A schema registry does not tell the elected writer whose request it forwards.
         let host = (change.deed.kind != ResourceKind::Subject).then_some(host);
-        (user, host, client_id, change.deed.clone(), change.outcome)
+        // A broker passes the closing of connections on under its own name.
+        let who = (change.deed.request != ApiKey::DescribeCluster.name()).then_some((user, host, client_id));
+        // Only the broker knows that an error is that of a second attempt, so its outcome counts.
+        (
+            who,
+            change.deed.clone(),
+            change.error.clone().ok_or(change.outcome),
+        )
     };
     let (mut forwarded, mut merged): (Vec<_>, Vec<_>) =
         changes.into_iter().partition(|it| it.actor.is_forwarded);

@@ -14,7 +14,6 @@ pub struct ClientsQuestion {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeClients {
-    pub node_id: i32,
     pub now_ms: i64,
     pub started_ms: i64,
     /// Each application that was seen after this time is listed. It is `started_ms` until the table is full.

@@ -12,6 +12,7 @@ use kavka_concepts::activity::changes::{Change, ChangeOutcome, ChangesQuestion};
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::value;
 use kavka_shell::time::iso;
+use kavka_shell::units::counted;
 use kavka_shell::{Call, Syntax, Tool, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
@@ -57,7 +58,17 @@ async fn run(call: &Call) -> ToolResult {
         topic: flags.text("topic")?.map(str::to_owned),
         group: flags.text("group")?.map(str::to_owned),
     };
-    let RecentChanges { changes, coverage } = client(call)?.recent_changes(question).await?;
+    let RecentChanges {
+        changes,
+        coverage,
+        lost_events,
+    } = client(call)?.recent_changes(question).await?;
+    if lost_events > 0 {
+        let lost = counted(lost_events as usize, "event");
+        call.out.warn(&format!(
+            "The nodes' logs or audit files lack {lost}, which could not be written."
+        ));
+    }
     if call.out.is_json() {
         let changes = Vec::from_iter(changes.iter().map(document));
         call.out.json(&json!({"changes": changes, "coverage": coverage}));

@@ -28,8 +28,19 @@ pub(crate) async fn warn_of_users(call: &Call, cluster: &Cluster, topics: &[&str
     let Ok(usage) = cluster.usage_of(topics).await else {
         return;
     };
+    for (node, cause) in &usage.coverage.missing {
+        call.out.warn(&format!(
+            "The writers and readers on {node} are not known: {cause}"
+        ));
+    }
     for topic in topics {
         for (direction, verb) in [(Direction::Writes, "written"), (Direction::Reads, "read")] {
+            if let Some(last_ms) = usage.last_unnamed_use(topic, direction) {
+                let when = ago(last_ms, usage.now_ms);
+                call.out.warn(&format!(
+                    "{topic} was {verb} {when} by an application that is no longer listed."
+                ));
+            }
             let users = usage.users_of(topic, direction);
             for (id, last_ms) in users.iter().take(USERS_SHOWN_MAX) {
                 let (when, who) = (ago(*last_ms, usage.now_ms), with_escapes(&one_line(id), &[]));

@@ -29,6 +29,7 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     let RecentChanges {
         mut changes,
         coverage,
+        ..
     } = match visit.cluster.recent_changes(question).await {
         Ok(recent) => recent,
         Err(error) => return unanswered("Changes", &error),

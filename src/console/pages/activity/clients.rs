@@ -205,7 +205,11 @@ pub(in crate::pages) async fn facts_of_topic(visit: &Visit, topic: &str) -> Vec<
             usage.users_of(topic, direction),
             Link::to("clients").with(filter, topic),
         );
+        let unnamed_ms = usage.last_unnamed_use(topic, direction);
         html! {
+            @if let Some(last_ms) = unnamed_ms {
+                div { "An application that is no longer listed" span.muted { ", " (text::ago(last_ms, usage.now_ms)) } }
+            }
             @for (id, last_ms) in users.iter().take(USERS_SHOWN_MAX) {
                 div title=(text::printable(&library_of(id))) {
                     a href=(all.clone().with("client-id", &id.client_id)) { (text::name(&id.client_id)) }
@@ -216,7 +220,9 @@ pub(in crate::pages) async fn facts_of_topic(visit: &Visit, topic: &str) -> Vec<
             @if users.len() > USERS_SHOWN_MAX {
                 a href=(all) { "and " (text::number(users.len() - USERS_SHOWN_MAX)) " more" }
             }
-            @if users.is_empty() { span.muted { "Nobody was seen " (usage.coverage.extent()) "." } }
+            @if users.is_empty() && unnamed_ms.is_none() {
+                span.muted { "Nobody was seen " (usage.coverage.extent()) "." }
+            }
         }
     };
     let mut facts = vec![

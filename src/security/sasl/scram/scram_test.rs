@@ -1,4 +1,4 @@
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use super::*;
 use crate::Principal;
@@ -7,11 +7,11 @@ use crate::sasl::password::PasswordLogin;
 
 const NAME: &str = "writer=2C,1";
 
-struct OneUser(Arc<ScramCredential>);
+struct OneUser(Mutex<Option<Arc<ScramCredential>>>);
 
 impl CredentialStore for OneUser {
     fn user(&self, _: ScramMechanism, name: &str) -> Option<Arc<ScramCredential>> {
-        (name == NAME).then(|| self.0.clone())
+        self.0.lock().unwrap().clone().filter(|_| name == NAME)
     }
 
     fn token(&self, _: ScramMechanism, _: &str) -> Option<ScramIdentity> {
@@ -25,9 +25,11 @@ fn server(mechanism: ScramMechanism, salt: &[u8], iterations: i32) -> ScramServe
         salt,
         iterations,
     );
-    ScramServer::new(mechanism, Arc::new(OneUser(Arc::new(credential))), || {
-        Ok("server".to_owned())
-    })
+    ScramServer::new(
+        mechanism,
+        Arc::new(OneUser(Some(Arc::new(credential)).into())),
+        || Ok("server".to_owned()),
+    )
 }
 
 fn client(mechanism: ScramMechanism, password: &str) -> ScramClient {
@@ -88,4 +90,23 @@ fn any_changed_byte_of_any_message_fails_the_login() {
         });
         assert!(result.is_err(), "byte {changed}");
     }
+}
+
+#[test]
+fn half_done_login_fails_if_the_password_is_deleted_or_changed() {
+    let mechanism = ScramMechanism::Sha256;
+    let credential = |password| {
+        Arc::new(mechanism.credential(&mechanism.salted_password(password, b"one", 4096), b"one", 4096))
+    };
+    let succeeds = [Some("secret"), Some("new"), None].map(|later| {
+        let store = Arc::new(OneUser(Some(credential("secret")).into()));
+        let server = ScramServer::new(mechanism, store.clone(), || Ok("server".to_owned()));
+        let revoke = |message: &mut [u8]| {
+            if message.starts_with(b"c=") {
+                *store.0.lock().unwrap() = later.map(credential);
+            }
+        };
+        log_in(&client(mechanism, "secret"), &server, revoke).is_ok()
+    });
+    assert_eq!(succeeds, [true, false, false]);
 }

@@ -36,7 +36,8 @@ pub struct ScramServer {
 
 #[derive(Clone)]
 struct SentChallenge {
-    identity: ScramIdentity,
+    username: String,
+    is_token: bool,
     nonce: String,
     /// The client's and the server's first message, with which the signed `AuthMessage` of RFC 5802 begins.
     first_messages: String,
@@ -53,22 +54,22 @@ impl ScramServer {
     }
 
     /// The errors leave out an unknown name, because people type passwords into the wrong field.
-    fn identify(&self, first: &ClientFirst<'_>) -> Result<ScramIdentity, SaslError> {
-        if first.is_token {
-            let token = self.store.token(self.mechanism, &first.username);
+    fn identify(&self, username: &str, is_token: bool) -> Result<ScramIdentity, SaslError> {
+        if is_token {
+            let token = self.store.token(self.mechanism, username);
             return token.ok_or_else(|| invalid("the delegation token is unknown"));
         }
-        let credential = self.store.user(self.mechanism, &first.username);
+        let credential = self.store.user(self.mechanism, username);
         Ok(ScramIdentity {
             credential: credential.ok_or_else(|| invalid("the user has no credential for this mechanism"))?,
-            principal: Principal::user(first.username.clone()),
+            principal: Principal::user(username.to_owned()),
             expires_ms: None,
         })
     }
 
     fn answer_first(&mut self, message: &[u8]) -> Result<ServerStep, SaslError> {
         let first = ClientFirst::parse(message).ok_or_else(|| invalid("the first message is malformed"))?;
-        let identity = self.identify(&first)?;
+        let identity = self.identify(&first.username, first.is_token)?;
         check_authorization_id(first.authorization_id, &first.username)?;
         let ScramCredential { salt, iterations, .. } = &*identity.credential;
         if *iterations < MIN_ITERATIONS {
@@ -77,7 +78,8 @@ impl ScramServer {
         let nonce = format!("{}{}", first.nonce, (self.new_nonce)()?);
         let server_first = format!("r={nonce},s={},i={iterations}", STANDARD.encode(salt));
         self.challenge = Some(SentChallenge {
-            identity,
+            username: first.username,
+            is_token: first.is_token,
             nonce,
             first_messages: format!("{},{server_first}", first.bare),
         });
@@ -92,11 +94,12 @@ impl ScramServer {
                 false => "the final message has the wrong nonce",
             }));
         }
+        // A client can delay this message until its password or token has been revoked.
         let ScramIdentity {
             credential,
             principal,
             expires_ms,
-        } = challenge.identity;
+        } = self.identify(&challenge.username, challenge.is_token)?;
         let auth_message = format!("{},{}", challenge.first_messages, last.without_proof);
         if !self
             .mechanism
