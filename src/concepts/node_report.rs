@@ -318,8 +318,15 @@ impl NodeReport {
 }
 
 /// Answers [`NodeReport::question`] in OffsetFetch: a partition's offset has not moved since this time.
-pub fn add_unchanged_since(partition: &mut TaggedFields, since_ms: i64) {
-    partition.insert(REPORT_TAG, Bytes::copy_from_slice(&since_ms.to_be_bytes()));
+/// If the group keeps restarting, `retried_since_ms` is when its last runs began.
+pub fn add_unchanged_since(partition: &mut TaggedFields, since_ms: i64, retried_since_ms: Option<i64>) {
+    let times = [since_ms].into_iter().chain(retried_since_ms);
+    partition.insert(REPORT_TAG, times.flat_map(i64::to_be_bytes).collect());
+}
+
+pub fn retried_since_in(partition: &TaggedFields) -> Option<i64> {
+    let rest = partition.get(&REPORT_TAG)?.get(size_of::<i64>()..)?;
+    Some(i64::from_be_bytes(*rest.first_chunk()?))
 }
 
 pub fn unchanged_since_in(partition: &TaggedFields) -> Option<i64> {

@@ -14,7 +14,6 @@ const PERIOD_MS: i64 = 90_000;
 const TRANSIENT_PAUSE_MAX_MS: i64 = 6000;
 /// A failure that comes back after such a pause has returned, as that of a job that runs every few minutes.
 const RETURN_PAUSES_MS: RangeInclusive<i64> = 30_000..=1_000_000;
-const RETURNS_MIN: u32 = 2;
 const COUNTS_MAX: usize = 2000;
 const NAME_CHARS_MAX: usize = 300;
 
@@ -78,9 +77,8 @@ struct Recurrence {
     first_ms: i64,
     last_ms: i64,
     times: u32,
-    returns: u32,
-    /// The pause before the latest return.
-    pause_ms: i64,
+    /// The pauses before the last three returns, the latest first. One that has not been yet is 0.
+    pauses_ms: [i64; 3],
 }
 
 impl Recurrence {
@@ -92,7 +90,7 @@ impl Recurrence {
                 ..Self::default()
             };
         } else if RETURN_PAUSES_MS.contains(&pause_ms) {
-            (self.returns, self.pause_ms) = (self.returns.saturating_add(1), pause_ms);
+            self.pauses_ms = [pause_ms, self.pauses_ms[0], self.pauses_ms[1]];
         }
         (self.times, self.last_ms) = (self.times.saturating_add(1), now_ms);
     }
@@ -101,9 +99,12 @@ impl Recurrence {
         self.times > 0 && now_ms - self.last_ms <= *RETURN_PAUSES_MS.end()
     }
 
+    /// Unlike a person, a job makes similar pauses, or two that alternate if it tries once more in each run.
     /// It is shown between its times too, until it has clearly missed one.
     fn is_shown(&self, now_ms: i64) -> bool {
-        self.returns >= RETURNS_MIN && now_ms - self.last_ms < self.pause_ms * 3 / 2
+        let [latest, previous, oldest] = self.pauses_ms;
+        let is_similar = |other: i64| other > 0 && latest.max(other) <= latest.min(other) * 2;
+        (is_similar(previous) || is_similar(oldest)) && now_ms - self.last_ms < latest.max(previous) * 3 / 2
     }
 }
 
@@ -161,7 +162,7 @@ impl Count {
 
     /// Since when it has come, and how often.
     fn extent(&self) -> (i64, u32) {
-        match self.recurrence.returns {
+        match self.recurrence.pauses_ms[0] {
             0 => (self.first_ms, self.times[0].saturating_add(self.times[1])),
             _ => (self.recurrence.first_ms, self.recurrence.times),
         }

@@ -96,3 +96,16 @@ fn flood_of_names_takes_bounded_memory_and_hides_no_repeated_refusal() {
     }
     assert_eq!(shown(&counts, 20_000), ["real"]);
 }
+
+#[test]
+fn failure_has_returned_only_if_its_pauses_are_similar() {
+    for (minutes, expected) in [
+        (&[0, 1, 15][..], false),
+        (&[0, 14, 15], false),
+        (&[0, 5, 15], true),
+        (&[7, 8, 14, 15], true),
+    ] {
+        let times = minutes.iter().map(|minute| minute * 60_000);
+        assert_eq!(is_shown(error(false), 0, times, 960_000), expected, "{minutes:?}");
+    }
+}

@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::diagnosis::PATIENCE_MS;
 use kavka_cluster_client::admin::lag::{GroupLag, Position};
 use kavka_cluster_client::internal_retention::CONFIG_KEYS;
-use kavka_cluster_client::{Cluster, Metadata};
+use kavka_cluster_client::{Cluster, ClusterError, Metadata};
 use kavka_collections::stable_sort::StableSort;
 use kavka_concepts::ConfigResource;
-use kavka_protocol::ErrorCode;
 
 /// A healthy group has unread records between two commits, but none that are this old.
 pub(crate) const BEHIND_MS: i64 = 60_000;
@@ -21,12 +21,14 @@ const DESCRIBED_GROUPS_MAX: usize = 200;
 #[derive(Debug)]
 pub(crate) struct Backlog {
     pub(crate) position: Position,
-    /// By the timestamp of the first record. It is 0 if only the markers of transactions are left.
+    /// By the timestamp of the first record. It is 0 if only markers and aborted records are left.
     pub(crate) age_ms: Option<i64>,
-    /// True if the age is unknown because this user may not read the topic.
-    pub(crate) is_denied: bool,
+    /// Why the age is unknown, unless the time for asking was used up.
+    pub(crate) error: Option<ClusterError>,
     /// For how long the offset has not moved although the group had members. Apache Kafka does not tell.
     pub(crate) standing_ms: Option<i64>,
+    /// If the group keeps restarting, how long ago its last runs began.
+    pub(crate) retried_ms: Option<i64>,
     /// The client id and the host of the member that has the partition.
     pub(crate) owner: Option<(String, String)>,
 }
@@ -62,24 +64,31 @@ impl Backlogs {
     }
 }
 
-pub(super) async fn ask(cluster: &Cluster, metadata: &Metadata, lags: &[GroupLag], now_ms: i64) -> Backlogs {
-    let standing_ms = |it: &Position| {
+/// The positions with unread records, in the order in which their ages are asked. One overdue offset of each
+/// group comes first, so that a group with many partitions hides no other.
+pub(crate) fn by_urgency(lags: &[GroupLag], now_ms: i64) -> Vec<(&GroupLag, &Position)> {
+    let stands_for = |it: &Position, ms: i64| {
         it.unchanged_since_ms
-            .map(|since_ms| now_ms.saturating_sub(since_ms))
+            .is_some_and(|since_ms| since_ms <= now_ms - ms)
     };
     let mut waiting = Vec::new();
     for group in lags {
-        waiting.extend(
-            group
-                .positions
-                .iter()
-                .filter(|it| it.lag() > 0)
-                .map(|it| (group, it)),
-        );
+        let unread = group.positions.iter().filter(|it| it.lag() > 0);
+        let overdue = unread.clone().filter(|it| stands_for(it, PATIENCE_MS));
+        let worst = overdue.max_by_key(|it| it.lag());
+        waiting.extend(unread.map(|it| (worst == Some(it), group, it)));
     }
     // A lag of 1 is most often a transaction's marker, at which an idle group stands for ever.
-    waiting
-        .stable_sort_by_key(|(_, it)| Reverse((it.lag() > 1, standing_ms(it) >= Some(BEHIND_MS), it.lag())));
+    waiting.stable_sort_by_key(|(is_worst, _, it)| {
+        let standing = [PATIENCE_MS, BEHIND_MS].map(|ms| stands_for(it, ms));
+        Reverse((*is_worst, it.lag() > 1, standing, it.lag()))
+    });
+    waiting.into_iter().map(|(_, group, it)| (group, it)).collect()
+}
+
+pub(super) async fn ask(cluster: &Cluster, metadata: &Metadata, lags: &[GroupLag], now_ms: i64) -> Backlogs {
+    let ago = |time_ms: i64| now_ms.saturating_sub(time_ms);
+    let waiting = by_urgency(lags, now_ms);
     let positions = Vec::from_iter(waiting.iter().map(|(_, position)| *position));
     let (ages, limits_by_topic) = tokio::join!(
         cluster.unread_ages(metadata, &positions, now_ms, AGES_TIME_MAX),
@@ -92,9 +101,10 @@ pub(super) async fn ask(cluster: &Cluster, metadata: &Metadata, lags: &[GroupLag
     for ((group, position), age) in waiting.into_iter().zip(ages) {
         let backlog = Backlog {
             position: position.clone(),
-            is_denied: matches!(&age, Some(Err(error)) if error.code() == ErrorCode::TopicAuthorizationFailed),
+            error: age.clone().and_then(Result::err),
             age_ms: age.and_then(Result::ok),
-            standing_ms: standing_ms(position),
+            standing_ms: position.unchanged_since_ms.map(ago),
+            retried_ms: position.retried_since_ms.map(ago),
             owner: None,
         };
         backlogs

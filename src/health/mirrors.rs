@@ -28,6 +28,8 @@ pub struct Mirrors {
     pub(super) sealed_ms: Option<i64>,
     /// For each topic that was promoted within a day, the groups that have got no position on it.
     pub(super) unplaced_groups: BTreeMap<String, BTreeSet<String>>,
+    /// Those of these groups whose offsets could not be read, so that they may have positions after all.
+    pub(super) unread_groups: BTreeSet<String>,
     pub(super) now_ms: i64,
 }
 
@@ -200,9 +202,14 @@ impl Mirrors {
         let groups = Vec::from_iter(owed.keys().cloned());
         for (group, offsets) in cluster.offsets_of_groups(&groups).await {
             let mut lacking = owed.remove(&group).unwrap_or_default();
-            for (name, _) in offsets.unwrap_or_default() {
-                lacking.remove(&name);
+            let mut is_unread = offsets.is_err();
+            for (name, offset) in offsets.unwrap_or_default() {
+                match offset {
+                    Ok(_) => _ = lacking.remove(&name),
+                    Err(_) => is_unread |= lacking.contains(&name),
+                }
             }
+            self.unread_groups.extend(is_unread.then(|| group.clone()));
             for name in lacking {
                 self.unplaced_groups
                     .entry(name.topic.to_string())

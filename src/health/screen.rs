@@ -262,19 +262,15 @@ fn partitions(overview: &Overview) -> Option<Section> {
 fn groups(overview: &Overview) -> Option<Section> {
     let groups = overview.groups.as_ref()?;
     let lagging = groups.iter().filter(|group| group.lag > 0);
-    // A healthy group has unread records between two commits. One whose records have no known age counts.
+    // A healthy group has unread records between two commits. The first number is that of the rows.
     let backlogs = &overview.backlogs;
     let keeping_up = lagging
         .clone()
         .filter(|it| backlogs.partitions_without_age(it) == 0 && backlogs.lag_ms(it) < Some(BEHIND_MS))
         .count();
-    let mut heading = format!(
-        "{} of {} lagging",
-        lagging.clone().count() - keeping_up,
-        groups.len()
-    );
+    let mut heading = format!("{} of {} lagging", lagging.clone().count(), groups.len());
     if keeping_up > 0 {
-        heading.push_str(&format!(", and {keeping_up} less than a minute behind"));
+        heading.push_str(&format!(", {keeping_up} of them by less than a minute"));
     }
     let rows = lagging.map(|it| {
         // A plus says that the lag may be higher, because the end of some partition is unknown.

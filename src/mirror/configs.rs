@@ -12,6 +12,7 @@ use kavka_cluster_client::mirror_state::{Change, Phase, State, TopicEntry};
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult};
 use kavka_concepts::ConfigResource;
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
+use kavka_config::protected_topics::PROTECTED_TOPICS;
 use kavka_protocol::ErrorCode;
 
 pub(crate) const POLICY: &str = "cleanup.policy";
@@ -82,6 +83,25 @@ pub(crate) fn is_refusal(error: &ClusterError) -> bool {
     )
 }
 
+/// Other refusals have the same error code, so only the message tells them apart.
+pub(crate) fn is_protection(error: &ClusterError) -> bool {
+    error.code() == ErrorCode::PolicyViolation && error.to_string().contains(PROTECTED_TOPICS)
+}
+
+/// A protected topic keeps the value in force, because it could never get rid of a stand-in again.
+fn kept_in_force(key: &str, found: &Values, wanted: &Values) -> Values {
+    let mut kept = Values::from_iter(found.get(key).map(|value| (key.to_owned(), value.clone())));
+    // The retention of a source that only compacts is idle there, but would delete under the copy's policy.
+    if key == POLICY && wanted.get(POLICY).is_some_and(|it| !it.contains("delete")) {
+        kept.extend(retention::KEYS.map(|key| (key.to_owned(), OFF.to_owned())));
+    }
+    kept
+}
+
+fn listed(values: &Values) -> String {
+    Vec::from_iter(values.iter().map(|(key, value)| format!("{key}={value}"))).join(", ")
+}
+
 /// Replaces the spellings of other vendors by Kafka's.
 pub(crate) fn translate(values: &mut Values) {
     // The destination's default would delete tombstones that the source keeps for ever.
@@ -110,8 +130,8 @@ fn stand_ins(key: &str) -> Values {
 }
 
 pub(crate) fn about_refusal(topic: &str, key: &str, error: &ClusterError) -> String {
-    let stand_ins = Vec::from_iter(stand_ins(key).iter().map(|(key, value)| format!("{key}={value}")));
-    match stand_ins.join(", ").as_str() {
+    match listed(&stand_ins(key)).as_str() {
+        _ if is_protection(error) => format!("{topic} keeps its {key}: {error}"),
         "" => format!("{key} is left out for {topic}: {error}"),
         list => format!("{topic} gets {list}, which deletes nothing, because its {key} is refused: {error}"),
     }
@@ -307,9 +327,16 @@ impl Mirror {
                 if own.contains_key(&key) {
                     result = Err(about(&name, &error)).at_destination();
                 } else if let Some(configs) = wanted.get_mut(&name) {
-                    judgement.add(Kind::Replaced, Part::Configs, about_refusal(&name, &key, &error));
+                    let (instead, sentence) = if is_protection(&error) {
+                        let kept = kept_in_force(&key, &found[&name], &configs.values);
+                        let sentence = format!("{name} keeps {}: {error}", listed(&kept));
+                        (kept, sentence)
+                    } else {
+                        (stand_ins(&key), about_refusal(&name, &key, &error))
+                    };
+                    judgement.add(Kind::Replaced, Part::Configs, sentence);
                     configs.values.remove(&key);
-                    configs.values.extend(stand_ins(&key));
+                    configs.values.extend(instead);
                 }
             }
         }

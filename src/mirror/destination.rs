@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::configs::{Values, is_refusal};
+use crate::configs::{Values, is_marked, is_protection, is_refusal};
 use crate::error::{At, refuse};
 use crate::reading::{Place, about};
 use crate::{MirrorError, MirrorResult};
@@ -197,7 +197,8 @@ impl Destination {
         Ok(failures.collect())
     }
 
-    /// Sets the configs of topics. A value that is refused holds up no other.
+    /// Sets the configs of topics. A value that is refused holds up no other, except the mark on a protected
+    /// topic: that topic would get the retention of a copy, and could not return to its own.
     pub async fn set_configs(&self, wanted: &BTreeMap<String, Values>) -> MirrorResult<Unset> {
         let attempt = async |is_wanted: &dyn Fn(&str, &str) -> bool| {
             let mut changes = BTreeMap::<_, Vec<_>>::new();
@@ -216,7 +217,9 @@ impl Destination {
             let errors = results
                 .into_iter()
                 .filter_map(|(topic, it)| Some((topic.name.to_string(), it.err()?)));
-            MirrorResult::Ok(errors.partition::<BTreeMap<_, _>, _>(|(_, error)| is_refusal(error)))
+            MirrorResult::Ok(errors.partition::<BTreeMap<_, _>, _>(|(name, error)| {
+                is_refusal(error) && !(is_protection(error) && wanted.get(name).is_some_and(is_marked))
+            }))
         };
         let ((odd, mut errors), mut unset) = (attempt(&|_, _| true).await?, Unset::default());
         for key in BTreeSet::from_iter(odd.keys().flat_map(|name| wanted[name].keys())) {

@@ -95,8 +95,6 @@ pub(crate) struct ReplicationContext {
     pub check_list: CheckList,
     /// The directories in which the last check has found a write that hangs, and since when it does.
     pub stalled_dirs: Mutex<BTreeMap<Arc<Path>, i64>>,
-    /// When each topic was deleted in which the cluster keeps its own state.
-    pub deleted_internal_topics: Mutex<BTreeMap<Arc<str>, i64>>,
     pub leader_throttle: Mutex<ReplicationThrottle>,
     pub follower_throttle: Mutex<ReplicationThrottle>,
     /// What heartbeats tell the controller about the logs of partitions that have no leader.
@@ -137,7 +135,6 @@ impl ReplicationContext {
             check_requested: Notify::new(),
             check_list: CheckList::default(),
             stalled_dirs: Mutex::default(),
-            deleted_internal_topics: Mutex::default(),
             leader_throttle: throttle(),
             follower_throttle: throttle(),
             log_reports: Arc::default(),

@@ -19,7 +19,6 @@ use kavka_protocol::internal_topics::is_internal;
 const LOG_PATIENCE: Duration = Duration::from_millis(20);
 /// Once the look at all logs has taken this long, none is waited for any more. Their disk may have stalled.
 const ALL_LOGS_PATIENCE_MS: i64 = 100;
-const DELETION_SHOWN_MS: i64 = 86_400_000;
 
 impl ReplicaManager {
     pub(super) fn note_stalled_dirs(&self, stalled: &BTreeSet<Arc<Path>>) {
@@ -39,19 +38,13 @@ impl ReplicaManager {
     pub(super) fn note_deleted_internal_topics(&self, delta: &MetadataDelta) {
         for topic in delta.topics_delta().deleted_topics() {
             if is_internal(&topic.name) || ["_schemas", MIRROR_STATE_TOPIC].contains(&&*topic.name) {
-                let mut deleted = self.context.deleted_internal_topics.lock();
-                deleted.insert(topic.name.clone(), self.context.now_ms());
+                self.log_manager().note_deleted_internal_topic(&topic.name);
             }
         }
     }
 
     pub fn add_troubles(&self, list: &mut TroubleList) {
-        for (topic, since_ms) in &*self.context.deleted_internal_topics.lock() {
-            if list.monotonic_ms - since_ms < DELETION_SHOWN_MS {
-                let topic = topic.to_string();
-                list.add(Some(*since_ms), TroubleKind::InternalTopicDeleted { topic });
-            }
-        }
+        self.log_manager().add_deleted_internal_topics(list);
         for (dir, since_ms) in &*self.context.stalled_dirs.lock() {
             list.add(Some(*since_ms), TroubleKind::DiskStalled { path: label_of(dir) });
         }

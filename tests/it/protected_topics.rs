@@ -5,6 +5,7 @@ use kavka::protocol::messages::alter_configs_request::{AlterConfigsResource, Alt
 use kavka::protocol::messages::delete_topics_request::DeleteTopicState;
 use kavka::protocol::messages::{AlterConfigsRequest, DeleteTopicsRequest};
 
+use crate::copy_append::MARKED;
 use crate::diagnosis::Operator;
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
@@ -246,6 +247,90 @@ fn retention_and_a_mirror_go_on_although_all_topics_are_protected() {
     wait_until("the copy follows its source", || has_lost_record(&node, "orders"));
     mirror.expect("promote --topics orders", 0, &[]);
     assert!(allowed(&node, "configs --describe --topic orders").contains("retention.ms=3600000"));
+}
+
+#[test]
+fn removing_the_mark_may_set_a_retention_and_do_no_other_harm() {
+    let node = Node::start(&[(KEY, "copy")]);
+    let mut client = Client::connect(node.address());
+    let stamped = ("message.timestamp.type", "LogAppendTime");
+    topic::create(&mut client, "copy", 1, &[MARKED, ("retention.ms", "-1"), stamped]);
+    let emptied = AlterConfigsResource::default()
+        .with_resource_type(2)
+        .with_resource_name("copy".into());
+    let response = client.call(2, &AlterConfigsRequest::default().with_resources(vec![emptied]));
+    assert_eq!(
+        response.responses[0].error_code,
+        ErrorCode::PolicyViolation.code()
+    );
+    let unmark = "configs --alter --topic copy --delete-config max.message.bytes";
+    refused(&node, &format!("{unmark},retention.ms"), "begin to lose");
+    refused(
+        &node,
+        &format!("{unmark} --add-config cleanup.policy=compact"),
+        "become compacted",
+    );
+    allowed(
+        &node,
+        &format!("{unmark} --add-config retention.ms=5000,retention.bytes=5000"),
+    );
+
+    let by_producers = "configs --alter --topic copy --add-config message.timestamp.type=CreateTime";
+    refused(&node, by_producers, "old timestamps");
+    allowed(&node, &format!("{by_producers},retention.ms=-1"));
+}
+
+#[test]
+fn mirror_leaves_a_protected_topic_as_it_is_and_says_how_to_lift_that() {
+    let (source, node) = (Node::start(&[]), Node::start(&[(KEY, "*")]));
+    let has = |node: &Node, name: &str, config: &str| {
+        let printed = tool::run(node.address(), &format!("configs --describe --topic {name}"));
+        printed.stdout.contains(&format!(" {config} "))
+    };
+    create_with_record(&source, "orders", &[("retention.ms", "3600000")]);
+    let compacted = [("cleanup.policy", "compact"), ("min.compaction.lag.ms", "9")];
+    topic::create(&mut Client::connect(source.address()), "keys", 1, &compacted);
+    let mut mirror = MirrorFile::new(&source, &node, "");
+    mirror.start("run");
+    wait_until("the record is copied", || {
+        tool::run(node.address(), "get-offsets --topic orders")
+            .stdout
+            .contains("orders:0:1")
+    });
+    allowed(
+        &source,
+        "configs --alter --topic keys --add-config min.compaction.lag.ms=1",
+    );
+    allowed(
+        &source,
+        "configs --alter --topic orders --add-config cleanup.policy=compact",
+    );
+    // A copier compares the configs at its start, and then only rarely.
+    mirror.kill();
+    mirror.start("run");
+    mirror.wait_for("keys keeps min.compaction.lag.ms=9: The topic keys is protected");
+    mirror.expect(
+        "promote --topics orders|keys",
+        0,
+        &["orders keeps cleanup.policy=delete"],
+    );
+    assert!(has(&node, "keys", "min.compaction.lag.ms=9"));
+    assert!(
+        has(&node, "orders", "retention.ms=-1"),
+        "its source deletes nothing by time"
+    );
+
+    mirror.kill();
+    allowed(&source, &format!("{DEFAULTS} --add-config {KEY}=orders"));
+    mirror.start("reverse");
+    mirror.wait_for("take orders out of kavka.protected.topics");
+    assert!(has(&source, "orders", "retention.ms=3600000"));
+    allowed(&source, &format!("{DEFAULTS} --delete-config {KEY}"));
+    mirror.kill();
+    mirror.start("reverse");
+    wait_until("it is taken back", || {
+        has(&source, "orders", "max.message.bytes=27")
+    });
 }
 
 #[test]

@@ -105,6 +105,50 @@ fn group_that_commits_one_offset_again_and_again_stands_still_until_it_moves() {
 }
 
 #[test]
+fn lone_consumer_that_keeps_restarting_is_named_between_its_runs() {
+    let node = Node::start(&[]);
+    let mut client = Client::connect(node.address());
+    find_coordinator(&mut client, "billing");
+    for name in ["former", "orders"] {
+        topic::create(&mut client, name, 1, &[]);
+        produce_at(&mut client, name, topic::now_ms() - HOUR_MS, 5);
+        commit(&mut client, "billing", name, &[(0, 3)]);
+    }
+    let leave = ConsumerGroupHeartbeatRequest::default()
+        .with_group_id(group("billing"))
+        .with_member_id("only".into())
+        .with_member_epoch(-1);
+    for _ in 0..4 {
+        member(&node)(3);
+        assert_eq!(client.call(1, &leave).error_code, 0);
+    }
+    let operator = Operator::at(&node).with_flags("--patience 1");
+    operator.sees(
+        "group_stands_still",
+        "billing keeps restarting, and stands still in orders-0.",
+    );
+}
+
+#[test]
+fn group_before_a_record_without_a_usable_timestamp_is_not_called_well() {
+    let node = Node::start(&[]);
+    let mut client = Client::connect(node.address());
+    find_coordinator(&mut client, "billing");
+    topic::create(&mut client, "orders", 1, &[]);
+    let (commit_as_member, operator) = (member(&node), Operator::at(&node).with_flags("--patience 1"));
+    for (offset, time_ms) in [(0, -1), (1, topic::now_ms() + HOUR_MS / 2)] {
+        produce_at(&mut client, "orders", time_ms, 1);
+        commit_as_member(offset);
+        assert_eq!(
+            operator
+                .sees("unseen", "no timestamp, or one in the future")
+                .exit_code,
+            0
+        );
+    }
+}
+
+#[test]
 fn group_is_warned_before_retention_reaches_its_records_by_time_or_by_size() {
     let node = Node::start(&[]);
     let (mut client, operator) = (Client::connect(node.address()), Operator::at(&node));
@@ -124,7 +168,7 @@ fn group_is_warned_before_retention_reaches_its_records_by_time_or_by_size() {
         operator.follows(&finding, "keep the records");
     }
     operator.sees_it_go("group_near_retention");
-    let heading = "Groups: 2 of 3 lagging, and 1 less than a minute behind";
+    let heading = "Groups: 3 of 3 lagging, 1 of them by less than a minute";
     wait_until(heading, || operator.status("").1.contains(heading));
 }
 
@@ -183,7 +227,7 @@ fn partitions_of_a_broker_that_only_turns_the_tool_away_are_not_offline() {
 
 #[test]
 fn deleted_state_of_the_cluster_is_told_also_after_its_topic_is_back() {
-    let (node, port) = node_with_registry(&[]);
+    let (mut node, port) = node_with_registry(&[]);
     let (mut client, operator, mut registry) = (
         Client::connect(node.address()),
         Operator::at(&node),
@@ -204,5 +248,8 @@ fn deleted_state_of_the_cluster_is_told_also_after_its_topic_is_back() {
         "the advice relies on this"
     );
     topic::create(&mut client, "_schemas", 1, &[("cleanup.policy", "compact")]);
+    operator.sees("internal_topic_deleted", "It was created again");
+    node.terminate();
+    node.start_again();
     operator.sees("internal_topic_deleted", "It was created again");
 }

@@ -12,7 +12,7 @@ use crate::coordinators::FIRST_OFFSET_FETCH_WITH_MANY_GROUPS;
 use crate::{ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Node, Route, check};
 use kavka_collections::stable_sort::{CollectByInsert, StableSort};
 use kavka_concepts::TopicPartition;
-use kavka_concepts::node_report::{NodeReport, unchanged_since_in};
+use kavka_concepts::node_report::{NodeReport, retried_since_in, unchanged_since_in};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::list_groups_response::ListedGroup;
 use kavka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
@@ -44,6 +44,7 @@ struct Commit {
     partition: TopicPartition,
     offset: i64,
     unchanged_since_ms: Option<i64>,
+    retried_since_ms: Option<i64>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -66,6 +67,8 @@ pub struct Position {
     pub committed: i64,
     /// Only kavka tells it, and only while members of the group subscribe to the topic.
     pub unchanged_since_ms: Option<i64>,
+    /// If the group keeps restarting, when its last runs began. Then both times are told between runs too.
+    pub retried_since_ms: Option<i64>,
     log: Range<i64>,
 }
 
@@ -75,6 +78,7 @@ impl Position {
             partition: partition.clone(),
             committed,
             unchanged_since_ms: None,
+            retried_since_ms: None,
             log: log.clone(),
         }
     }
@@ -268,6 +272,7 @@ fn commits_in(group: &OffsetFetchResponseGroup) -> Vec<Commit> {
                     partition,
                     offset: answer.committed_offset,
                     unchanged_since_ms: unchanged_since_in(&answer.unknown_tagged_fields),
+                    retried_since_ms: retried_since_in(&answer.unknown_tagged_fields),
                 });
             }
         }
@@ -303,6 +308,7 @@ impl GroupCommits {
             };
             let mut position = Position::new(partition, commit.offset, &(*start..*end));
             position.unchanged_since_ms = commit.unchanged_since_ms;
+            position.retried_since_ms = commit.retried_since_ms;
             group.positions.push(position);
         }
         group.lag = unread_records(&group.positions);

@@ -10,11 +10,13 @@ use futures_util::stream::{self, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
 use super::lag::Position;
+use super::offsets::IsolationLevel;
 use crate::{ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Route, check};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::FetchRequest;
 use kavka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kavka_protocol::messages::fetch_response::AbortedTransaction;
 use kavka_record::{BatchHeader, RecordError, records_of_bounded};
 
 const ANY_VERSION: i16 = i16::MAX;
@@ -22,6 +24,10 @@ const TIME_MAX: Duration = Duration::from_millis(600);
 const FETCHED_BYTES_MAX: usize = 16 << 20;
 const INFLATED_BYTES_MAX: usize = 8 << 20;
 const FETCHES_IN_FLIGHT: usize = 4;
+/// A producer's clock may be this far ahead. A later timestamp says nothing about a record's age.
+const AHEAD_MS_MAX: i64 = 60_000;
+
+type BatchWithAborts = (Bytes, Vec<AbortedTransaction>);
 
 /// The searches of all partitions share one budget.
 struct SearchBudget {
@@ -47,7 +53,7 @@ impl SearchBudget {
 #[derive(Debug, PartialEq, Eq)]
 enum Finding {
     Time(i64),
-    /// The batch is a transaction's marker, or compaction has taken its records. The next batch begins here.
+    /// The batch is a marker or aborted, or compaction has taken its records. The next batch begins here.
     Next(i64),
 }
 
@@ -59,8 +65,8 @@ enum SearchEnd {
 }
 
 impl Cluster {
-    /// The timestamp of the first record in each range, or `None` if it holds only markers. A partition is
-    /// left out if `TIME_MAX` or `FETCHED_BYTES_MAX` is used up before its search ends.
+    /// The timestamp of the first record in each range, or `None` if all are markers or aborted. A
+    /// partition is left out if `TIME_MAX` or `FETCHED_BYTES_MAX` is used up before its search ends.
     pub async fn first_record_times(
         &self,
         metadata: &Metadata,
@@ -86,7 +92,7 @@ impl Cluster {
     }
 
     /// The age in milliseconds of the first unread record at each position, or 0 if none is left. It is
-    /// `None` if the record has no timestamp, or if the budget was used up by the positions before it.
+    /// `None` if the budget was used up by the positions before it.
     pub async fn unread_ages(
         &self,
         metadata: &Metadata,
@@ -101,22 +107,23 @@ impl Cluster {
             .iter()
             .filter(|place| seen.insert(*place))
             .map(|place| async move {
-                let age = match self
-                    .first_record_time(metadata, place.0, place.1.clone(), budget)
-                    .await
-                {
-                    Ok(SearchEnd::Time(time_ms @ 0..)) => Some(Ok(now_ms.saturating_sub(time_ms).max(0))),
-                    Ok(SearchEnd::NoRecord) => Some(Ok(0)),
-                    Ok(SearchEnd::Time(_) | SearchEnd::BudgetUsedUp) => None,
-                    Err(error) => Some(Err(error)),
-                };
-                (place, age)
+                let search = self.first_record_time(metadata, place.0, place.1.clone(), budget);
+                (place, search.await)
             });
-        let ages: HashMap<_, _> = stream::iter(searches)
+        let ends: HashMap<_, _> = stream::iter(searches)
             .buffer_unordered(FETCHES_IN_FLIGHT)
             .collect()
             .await;
-        places.iter().map(|place| ages.get(place)?.clone()).collect()
+        let ages = positions
+            .iter()
+            .zip(&places)
+            .map(|(position, place)| match ends.get(place)? {
+                Ok(SearchEnd::Time(time_ms)) => Some(age_at(position, *time_ms, now_ms)),
+                Ok(SearchEnd::NoRecord) => Some(Ok(0)),
+                Ok(SearchEnd::BudgetUsedUp) => None,
+                Err(error) => Some(Err(error.clone())),
+            });
+        ages.collect()
     }
 
     /// Goes through `range` batch by batch.
@@ -131,15 +138,15 @@ impl Cluster {
             if budget.is_used_up() {
                 return Ok(SearchEnd::BudgetUsedUp);
             }
-            let fetch = self.fetch_batch(metadata, partition, range.start);
+            let fetch = self.fetch_batch_with_aborts(metadata, partition, range.start);
             let Ok(fetched) = timeout_at(budget.deadline, fetch).await else {
                 return Ok(SearchEnd::BudgetUsedUp);
             };
-            let bytes = fetched?;
+            let (bytes, aborted) = fetched?;
             budget
                 .bytes_left
                 .set(budget.bytes_left.get().saturating_sub(bytes.len()));
-            match look_into(&bytes, range.start) {
+            match look_into(&bytes, &aborted, range.start) {
                 Ok(Finding::Time(time_ms)) => return Ok(SearchEnd::Time(time_ms)),
                 // The search moves on by at least one offset, whatever the batch says.
                 Ok(Finding::Next(offset)) => range.start = offset.max(range.start + 1),
@@ -149,14 +156,42 @@ impl Cluster {
         Ok(SearchEnd::NoRecord)
     }
 
-    /// Fetches only the batch at `offset`, by asking for one byte. A broker sends the first batch of a
-    /// response whole, whatever the limit, so each partition needs a fetch of its own.
+    /// Only a fetch of committed records names the aborted transactions, but it stops at an open one.
+    async fn fetch_batch_with_aborts(
+        &self,
+        metadata: &Metadata,
+        partition: &TopicPartition,
+        offset: i64,
+    ) -> ClusterResult<BatchWithAborts> {
+        match self
+            .fetch_at(metadata, partition, offset, IsolationLevel::ReadCommitted)
+            .await?
+        {
+            Some(fetched) => Ok(fetched),
+            None => Ok((self.fetch_batch(metadata, partition, offset).await?, Vec::new())),
+        }
+    }
+
     pub(super) async fn fetch_batch(
         &self,
         metadata: &Metadata,
         partition: &TopicPartition,
         offset: i64,
     ) -> ClusterResult<Bytes> {
+        let fetch = self.fetch_at(metadata, partition, offset, IsolationLevel::ReadUncommitted);
+        let (bytes, _) = fetch.await?.ok_or_else(|| ClusterError::left_out(partition))?;
+        Ok(bytes)
+    }
+
+    /// Fetches only the batch at `offset`, by asking for one byte. A broker sends the first batch of a
+    /// response whole, whatever the limit, so each partition needs a fetch of its own.
+    async fn fetch_at(
+        &self,
+        metadata: &Metadata,
+        partition: &TopicPartition,
+        offset: i64,
+        isolation_level: IsolationLevel,
+    ) -> ClusterResult<Option<BatchWithAborts>> {
         let leader = metadata
             .partition(partition)?
             .leader
@@ -168,7 +203,10 @@ impl Cluster {
         let topic = FetchTopic::default()
             .with_topic_id(metadata.topic(&partition.topic)?.id)
             .with_partitions(vec![wanted]);
-        let request = FetchRequest::default().with_max_bytes(1).with_topics(vec![topic]);
+        let request = FetchRequest::default()
+            .with_isolation_level(isolation_level as i8)
+            .with_max_bytes(1)
+            .with_topics(vec![topic]);
         let response = self
             .send_once(ANY_VERSION, Route::Node(leader), |_| request)
             .await?;
@@ -181,13 +219,27 @@ impl Cluster {
         let answer = answer.ok_or_else(|| ClusterError::left_out(partition))?;
         check(answer.error_code, None)?;
         let records = answer.records.filter(|bytes| !bytes.is_empty());
-        records.ok_or_else(|| ClusterError::left_out(partition))
+        Ok(records.map(|bytes| (bytes, answer.aborted_transactions.unwrap_or_default())))
     }
 }
 
-fn look_into(bytes: &Bytes, offset: i64) -> Result<Finding, RecordError> {
+/// A record from the future counts as new, except where that could hide a standstill.
+fn age_at(position: &Position, time_ms: i64, now_ms: i64) -> ClusterResult<i64> {
+    let is_ahead = time_ms > now_ms.saturating_add(AHEAD_MS_MAX);
+    if time_ms < 0 || (is_ahead && position.unchanged_since_ms.is_some()) {
+        let cause = "A record has no timestamp, or one in the future.";
+        return Err(ClusterError::Invalid(cause.to_owned()));
+    }
+    Ok(now_ms.saturating_sub(time_ms).max(0))
+}
+
+fn look_into(bytes: &Bytes, aborted: &[AbortedTransaction], offset: i64) -> Result<Finding, RecordError> {
     let header = BatchHeader::parse(bytes)?;
-    if !header.is_control() {
+    let covers = |it: &AbortedTransaction| {
+        it.producer_id.0 == header.producer_id && it.first_offset <= header.base_offset
+    };
+    let is_aborted = header.is_transactional() && aborted.iter().any(covers);
+    if !header.is_control() && !is_aborted {
         let batch = bytes.slice(..header.size_in_bytes().min(bytes.len()));
         for record in records_of_bounded(&batch, INFLATED_BYTES_MAX)? {
             let record = record?;
@@ -212,7 +264,7 @@ mod record_times_test {
         }
         let batch = builder.build().unwrap();
         assert_eq!(
-            [0, 1, 3, 4].map(|offset| look_into(&batch, offset).unwrap()),
+            [0, 1, 3, 4].map(|offset| look_into(&batch, &[], offset).unwrap()),
             [
                 Finding::Time(100),
                 Finding::Time(300),

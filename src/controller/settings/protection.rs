@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::configs::{ResourceAlteration, configs_after};
+use super::configs::{AlterOperation, ResourceAlteration, ResourceChanges, configs_after};
 use kavka_concepts::copy_append::{MARK, MARK_KEY, MIRROR_STATE_TOPIC};
 use kavka_config::definition::topic_synonyms;
 use kavka_config::protected_topics::ProtectedTopics;
@@ -79,12 +79,13 @@ impl<'a> ProtectionCheck<'a> {
             return Ok(());
         }
         let altered = configs_after(self.stored(resource), alteration)?;
-        let before_and_after = |of: &ConfigResource| {
-            let before = self.stored(of);
-            [
-                before.clone(),
-                if of == resource { altered.clone() } else { before },
-            ]
+        let mut baseline = self.stored(resource);
+        if is_marked(&baseline) && !is_marked(&altered) && &*resource.name != MIRROR_STATE_TOPIC {
+            baseline.extend(retention_of_opened_copy(&alteration.changes));
+        }
+        let before_and_after = |of: &ConfigResource| match of == resource {
+            true => [baseline.clone(), altered.clone()],
+            false => [self.stored(of), self.stored(of)],
         };
         // Many topics have equal configs, and one of them stands for all.
         let mut overrides = BTreeMap::new();
@@ -107,7 +108,7 @@ impl<'a> ProtectionCheck<'a> {
             }
             for (configs, topic) in &overrides {
                 let sides = [0, 1].map(|time| (&self.defaults[&levels[time]], &configs[time]));
-                if let Some(harm) = self.harm(topic, sides) {
+                if let Some(harm) = self.harm(sides) {
                     let message = self.protected.refusal(topic, &harm);
                     return Err(ApiError::new(ErrorCode::PolicyViolation, message));
                 }
@@ -139,27 +140,47 @@ impl<'a> ProtectionCheck<'a> {
 
     /// `sides` has a broker's defaults and the topic's own configs, before and after. The result completes
     /// the sentence "It cannot ...".
-    fn harm(&self, topic: &str, sides: [(&KafkaConfig, &Configs); 2]) -> Option<String> {
+    fn harm(&self, sides: [(&KafkaConfig, &Configs); 2]) -> Option<String> {
         if sides.map(|(_, own)| is_tiered(own)) == [true, false] {
             return Some("give up its records in tiered storage".to_owned());
         }
-        match sides.map(|(_, own)| own.get(MARK_KEY).is_some_and(|it| it.trim().parse() == Ok(MARK))) {
-            [false, true] => return Some(format!("get the mark of a mirror, {MARK_KEY}={MARK}")),
-            // A copy has no retention until a promotion or a restore opens it, with the one of its source.
-            [true, false] if topic != MIRROR_STATE_TOPIC => return None,
-            _ => {}
+        if sides.map(|(_, own)| is_marked(own)) == [false, true] {
+            return Some(format!("get the mark of a mirror, {MARK_KEY}={MARK}"));
         }
         let [before, after] = sides.map(|(defaults, own)| LogConfig::from_overrides(defaults, own).ok());
         let harm = harm_between(&before?, &after?);
         if harm.is_some() || self.knows_broker_file {
             return harm;
         }
-        let mut keys = LIMITS.iter().map(|(key, _)| *key).chain(["cleanup.policy"]);
+        let mut keys = LIMITS
+            .iter()
+            .map(|(key, _)| *key)
+            .chain(["cleanup.policy", "message.timestamp.type"]);
         let key = keys.find(|key| stored_value(key, sides[0]) != stored_value(key, sides[1]))?;
         Some(format!(
             "get another {key} from a request that bypasses the brokers, whose defaults a controller does not know"
         ))
     }
+}
+
+fn is_marked(configs: &Configs) -> bool {
+    configs
+        .get(MARK_KEY)
+        .is_some_and(|it| it.trim().parse() == Ok(MARK))
+}
+
+/// A copy has no retention until a promotion or a restore removes its mark, and sets that of its source in
+/// the same incremental request. These values are judged as if the topic had them already.
+fn retention_of_opened_copy(changes: &ResourceChanges) -> Configs {
+    let ResourceChanges::Incremental(changes) = changes else {
+        return Configs::new();
+    };
+    changes
+        .iter()
+        .filter(|it| it.operation == AlterOperation::Set)
+        .filter(|it| ["retention.ms", "retention.bytes"].contains(&it.name.as_str()))
+        .filter_map(|it| Some((it.name.clone(), it.value.clone()?)))
+        .collect()
 }
 
 fn only_of_logs(mut configs: Configs) -> Configs {
@@ -178,6 +199,12 @@ fn stored_value<'a>(key: &str, (defaults, own): (&'a KafkaConfig, &'a Configs)) 
 fn harm_between(before: &LogConfig, after: &LogConfig) -> Option<String> {
     if after.is_compacted() && !before.is_compacted() {
         return Some("become compacted".to_owned());
+    }
+    let is_stamped_by_broker = [before, after].map(|log| log.message_timestamp_type == "LogAppendTime");
+    if is_stamped_by_broker == [true, false] && retention(after, after.retention_ms).is_some() {
+        return Some(
+            "get message.timestamp.type=CreateTime, with which old timestamps expire at once".to_owned(),
+        );
     }
     LIMITS
         .iter()

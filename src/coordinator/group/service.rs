@@ -27,6 +27,7 @@ use crate::runtime::{
     coordinator_error,
 };
 use crate::topic_partitions::CoordinatorPartitions;
+use kavka_concepts::node_report::NodeReport;
 use kavka_io::clock::Clock;
 use kavka_log::VerificationGuard;
 use kavka_metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
@@ -48,6 +49,7 @@ use kavka_telemetry::warn;
 const LOADS_AT_ONCE: usize = 4;
 
 pub struct GroupCoordinatorService {
+    clock: Arc<dyn Clock>,
     node_id: i32,
     pub(super) streams_counters: StreamsCounters,
     pub(super) config: Arc<GroupConfig>,
@@ -89,12 +91,13 @@ impl GroupCoordinatorService {
         let runtime = CoordinatorRuntime::new(
             runtime_config,
             log,
-            clock,
+            clock.clone(),
             metadata.clone(),
             executor.clone(),
             new_shard,
         );
         Arc::new(Self {
+            clock,
             node_id,
             streams_counters: StreamsCounters::default(),
             partitions: CoordinatorPartitions::new(
@@ -301,8 +304,13 @@ impl GroupCoordinatorService {
             return self.fetch_stable_offsets(partition, request).await;
         }
         let metadata = self.metadata.clone();
+        let asked_ms = NodeReport::is_asked_in(&request.unknown_tagged_fields).then(|| self.clock.now_ms());
         let result = self.runtime.read(partition, move |shard, high_watermark| {
-            shard.fetch_offsets(&request, Some(high_watermark), &metadata.load())
+            let mut result = shard.fetch_offsets(&request, Some(high_watermark), &metadata.load());
+            if let (Ok(response), Some(now_ms)) = (&mut result, asked_ms) {
+                shard.add_standstills(response, now_ms);
+            }
+            result
         });
         match result.await {
             Ok(Ok(response)) => Ok(response),

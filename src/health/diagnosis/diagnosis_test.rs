@@ -6,12 +6,12 @@ use std::process::Command;
 use super::finding::Kind;
 use super::wording::flag;
 use super::*;
-use crate::backlogs::Backlog;
+use crate::backlogs::{Backlog, by_urgency};
 use crate::overview::{
     Broker, BrokerState, OpenTransaction, Partitions, Retention, TransactionOwner, Trouble, Voter,
 };
 use kavka_client::Address;
-use kavka_cluster_client::admin::lag::Position;
+use kavka_cluster_client::admin::lag::{GroupLag, Position};
 use kavka_cluster_client::admin::log_dirs::{LogDir, StoredReplica};
 use kavka_cluster_client::admin::replica_sets::ReplicaSet;
 use kavka_cluster_client::{Node, Partition, Topic};
@@ -542,28 +542,67 @@ fn nodes_that_cannot_protect_are_named_only_if_something_is_protected() {
     );
 }
 
+fn position_with(lag: i64) -> Position {
+    Position::new(&TopicPartition::new("orders", 0), 0, &(0..lag))
+}
+
 #[test]
 fn group_stands_still_only_if_both_its_offset_and_its_next_record_are_old() {
-    let long = Some(PATIENCE_MS);
-    for (standing_ms, age_ms, is_denied, expected) in [
-        (long, long, false, Some(Kind::GroupStandsStill)),
-        (long, Some(0), false, None),
-        (long, Some(4000), false, None),
-        (Some(4000), long, false, None),
-        (None, long, false, None),
-        (long, None, true, Some(Kind::Unseen)),
+    use kavka_protocol::ErrorCode::{KafkaStorageError, TopicAuthorizationFailed};
+    let [short, long, longer] = [4000, PATIENCE_MS, 2 * PATIENCE_MS].map(Some);
+    let [stands, unseen] = [Kind::GroupStandsStill, Kind::Unseen].map(Some);
+    for (lag, standing_ms, age_ms, retried_ms, error, expected) in [
+        (6, long, long, None, None, stands),
+        (6, long, Some(0), None, None, None),
+        (6, long, short, None, None, None),
+        (6, short, long, None, None, None),
+        (6, None, long, None, None, None),
+        (6, longer, longer, longer, None, stands),
+        (6, longer, long, longer, None, None),
+        (6, long, None, None, Some(TopicAuthorizationFailed), unseen),
+        (1, long, None, None, Some(KafkaStorageError), unseen),
+        (6, long, None, None, None, unseen),
+        (1, long, None, None, None, None),
+        (6, short, None, None, None, None),
     ] {
         let mut overview = cluster_of([broker(Vec::new())]);
-        let position = Position::new(&TopicPartition::new("orders", 0), 3, &(0..9));
         let backlog = Backlog {
-            position,
+            position: position_with(lag),
             age_ms,
-            is_denied,
+            error: error.map(Into::into),
             standing_ms,
+            retried_ms,
             owner: None,
         };
         overview.groups = Some(vec![Default::default()]);
         overview.backlogs.by_group.insert(String::new(), vec![backlog]);
         assert_eq!(kinds_of(&overview), expected.as_slice());
+    }
+}
+
+#[test]
+fn each_overdue_group_is_asked_before_any_other() {
+    let groups = [(1, &[900][..]), (0, &[70, 80]), (0, &[1])].map(|(since_ms, lags)| {
+        let mut group = GroupLag::default();
+        group.positions.extend(lags.iter().copied().map(position_with));
+        for position in &mut group.positions {
+            position.unchanged_since_ms = Some(since_ms);
+        }
+        group
+    });
+    let order = by_urgency(&groups, PATIENCE_MS)
+        .into_iter()
+        .map(|(_, it)| it.lag());
+    assert_eq!(Vec::from_iter(order), [80, 1, 70, 900]);
+}
+
+#[test]
+fn older_node_is_said_to_hide_standstill() {
+    for (version, expected) in [("", &[Kind::Unseen][..]), ("9", &[])] {
+        let mut node = broker(Vec::new());
+        node.report.as_mut().unwrap().version = version.to_owned();
+        let mut overview = cluster_of([node]);
+        overview.groups.insert(vec![GroupLag::default()])[0].lag = 5;
+        assert_eq!(kinds_of(&overview), expected);
     }
 }

@@ -28,7 +28,12 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
                 .step("Ask with the version of kavka that the node runs."),
         )
     });
-    let gaps = [unread(case), unseen(case), incomplete(case)];
+    let gaps = [
+        unread(case),
+        unseen(case),
+        incomplete(case),
+        unseen_standstill(case),
+    ];
     unknown.chain(gaps.into_iter().flatten()).collect()
 }
 
@@ -38,6 +43,27 @@ fn incomplete(case: &Case<'_>) -> Option<Finding> {
     let effect = "Clients may fail without a finding.";
     let step =
         "Ask as a user who has DescribeConfigs on the cluster. Older versions of kavka do not report these.";
+    Some(Finding::new(Kind::Unseen, Level::Unseen, title, effect).step(step))
+}
+
+/// A node that tells no version does not tell since when an offset stands either.
+fn unseen_standstill(case: &Case<'_>) -> Option<Finding> {
+    case.overview
+        .groups
+        .iter()
+        .flatten()
+        .find(|it| it.lag > 0 && it.state != "Empty")?;
+    let reports = case.overview.brokers.values().filter_map(|it| it.report.as_ref());
+    let old = Vec::from_iter(reports.filter(|it| it.version.is_empty()).map(|it| it.node_id));
+    if old.is_empty() {
+        return None;
+    }
+    let title = format!(
+        "Groups that stand still cannot be seen on {}.",
+        named("broker", old)
+    );
+    let effect = "Older versions of kavka do not tell since when an offset has not moved.";
+    let step = "Run this version of kavka there. Until then, watch whether the lag of a group keeps growing.";
     Some(Finding::new(Kind::Unseen, Level::Unseen, title, effect).step(step))
 }
 

@@ -99,6 +99,7 @@ fn deleted(case: &Case<'_>, topic: &str) -> Option<Finding> {
              registers one; see docs/schema-registry.md.",
         ),
     };
+    let effect = format!("{effect} This is shown for a day, whether or not it is mended.");
     let finding = Finding::new(Kind::InternalTopicDeleted, Level::Advice, title, effect)
         .step(step)
         .step("If it was a mistake, add the topic to kavka.protected.topics. This shows who has deleted it:")

@@ -155,10 +155,15 @@ fn unplaced_groups(all: &Mirrors, mirror: &MirrorSummary<'_>) -> Option<Finding>
         "The promotion of {} has left groups without positions.",
         listed(topics.iter().map(|it| name(it)))
     );
-    let effect = format!(
+    let mut effect = format!(
         "These could skip records: {}.",
         listed(groups.iter().map(|it| name(it)))
     );
+    let unread = groups.iter().filter(|it| all.unread_groups.contains(**it));
+    let unread = listed(unread.map(|it| name(it)));
+    if !unread.is_empty() {
+        effect += &format!(" The offsets of {unread} could not be read, so they may have been set since.");
+    }
     let finding = Finding::new(Kind::PromotionUnfinished, Level::Trouble, title, effect)
         .step("Remove the cause, and run it again before they start, with --force if it had that:")
         .command(command(mirror, "promote", &topics));

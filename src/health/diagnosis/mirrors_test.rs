@@ -185,3 +185,16 @@ fn stopped_topic_gets_harmless_cures_first_and_commands_for_itself_alone() {
         ]
     );
 }
+
+#[test]
+fn group_whose_offsets_cannot_be_read_is_not_said_to_lack_them_for_sure() {
+    let mut all = mirrors(PROMOTED, false, 0);
+    all.unplaced_groups
+        .insert(TOPIC.into(), ["one".into(), "two".into()].into());
+    all.unread_groups.insert("two".into());
+    let effect = &diagnosis(all)[0].effect;
+    assert!(
+        effect.contains("one and two. The offsets of two could not be read"),
+        "{effect}"
+    );
+}

@@ -9,6 +9,7 @@ use super::wording::{flag, listed, name, named, span};
 use crate::backlogs::{BEHIND_MS, Backlog};
 use kavka_cluster_client::admin::lag::GroupLag;
 use kavka_concepts::TopicPartition;
+use kavka_protocol::ErrorCode;
 use kavka_shell::units::bytes;
 
 /// A group is warned when its unread records have used up this share of a retention.
@@ -17,42 +18,64 @@ const RETENTION_SHARE_MAX: f64 = 0.8;
 type Sizes<'a> = BTreeMap<&'a TopicPartition, i64>;
 
 pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
-    let (mut findings, mut hidden, sizes) = (Vec::new(), Vec::new(), sizes(case));
+    let (mut findings, mut hidden, sizes) = (Vec::new(), BTreeMap::<_, Vec<_>>::new(), sizes(case));
     for group in case.overview.groups.iter().flatten() {
         let backlogs = case.overview.backlogs.of(group);
         findings.extend(standing(case, group, backlogs));
         findings.extend(near_retention(case, group, backlogs, &sizes));
-        if backlogs
-            .iter()
-            .any(|it| it.is_denied && case.is_overdue(it.standing_ms))
+        if !backlogs.iter().any(|it| stands_still(case, it))
+            && let Some(step) = backlogs.iter().find_map(|it| step_if_hidden(case, it))
         {
-            hidden.push(name(&group.group_id));
+            hidden.entry(step).or_default().push(name(&group.group_id));
         }
     }
-    if !hidden.is_empty() {
+    for (step, groups) in hidden {
         let title = format!(
             "It cannot be seen for how long records have waited for the {}.",
-            named("group", hidden)
+            named("group", groups)
         );
         let effect = "Some offsets have not moved for a while, so a consumer may be stuck.";
         let finding = Finding::new(Kind::Unseen, Level::Unseen, title, effect);
-        findings.push(finding.step("Ask as a user who has Read on their topics."));
+        findings.push(finding.step(step));
     }
     findings
 }
 
+/// What to do about an overdue offset whose record has no known age.
+fn step_if_hidden(case: &Case<'_>, backlog: &Backlog) -> Option<String> {
+    if backlog.age_ms.is_some() || !case.is_overdue(backlog.standing_ms) {
+        return None;
+    }
+    let look = "Look whether their offsets move, with `kavka consumer-groups --describe`.";
+    match &backlog.error {
+        Some(error) if error.code() == ErrorCode::TopicAuthorizationFailed => {
+            Some("Ask as a user who has Read on their topics.".to_owned())
+        }
+        Some(error) => Some(format!("{look} {error}")),
+        // In a large healthy cluster, more idle groups stand at a transaction's marker than can be asked.
+        None if backlog.position.lag() == 1 => None,
+        None => Some(format!(
+            "{look} There was no time to read all of their next records."
+        )),
+    }
+}
+
 /// Neither time is enough alone. The offset of an idle partition is old when a record comes, and a group that
-/// catches up reads old records.
+/// catches up reads old records. A periodic job is to blame only for a record that its last runs have left.
 pub(super) fn stands_still(case: &Case<'_>, backlog: &Backlog) -> bool {
-    backlog.age_ms > Some(0) && case.is_overdue(backlog.standing_ms.min(backlog.age_ms))
+    let waited_ms = backlog.standing_ms.min(backlog.age_ms);
+    backlog.age_ms > Some(0) && case.is_overdue(waited_ms) && waited_ms >= backlog.retried_ms
 }
 
 fn standing(case: &Case<'_>, group: &GroupLag, backlogs: &[Backlog]) -> Option<Finding> {
     let standing = Vec::from_iter(backlogs.iter().filter(|it| stands_still(case, it)));
     let worst = standing.iter().max_by_key(|it| it.standing_ms.min(it.age_ms))?;
     let title = format!(
-        "The group {} has members, but stands still in {}.",
+        "The group {} {} stands still in {}.",
         name(&group.group_id),
+        worst
+            .retried_ms
+            .map_or("has members, but", |_| "keeps restarting, and"),
         listed(standing.iter().map(|it| &it.position.partition))
     );
     let effect = format!(

@@ -222,6 +222,7 @@ impl LogManager {
             }
         }
         let next_deletion_ms = dir.dir.run_deletions(self.context.clock.now_ms());
+        self.store_deleted_topics(dir);
         self.measure_space(dir);
         next_deletion_ms
     }

@@ -164,6 +164,7 @@ impl LogManager {
         }
         self.future_logs.store(Arc::new(future_logs));
         for LoadedDir { managed, .. } in loaded_dirs {
+            self.load_deleted_topics(managed);
             managed.loaded.store(true, Ordering::Release);
         }
     }

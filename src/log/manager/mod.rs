@@ -13,6 +13,7 @@
 
 pub(super) mod background;
 mod checkpoints;
+mod deleted_topics;
 pub(super) mod description;
 mod loading;
 pub(super) mod metrics;
@@ -121,6 +122,8 @@ pub(super) struct ManagedDir {
     checkpointing: Mutex<WrittenCheckpoints>,
     /// The directory's space, and since when it is full or offline. This lock is never held during file work.
     condition: Mutex<DirCondition>,
+    /// What this process has written here of the manager's `deleted_topics`.
+    stored_deleted_topics: Mutex<deleted_topics::DeletionTimes>,
 }
 
 pub(super) type Logs = SharedMap<TopicPartition, Arc<UnifiedLog>>;
@@ -161,6 +164,8 @@ pub struct LogManager {
     has_unreported_loss: AtomicBool,
     /// The logs that the start has found missing or shorter than they were, with the monotonic time of that.
     shortened: Mutex<BTreeMap<TopicPartition, i64>>,
+    /// When each topic was deleted in which the cluster keeps its own state.
+    deleted_topics: Mutex<deleted_topics::DeletionTimes>,
     background: Mutex<Vec<Thread>>,
     pub(super) cleaner: Arc<Cleaner>,
 }
@@ -207,6 +212,7 @@ impl ManagedDir {
             expected_truncations: Mutex::default(),
             checkpointing: Mutex::default(),
             condition: Mutex::default(),
+            stored_deleted_topics: Mutex::default(),
         })
     }
 
@@ -281,6 +287,7 @@ impl LogManager {
             is_stopping: AtomicBool::new(false),
             has_unreported_loss: AtomicBool::new(false),
             shortened: Mutex::default(),
+            deleted_topics: Mutex::default(),
             background: Mutex::default(),
             cleaner: Arc::default(),
         })

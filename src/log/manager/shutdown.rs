@@ -36,6 +36,7 @@ impl LogManager {
     fn shutdown_dir(&self, dir: &ManagedDir, broker_epoch: i64) -> Result<(), LogError> {
         dir.dir.check_online()?;
         dir.dir.sync_deletions()?;
+        self.store_deleted_topics(dir);
         self.close_logs(dir)?;
         let is_loaded = dir.loaded.load(Ordering::Acquire);
         if is_loaded {

@@ -223,3 +223,16 @@ fn transaction_whose_coordinator_is_down_is_not_taken_for_hanging() {
     );
     assert!(operator.shell(&add).2.contains("no leader to copy from"));
 }
+
+#[test]
+fn aborted_records_wait_for_nobody() {
+    let (node, mut client) = node_with_reader();
+    let operator = Operator::at(&node).with_flags("--patience 1");
+    begin_transaction(&operator, &mut client);
+    operator.sees("group_stands_still", "readers");
+    operator.run("transactions", "forceTerminateTransaction --transactionalId pay");
+    operator.waits_for("a lag without an age", |_, document| {
+        let group = &document["groups"][0];
+        (group["lag"] == 2 && group["lag_seconds"] == 0).then_some(())
+    });
+}

@@ -55,6 +55,8 @@ impl GroupShard {
             // A new generation means that a rebalance has taken place.
             self.rebalances
                 .note(classic.group.group_id(), classic.group.len());
+            self.rebalances
+                .note_topics(group_id, &self.offsets, |it| classic.group.is_subscribed_to(it));
         }
         // The operation has changed the group itself, so its records are written but not replayed.
         classic.outcome.replay = false;

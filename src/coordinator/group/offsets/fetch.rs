@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::{OffsetAndMetadata, OffsetKey};
 use crate::group::shard::GroupShard;
-use kavka_concepts::node_report::{NodeReport, add_unchanged_since};
+use kavka_concepts::node_report::add_unchanged_since;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::messages::TopicName;
 use kavka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
@@ -61,30 +61,29 @@ impl GroupShard {
                 .map(|topic| self.topic_response(group_id, topic, has_offsets, view))
                 .collect(),
         };
-        if NodeReport::is_asked_in(&request.unknown_tagged_fields) {
-            self.add_standstills(&mut response);
-        }
         Ok(response)
     }
 
     /// Tells `kavka status` since when each offset has not moved, although members subscribe to its topic.
-    fn add_standstills(&self, response: &mut OffsetFetchResponseGroup) {
+    /// A group that keeps restarting counts between its runs too.
+    pub(in crate::group) fn add_standstills(&self, response: &mut OffsetFetchResponseGroup, now_ms: i64) {
         let group_id = &response.group_id.0;
-        let Some(group) = self.groups.get(group_id).filter(|it| it.member_count() > 0) else {
-            return;
-        };
+        let group = self.groups.get(group_id).filter(|it| it.member_count() > 0);
+        let restarts = self.rebalances.restarts(group_id, now_ms);
+        let retried_since_ms = restarts.and_then(|it| it.retried_since_ms(now_ms));
         // A job that has just started is not to blame for the time in which it did not run.
         let started_ms = self.rebalances.started_ms(group_id).unwrap_or(i64::MIN);
-        for topic in response
-            .topics
-            .iter_mut()
-            .filter(|it| group.is_subscribed_to(&it.name))
-        {
+        let started_ms = restarts.map_or(started_ms, |it| it.first_ms.min(started_ms));
+        let is_read = |topic: &StrBytes| match group {
+            Some(group) => group.is_subscribed_to(topic),
+            None => restarts.is_some_and(|it| it.topics.contains(topic)),
+        };
+        for topic in response.topics.iter_mut().filter(|it| is_read(&it.name)) {
             for partition in &mut topic.partitions {
                 let key = OffsetKey::new(group_id, &topic.name, partition.partition_index);
                 if let Some(offset) = self.offsets.get(&key) {
                     let since_ms = offset.unchanged_since_ms.max(started_ms);
-                    add_unchanged_since(&mut partition.unknown_tagged_fields, since_ms);
+                    add_unchanged_since(&mut partition.unknown_tagged_fields, since_ms, retried_since_ms);
                 }
             }
         }

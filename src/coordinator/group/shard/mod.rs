@@ -9,6 +9,7 @@ mod admin;
 pub mod groups;
 mod rebalances;
 mod replay;
+mod restarts;
 pub mod timers;
 
 use std::collections::{BTreeMap, HashSet};

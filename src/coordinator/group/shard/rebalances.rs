@@ -14,6 +14,8 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 
 use super::GroupShard;
+use super::restarts::{ROUND_MS_MAX, Restarts};
+use crate::group::offsets::OffsetStore;
 use kavka_concepts::node_report::TroubleKind;
 use kavka_protocol::StrBytes;
 
@@ -45,12 +47,16 @@ struct History {
     has_shrunk: bool,
     /// The times of the rebalances that count, the oldest first.
     counted: VecDeque<i64>,
+    restarts: Restarts,
 }
 
 impl History {
     fn note(&mut self, members: usize, now_ms: i64) {
         if self.members == 0 && !is_within(CALM_MS, self.last_ms, now_ms) {
             self.started_ms = now_ms;
+        }
+        if self.members == 0 && members > 0 {
+            self.restarts.note_start(now_ms);
         }
         let change = members.cmp(&self.members);
         match change {
@@ -111,9 +117,32 @@ impl RecentRebalances {
                 was_resized: true,
                 has_shrunk: false,
                 counted: VecDeque::new(),
+                restarts: Restarts::default(),
             };
             self.groups.insert(group_id.clone(), history);
         }
+    }
+
+    /// Follows `note`, and keeps the topics of a group that keeps restarting.
+    pub(in crate::group) fn note_topics(
+        &mut self,
+        group_id: &StrBytes,
+        offsets: &OffsetStore,
+        is_subscribed_to: impl Fn(&StrBytes) -> bool,
+    ) {
+        if let Some(history) = self.groups.get_mut(group_id)
+            && history.members > 0
+            && history.restarts.retried_since_ms(history.last_ms).is_some()
+        {
+            let topics = offsets.of_group(group_id).map(|(key, _)| &key.topic);
+            history.restarts.topics = topics.filter(|it| is_subscribed_to(it)).cloned().collect();
+        }
+    }
+
+    /// Returns `None` unless the group keeps restarting.
+    pub(in crate::group) fn restarts(&self, group_id: &StrBytes, now_ms: i64) -> Option<&Restarts> {
+        let restarts = &self.groups.get(group_id)?.restarts;
+        restarts.retried_since_ms(now_ms).map(|_| restarts)
     }
 
     /// Since when the group has had members at least. It is `None` if it has not rebalanced for long.
@@ -128,7 +157,7 @@ impl RecentRebalances {
                 let kept_ms = if history.members > 0 {
                     OCCUPIED_MS
                 } else {
-                    WINDOW_MS
+                    ROUND_MS_MAX
                 };
                 is_within(kept_ms, history.last_ms, now_ms)
             });
@@ -184,6 +213,26 @@ mod rebalances_test {
             recent.now_ms = Some(second * 1000);
             recent.note(&group_id, members);
             assert_eq!(recent.started_ms(&group_id), Some(started * 1000));
+        }
+    }
+
+    #[test]
+    fn consumer_that_crashes_after_each_back_off_keeps_restarting_until_it_stays_away() {
+        let (mut recent, group_id) = (RecentRebalances::default(), StrBytes::from_static_str("g"));
+        for (second, first) in [
+            (0, None),
+            (320, None),
+            (640, None),
+            (960, Some(320_000)),
+            (1280, Some(320_000)),
+            (2000, None),
+        ] {
+            for (after, members) in [(0, 1), (5, 0)] {
+                recent.now_ms = Some((second + after) * 1000);
+                recent.note(&group_id, members);
+            }
+            let first_ms = |after: i64| Some(recent.restarts(&group_id, (second + after) * 1000)?.first_ms);
+            assert_eq!([first_ms(310), first_ms(600)], [first, None], "{second}");
         }
     }
 

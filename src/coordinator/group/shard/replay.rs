@@ -74,6 +74,8 @@ impl GroupShard {
             // so the count of members is up to date.
             if is_group_key {
                 self.rebalances.note(&group_id, group.member_count());
+                self.rebalances
+                    .note_topics(&group_id, &self.offsets, |it| group.is_subscribed_to(it));
                 group.on_epoch_written(self.record_time_ms);
             }
             // During a load, the records below the high watermark are committed already, and need no undo.
