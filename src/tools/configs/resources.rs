@@ -48,7 +48,7 @@ pub(super) async fn alter(
         require_known_loggers(cluster, &resource, &changes).await?;
     }
     // A cluster stores any key for its brokers, since a plugin might read it.
-    for (key, _) in &changes.added {
+    for key in changes.added.keys() {
         let definitions = [
             ConfigDefinition::broker(),
             ConfigDefinition::broker_dynamic_only(),
