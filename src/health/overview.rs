@@ -65,6 +65,7 @@ pub struct BrokerAnswers {
     pub(crate) node: Node,
     pub log_dirs: ClusterResult<Vec<LogDir>>,
     pub(crate) report: ClusterResult<Option<NodeReport>>,
+    pub(crate) is_port_closed: bool,
     pub(crate) dead_ends: Vec<DeadEnd>,
     /// Between which times the broker's clock stood when the survey began.
     pub(crate) clock_ms: Option<Range<i64>>,
@@ -175,6 +176,7 @@ pub struct Broker {
     pub log_dirs: Option<Vec<LogDir>>,
     /// True if it answers other requests, but not the one that touches its disks.
     pub(crate) are_disks_silent: bool,
+    pub(crate) is_port_closed: bool,
     pub(crate) report: Option<NodeReport>,
     /// True if it has answered without a report, although this user may have one.
     pub(crate) gives_no_report: bool,
@@ -387,6 +389,7 @@ impl Overview {
             gives_no_report: log_dirs.is_some() && matches!(report, Some(None)),
             log_dirs,
             are_disks_silent,
+            is_port_closed: answers.is_port_closed,
             report: report.flatten(),
             clock_ms: answers.clock_ms,
             dead_ends: answers.dead_ends,
@@ -476,12 +479,13 @@ impl Overview {
 
     fn trouble_of(&self, metadata: &Metadata, set: &ReplicaSet) -> Option<Trouble> {
         // A partition whose leader does not answer counts as offline, although the metadata names that
-        // leader: without a quorum, nobody takes a partition from a broker that has died. One that is in
-        // touch with the controllers may only be turning this tool away.
-        let leader = set
-            .leader
-            .filter(|id| !self.is_in_touch(*id))
-            .and_then(|id| self.brokers.get(&id));
+        // leader: without a quorum, nobody takes a partition from a broker that has died. One that listens
+        // and is in touch with the controllers may only be turning this tool away.
+        let leader = set.leader.and_then(|id| {
+            self.brokers
+                .get(&id)
+                .filter(|it| it.is_port_closed || !self.is_in_touch(id))
+        });
         if leader.is_some_and(|broker| broker.state == BrokerState::Silent) {
             return Some(Trouble::Offline);
         }

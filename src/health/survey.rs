@@ -214,6 +214,9 @@ async fn ask_broker(cluster: &Cluster, node: &Node, began: Instant) -> (i32, Bro
         node.id,
         BrokerAnswers {
             node: node.clone(),
+            is_port_closed: log_dirs.is_err()
+                && report.is_err()
+                && routes::is_port_closed(&node.address).await,
             log_dirs,
             report,
             dead_ends,
