@@ -14,8 +14,10 @@ use kavka_config::{KafkaConfig, ProcessRole, SecurityProtocol};
 use kavka_protocol::{ApiKey, ErrorCode};
 use kavka_server::security::own_connector;
 use kavka_shell::Flags;
+use kavka_shell::connection::cluster_of_profile;
 use kavka_shell::flags::{switch, value};
 
+const CLIENT_ID: &str = "kavka-health";
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const COMMAND: BasicCommand = BasicCommand {
@@ -30,6 +32,8 @@ fn flags(command: Command) -> Command {
                  This paces a rolling restart.";
     let local = "Asks the node that runs among this user's processes, however it was started. This is the image's \
                  health check, so it passes if no node runs and no variable describes one.";
+    let profile = "Takes the addresses and the login from ~/.config/kavka/NAME.properties. --bootstrap-server \
+                   can choose among these addresses, and --ready needs a single one.";
     let without_flags = "Without an address, it checks all roles of the node that the KAFKA_* variables describe, or \
                          else localhost:9092. Without --command-config, it asks that node with the node's own credentials.";
     command.after_help(without_flags).args([
@@ -46,6 +50,7 @@ fn flags(command: Command) -> Command {
         switch("ready", ready),
         switch("local", local),
         command_config::flag(),
+        value("profile", "NAME", profile).conflicts_with_all(["command-config", "local"]),
     ])
 }
 
@@ -54,7 +59,11 @@ fn run(flags: &Flags, arguments: &[OsString]) -> Result<(), CliError> {
     let (is_local, client_settings) = (flags.has("local"), flags.last_path("command-config"));
     let mut question = HealthQuestion::default();
     question.must_be_ready = flags.has("ready");
-    let connector = Connector::new("kavka-health", TIMEOUT);
+    // A probe must ask its own node, so neither `KAVKA_PROFILE` nor the default profile applies.
+    if let Some(name) = flags.text("profile")? {
+        return check_profile(name, nodes, question);
+    }
+    let connector = Connector::new(CLIENT_ID, TIMEOUT);
     let mut connector = command_config::apply(client_settings.as_deref(), connector)?;
     if !nodes.is_empty() {
         return check_any(nodes, &connector, question);
@@ -80,6 +89,33 @@ fn run(flags: &Flags, arguments: &[OsString]) -> Result<(), CliError> {
         None => (ProcessRole::Broker, Address::new("localhost", 9092)),
     };
     check_any(vec![node], &connector, question)
+}
+
+fn check_profile(
+    name: &str,
+    chosen: Vec<(ProcessRole, Address)>,
+    question: HealthQuestion,
+) -> Result<(), CliError> {
+    let cluster = cluster_of_profile(name, CLIENT_ID)?;
+    let settings = cluster.settings();
+    let role = match settings.uses_controllers {
+        true => ProcessRole::Controller,
+        false => ProcessRole::Broker,
+    };
+    let all = Vec::from_iter(settings.bootstrap.iter().map(|address| (role, address.clone())));
+    // The credentials of a profile must never go to another cluster.
+    if let Some((_, address)) = chosen
+        .iter()
+        .find(|(_, address)| !settings.bootstrap.contains(address))
+    {
+        refuse!("{address} is not an address of the profile {name}; use --command-config for another node");
+    }
+    let nodes = if chosen.is_empty() { all } else { chosen };
+    // A rolling restart must not go on just because another node is ready.
+    if question.must_be_ready && nodes.len() > 1 {
+        refuse!("--ready asks one node; choose one of the profile's addresses with --bootstrap-server");
+    }
+    check_any(nodes, &settings.connector, question)
 }
 
 fn named_nodes(flags: &Flags) -> Result<Vec<(ProcessRole, Address)>, CliError> {

@@ -87,6 +87,15 @@ pub fn cluster_of_partial_line(words: Vec<String>, old_spellings: &[(&str, &str)
     call.cluster_with(&call.properties_with(call.given_properties()?, has_default_address)?)
 }
 
+/// The client of the profile `name`, for a command that is no [`Tool`](super::Tool).
+pub fn cluster_of_profile(name: &str, client_id: &str) -> ToolResult<Cluster> {
+    let words = vec![
+        format!("--profile={name}"),
+        format!("--command-property=client.id={client_id}"),
+    ];
+    cluster_of_partial_line(words, &[])
+}
+
 /// Picks the flags of `command` out of `words`, and writes each as `--name=value` under its present name.
 fn flags_known_to(command: &Command, words: &[String], old_spellings: &[(&str, &str)]) -> Vec<OsString> {
     let (mut words, mut kept) = (words.iter(), Vec::new());

@@ -7,6 +7,7 @@ use kavka::protocol::messages::{BrokerId, MetadataRequest, UnregisterBrokerReque
 use crate::support::client::Client;
 use crate::support::cluster::{CONTROLLER_ID, Cluster};
 use crate::support::node::{Node, kavka_command, wait_until};
+use crate::support::ports::Port;
 
 fn wait_for_complaint(node: &Node, flags: &[&str], complaint: &str) {
     wait_until(complaint, || {
@@ -113,4 +114,40 @@ fn controller_without_a_vote_is_healthy_but_not_ready() {
     observer.start_again();
     wait_for_complaint(&observer, &["--ready"], "has no vote");
     observer.health(&[]).unwrap();
+}
+
+#[test]
+fn profile_is_read_only_if_the_flag_names_it() {
+    let (node, home, closed) = (Node::start(&[]), tempfile::tempdir().unwrap(), Port::free());
+    let (up, down) = (node.address(), format!("127.0.0.1:{}", closed.number()));
+    std::fs::create_dir(home.path().join("kavka")).unwrap();
+    for (name, rest) in [
+        ("both", &*format!(",{down}")),
+        ("default", "\nsecurity.protocol=WRONG"),
+    ] {
+        let path = home.path().join(format!("kavka/{name}.properties"));
+        std::fs::write(path, format!("bootstrap.servers={up}{rest}")).unwrap();
+    }
+    let complaint = |flags: &str| {
+        let mut command = kavka_command(&[Path::new("health")]);
+        command
+            .env("XDG_CONFIG_HOME", home.path())
+            .env("KAVKA_PROFILE", "default");
+        let output = command.args(flags.split(' ')).output().unwrap();
+        (!output.status.success()).then(|| String::from_utf8(output.stderr).unwrap())
+    };
+    wait_until("the chosen node is ready", || {
+        complaint(&format!("--profile both --ready --bootstrap-server {up}")).is_none()
+    });
+    assert_eq!(complaint("--profile both"), None);
+    assert_eq!(complaint(&format!("--bootstrap-server {up}")), None);
+    let foreign = format!("--profile both --bootstrap-server {}", node.controller_address());
+    for (flags, words) in [
+        ("--profile both --ready", "--ready asks one node"),
+        ("--profile default", "security.protocol"),
+        ("--profile missing", "There is no profile"),
+        (&foreign, "is not an address of the profile"),
+    ] {
+        assert!(complaint(flags).unwrap().contains(words), "{flags}");
+    }
 }
