@@ -63,8 +63,7 @@ fn impatient_client(call: &Call) -> ToolResult<Cluster> {
     let mut properties = call.client_properties()?;
     properties.set_if_absent("client.id", STATUS_CLIENT_ID);
     let cluster = call.cluster_with(&properties)?;
-    let seconds = call.flags.number::<std::num::NonZeroU32>("timeout")?;
-    let timeout = Duration::from_secs(seconds.map_or(4, |seconds| seconds.get().into()));
+    let timeout = call.flags.timeout("timeout")?.unwrap_or(Duration::from_secs(4));
     Ok(cluster.with_timeouts(timeout, timeout).without_delay_reports())
 }
 

@@ -57,8 +57,8 @@ fn flags(command: Command) -> Command {
 
 async fn run(call: &Call) -> ToolResult {
     let node: i32 = call.flags.number("node")?.unwrap_or_default();
-    let patience = match call.flags.number("wait")? {
-        Some(seconds) => Duration::from_secs(seconds),
+    let patience = match call.flags.seconds("wait")? {
+        Some(patience) => patience,
         // `--wait` without a value waits for ever.
         None if call.flags.has("wait") => Duration::MAX,
         None => Duration::ZERO,

@@ -38,10 +38,12 @@ fn flags(command: Command) -> Command {
 }
 
 async fn run(call: &Call) -> ToolResult {
-    let patience = call.flags.number::<u32>("patience")?;
+    let patience = call.flags.seconds("patience")?;
     let circumstances = Circumstances {
         connection: call.connection_flags(),
-        patience_ms: patience.map_or(PATIENCE_MS, |seconds| i64::from(seconds) * 1000),
+        patience_ms: patience.map_or(PATIENCE_MS, |patience| {
+            patience.as_millis().try_into().unwrap_or(i64::MAX)
+        }),
     };
     // This client has short timeouts, because the tool is run when nodes are gone.
     let cluster = impatient_client(call)?;

@@ -214,7 +214,7 @@ async fn run(call: &Call) -> ToolResult {
         Some("verify") => mirror.verify(&topics()?).await?,
         Some("recopy") => mirror.recopy(&topics()?, flags.has("execute")).await?,
         Some("promote") => {
-            let patience = Duration::from_secs(flags.number("wait")?.unwrap_or(60));
+            let patience = flags.seconds("wait")?.unwrap_or(Duration::from_secs(60));
             mirror
                 .promote(&Promotion {
                     topics: topics()?,

@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::time::Duration;
 
 use clap::error::{ContextKind, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 
-use super::{Syntax, ToolError, ToolResult};
+use super::{Syntax, ToolError, ToolResult, duration};
 use kavka_config::error::hide_password;
 
 /// A flag without a value. It overrides itself, which is clap's way to let it be repeated.
@@ -187,9 +188,34 @@ impl Flags {
     }
 
     pub fn number<T: FromStr>(&self, name: &str) -> ToolResult<Option<T>> {
+        self.parsed(name, |text| text.parse().ok())
+    }
+
+    /// The value as `parse` reads it. One that it cannot read is refused in the words of Kafka's tools.
+    pub fn parsed<T>(&self, name: &str, parse: impl Fn(&str) -> Option<T>) -> ToolResult<Option<T>> {
         let invalid = |text| ToolError::Usage(format!("Cannot parse argument '{text}' of option {name}"));
-        let parse = |text: &str| text.parse().map_err(|_| invalid(text.to_owned()));
+        let parse = |text| parse(text).ok_or_else(|| invalid(text));
         self.text(name)?.map(parse).transpose()
+    }
+
+    /// A duration in milliseconds, which is also what a number without a unit counts.
+    pub fn milliseconds<T: FromStr + TryFrom<i64>>(&self, name: &str) -> ToolResult<Option<T>> {
+        self.parsed(name, |text| {
+            text.parse()
+                .ok()
+                .or_else(|| duration::parse_ms(text)?.try_into().ok())
+        })
+    }
+
+    /// A duration, where a number without a unit counts seconds.
+    pub fn seconds(&self, name: &str) -> ToolResult<Option<Duration>> {
+        self.parsed(name, duration::parse_or_seconds)
+    }
+
+    /// Like [`Self::seconds`], for a duration that is not zero, and short enough to be added to a clock.
+    pub fn timeout(&self, name: &str) -> ToolResult<Option<Duration>> {
+        let is_usable = |timeout: &Duration| !timeout.is_zero() && timeout.as_secs() <= u32::MAX.into();
+        self.parsed(name, |text| duration::parse_or_seconds(text).filter(is_usable))
     }
 
     /// The values of a flag as pairs of a key and a value. Without `=`, the value is empty.

@@ -14,6 +14,7 @@
 //! files         reads the files that flags name
 //! encoding      decodes those files and stdin
 //! time          reads and writes a point in time
+//! duration      reads a duration
 //! quoting       values in the commands that tools suggest
 //! java_style    orders and formats values as Java does
 //! acl_names     the names of an ACL's parts
@@ -50,6 +51,7 @@ macro_rules! misuse {
 pub mod acl_names;
 pub mod client_keys;
 pub mod connection;
+pub mod duration;
 pub mod encoding;
 pub mod escapes;
 pub mod files;

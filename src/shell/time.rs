@@ -40,6 +40,14 @@ pub fn parse_ms(text: &str) -> Option<i64> {
     })
 }
 
+/// Like [`parse_ms`], but it also reads a duration, as the time that long before `now_ms`.
+pub fn parse_or_ago_ms(text: &str, now_ms: i64) -> Option<i64> {
+    parse_ms(text).or_else(|| {
+        let age = super::duration::parse_with_short_months(text)?;
+        Some(now_ms.saturating_sub(age.as_millis().try_into().ok()?).max(0))
+    })
+}
+
 /// Writes the time in ISO 8601. A timestamp that is negative or too large is written as a plain number.
 pub fn iso(timestamp_ms: i64) -> String {
     match jiff::Timestamp::from_millisecond(timestamp_ms) {

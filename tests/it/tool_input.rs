@@ -397,3 +397,40 @@ fn tool_names_the_identities_that_it_takes_from_a_profile() {
         assert!(output.status.success() && named == expected, "{line}: {stderr}");
     }
 }
+
+#[test]
+fn each_tool_reads_each_spelling_of_a_duration() {
+    let node = node_with_events();
+    let run = |line: &str, duration: &str| tool::run(node.address(), &format!("{line} {duration}"));
+    for line in [
+        "consumer-groups --reset-offsets --group g --topic events --dry-run --by-duration",
+        "consumer-groups --list --timeout",
+        "transactions find-hanging --broker-id 1 --max-transaction-timeout",
+        "console-consumer --topic events --partition 0 --offset 0 --max-messages 1 --timeout-ms",
+        "console-producer --topic events --max-block-ms",
+        "restart-check --node 1 --accept-no-spare --wait",
+        "clients --timeout",
+        "changes --since",
+        "client-metrics --alter --name all --interval",
+    ] {
+        for duration in ["1m30s", "PT90S"] {
+            let printed = run(line, duration);
+            assert!(
+                printed.code == 0 && !printed.stdout.contains("Error"),
+                "{line}: {printed:?}"
+            );
+        }
+        let printed = run(line, "soon");
+        assert!(
+            printed.code != 0 || printed.stdout.contains("Error"),
+            "{line}: {printed:?}"
+        );
+    }
+    assert!(
+        run("client-metrics --describe --name", "all")
+            .stdout
+            .contains("interval.ms=90000")
+    );
+    let found = |age| run("search --topic events --since", age).stdout.lines().count();
+    assert_eq!(["1h", "P36500D"].map(found), [0, 60]);
+}

@@ -140,7 +140,7 @@ def plans(it: Comparison) -> None:
         "--group 'cg-new, quoted' --topic cg-a:0 --to-latest --export",
         "--topic cg-a --to-datetime 2020-01-01Tnoon",
         "--topic cg-a --to-datetime 01/02/2020",
-        "--topic cg-a --by-duration 1h",
+        "--topic cg-a --by-duration soon",
         "--topic cg-a --to-offset x",
         "--topic cg-none --to-latest",
         "--topic cg-none:0 --to-latest",

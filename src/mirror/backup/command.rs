@@ -303,8 +303,8 @@ pub async fn connect(call: &Call) -> ToolResult<(Cluster, Option<RegistryClient>
 }
 
 fn duration_of(call: &Call, flag: &str) -> ToolResult<Option<Duration>> {
-    let parse = |text| match humantime::parse_duration(text) {
-        Ok(duration) if (1..1 << 32).contains(&duration.as_secs()) => Ok(duration),
+    let parse = |text| match kavka_shell::duration::parse_with_short_months(text) {
+        Some(duration) if (1..1 << 32).contains(&duration.as_secs()) => Ok(duration),
         _ => Err(ToolError::Usage(format!(
             "--{flag} needs a duration of a second or more, such as 90s, 5m, 12h or 30d."
         ))),

@@ -1,6 +1,5 @@
 //! The client, the tables and the ending of `kavka clients` and `kavka changes`.
 
-use std::num::NonZeroU32;
 use std::time::Duration;
 
 use clap::Arg;
@@ -24,11 +23,7 @@ pub(super) fn timeout_flag() -> Arg {
 }
 
 pub(super) fn client(call: &Call) -> ToolResult<Cluster> {
-    let seconds = call
-        .flags
-        .number::<NonZeroU32>("timeout")?
-        .map_or(10, NonZeroU32::get);
-    let timeout = Duration::from_secs(seconds.into());
+    let timeout = call.flags.timeout("timeout")?.unwrap_or(Duration::from_secs(10));
     Ok(call
         .cluster()?
         .with_timeouts(timeout, timeout)

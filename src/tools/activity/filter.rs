@@ -181,11 +181,7 @@ pub fn principal(user: &str) -> String {
 
 /// Reads a point in time, or a duration before `now_ms`.
 pub fn parse_since(text: &str, now_ms: i64) -> ToolResult<i64> {
-    let before_now = || {
-        let age_ms = i64::try_from(humantime::parse_duration(text).ok()?.as_millis()).ok()?;
-        Some(now_ms.saturating_sub(age_ms).max(0))
-    };
-    match time::parse_ms(text).or_else(before_now) {
+    match time::parse_or_ago_ms(text, now_ms) {
         // Nothing has happened since then, so every topic would look idle.
         Some(time_ms) if time_ms > now_ms => misuse!("{} lies in the future.", time::iso(time_ms)),
         Some(time_ms) => Ok(time_ms),

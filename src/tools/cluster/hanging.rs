@@ -23,18 +23,23 @@ use kavka_protocol::ErrorCode;
 use kavka_shell::java_style::{
     DEFAULT_CAPACITY, distinct, partition_hash, sort_as_java_hash_map, sort_by_hash,
 };
-use kavka_shell::{Call, ToolResult, misuse};
+use kavka_shell::{Call, ToolResult, duration, misuse};
 
 const PARTITIONS_PER_REQUEST: usize = 500;
 const MINUTE_MS: i64 = 60_000;
-const MAX_TRANSACTION_TIMEOUT_DEFAULT_MINUTES: i32 = 15;
+const MAX_TRANSACTION_TIMEOUT_DEFAULT_MS: i64 = 15 * MINUTE_MS;
 
 type OpenTransaction = (TopicPartition, ProducerState);
 
 pub(super) async fn find(call: &Call, cluster: &Cluster) -> ToolResult {
     let (topic, broker) = (call.flags.text("topic")?, call.flags.number("broker-id")?);
-    let given_minutes: Option<i32> = call.flags.number("max-transaction-timeout")?;
-    let minutes = given_minutes.unwrap_or(MAX_TRANSACTION_TIMEOUT_DEFAULT_MINUTES);
+    let given_ms = call
+        .flags
+        .parsed("max-transaction-timeout", |text| match text.parse::<i32>() {
+            Ok(minutes) => Some(i64::from(minutes) * MINUTE_MS),
+            Err(_) => duration::parse_ms(text),
+        })?;
+    let timeout_ms = given_ms.unwrap_or(MAX_TRANSACTION_TIMEOUT_DEFAULT_MS);
     let partitions = match (topic, call.flags.number("partition")?) {
         (None, _) if broker.is_none() => {
             misuse!(
@@ -48,7 +53,7 @@ pub(super) async fn find(call: &Call, cluster: &Cluster) -> ToolResult {
             .await
             .map_err(failed_to("describe topics"))?,
     };
-    let written_before_ms = now_ms() - i64::from(minutes) * MINUTE_MS;
+    let written_before_ms = now_ms() - timeout_ms;
     let open = open_transactions(cluster, partitions, broker, written_before_ms).await;
     let mut open = open.map_err(failed_to("describe producers"))?;
     remove_mirrored(cluster, &mut open)

@@ -128,7 +128,10 @@ async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
     let pattern = call.flags.text("transactional-id-pattern")?;
     let filter = TransactionFilter {
         producer_ids: Vec::new(),
-        longer_than_ms: call.flags.number::<i64>("duration-filter")?.and_then(present),
+        longer_than_ms: call
+            .flags
+            .milliseconds::<i64>("duration-filter")?
+            .and_then(present),
         pattern: pattern.filter(|pattern| !pattern.is_empty()).map(str::to_owned),
     };
     let lists = cluster.list_transactions(&filter).await;

@@ -81,7 +81,7 @@ fn check_flags(flags: &Flags, action: &str) -> ToolResult {
         flags.exactly_one(&["name", "generate-name"])?;
         if flags
             .text("interval")?
-            .is_some_and(|text| !text.is_empty() && text.parse::<i32>().is_err())
+            .is_some_and(|text| !text.is_empty() && flags.milliseconds::<i32>("interval").is_err())
         {
             misuse!("Invalid interval value. Enter an integer, or leave empty to reset.");
         }
@@ -162,6 +162,12 @@ fn subscription_json(name: &str, configs: &[ConfigEntry]) -> Value {
 
 async fn alter(call: &Call, cluster: &Cluster) -> ToolResult {
     let name = call.flags.text("name")?.map_or_else(random_uuid, str::to_owned);
+    // An empty interval is no duration, and deletes the config.
+    let interval_ms = call.flags.milliseconds::<i32>("interval").ok().flatten();
+    let value_of = |flag| match interval_ms {
+        Some(interval_ms) if flag == "interval" => interval_ms.to_string(),
+        _ => joined(entries(call.flags.texts(flag)), ","),
+    };
     let flags_and_keys = [
         ("interval", "interval.ms"),
         ("metrics", "metrics"),
@@ -170,7 +176,7 @@ async fn alter(call: &Call, cluster: &Cluster) -> ToolResult {
     let changes = flags_and_keys
         .into_iter()
         .filter(|(flag, _)| call.flags.has(flag))
-        .map(|(flag, key)| match joined(entries(call.flags.texts(flag)), ",") {
+        .map(|(flag, key)| match value_of(flag) {
             value if value.is_empty() => ConfigChange::Delete(key.to_owned()),
             value => ConfigChange::Set(key.to_owned(), value),
         });

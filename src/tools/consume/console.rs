@@ -132,7 +132,7 @@ impl<'a> Console<'a> {
             .filter(|count| *count != -1);
         let idle_ms = call
             .flags
-            .number::<i64>("timeout-ms")?
+            .milliseconds::<i64>("timeout-ms")?
             .and_then(|ms| u64::try_from(ms).ok());
         let class = call.flags.text("formatter")?.unwrap_or(formatter::DEFAULT_CLASS);
         let formatter = Formatter::new(class, &formatter_properties(call)?, call.out.is_json());

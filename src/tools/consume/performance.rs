@@ -116,7 +116,7 @@ async fn run(call: &Call) -> ToolResult {
     // `required` fails if the flag is missing, so the 0 below is never used.
     flags.required("num-records")?;
     let wanted_records = flags.number("num-records")?.unwrap_or(0);
-    let interval_ms: u64 = flags.number("reporting-interval")?.unwrap_or(5000);
+    let interval_ms: u64 = flags.milliseconds("reporting-interval")?.unwrap_or(5000);
     let is_detailed = flags.has("show-detailed-stats");
     if !flags.has("hide-header") {
         let times = if is_detailed {
@@ -136,7 +136,7 @@ async fn run(call: &Call) -> ToolResult {
         call,
         wanted_records,
         max_poll_records: settings.max_poll_records,
-        timeout_ms: flags.number("timeout")?.unwrap_or(10_000),
+        timeout_ms: flags.milliseconds("timeout")?.unwrap_or(10_000),
         reporting_interval: is_detailed.then(|| Duration::from_millis(interval_ms)),
         date_format: DateFormat::new(pattern).map_err(ToolError::Usage)?,
         consumer: Consumer::new(cluster.clone(), settings, Plan::new(subscription)),

@@ -123,7 +123,7 @@ pub(super) async fn run_session(
 impl<'a> Session<'a> {
     fn new(call: &'a Call, cluster: &Cluster, kind: Kind) -> Outcome<Self> {
         target::check_numbers(&call.flags)?;
-        let timeout_ms = call.flags.number("timeout").map_err(Failure::of_flag)?;
+        let timeout_ms = call.flags.milliseconds("timeout").map_err(Failure::of_flag)?;
         let timeout_ms = timeout_ms.unwrap_or(DEFAULT_TIMEOUT_MS).clamp(0, i32::MAX.into());
         let timeout = Duration::from_millis(timeout_ms.unsigned_abs());
         let cluster = cluster.with_timeouts(timeout, cluster.settings().request_timeout.min(timeout));

@@ -12,7 +12,7 @@ use kavka_config::value::duration_seconds;
 use kavka_shell::files::read_text;
 use kavka_shell::flags::{file, switch, value};
 use kavka_shell::java_style::joined;
-use kavka_shell::{Call, Flags, time};
+use kavka_shell::{Call, Flags, duration, time};
 
 /// All flags that name a target. The relative ones, `by-duration` and `shift-by`, must come last, because
 /// `ABSOLUTE_FLAGS` cuts them off. `syntax.rs` declares `to-current`, and this file all others.
@@ -58,7 +58,7 @@ pub(super) fn relative_flags() -> [Arg; 2] {
         value(
             "by-duration",
             "DURATION",
-            "Resets to a time this long ago, such as PT30M or P2D.",
+            "Resets to a time this long ago, such as 30m, 2d or PT30M.",
         ),
         value(
             "shift-by",
@@ -97,11 +97,12 @@ pub(super) fn target_of(call: &Call, only_group: Option<&str>) -> Outcome<Option
         };
         Target::Time(time_ms)
     } else if let Some(text) = flags.text_if_declared("by-duration").map_err(Failure::of_flag)? {
-        let Some(seconds) = duration_seconds(text) else {
-            call.out.note("Write the duration like PT30M, PT2H or P7D.");
+        // Kafka's tool also takes a negative duration, which leads into the future.
+        let signed_ms = duration_seconds(text).map(|seconds| (seconds * 1000.0) as i64);
+        let Some(duration_ms) = signed_ms.or_else(|| duration::parse_ms(text)) else {
+            call.out.note(duration::ADVICE);
             return Err(Failure::Thrown("Text cannot be parsed to a Duration".to_owned()));
         };
-        let duration_ms = (seconds * 1000.0) as i64;
         let now_ms = jiff::Timestamp::now().as_millisecond();
         Target::Time(now_ms.saturating_sub(duration_ms).max(0))
     } else if let Some(path) = flags.texts("from-file").first() {

@@ -167,11 +167,12 @@ fn reader_properties(call: &Call) -> ToolResult<Properties> {
 fn producer_properties(call: &Call) -> ToolResult<Properties> {
     let mut properties = call.client_properties()?;
     for (flag, key, _) in PROPERTY_FLAGS {
-        // All these flags but that of `acks` must be numbers. The number is parsed only to check that.
-        if key != "acks" {
-            call.flags.number::<i64>(flag)?;
-        }
-        if let Some(value) = call.flags.text(flag)? {
+        let value = match key {
+            "acks" => call.flags.text(flag)?.map(str::to_owned),
+            _ if key.ends_with(".ms") => call.flags.milliseconds::<i64>(flag)?.map(|ms| ms.to_string()),
+            _ => call.flags.number::<i64>(flag)?.map(|number| number.to_string()),
+        };
+        if let Some(value) = value {
             properties.set(key, value);
         }
     }

@@ -97,7 +97,11 @@ struct Plan {
 }
 
 fn positive<T: std::str::FromStr + Default + PartialOrd>(flags: &Flags, name: &str) -> ToolResult<Option<T>> {
-    match flags.number(name)? {
+    above_zero(name, flags.number(name)?)
+}
+
+fn above_zero<T: Default + PartialOrd>(name: &str, number: Option<T>) -> ToolResult<Option<T>> {
+    match number {
         Some(number) if number <= T::default() => misuse!("--{name} should be greater than zero."),
         number => Ok(number),
     }
@@ -106,6 +110,7 @@ fn positive<T: std::str::FromStr + Default + PartialOrd>(flags: &Flags, name: &s
 fn plan(flags: &Flags) -> ToolResult<Plan> {
     flags.required("num-records")?;
     flags.required("throughput")?;
+    let positive_ms = |name| above_zero(name, flags.milliseconds::<i64>(name)?);
     let plan = Plan {
         records: positive(flags, "num-records")?.map_or(0, i64::unsigned_abs),
         warmup_records: flags
@@ -114,8 +119,8 @@ fn plan(flags: &Flags) -> ToolResult<Plan> {
             .max(0)
             .unsigned_abs(),
         records_per_second: flags.number("throughput")?.unwrap_or(-1.0),
-        interval_ms: positive(flags, "reporting-interval")?.unwrap_or(5000),
-        transaction_ms: positive(flags, "transaction-duration-ms")?,
+        interval_ms: positive_ms("reporting-interval")?.unwrap_or(5000),
+        transaction_ms: positive_ms("transaction-duration-ms")?,
     };
     if plan.warmup_records >= plan.records {
         misuse!("The value for --warmup-records must be strictly fewer than --num-records.");

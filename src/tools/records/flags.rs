@@ -54,7 +54,11 @@ pub(crate) fn query_flags() -> [Arg; 6] {
             "TEXT",
             "Only records with this text in the key, the value or a header, in any case.",
         ),
-        value("since", "TIME", "Begins at this time, such as 2026-01-31T08:00Z."),
+        value(
+            "since",
+            "TIME",
+            "Begins at this time, such as 2026-01-31T08:00Z, or this long ago, such as 2h.",
+        ),
         value("until", "TIME", "Only records before this time."),
     ]
     .map(|flag| flag.help_heading("Which records"))
@@ -98,7 +102,8 @@ pub(crate) fn registry(call: &Call, properties: &Properties) -> ToolResult<Resul
 
 pub(crate) fn time_of(call: &Call, flag: &str) -> ToolResult<Option<i64>> {
     let refusal = || ToolError::Usage(format!("--{flag} is not a time. {}", time::ADVICE));
-    let parse = |text| time::parse_ms(text).ok_or_else(refusal);
+    let now_ms = jiff::Timestamp::now().as_millisecond();
+    let parse = |text| time::parse_or_ago_ms(text, now_ms).ok_or_else(refusal);
     call.flags.text(flag)?.map(parse).transpose()
 }
 

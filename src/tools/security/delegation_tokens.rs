@@ -189,7 +189,7 @@ fn narrate(call: &Call, text: &str) {
 
 fn milliseconds(flags: &Flags, name: &str) -> ToolResult<i64> {
     let missing = || ToolError::Usage(format!("Missing required argument \"[{name}]\""));
-    flags.number(name)?.ok_or_else(missing)
+    flags.milliseconds(name)?.ok_or_else(missing)
 }
 
 fn print_tokens(call: &Call, tokens: &[IssuedToken]) {

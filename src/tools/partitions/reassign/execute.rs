@@ -221,7 +221,7 @@ async fn cancel_log_dir_moves(
 }
 
 fn timeout(call: &Call) -> ToolResult<Duration> {
-    let milliseconds = call.flags.number("timeout")?.unwrap_or(DEFAULT_TIMEOUT_MS);
+    let milliseconds = call.flags.milliseconds("timeout")?.unwrap_or(DEFAULT_TIMEOUT_MS);
     Ok(Duration::from_millis(milliseconds.try_into().unwrap_or(0)))
 }
 
