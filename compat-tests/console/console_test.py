@@ -11,6 +11,7 @@ import results
 import rights
 import screens
 import servers
+import sign_on
 import statements
 from cluster import KAVKA, KINDS, Cluster, Node
 from raw_clients import open_transaction
@@ -88,6 +89,8 @@ def main() -> None:
         results.check("console", test.__name__.replace("_", " "), test)
     if AGAINST == "kavka":
         screens.run()
+        if os.environ.get("KAVKA_LONG"):
+            sign_on.run()
     records.run(KINDS.get(AGAINST, KINDS["kavka"]))
     results.finish()
 

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::TcpListener;
+use std::sync::Arc;
 
-use clap::Command;
+use clap::{Arg, Command};
 
+use super::gate::sign_on::{self, IdentityProvider, SignOnSettings};
 use super::gate::{Entrance, Site, SiteSettings, secret};
 use super::server::{self, Backend, Port, SchemaSource};
 use super::{CLIENT_ID, DEFAULT_ADDRESS, machine_name};
@@ -33,6 +35,7 @@ pub(super) const TOOL: Tool = Tool {
     main: |call| Box::pin(run(call)),
 };
 
+const ISSUER: &str = "oidc-issuer-url";
 const PROTOCOL: &str = "security.protocol";
 /// The length of the secret path below which a console with a token serves its pages.
 const PATH_CHARS: usize = 16;
@@ -72,7 +75,36 @@ fn flags(command: Command) -> Command {
                 "Serves other machines although the way is not encrypted.",
             ),
         ])
+        .args(sign_on_flags())
         .args(broker_flags())
+}
+
+fn sign_on_flags() -> impl Iterator<Item = Arg> {
+    let issuer = value(ISSUER, "URL", "Users log in at this provider of OpenID Connect.");
+    let others = [
+        value(
+            "oidc-client-id",
+            "ID",
+            "The console's client id at that provider.",
+        ),
+        file(
+            "oidc-client-secret-file",
+            "A file with the secret of that client, if it has one.",
+        ),
+        value(
+            "oidc-scope",
+            "SCOPE,...",
+            "The scopes to ask for besides openid. The default is profile.",
+        ),
+        file(
+            "oidc-truststore",
+            "Verifies the provider with these certificates, in PEM.",
+        ),
+    ];
+    [issuer.requires("oidc-client-id")]
+        .into_iter()
+        .chain(others.map(|flag| flag.requires(ISSUER)))
+        .map(|flag| flag.help_heading("Single sign-on"))
 }
 
 async fn run(call: &Call) -> ToolResult {
@@ -90,7 +122,7 @@ async fn run(call: &Call) -> ToolResult {
     properties.set_if_absent("client.id", CLIENT_ID);
     let (entrance, client) = entrance(call, properties, port.site.is_local())?;
     // A console that other machines can reach needs a login and TLS. `entrance` has given every such console
-    // a password or a token, so the check can only fail for the lack of TLS.
+    // some kind of login, so the check can only fail for the lack of TLS.
     let has_login = true;
     if let Err(error) = port.site.check_exposure(has_login)
         && !call.flags.has("allow-insecure")
@@ -102,6 +134,10 @@ async fn run(call: &Call) -> ToolResult {
             // The secret path keeps the session's cookie from other programs on this machine.
             port.site.hide_pages_below(&secret()?[..PATH_CHARS]);
             say!(call, "The console is at {}?token={token}", port.site.url());
+        }
+        Entrance::SignOn(_) => {
+            say!(call, "The console is at {}", port.site.sign_on_url());
+            say!(call, "Its redirect URI is {}", sign_on::redirect_uri(&port.site));
         }
         Entrance::Open | Entrance::Password(_) => say!(call, "The console is at {}", port.site.url()),
     }
@@ -131,7 +167,8 @@ fn bind_port(call: &Call) -> ToolResult<Port> {
     }
     address.uses_tls = tls.is_some();
     let listener: io::Result<TcpListener> = match kavka_metrics::bind(&address.host_and_port) {
-        Err(_) if given.is_none() => kavka_metrics::bind("localhost:0"),
+        // An identity provider sends browsers back only to the port that it knows.
+        Err(_) if given.is_none() && !call.flags.has(ISSUER) => kavka_metrics::bind("localhost:0"),
         bound => bound,
     };
     let cannot_bind =
@@ -162,6 +199,24 @@ fn tls(call: &Call) -> ToolResult<Option<TlsSource>> {
     Ok(Some(tls.into_source()))
 }
 
+fn identity_provider(call: &Call, issuer_url: &str) -> ToolResult<Arc<IdentityProvider>> {
+    let secret = call
+        .flags
+        .text("oidc-client-secret-file")?
+        .map(read_text)
+        .transpose()?;
+    let provider = IdentityProvider::new(&SignOnSettings {
+        issuer_url,
+        client_id: call.flags.required("oidc-client-id")?,
+        client_secret: secret.as_deref().map(str::trim),
+        scope: call.flags.text("oidc-scope")?,
+        trust_store: call.flags.text("oidc-truststore")?,
+        allows_insecure: call.flags.has("allow-insecure"),
+    });
+    let unusable = |error| ToolError::Failed(format!("Cannot use the provider of --{ISSUER}: {error}"));
+    provider.map(Arc::new).map_err(unusable)
+}
+
 /// Decides how visitors get in, and returns that with the settings of the console's client.
 ///
 /// A visitor acts with that client's rights, which may come from its login or from this machine's address. So
@@ -179,19 +234,35 @@ fn entrance(
     let is_credential = |key: &String| key.ends_with("sasl.jaas.config") || key.contains("ssl.keystore.");
     let has_own_login =
         system_property("java.security.auth.login.config").is_some() || values.keys().any(is_credential);
-    // With a password mechanism but no login of its own, the client is built without SASL, and each user's
-    // login is added later. Any other console that is not open demands a secret token.
-    let entrance = match (protocol, mechanism) {
-        (Some(protocol), Some(mechanism)) if protocol.uses_sasl() && !has_own_login => {
+    let of_each_user = match call.flags.text(ISSUER)? {
+        Some(url) => Some(Entrance::SignOn(identity_provider(call, url)?)),
+        None => mechanism.map(|mechanism| Entrance::Password(vec![mechanism])),
+    };
+    // If each user brings a login, the client is built without SASL, and that login is added later. Any other
+    // console that is not open demands a secret token.
+    let entrance = match (protocol, of_each_user) {
+        (Some(protocol), Some(entrance)) if protocol.uses_sasl() && !has_own_login => {
             properties.set(PROTOCOL, if protocol.uses_tls() { "SSL" } else { "PLAINTEXT" });
-            Entrance::Password(vec![mechanism])
+            entrance
         }
+        (_, Some(Entrance::SignOn(_))) => misuse!(
+            "With --{ISSUER}, each user logs in to the brokers with their own token. So the client needs \
+             {PROTOCOL}=SASL_SSL, and must have neither a JAAS entry nor a key store."
+        ),
         (Some(protocol), _) if is_local && !protocol.uses_sasl() && !protocol.uses_tls() => Entrance::Open,
         _ => Entrance::Token(secret()?),
     };
     let client = call.cluster_with(&properties)?.settings().clone();
     if client.uses_controllers {
         misuse!("The console needs the address of a broker, and not that of a controller.");
+    }
+    let is_way_safe = protocol.is_some_and(|protocol| protocol.uses_tls())
+        || client
+            .bootstrap
+            .iter()
+            .all(|address| sign_on::is_loopback(&address.host));
+    if call.flags.has(ISSUER) && !is_way_safe && !call.flags.has("allow-insecure") {
+        misuse!("The users' tokens would cross the network unencrypted. Use SASL_SSL, or --allow-insecure.");
     }
     Ok((entrance, client))
 }

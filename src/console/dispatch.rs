@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use axum::body::HttpBody;
 use axum::extract::Request;
-use axum::http::{Method, StatusCode};
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::fields::Fields;
 use super::gate::entrance::{self, LoginPage};
-use super::gate::{Browser, Entrance, Session, addresses};
+use super::gate::{Browser, Entrance, Session, addresses, sign_on};
 use super::link::Link;
 use super::pages::{self, Effect, Route};
 use super::reply::{ConsoleResult, Problem, ProblemKind, Reply};
@@ -29,7 +29,7 @@ use kavka_telemetry::{info, log_limiter::LogLimiter};
 
 /// The time for a page, with the wait for its permits. The HTTP server gives a response more time than this.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
-const QUERY_FIELDS_MAX: usize = 128;
+pub(super) const QUERY_FIELDS_MAX: usize = 128;
 /// For logins and logouts. Anybody can send a login, so its limits are tight.
 const SMALL_FORM: FormLimits = FormLimits {
     bytes: 8 << 10,
@@ -91,16 +91,15 @@ impl Console {
         if is_post && name == "login" {
             return self.log_in(browser, &query, request).await;
         }
+        if !is_post && let Some(response) = self.sign_on(&name, browser, &query, request.headers()).await {
+            return response;
+        }
         let route = pages::find(&name, is_post);
         let path = route.map_or(OVERVIEW_PATH, |route| route.path);
         // Links are built from `here`, and must repeat neither a notice nor the secret token of a login.
         let here = link_without(path, &query, &[NOTICE, "token"]);
         // The browser goes to `wanted` after a login. A POST cannot be repeated, so it leads to the overview.
-        let wanted = if is_post {
-            Link::to(OVERVIEW_PATH)
-        } else {
-            here.clone()
-        };
+        let wanted = if is_post { Link::overview() } else { here.clone() };
         if matches!(self.entrance, Entrance::Token(_))
             && let Some(token) = query.exact("token")
         {
@@ -117,6 +116,12 @@ impl Console {
                 comes_from_elsewhere: is_from_elsewhere(&request),
             });
         };
+        if is_post && name == "logout" {
+            return self.log_out(&session, request).await;
+        }
+        if let Err(problem) = sign_on::renew_or_end(&self, &session).await {
+            return self.login_page_after(&problem, &wanted, &Fields::default());
+        }
         let notice = take_notice(&query, &session);
         let visit = Visit {
             cluster: self.sessions.cluster_of(&session, self.monotonic_ms()),
@@ -130,9 +135,6 @@ impl Console {
             form: Fields::default(),
             now_ms: self.clock.now_ms(),
         };
-        if is_post && name == "logout" {
-            return self.log_out(&session, request).await;
-        }
         let outcome = match route {
             Some(route) => self.run_route(route, visit, request).await,
             None => Err(Problem::not_found("The console has no page at this address.")),
@@ -226,15 +228,53 @@ impl Console {
     }
 
     async fn log_in(&self, browser: Browser, query: &Fields, request: Request) -> Response {
-        // The query is `to=PAGE`, followed by the query of that page.
-        let route = query.exact("to").and_then(|name| pages::find(name, false));
-        let wanted = Link::to(route.map_or(OVERVIEW_PATH, |route| route.path));
-        let wanted = wanted.with_all(query.pairs().iter().skip(1).cloned());
+        let wanted = page_after_login(query);
         let form = form_of(request, &SMALL_FORM).await.unwrap_or_default();
         match entrance::log_in_with_password(self, &form, browser).await {
             Ok(cookie) => responses::redirect(&wanted.to_string(), Some(&cookie)),
             Err(problem) => self.login_page_after(&problem, &wanted, &form),
         }
+    }
+
+    /// Returns `None` unless `name` is a step of single sign-on.
+    async fn sign_on(
+        &self,
+        name: &str,
+        browser: Browser,
+        query: &Fields,
+        headers: &HeaderMap,
+    ) -> Option<Response> {
+        let Entrance::SignOn(provider) = &self.entrance else {
+            return None;
+        };
+        let site = headers.get("sec-fetch-site");
+        let (wanted, outcome) = match name {
+            // A provider may answer without asking its user. Another site could then have any page loaded
+            // in that user's name, so the user must click here first.
+            sign_on::BEGIN_PAGE if site.is_some_and(|site| site != "same-origin" && site != "none") => {
+                return Some(self.login_page(&LoginPage {
+                    wanted: &page_after_login(query),
+                    sent: &Fields::default(),
+                    failure: None,
+                    comes_from_elsewhere: false,
+                }));
+            }
+            sign_on::BEGIN_PAGE => (
+                page_after_login(query),
+                sign_on::begin(self, provider, browser, query).await,
+            ),
+            sign_on::RETURN_PAGE => (
+                Link::overview(),
+                sign_on::finish(self, provider, browser, query, headers).await,
+            ),
+            _ => return None,
+        };
+        Some(outcome.unwrap_or_else(|problem| {
+            if entrance::REFUSALS.admits_now() {
+                info!(%browser, reason = problem.message.as_str(), "a single sign-on to the console has failed");
+            }
+            self.login_page_after(&problem, &wanted, &Fields::default())
+        }))
     }
 
     async fn log_out(&self, session: &Rc<Session>, request: Request) -> Response {
@@ -258,8 +298,15 @@ impl Console {
 
     fn login_page(&self, page: &LoginPage<'_>) -> Response {
         let status = page.failure.map_or(StatusCode::UNAUTHORIZED, Problem::status);
-        responses::html(status, layout::login_page(page.of(&self.entrance)))
+        responses::html(status, layout::login_page(page.of(&self.entrance, &self.site)))
     }
+}
+
+/// The query of a login is `to=PAGE`, followed by the query of that page.
+pub(super) fn page_after_login(query: &Fields) -> Link {
+    let route = query.exact("to").and_then(|name| pages::find(name, false));
+    let wanted = Link::to(route.map_or(OVERVIEW_PATH, |route| route.path));
+    wanted.with_all(query.pairs().iter().skip(1).cloned())
 }
 
 fn link_without(path: &'static str, query: &Fields, left_out: &[&str]) -> Link {

@@ -9,13 +9,14 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::DEFAULT_ADDRESS;
+use super::gate::sign_on::{self, IdentityProvider, SignOnSettings};
 use super::gate::{Entrance, Site, SiteError, SiteSettings};
 use super::server::{self, Backend, CALL_TIMEOUT, OwnNode, Port, SchemaSource};
 use kavka_client::{Address, Connector};
 use kavka_cluster_client::ClientSettings;
 use kavka_concepts::node_view::{NodeView, Observer};
 use kavka_concepts::web_port::{self, ListenAddress};
-use kavka_config::{ConfigError, Endpoint, KafkaConfig, authorizer_config};
+use kavka_config::{ConfigError, Endpoint, KafkaConfig, ListenerSettings, authorizer_config};
 use kavka_io::http::TlsSource;
 use kavka_io::threads;
 use kavka_metrics::lower_priority;
@@ -33,6 +34,18 @@ const PROXY_URL: &str = "kavka.console.proxy.url";
 const READ_ONLY: &str = "kavka.console.read.only";
 const REGISTRY_URL: &str = "kavka.console.schema.registry.url";
 const ALLOW_INSECURE: &str = "kavka.console.allow.insecure";
+const OIDC_ISSUER: &str = "kavka.console.oidc.issuer.url";
+const OIDC_CLIENT_ID: &str = "kavka.console.oidc.client.id";
+const OIDC_CLIENT_SECRET: &str = "kavka.console.oidc.client.secret";
+const OIDC_SCOPE: &str = "kavka.console.oidc.scope";
+const OIDC_TRUST_STORE: &str = "kavka.console.oidc.truststore.location";
+const OIDC_KEYS: [&str; 5] = [
+    OIDC_ISSUER,
+    OIDC_CLIENT_ID,
+    OIDC_CLIENT_SECRET,
+    OIDC_SCOPE,
+    OIDC_TRUST_STORE,
+];
 /// The console's own `ssl.` keys look like those of a listener with this name.
 const TLS_NAME: &str = "console";
 const TLS_PREFIX: &str = "listener.name.console.";
@@ -106,7 +119,14 @@ impl NodeConsole {
             None => self.named_registry.take().map(SchemaSource::Named),
         };
         let (sender, observed) = oneshot::channel::<Arc<dyn NodeView>>();
-        let url = self.port.site.url();
+        let mut url = self.port.site.url();
+        if matches!(self.entrance, Entrance::SignOn(_)) {
+            url = self.port.site.sign_on_url();
+            info!(
+                "The console's redirect URI is {}",
+                sign_on::redirect_uri(&self.port.site)
+            );
+        }
         let backend = async move {
             let Ok(observation) = observed.await else {
                 // The node has dropped the observer without calling it, so the pages never begin to work.
@@ -202,6 +222,7 @@ fn refuse_misspelled_keys(config: &KafkaConfig) -> Result<(), ConfigError> {
         REGISTRY_URL,
         ALLOW_INSECURE,
     ];
+    let known = [&known[..], &OIDC_KEYS].concat();
     let mut keys = config.file_properties().keys();
     match keys.find(|key| key.starts_with("kavka.console.") && !known.contains(&key.as_str())) {
         Some(key) => Err(ConfigError::rule(format!(
@@ -219,8 +240,8 @@ fn refuse_unless_insecure_is_allowed(config: &KafkaConfig, error: &SiteError) ->
     }
     Err(ConfigError::rule(format!(
         "With these settings, {error}. Either set {LISTENER} to localhost, without {HOST_NAMES} and \
-         {PROXY_URL}, or to https://host:port with a listener that has PLAIN or SCRAM. {ALLOW_INSECURE}=true \
-         accepts the risk."
+         {PROXY_URL}, or to https://host:port with a listener that has PLAIN or SCRAM, or with single sign-on. \
+         {ALLOW_INSECURE}=true accepts the risk."
     )))
 }
 
@@ -253,8 +274,9 @@ fn broker_listener(config: &KafkaConfig, is_local: bool) -> Result<(&Endpoint, E
     }
     // The first listener that the console can use is taken. If there is none, the last refusal is reported.
     let mut refusal = must_name_one;
+    let provider = identity_provider(config)?;
     for endpoint in endpoints {
-        match entrance_of(config, endpoint) {
+        match entrance_of(config, endpoint, provider.as_ref()) {
             Ok(entrance) => return Ok((endpoint, entrance)),
             Err(error) => refusal = error,
         }
@@ -262,7 +284,36 @@ fn broker_listener(config: &KafkaConfig, is_local: bool) -> Result<(&Endpoint, E
     Err(refusal)
 }
 
-fn entrance_of(config: &KafkaConfig, endpoint: &Endpoint) -> Result<Entrance, ConfigError> {
+/// Returns `None` if single sign-on is off. With only some of its keys, the console must not fall back to
+/// another way in.
+fn identity_provider(config: &KafkaConfig) -> Result<Option<Arc<IdentityProvider>>, ConfigError> {
+    let text = |key: &str| {
+        config
+            .original(key)
+            .map(str::trim)
+            .filter(|text| !text.is_empty())
+    };
+    let Some(set_key) = OIDC_KEYS.into_iter().find(|key| text(key).is_some()) else {
+        return Ok(None);
+    };
+    let required = |key| text(key).ok_or_else(|| ConfigError::rule(format!("{set_key} also needs {key}.")));
+    let provider = IdentityProvider::new(&SignOnSettings {
+        issuer_url: required(OIDC_ISSUER)?,
+        client_id: required(OIDC_CLIENT_ID)?,
+        client_secret: text(OIDC_CLIENT_SECRET),
+        scope: text(OIDC_SCOPE),
+        trust_store: text(OIDC_TRUST_STORE),
+        allows_insecure: config.get(ALLOW_INSECURE)?,
+    });
+    let unusable = |error| ConfigError::rule(format!("Cannot use the provider of {OIDC_ISSUER}: {error}"));
+    Ok(Some(Arc::new(provider.map_err(unusable)?)))
+}
+
+fn entrance_of(
+    config: &KafkaConfig,
+    endpoint: &Endpoint,
+    provider: Option<&Arc<IdentityProvider>>,
+) -> Result<Entrance, ConfigError> {
     let (name, protocol) = (&endpoint.listener_name, endpoint.security_protocol);
     let refuse = |reason: &str| {
         Err(ConfigError::rule(format!(
@@ -273,6 +324,12 @@ fn entrance_of(config: &KafkaConfig, endpoint: &Endpoint) -> Result<Entrance, Co
     let offered = web_port::password_mechanisms(config, endpoint)?;
     if web_port::requires_certificate(config, endpoint) {
         return refuse("it requires a certificate, and the console never shows the node's");
+    }
+    if let Some(provider) = provider {
+        return match obstacle_to_sign_on(config, endpoint)? {
+            Some(reason) => refuse(reason),
+            None => Ok(Entrance::SignOn(provider.clone())),
+        };
     }
     if protocol.uses_sasl() {
         if offered.is_empty() {
@@ -285,6 +342,35 @@ fn entrance_of(config: &KafkaConfig, endpoint: &Endpoint) -> Result<Entrance, Co
         return refuse("there is an authorizer, but it has no SASL");
     }
     Ok(Entrance::Open)
+}
+
+fn obstacle_to_sign_on(
+    config: &KafkaConfig,
+    endpoint: &Endpoint,
+) -> Result<Option<&'static str>, ConfigError> {
+    let (name, protocol) = (&endpoint.listener_name, endpoint.security_protocol);
+    let listener = ListenerSettings::new(config, name);
+    let enabled: Vec<String> = listener.get("sasl.enabled.mechanisms")?;
+    let is_offered = protocol.uses_sasl() && enabled.iter().any(|each| each == sign_on::MECHANISM);
+    // An operator who only adds the mechanism gets Kafka's default, which lets anybody in as anybody.
+    let settings = listener.for_mechanism(sign_on::MECHANISM);
+    let checks_signatures = match settings.text("sasl.server.callback.handler.class") {
+        Some(class) if !class.is_empty() => !class.contains(".unsecured."),
+        _ => settings.text("sasl.oauthbearer.jwks.endpoint.url").is_some(),
+    };
+    if !is_offered || !checks_signatures {
+        return Ok(Some(
+            "single sign-on needs OAUTHBEARER with a check of signed tokens, as by \
+             sasl.oauthbearer.jwks.endpoint.url (see docs/single-sign-on.md)",
+        ));
+    }
+    let mut advertised = config.advertised_broker_listeners.iter();
+    let is_on_loopback =
+        advertised.any(|each| each.listener_name == *name && sign_on::is_loopback(&each.host));
+    let is_accepted = protocol.uses_tls() || is_on_loopback || config.get::<bool>(ALLOW_INSECURE)?;
+    Ok((!is_accepted).then_some(
+        "the users' tokens would cross the network without TLS, which needs kavka.console.allow.insecure=true",
+    ))
 }
 
 fn connector(config: &KafkaConfig, endpoint: &Endpoint) -> Result<Connector, ConfigError> {
@@ -352,6 +438,24 @@ mod in_node_test {
             "SASL_PLAINTEXT"
         );
         assert!(choice(true, &[(BROKER_LISTENER, "CONTROLLER")]).contains("must name the listener"));
+    }
+
+    #[test]
+    fn single_sign_on_never_falls_back_to_another_way_in() {
+        let (issuer, client) = ((OIDC_ISSUER, "https://localhost"), (OIDC_CLIENT_ID, "console"));
+        let bearer = ("sasl.enabled.mechanisms", "PLAIN,OAUTHBEARER");
+        let keys = ("sasl.oauthbearer.jwks.endpoint.url", "https://localhost/keys");
+        assert_eq!(choice(true, &[issuer, client, bearer, keys]), "SASL_PLAINTEXT");
+        for half in [bearer, keys] {
+            assert!(choice(true, &[issuer, client, half]).contains("a check of signed tokens"));
+        }
+        let remote = (
+            "advertised.listeners",
+            "PLAINTEXT://a.example:1,SASL_PLAINTEXT://a.example:2",
+        );
+        assert!(choice(true, &[issuer, client, bearer, keys, remote]).contains("without TLS"));
+        assert!(choice(true, &[client, bearer]).contains("also needs kavka.console.oidc.issuer.url"));
+        assert!(choice(true, &[issuer, bearer]).contains("also needs kavka.console.oidc.client.id"));
     }
 
     #[test]

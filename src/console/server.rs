@@ -87,7 +87,7 @@ pub(super) struct Console {
     pub(super) sessions: Sessions,
     /// The one session of all browsers, if the console has no login.
     pub(super) shared_session: Option<Rc<Session>>,
-    pub(super) logins: Semaphore,
+    pub(super) logins: Arc<Semaphore>,
     pub(super) heavy_work: Arc<Semaphore>,
     pub(super) exports: Arc<Semaphore>,
     pub(super) pages: Arc<Semaphore>,
@@ -237,7 +237,7 @@ impl Console {
             traffic: RefCell::default(),
             sessions: Sessions::default(),
             shared_session: shared_session.map(Rc::new),
-            logins: Semaphore::new(LOGINS_MAX),
+            logins: Arc::new(Semaphore::new(LOGINS_MAX)),
             heavy_work: Arc::new(Semaphore::new(HEAVY_WORK_MAX)),
             exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
             pages: Arc::new(Semaphore::new(PAGES_MAX)),

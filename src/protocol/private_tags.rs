@@ -25,3 +25,6 @@ pub const COPY_TAG: i32 = 27_486;
 pub const COPIED_BATCHES_TAG: i32 = 27_487;
 /// In DescribeCluster: a question of `kavka clients` or `kavka changes`, and its answer.
 pub const ACTIVITY_TAG: i32 = 27_488;
+/// In ApiVersions: the question for the name of the connection's own principal, and that name.
+#[doc(hidden)]
+pub const PRINCIPAL_TAG: i32 = 27_490;

@@ -57,7 +57,25 @@ pub(crate) async fn check_acls(
         .clone()
         .map_or_else(Principal::anonymous, Principal::user);
     let principal = format!("{}:{}", user.principal_type, user.name);
-    for filter in filters_of_principal(&principal) {
+    let filters = filters_of_principal(&principal);
+    if session
+        .tokens
+        .as_ref()
+        .is_some_and(|tokens| !tokens.is_principal_known.get())
+    {
+        let of_anybody = AclFilter {
+            principal: None,
+            ..filters[0]
+        };
+        if has_evadable_acl(console, cluster, &user, of_anybody, address).await? {
+            return Err(Problem::denied(format!(
+                "An ACL names a host, and these brokers do not say whether it is one of your user. They would \
+                 see the address of the console instead of yours. {REMEDY}"
+            )));
+        }
+        return Ok(());
+    }
+    for filter in filters {
         if has_evadable_acl(console, cluster, &user, filter, address).await? {
             return Err(Problem::denied(format!(
                 "An ACL of your user names a host, and the brokers would see the address of the console instead \

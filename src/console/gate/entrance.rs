@@ -1,12 +1,14 @@
 //! Logins with a password or a token, and their pages. A `Browser` tells where a request has come from.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use axum::http::{HeaderMap, header};
 use maud::{Markup, html};
 
 use super::sessions::LIFETIME_MS;
-use super::{Browser, Session};
+use super::sign_on::{BEGIN_PAGE, IdentityProvider};
+use super::{Browser, Session, Site};
 use crate::fields::Fields;
 use crate::link::Link;
 use crate::reply::{ConsoleResult, Problem, ProblemKind};
@@ -21,7 +23,7 @@ use kavka_telemetry::{info, log_limiter::LogLimiter};
 /// program on the host has set them.
 const COOKIES_MAX: usize = 4;
 /// Limits the log lines about refused logins to 10 in 10 seconds.
-static REFUSALS: LogLimiter = LogLimiter::new(10, 10_000);
+pub(crate) static REFUSALS: LogLimiter = LogLimiter::new(10, 10_000);
 
 /// How a browser gets a session. "The client" is the console's own Kafka client.
 pub(crate) enum Entrance {
@@ -31,20 +33,25 @@ pub(crate) enum Entrance {
     Token(String),
     /// Each user logs in to the brokers with one of these mechanisms.
     Password(Vec<&'static str>),
+    /// Each user logs in at this provider, and then to the brokers with the token from there.
+    SignOn(Arc<IdentityProvider>),
 }
 
 pub(crate) fn session_of(console: &Console, headers: &HeaderMap, browser: Browser) -> Option<Rc<Session>> {
     if let Some(shared) = &console.shared_session {
         return Some(shared.clone());
     }
-    let name = format!("{}=", console.site.cookie_name());
+    cookies_named(headers, console.site.cookie_name())
+        .find_map(|value| console.sessions.find(value, browser, console.monotonic_ms()))
+}
+
+pub(super) fn cookies_named(headers: &HeaderMap, name: String) -> impl Iterator<Item = &str> {
+    let name = name + "=";
     let lines = headers.get_all(header::COOKIE).into_iter();
     // The cookie of another program on this host need not be text.
     let cookies = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-    let values = cookies.filter_map(|cookie| str::from_utf8(cookie).ok()?.trim().strip_prefix(&name));
-    values
-        .take(COOKIES_MAX)
-        .find_map(|value| console.sessions.find(value, browser, console.monotonic_ms()))
+    let values = cookies.filter_map(move |cookie| str::from_utf8(cookie).ok()?.trim().strip_prefix(&name));
+    values.take(COOKIES_MAX)
 }
 
 /// Returns the cookie of the new session.
@@ -106,7 +113,7 @@ pub(crate) async fn log_in_with_password(
     }
 }
 
-fn new_session(
+pub(super) fn new_session(
     console: &Console,
     user: Option<String>,
     browser: Browser,
@@ -117,7 +124,7 @@ fn new_session(
 }
 
 /// Returns the cookie by which the session is found from now on.
-fn add_session(console: &Console, session: Session) -> String {
+pub(super) fn add_session(console: &Console, session: Session) -> String {
     let cookie = console.site.cookie(&session.cookie, LIFETIME_MS / 1000);
     console.sessions.add(Rc::new(session));
     cookie
@@ -135,7 +142,7 @@ pub(crate) struct LoginPage<'a> {
 }
 
 impl LoginPage<'_> {
-    pub(crate) fn of(&self, entrance: &Entrance) -> Markup {
+    pub(crate) fn of(&self, entrance: &Entrance, site: &Site) -> Markup {
         html! {
             @if let Some(failure) = self.failure { (widgets::notice(Tone::Bad, html! { (failure.message) })) }
             @if self.comes_from_elsewhere {
@@ -145,6 +152,13 @@ impl LoginPage<'_> {
             }
             @match entrance {
                 Entrance::Password(mechanisms) => (self.form(mechanisms)),
+                Entrance::SignOn(_) => div.stack {
+                    p.muted { "Use your account at your organization. You can do here what Kafka allows that account." }
+                    // The content security policy lets a link lead on to another site, but not a form.
+                    a.button.primary href=(self.by_way_of(BEGIN_PAGE).below(&site.sign_on_url())) autofocus {
+                        "Log in with single sign-on"
+                    }
+                },
                 Entrance::Token(_) | Entrance::Open => p {
                     "This console acts for the person who started it. Open the address that "
                     code { "kavka console" } " has printed, with its token."
@@ -153,10 +167,15 @@ impl LoginPage<'_> {
         }
     }
 
-    fn form(&self, mechanisms: &[&str]) -> Markup {
-        let action = Link::to("login")
+    /// The address of a login that then leads to the wanted page.
+    fn by_way_of(&self, login: &'static str) -> Link {
+        Link::to(login)
             .with("to", self.wanted.path())
-            .with_all(self.wanted.query().to_vec());
+            .with_all(self.wanted.query().to_vec())
+    }
+
+    fn form(&self, mechanisms: &[&str]) -> Markup {
+        let action = self.by_way_of("login");
         let options = Vec::from_iter(mechanisms.iter().map(|name| (*name, *name)));
         html! {
             form.stack method="post" action=(action) {

@@ -3,6 +3,7 @@
 //! ```text
 //! site        where the console is served, and which host names and origins belong to it
 //! entrance    logins with a password or a token, and their pages
+//! sign_on/    logins at an identity provider, by OpenID Connect
 //! sessions    who is logged in, behind which cookie, and with which client
 //! addresses   keeps a browser from gaining permissions by the console's address
 //! recheck     notices that a user is no longer let in, while a long response runs
@@ -12,6 +13,7 @@ pub(super) mod addresses;
 pub(super) mod entrance;
 pub(super) mod recheck;
 mod sessions;
+pub(super) mod sign_on;
 mod site;
 
 pub(super) use entrance::Entrance;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Browser, Session, addresses};
+use super::{Browser, Session, addresses, sign_on};
 use crate::reply::{Problem, ProblemKind};
 use crate::server::Console;
 use kavka_client::LoginFailure;
@@ -20,7 +20,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const DOUBT_MAX: Duration = Duration::from_secs(30);
 
 /// Returns a sentence with the reason, once the user of `session` would not be let in any more.
-pub(crate) async fn until_shut_out(console: &Console, session: &Rc<Session>, browser: Browser) -> String {
+pub(crate) async fn until_shut_out(console: &Rc<Console>, session: &Rc<Session>, browser: Browser) -> String {
     let mut confirmed = Instant::now();
     loop {
         sleep(INTERVAL).await;
@@ -28,11 +28,14 @@ pub(crate) async fn until_shut_out(console: &Console, session: &Rc<Session>, bro
         if console.shared_session.is_none() && !console.sessions.holds(session) {
             return "The session has ended.".to_owned();
         }
+        if let Err(problem) = sign_on::renew_or_end(console, session).await {
+            return problem.message;
+        }
         let cluster = session.new_client();
         let outcome = match cluster.make_first_contact().await {
             Ok(()) => addresses::check_acls(console, session, &cluster, browser).await,
             Err(ClusterError::Login(_, LoginFailure::Refused)) => {
-                // As with a page, only a session that has brought its own password ends.
+                // As with a page, only a session that has brought its own login ends.
                 if session.user.is_some() {
                     console.sessions.end(session);
                 }

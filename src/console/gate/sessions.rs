@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::rc::Rc;
 
+use super::sign_on::SessionTokens;
 use super::{Browser, secret};
 use crate::history::Samples;
 use kavka_cluster_client::{ClientSettings, Cluster};
@@ -26,8 +27,10 @@ const NOTICES_MAX: usize = 16;
 
 /// One login of a browser. All times are those of the monotonic clock.
 pub(crate) struct Session {
-    /// The user is `None` if no password was asked for.
+    /// The user is `None` if the session has no login of its own at the brokers.
     pub(crate) user: Option<String>,
+    /// Only a session from single sign-on has tokens.
+    pub(super) tokens: Option<Rc<SessionTokens>>,
     /// A secret that each form must send back. Another site cannot read it, and so cannot forge a form.
     pub(crate) form_token: String,
     /// The series of values that this session's pages have sampled over time.
@@ -55,6 +58,7 @@ impl Session {
     ) -> io::Result<Self> {
         Ok(Self {
             user,
+            tokens: None,
             form_token: secret()?,
             samples: RefCell::default(),
             cookie: secret()?,
@@ -159,7 +163,7 @@ impl Sessions {
         self.0.borrow_mut().retain(|each| !Rc::ptr_eq(each, session));
     }
 
-    /// Forgets the passwords of expired sessions, and closes old connections.
+    /// Forgets the passwords and tokens of expired sessions, and closes old connections.
     pub(crate) fn tidy(&self, now_ms: i64) {
         let mut all = self.0.borrow_mut();
         all.retain(|each| !each.has_expired(now_ms));

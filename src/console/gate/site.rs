@@ -189,6 +189,15 @@ impl Site {
         format!("{}://{host}:{}/", self.scheme(), self.bound.port())
     }
 
+    /// The one address at which single sign-on begins and ends. A further host name comes before the listen
+    /// address, since that name is what browsers use and what the certificate is made out to.
+    pub(crate) fn sign_on_url(&self) -> String {
+        match (&self.proxy, self.settings.more_names.first()) {
+            (None, Some(host)) => format!("{}://{host}:{}/", self.scheme(), self.bound.port()),
+            _ => self.url(),
+        }
+    }
+
     /// Browsers share cookies between the ports of a host, so each console needs a name of its own.
     pub(crate) fn cookie_name(&self) -> String {
         let prefix = if self.is_encrypted() { "__Secure-" } else { "" };
@@ -196,9 +205,22 @@ impl Site {
     }
 
     pub(crate) fn cookie(&self, value: &str, seconds: i64) -> String {
-        let (name, path) = (self.cookie_name(), self.path());
+        self.cookie_with(&self.cookie_name(), value, seconds, "Strict")
+    }
+
+    pub(crate) fn sign_on_cookie_name(&self) -> String {
+        format!("{}-login", self.cookie_name())
+    }
+
+    /// The browser must send this cookie when it returns from the identity provider, which is another site.
+    pub(crate) fn sign_on_cookie(&self, value: &str, seconds: i64) -> String {
+        self.cookie_with(&self.sign_on_cookie_name(), value, seconds, "Lax")
+    }
+
+    fn cookie_with(&self, name: &str, value: &str, seconds: i64, same_site: &str) -> String {
+        let path = self.path();
         let secure = if self.is_encrypted() { "; Secure" } else { "" };
-        format!("{name}={value}; Path={path}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}")
+        format!("{name}={value}; Path={path}; Max-Age={seconds}; HttpOnly; SameSite={same_site}{secure}")
     }
 
     /// The path under which the browser sees the pages, with a slash at each end.

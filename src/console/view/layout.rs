@@ -178,6 +178,15 @@ pub(crate) fn login_page(content: Markup) -> Markup {
     porch("Log in", content, false)
 }
 
+/// Leads on to `wanted` at once, also without the script.
+pub(crate) fn onward_page(wanted: &Link) -> Markup {
+    let content = html! {
+        meta http-equiv="refresh" content={ "0; url=" (wanted) };
+        p { a href=(wanted) { "Continue to the page" } "." }
+    };
+    porch("You are logged in", content, false)
+}
+
 pub(crate) fn starting_page() -> Markup {
     let text = html! { p { "The node is starting. This page goes on when it serves its clients." } };
     porch("One moment", text, true)

@@ -150,8 +150,8 @@ async fn offered_mechanisms(visit: &Visit) -> Option<Vec<&'static str>> {
     let in_configs = mechanisms_in_configs(visit).await;
     let mut offered = match &visit.console.entrance {
         Entrance::Password(mechanisms) => mechanisms.clone(),
-        Entrance::Open | Entrance::Token(_) if in_configs.is_none() => return None,
-        Entrance::Open | Entrance::Token(_) => Vec::new(),
+        Entrance::Open | Entrance::Token(_) | Entrance::SignOn(_) if in_configs.is_none() => return None,
+        Entrance::Open | Entrance::Token(_) | Entrance::SignOn(_) => Vec::new(),
     };
     let in_configs = in_configs.unwrap_or_default();
     for name in PASSWORD_MECHANISMS {
