@@ -12,6 +12,11 @@ use super::{ConfigError, KafkaConfig, authorizer_config, tiering_checks, value};
 #[doc(hidden)]
 pub const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
+/// It gives the same names as Kafka's own builder. It also attaches the token, which only a Java authorizer
+/// could read.
+#[doc(hidden)]
+pub const STRIMZI_PRINCIPAL_BUILDER: &str = "io.strimzi.kafka.oauth.server.OAuthKafkaPrincipalBuilder";
+
 /// Keys whose values change what kavka does.
 pub const ACTED_ON: &[&str] = &[
     // The node, its listeners and its quorum
@@ -242,6 +247,11 @@ pub const ACTED_ON: &[&str] = &[
     "kavka.console.broker.listener.name",
     "kavka.console.host.names",
     "kavka.console.listener",
+    "kavka.console.oidc.client.id",
+    "kavka.console.oidc.client.secret",
+    "kavka.console.oidc.issuer.url",
+    "kavka.console.oidc.scope",
+    "kavka.console.oidc.truststore.location",
     "kavka.console.proxy.url",
     "kavka.console.read.only",
     "kavka.console.schema.registry.url",
@@ -407,7 +417,7 @@ pub const REFUSED: &[RefusedKey] = &[
     // Security
     refused(
         "principal.builder.class",
-        &[],
+        &[STRIMZI_PRINCIPAL_BUILDER],
         "principals would differ from those of this Java class; use ssl.principal.mapping.rules or \
          sasl.kerberos.principal.to.local.rules instead",
     ),

@@ -51,12 +51,7 @@ fn check_classes(file: &BTreeMap<String, String>, report: &mut Report) {
             report_plug_in(key, text, "kavka cannot load this Java class", report);
         }
         if let Some(class) = foreign_sasl_class(key, text) {
-            report_plug_in(
-                key,
-                class,
-                "kavka has only the SASL classes that come with Kafka",
-                report,
-            );
+            report_plug_in(key, class, "kavka cannot load this SASL class", report);
         }
     }
 }
@@ -105,10 +100,18 @@ pub(super) fn check_listeners(config: &KafkaConfig, report: &mut Report) {
                 Err(error) => report_failed_start(&error, report),
             }
         }
-        if protocol.uses_sasl()
-            && let Err(error) = oauthbearer::check_claim_rules(&settings)
-        {
-            report_failed_start(&error, report);
+        if protocol.uses_sasl() {
+            match oauthbearer::check_claim_rules(&settings, STAND_IN) {
+                Ok(true) => {}
+                Ok(false) => {
+                    let fact = format!(
+                        "The check cannot read all oauth.* options of the listener {name}, and one of them may \
+                         stop the start. Run it on a copy of the file that has their values."
+                    );
+                    report.unseen(Subject::Security, fact);
+                }
+                Err(error) => report_failed_start(&error, report),
+            }
         }
     }
 }
@@ -118,7 +121,7 @@ fn report_failed_start(error: &ConfigError, report: &mut Report) {
     report.obstacle(Subject::Security, fact, CHANGE_RESOURCE);
 }
 
-/// Returns the class that a SASL setting names, unless it comes with Kafka or is the Kerberos login module.
+/// Returns the class that a SASL setting names, unless kavka stands in for it.
 /// A JAAS text begins with the class of its login module. Only that word is returned, because the rest may
 /// hold a password.
 fn foreign_sasl_class<'a>(key: &str, text: &'a str) -> Option<&'a str> {
@@ -132,5 +135,9 @@ fn foreign_sasl_class<'a>(key: &str, text: &'a str) -> Option<&'a str> {
         .chars()
         .all(|letter| letter.is_alphanumeric() || "._".contains(letter));
     let is_built_in = class.starts_with("org.apache.kafka.") || class.ends_with(".Krb5LoginModule");
-    (is_class && !is_built_in).then_some(class)
+    let is_of_other_mechanism = [".plain.sasl.", ".scram-sha-", ".gssapi.sasl."]
+        .iter()
+        .any(|part| key.contains(part));
+    let is_strimzis = oauthbearer::serves_strimzi_class(name, class) && !is_of_other_mechanism;
+    (is_class && !is_built_in && !is_strimzis).then_some(class)
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use super::report::{Report, Subject, some_of};
 use super::settings::SettingsInForce;
 use super::survey::TIMEOUT;
+use crate::strimzi::plug_ins;
 use kavka_client::{Address, Connector};
 use kavka_config::KafkaConfig;
 use kavka_config::listeners::resolve_advertised;
@@ -42,7 +43,9 @@ pub(super) fn check_stores_and_logins(file: &KafkaConfig, in_force: &SettingsInF
                 report.obstacle(
                     Subject::Security,
                     format!("kavka would not start: {error}"),
-                    advice,
+                    plug_ins::advice_for(&error.to_string())
+                        .as_deref()
+                        .unwrap_or(advice),
                 );
             }
         }

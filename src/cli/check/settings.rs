@@ -14,6 +14,7 @@ use kavka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsSynonym,
 };
 use kavka_replica::RACK_AWARE_SELECTOR;
+use kavka_security::sasl::oauthbearer::STRIMZI_VALIDATOR;
 
 const DELETE_DYNAMIC: &str =
     "Delete it with `kafka-configs.sh --alter --entity-type brokers --delete-config`.";
@@ -26,6 +27,11 @@ pub(super) fn check_file(properties: BTreeMap<String, String>, report: &mut Repo
             report_plug_in(key, text, &reason, report);
             harmless.remove(key);
         }
+    }
+    if properties.values().any(|text| text.trim() == STRIMZI_VALIDATOR) {
+        let fact = "OAUTH_* variables and -Doauth.* properties override Strimzi's JAAS options. If the node has \
+                    any, give them to this check and to kavka too, or kavka may admit other clients.";
+        report.unseen(Subject::Security, fact);
     }
     match KafkaConfig::from_properties(harmless) {
         Ok(config) => {

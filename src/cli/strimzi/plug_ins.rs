@@ -18,14 +18,13 @@ const PLUG_INS: [(&str, &str); 7] = [
     ("io.strimzi.kafka.oauth.server.authorizer.", SIMPLE_AUTHORIZATION),
     ("org.openpolicyagent.", SIMPLE_AUTHORIZATION),
     (
-        "io.strimzi.kafka.oauth.server.OAuthKafkaPrincipalBuilder",
-        "Remove principal.builder.class from spec.kafka.config. sasl.oauthbearer.sub.claim.name chooses the principal.",
+        "io.strimzi.kafka.oauth.server.OAuthSessionAuthorizer",
+        "Use Kafka's StandardAuthorizer in its place. kavka ends a session when its token expires.",
     ),
     (
-        "io.strimzi.kafka.oauth.",
-        "In the listener's listenerConfig, use Kafka's own OAuthBearerValidatorCallbackHandler, with \
-         sasl.oauthbearer.jwks.endpoint.url, .expected.issuer and .expected.audience. Apache Kafka also needs the URL \
-         in the system property org.apache.kafka.sasl.oauthbearer.allowed.urls.",
+        "io.strimzi.kafka.oauth.server.plain.",
+        "kavka does not serve OAuth over PLAIN. Move these clients to OAUTHBEARER, for which kavka serves Strimzi's \
+         JaasServerOauthValidatorCallbackHandler, or to SCRAM. Then take PLAIN off the listener.",
     ),
 ];
 

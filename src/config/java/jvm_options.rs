@@ -41,7 +41,9 @@ const VARIABLES: [(&str, OptionReader); 11] = [
 const DEBUG_OPTIONS: &str = "JAVA_DEBUG_OPTS";
 const OPTIONS_FILE: &str = "-XX:VMOptionsFile=";
 /// The beginnings of the names of the properties that kavka acts on.
-const USED_PROPERTIES: [&str; 9] = [
+const USED_PROPERTIES: [&str; 10] = [
+    // Without the `-D`, this would also match a host or a file with such a name.
+    "-Doauth.",
     "com.sun.net.ssl.",
     "http.nonProxyHosts",
     "https.",
@@ -296,6 +298,11 @@ fn expand_words(words: &[String], reader: OptionReader) -> Result<Vec<String>, S
         if reader == OptionReader::Shell && has_unpaired_quote {
             is_in_quotes = !is_in_quotes;
         }
+    }
+    // Java would not start. What is left of a filter such as `@.org == 'a'` would admit more tokens.
+    let is_cut = |pair: &[String]| pair[0].starts_with("-Doauth.") && !pair[1].starts_with('-');
+    if options.windows(2).any(is_cut) {
+        return Err("a space cuts the value of a -Doauth.* option; use an OAUTH_* variable".to_owned());
     }
     match quote_fault {
         Some(reason) if options.iter().any(|option| mentions_used_property(option)) => Err(reason),

@@ -158,3 +158,10 @@ fn javas_own_properties_are_known() {
     assert!(built_in_property("user.home").unwrap().starts_with('/'));
     assert_eq!(built_in_property("user.other"), None);
 }
+
+#[test]
+fn filter_of_tokens_is_not_cut_at_a_space() {
+    let cut = read(&[("KAFKA_OPTS", "-Doauth.custom.claim.check=@.org == 'a'")]);
+    let whole = read(&[("KAFKA_OPTS", "-Doauth.custom.claim.check=@.org=='a' -Da=1")]);
+    assert!(cut.failure.is_some() && whole.failure.is_none());
+}

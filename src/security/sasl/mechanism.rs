@@ -64,4 +64,8 @@ pub trait ClientExchange: Send {
     /// Returns the next token to send, or `None` when the login is complete. The first challenge is empty,
     /// and each further one is the server's response to the previous token.
     fn step(&mut self, challenge: &[u8], now_ms: i64) -> Result<Option<Vec<u8>>, SaslError>;
+
+    /// Is told that the server has answered the last token with an error. It must not block.
+    #[doc(hidden)]
+    fn on_refusal(&mut self, _now_ms: i64) {}
 }

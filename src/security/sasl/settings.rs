@@ -76,7 +76,10 @@ impl MechanismKind {
                 continue;
             };
             let name = class.strip_prefix("org.apache.kafka.common.security.");
-            if !name.is_some_and(is_kafkas) {
+            let is_shared_with_oauth =
+                settings.for_mechanism("OAUTHBEARER").name_in_force(key) == settings.name_in_force(key);
+            let is_strimzis = is_shared_with_oauth && oauthbearer::serves_strimzi_class(key, class);
+            if !name.is_some_and(is_kafkas) && !is_strimzis {
                 faults.push(ConfigError::invalid(
                     &settings.name_in_force(key),
                     class,

@@ -248,7 +248,7 @@ fn check_judges_the_file_away_from_the_pod_and_names_each_plug_in() {
         "metric.reporters=com.linkedin.kafka.cruisecontrol.Reporter,io.strimzi.kafka.metrics.Reporter\n\
          client.quota.callback.class=io.strimzi.kafka.quotas.StaticQuotaCallback\n\
          authorizer.class.name=com.example.Authorizer\nnum.partitions=${strimzisecrets:users:name}\n\
-         listener.name.a.oauthbearer.sasl.server.callback.handler.class=io.strimzi.kafka.oauth.server.Handler\n\
+         listener.name.a.plain.sasl.server.callback.handler.class=io.strimzi.kafka.oauth.server.plain.Handler\n\
          listener.name.a.plain.sasl.jaas.config=com.example.LoginModule required password=\"hush\";\n\
          ssl.cipher.suites=TLS_RSA_WITH_AES_128_CBC_SHA\nrsm.config.storage.aws.credentials.provider.class=a.Keys",
     );
@@ -263,7 +263,7 @@ fn check_judges_the_file_away_from_the_pod_and_names_each_plug_in() {
         "quotas.type to kafka",
         "It names com.example.Authorizer.",
         "num.partitions takes its value from a Secret",
-        "OAuthBearerValidatorCallbackHandler",
+        "does not serve OAuth over PLAIN",
         "It names com.example.LoginModule.",
         "It names a.Keys.",
         "ssl.cipher.suites",
@@ -286,4 +286,39 @@ fn check_away_from_the_pod_finds_oauth_without_an_audience() {
         !passes && text.contains("needs sasl.oauthbearer.expected.audience"),
         "{text}"
     );
+}
+
+#[test]
+fn check_away_from_the_pod_judges_the_options_of_strimzis_oauth() {
+    for (option, is_served) in [
+        ("client.secret", true),
+        ("introspection.endpoint.uri", false),
+        ("custom.claim.check", false),
+        ("ssl.truststore.type", false),
+    ] {
+        let mut pod = Pod::new("broker,controller");
+        pod.set(&format!(
+            "listener.security.protocol.map=CONTROLPLANE-9090:SSL,REPLICATION-9091:SSL,A:SASL_SSL\n\
+             listeners=CONTROLPLANE-9090://:1,REPLICATION-9091://:2,A://:3\n\
+             principal.builder.class=io.strimzi.kafka.oauth.server.OAuthKafkaPrincipalBuilder\n\
+             listener.name.a.sasl.enabled.mechanisms=OAUTHBEARER\n\
+             listener.name.a.oauthbearer.sasl.server.callback.handler.class=\
+             io.strimzi.kafka.oauth.server.JaasServerOauthValidatorCallbackHandler\n\
+             listener.name.a.oauthbearer.sasl.jaas.config=\
+             org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required \
+             oauth.jwks.endpoint.uri=\"${{strimzisecrets:oauth:keys}}\" oauth.valid.issuer.uri=a \
+             oauth.check.audience=\"${{strimzisecrets:oauth:flag}}\" oauth.ssl.truststore.location=a oauth.{option}=hush;"
+        ));
+        let (passes, text) = check(&pod, &[]);
+        assert_eq!((passes, text.contains(option)), (is_served, !is_served), "{text}");
+        assert_eq!(
+            text.contains("cannot read all oauth.* options"),
+            is_served,
+            "{text}"
+        );
+        assert!(
+            text.contains("OAUTH_* variables") && !text.contains("hush"),
+            "{text}"
+        );
+    }
 }

@@ -99,6 +99,6 @@ impl ClaimRules {
 }
 
 /// Rust's `trim` also removes Unicode spaces, which would make two subjects one principal.
-fn trim_as_java(text: &str) -> &str {
+pub(super) fn trim_as_java(text: &str) -> &str {
     text.trim_matches(|letter| letter <= ' ')
 }

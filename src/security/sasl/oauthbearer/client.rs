@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::endpoint::{ProviderEndpoint, ProviderError, read_file};
 use super::jwt::Jwt;
 use super::message::{self, SEPARATOR};
+use super::strimzi::{StrimziLogin, StrimziOptions};
 use super::token_cache::TokenCache;
 use super::token_request::TokenRequest;
 use super::unsecured::UnsecuredLogin;
@@ -21,6 +22,13 @@ pub fn client(
     modules: &[LoginModule],
 ) -> Result<Arc<dyn ClientMechanism>, ConfigError> {
     let (classes, options) = super::read_classes(settings, modules)?;
+    if super::names_strimzi(settings, super::LOGIN_KEY) {
+        let options = StrimziOptions::new(settings, options.module);
+        return Ok(Arc::new(OAuthClient {
+            source: Arc::new(TokenSource::Strimzi(StrimziLogin::new(settings, &options)?)),
+            extensions: StrimziLogin::extensions(&options)?,
+        }));
+    }
     // The class in `sasl.login.callback.handler.class` decides. Without one, a URL is used unless the login
     // module has options for an unsecured token.
     let uses_token_endpoint = classes.uses_token_endpoint.unwrap_or_else(|| {
@@ -57,8 +65,7 @@ fn read_extensions(
     let mut extensions = Vec::new();
     for (key, value) in options.with_prefix(prefix) {
         if !message::is_extension(key, value) {
-            let complaint = "must have a name of letters other than auth, and a value of printable ASCII";
-            return Err(options.error(&format!("{prefix}{key}"), complaint));
+            return Err(options.error(&format!("{prefix}{key}"), message::EXTENSION_RULE));
         }
         extensions.push((key.to_owned(), value.to_owned()));
     }
@@ -70,12 +77,20 @@ enum TokenSource {
     /// Another program keeps the file current, so each login reads it.
     File(PathBuf),
     Provider(Box<TokenRequest>, TokenCache),
+    Strimzi(StrimziLogin),
 }
 
 impl TokenSource {
+    fn renew_soon(&self, now_ms: i64) {
+        if let Self::Provider(_, cache) | Self::Strimzi(StrimziLogin::Provider(_, cache)) = self {
+            cache.renew_soon(now_ms);
+        }
+    }
+
     fn token(&self, now_ms: i64) -> Result<String, Arc<ProviderError>> {
         match self {
             Self::Unsecured(login) => Ok(login.token(now_ms)),
+            Self::Strimzi(login) => login.token(now_ms),
             Self::File(path) => Ok(read_token(path)?),
             Self::Provider(request, cache) => {
                 let renewal_jitter = fastrand::f64();
@@ -118,12 +133,20 @@ struct OAuthClientExchange {
 }
 
 impl ClientExchange for OAuthClientExchange {
+    /// Strimzi's validator refuses a token without a challenge.
+    fn on_refusal(&mut self, now_ms: i64) {
+        self.client.source.renew_soon(now_ms);
+    }
+
     fn step(&mut self, challenge: &[u8], now_ms: i64) -> Result<Option<Vec<u8>>, SaslError> {
         let (source, extensions) = (&*self.client.source, &self.client.extensions);
         match self.sent {
             SentMessage::Nothing => {
                 let token = source.token(now_ms).map_err(|error| {
-                    SaslError::Invalid(format!("the node got no token from {TOKEN_URL}: {error}"))
+                    SaslError::Invalid(match source {
+                        TokenSource::Strimzi(_) => format!("the oauth.* options gave no token: {error}"),
+                        _ => format!("the node got no token from {TOKEN_URL}: {error}"),
+                    })
                 })?;
                 self.sent = SentMessage::Token;
                 Ok(Some(message::encode(&token, extensions)))
@@ -131,9 +154,7 @@ impl ClientExchange for OAuthClientExchange {
             // An empty challenge accepts the token. Any other is an error, which the client must acknowledge.
             SentMessage::Token if challenge.is_empty() => Ok(None),
             SentMessage::Token => {
-                if let TokenSource::Provider(_, cache) = source {
-                    cache.renew_soon(now_ms);
-                }
+                source.renew_soon(now_ms);
                 self.sent = SentMessage::ErrorAcknowledgement;
                 Ok(Some(SEPARATOR.into()))
             }

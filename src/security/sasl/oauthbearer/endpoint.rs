@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_json::Value;
+use ureq::config::Config;
 use ureq::http::{Response, Uri};
 use ureq::{Agent, Body};
 
@@ -21,8 +22,8 @@ const DOCUMENT_BYTES_MAX: u64 = 1024 * 1024;
 /// A provider's error code is cut to this length before it goes into a message.
 const ERROR_CODE_CHARS_MAX: usize = 40;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
-const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
-const ALLOWED_FILES: &str = "org.apache.kafka.sasl.oauthbearer.allowed.files";
+pub const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
+pub const ALLOWED_FILES: &str = "org.apache.kafka.sasl.oauthbearer.allowed.files";
 
 #[derive(Debug, thiserror::Error)]
 pub enum ProviderError {
@@ -65,11 +66,7 @@ impl ProviderEndpoint {
         if let Some(path) = path_of_file_url(url) {
             return Ok(Self::File(path));
         }
-        let uri = url
-            .parse::<Uri>()
-            .ok()
-            .filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
-        let uri = uri.ok_or_else(|| {
+        let uri = http_uri(url).ok_or_else(|| {
             let name = settings.name_in_force(key);
             ConfigError::rule(format!(
                 "{name} must be a URL that begins with https://, http:// or file:"
@@ -77,6 +74,30 @@ impl ProviderEndpoint {
         })?;
         let connect_timeout = timeout(settings, "sasl.login.connect.timeout.ms")?;
         let read_timeout = timeout(settings, "sasl.login.read.timeout.ms")?;
+        let agent = |config, is_https: bool| https::agent(config, is_https.then_some(options));
+        HttpEndpoint::new(uri, (connect_timeout, read_timeout), "application/json", agent).map(Self::Http)
+    }
+}
+
+pub fn http_uri(url: &str) -> Option<Uri> {
+    url.parse::<Uri>()
+        .ok()
+        .filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")))
+}
+
+pub struct HttpEndpoint {
+    agent: Agent,
+    uri: Uri,
+}
+
+impl HttpEndpoint {
+    /// `agent` adds the trust to a configuration. It is told whether the address is one of https.
+    pub fn new(
+        uri: Uri,
+        (connect_timeout, read_timeout): (Duration, Duration),
+        accept: &str,
+        agent: impl FnOnce(Config, bool) -> Result<Agent, ConfigError>,
+    ) -> Result<Self, ConfigError> {
         let is_https = uri.scheme_str() == Some("https");
         let config = Agent::config_builder()
             .timeout_connect(Some(connect_timeout))
@@ -88,26 +109,22 @@ impl ProviderEndpoint {
             .proxy(https::proxy(&uri, system_property)?)
             .max_idle_connections(0)
             .user_agent("kavka")
-            .accept("application/json")
+            .accept(accept)
             .build();
-        let agent = https::agent(config, is_https.then_some(options))?;
-        Ok(Self::Http(HttpEndpoint { agent, uri }))
+        let agent = agent(config, is_https)?;
+        Ok(Self { agent, uri })
     }
-}
 
-pub struct HttpEndpoint {
-    agent: Agent,
-    uri: Uri,
-}
-
-impl HttpEndpoint {
     pub fn get(&self) -> Result<String, ProviderError> {
-        body_of(
-            self.agent
-                .get(&self.uri)
-                .header("Cache-Control", "no-cache")
-                .call()?,
-        )
+        self.get_with(None)
+    }
+
+    pub fn get_with(&self, authorization: Option<&str>) -> Result<String, ProviderError> {
+        let mut request = self.agent.get(&self.uri).header("Cache-Control", "no-cache");
+        if let Some(authorization) = authorization {
+            request = request.header("Authorization", authorization);
+        }
+        body_of(request.call()?)
     }
 
     pub fn post(
@@ -182,7 +199,7 @@ fn check_allowed(
     property: &str,
 ) -> Result<(), ConfigError> {
     let is_allowed = match system_property(property) {
-        Some(list) => list.split(',').any(|allowed| allowed.trim() == value),
+        Some(list) => is_listed(&list, value),
         None => !settings.is_dynamic(key),
     };
     if is_allowed {
@@ -193,6 +210,10 @@ fn check_allowed(
     Err(ConfigError::rule(format!(
         "The value of {name} is not listed in -D{property} of {variable}"
     )))
+}
+
+pub fn is_listed(list: &str, value: &str) -> bool {
+    list.split(',').any(|allowed| allowed.trim() == value)
 }
 
 fn timeout(settings: &ListenerSettings, key: &str) -> Result<Duration, ConfigError> {

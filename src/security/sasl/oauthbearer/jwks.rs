@@ -94,6 +94,41 @@ impl Jwks {
         }
         Err(error)
     }
+
+    /// Strimzi's library takes only RSA and EC keys, and by default only those that say they are for signing.
+    pub(super) fn parse_as_strimzi(text: &str, ignores_use: bool) -> Option<Self> {
+        let document: Value = serde_json::from_str(text).ok()?;
+        let all = document["keys"].as_array()?.iter();
+        let taken = all.filter(|key| (ignores_use || key["use"] == "sig") && key["kty"] != "OKP");
+        let keys = taken
+            .filter(|key| has_consistent_use(key))
+            .filter_map(Jwk::of_any_use)
+            .collect();
+        Some(Self { keys })
+    }
+
+    /// Only the last key with the token's key id is tried. A token without an id needs a key without one.
+    pub(super) fn verify_as_strimzi(&self, token: &Jwt) -> Result<(), TokenError> {
+        let algorithm = token.header["alg"].as_str().and_then(JwsAlgorithm::named);
+        let key = self
+            .keys
+            .iter()
+            .rfind(|key| key.id.as_deref() == token.header["kid"].as_str());
+        match key.and_then(|key| key.has_signed(token, algorithm?)) {
+            Some(true) => Ok(()),
+            Some(false) => Err(TokenError::Signature),
+            None => Err(TokenError::UnknownKey),
+        }
+    }
+
+    pub(super) fn is_public_key(key: &Value) -> bool {
+        Jwk::of_any_use(key).is_some() && key["d"].is_null()
+    }
+}
+
+fn has_consistent_use(key: &Value) -> bool {
+    let mut operations = key["key_ops"].as_array().into_iter().flatten();
+    key["use"] != "sig" || operations.all(|operation| operation == "sign" || operation == "verify")
 }
 
 impl Jwk {
@@ -104,6 +139,10 @@ impl Jwk {
         if !may_verify || key["use"].as_str().is_some_and(|purpose| purpose != "sig") {
             return None;
         }
+        Self::of_any_use(key)
+    }
+
+    fn of_any_use(key: &Value) -> Option<Self> {
         // Providers add or drop leading zeros, and aws-lc-rs wants an exact width. So a number is stripped of
         // its zeros and padded to `width` bytes. The numbers of an RSA key get no padding: their width is 0.
         let number = |name: &str, width: usize| {

@@ -46,6 +46,9 @@ pub fn encode(token: &str, extensions: &[(String, String)]) -> Vec<u8> {
     (fields.join(SEPARATOR) + SEPARATOR + SEPARATOR).into_bytes()
 }
 
+pub(super) const EXTENSION_RULE: &str =
+    "must have a name of letters other than auth, and a value of printable ASCII";
+
 pub fn is_extension(key: &str, value: &str) -> bool {
     key != "auth" && is_pair(key, value)
 }

@@ -5,6 +5,8 @@
 //! | both | `message`, `jwt` and `json` parse, `endpoint` and `https` fetch, `unsecured` is for tests |
 //! | server | `server` asks `key_source` for the `jwks`, which checks the signature; `claims` follow |
 //! | client | `client` asks `token_cache`, which sends a `token_request`, perhaps with an `assertion` |
+//!
+//! `strimzi/` takes over on either side if the configuration names a class of Strimzi's library.
 
 mod assertion;
 mod claims;
@@ -17,6 +19,7 @@ pub mod jwt;
 mod key_source;
 pub mod message;
 mod server;
+mod strimzi;
 mod token_cache;
 mod token_request;
 mod unsecured;
@@ -29,16 +32,38 @@ use super::module_options::{ModuleOptions, built_in_class};
 use crate::sasl::jaas::OAUTHBEARER_MODULE;
 use kavka_config::{ConfigError, ListenerSettings};
 
+#[doc(hidden)]
+pub const STRIMZI_VALIDATOR: &str = "io.strimzi.kafka.oauth.server.JaasServerOauthValidatorCallbackHandler";
+#[doc(hidden)]
+pub const STRIMZI_LOGIN: &str = "io.strimzi.kafka.oauth.client.JaasClientOauthLoginCallbackHandler";
+const VALIDATOR_KEY: &str = "sasl.server.callback.handler.class";
+const LOGIN_KEY: &str = "sasl.login.callback.handler.class";
+
 const SIGNATURE_VALIDATOR: &str = "oauthbearer.OAuthBearerValidatorCallbackHandler";
 const TOKEN_ENDPOINT_LOGIN: &str = "oauthbearer.OAuthBearerLoginCallbackHandler";
 const JWT_BEARER_RETRIEVER: &str = "oauthbearer.JwtBearerJwtRetriever";
 
 /// What the classes of Apache Kafka that a listener names ask for. `Some(false)` stands for the handler of
-/// unsecured tokens, and `None` for a key that is not set.
+/// unsecured tokens, and `None` for a key that is not set or that names Strimzi's class.
 struct Classes {
     validates_signatures: Option<bool>,
     uses_token_endpoint: Option<bool>,
     uses_jwt_bearer_grant: bool,
+}
+
+/// True if kavka stands in for this class of Strimzi's as the value of `key`, which has no prefix.
+#[doc(hidden)]
+pub fn serves_strimzi_class(key: &str, class: &str) -> bool {
+    matches!(
+        (key, class),
+        (VALIDATOR_KEY, STRIMZI_VALIDATOR) | (LOGIN_KEY, STRIMZI_LOGIN)
+    )
+}
+
+fn names_strimzi(settings: &ListenerSettings, key: &str) -> bool {
+    settings
+        .text(key)
+        .is_some_and(|class| serves_strimzi_class(key, class))
 }
 
 /// Reads the keys that name Java classes, and finds the options of the login module. Both sides refuse every
@@ -48,7 +73,10 @@ fn read_classes<'a>(
     modules: &'a [LoginModule],
 ) -> Result<(Classes, ModuleOptions<'a>), ConfigError> {
     // This fails for a class outside of `known`, which is all that the first three calls are for.
-    let class_of = |key: &str, known: &[&'static str]| built_in_class(settings, key, known);
+    let class_of = |key: &str, known: &[&'static str]| match names_strimzi(settings, key) {
+        true => Ok(None),
+        false => built_in_class(settings, key, known),
+    };
     class_of(
         "sasl.login.class",
         &["oauthbearer.internals.OAuthBearerRefreshingLogin"],
@@ -78,8 +106,8 @@ fn read_classes<'a>(
         "oauthbearer.FileJwtRetriever",
         "oauthbearer.DefaultJwtRetriever",
     ];
-    let validator = class_of("sasl.server.callback.handler.class", &validators)?;
-    let login = class_of("sasl.login.callback.handler.class", &logins)?;
+    let validator = class_of(VALIDATOR_KEY, &validators)?;
+    let login = class_of(LOGIN_KEY, &logins)?;
     let retriever = class_of("sasl.oauthbearer.jwt.retriever.class", &retrievers)?;
     let classes = Classes {
         validates_signatures: validator.map(|class| class == SIGNATURE_VALIDATOR),

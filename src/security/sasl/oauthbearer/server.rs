@@ -10,9 +10,14 @@ use super::json::RepeatedNames;
 use super::jwt::{Bearer, Jwt, TokenError};
 use super::key_source::{JWKS_URL, KeySource};
 use super::message::{FirstMessage, SEPARATOR};
+use super::strimzi::{StrimziOptions, StrimziRefusal, StrimziValidator};
 use super::unsecured::UnsecuredValidator;
+use super::{LOGIN_KEY, STRIMZI_VALIDATOR, VALIDATOR_KEY, names_strimzi};
 use crate::Principal;
+use crate::sasl::jaas;
 use crate::sasl::mechanism::{LoginModule, SaslError, ServerExchange, ServerMechanism, ServerStep};
+use crate::sasl::module_options::non_blank;
+use kavka_config::support::STRIMZI_PRINCIPAL_BUILDER;
 use kavka_config::{ConfigError, ListenerSettings};
 use kavka_telemetry::{info, warn};
 
@@ -22,10 +27,16 @@ pub fn server(
     modules: &[LoginModule],
 ) -> Result<Arc<dyn ServerMechanism>, ConfigError> {
     let (classes, options) = super::read_classes(settings, modules)?;
+    refuse_missing_validator(settings, Some(options.module))?;
     let listener_name = settings.listener_name().to_owned();
     // The configured handler class decides whether signatures are checked. Without one, Kafka ignores the
     // JWKS and lets anybody in, but here a JWKS turns the check on.
-    let validator = if classes
+    let validator = if names_strimzi(settings, VALIDATOR_KEY) {
+        TokenValidator::Strimzi(StrimziValidator::new(&StrimziOptions::new(
+            settings,
+            options.module,
+        ))?)
+    } else if classes
         .validates_signatures
         .unwrap_or(settings.text(JWKS_URL).is_some())
     {
@@ -43,18 +54,68 @@ pub fn server(
     }))
 }
 
-/// The part of the checks of [`server`] that needs no network, for a listener that has a JWKS.
-pub fn check_claim_rules(listener: &ListenerSettings) -> Result<(), ConfigError> {
+/// The part of the checks of [`server`] that needs no network, for a listener that has a JWKS. `stand_in`
+/// marks the values that the caller cannot see. Returns false if that has left a rule of Strimzi's unjudged.
+pub fn check_claim_rules(listener: &ListenerSettings, stand_in: &str) -> Result<bool, ConfigError> {
     let settings = listener.for_mechanism("OAUTHBEARER");
     let mechanisms: Vec<String> = listener.get("sasl.enabled.mechanisms")?;
-    if mechanisms.iter().any(|name| name == "OAUTHBEARER") && settings.text(JWKS_URL).is_some() {
+    if !mechanisms.iter().any(|name| name == "OAUTHBEARER") {
+        return Ok(true);
+    }
+    let modules = jaas::of_node(&settings, "OAUTHBEARER").unwrap_or_default();
+    let module = modules
+        .into_iter()
+        .find(|module| module.class == jaas::OAUTHBEARER_MODULE);
+    if names_strimzi(&settings, VALIDATOR_KEY) {
+        return module.map_or(Ok(false), |module| {
+            StrimziValidator::check_options(&settings, module, stand_in)
+        });
+    }
+    if settings.text(JWKS_URL).is_some() {
         ClaimRules::new(&settings)?;
     }
-    Ok(())
+    refuse_missing_validator(&settings, module.as_ref()).map(|()| true)
+}
+
+/// Fails if the listener has other parts of Strimzi's library that show that its validator was forgotten.
+/// Strimzi's principal builder would keep everybody out then, and unsecured tokens would let anybody in.
+fn refuse_missing_validator(
+    settings: &ListenerSettings,
+    module: Option<&LoginModule>,
+) -> Result<(), ConfigError> {
+    let builder = settings.text("principal.builder.class").unwrap_or_default();
+    let is_unsecured_by_default = non_blank(settings, VALIDATOR_KEY)
+        .or(settings.text(JWKS_URL))
+        .is_none();
+    let cause = if names_strimzi(settings, VALIDATOR_KEY) {
+        return Ok(());
+    } else if builder.eq_ignore_ascii_case(STRIMZI_PRINCIPAL_BUILDER) {
+        "Strimzi's class in principal.builder.class"
+    } else if is_unsecured_by_default
+        && names_strimzi(settings, LOGIN_KEY)
+        && module.is_some_and(|module| StrimziOptions::new(settings, module).ask_for_validator())
+    {
+        "Strimzi's options for the check of tokens"
+    } else {
+        return Ok(());
+    };
+    let listener = settings.listener_name().to_lowercase();
+    Err(ConfigError::rule(format!(
+        "With {cause}, the node needs listener.name.{listener}.oauthbearer.{VALIDATOR_KEY}={STRIMZI_VALIDATOR}"
+    )))
+}
+
+#[derive(Debug, thiserror::Error)]
+enum TokenRefusal {
+    #[error(transparent)]
+    Kafka(#[from] TokenError),
+    #[error(transparent)]
+    Strimzi(#[from] StrimziRefusal),
 }
 
 enum TokenValidator {
     Signed(ClaimRules, KeySource),
+    Strimzi(StrimziValidator),
     Unsecured(UnsecuredValidator),
 }
 
@@ -66,18 +127,19 @@ struct OAuthServer {
 }
 
 impl OAuthServer {
-    fn validate(&self, token: &str, now_ms: i64) -> Result<Bearer, TokenError> {
-        match &*self.validator {
+    fn validate(&self, token: &str, now_ms: i64) -> Result<Bearer, TokenRefusal> {
+        Ok(match &*self.validator {
             TokenValidator::Signed(rules, keys) => {
                 let token = Jwt::parse_with(token, RepeatedNames::Refuse)?;
-                keys.verify(&token).and_then(|()| rules.check(&token, now_ms))
+                keys.verify(&token).and_then(|()| rules.check(&token, now_ms))?
             }
-            TokenValidator::Unsecured(validator) => validator.check(&Jwt::parse(token)?, now_ms),
-        }
+            TokenValidator::Strimzi(validator) => validator.validate(token, now_ms)?,
+            TokenValidator::Unsecured(validator) => validator.check(&Jwt::parse(token)?, now_ms)?,
+        })
     }
 
-    /// The client is not told the reason. One line a second keeps clients from filling the log.
-    fn log_refusal(&self, error: &TokenError, now_ms: i64) {
+    /// One line a second keeps clients from filling the log.
+    fn log_refusal(&self, error: &TokenRefusal, now_ms: i64) {
         let second = now_ms / 1000;
         if self.last_logged_second.swap(second, Ordering::Relaxed) != second {
             info!(
@@ -97,9 +159,9 @@ impl ServerMechanism for OAuthServer {
         })
     }
 
-    /// The check of a signature may read the JWKS from a file.
+    /// The check of a signature takes a while, and may read the JWKS from a file.
     fn may_block(&self) -> bool {
-        matches!(*self.validator, TokenValidator::Signed(..))
+        !matches!(*self.validator, TokenValidator::Unsecured(_))
     }
 }
 
@@ -130,7 +192,11 @@ impl ServerExchange for OAuthServerExchange {
             Err(error) => {
                 self.server.log_refusal(&error, now_ms);
                 self.cause = Some(format!("the token is refused, because {error}"));
-                let challenge = self.error_challenge.insert(error_challenge(&error));
+                // Strimzi's validator ends the login at once and tells the reason. Kafka's does neither.
+                let TokenRefusal::Kafka(error) = &error else {
+                    return Err(SaslError::Refused(format!("Token validation failed: {error}")));
+                };
+                let challenge = self.error_challenge.insert(error_challenge(error));
                 return Ok(ServerStep::Challenge(challenge.as_bytes().to_vec()));
             }
         };

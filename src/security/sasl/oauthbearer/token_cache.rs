@@ -53,14 +53,28 @@ impl TokenCache {
         })
     }
 
-    /// Returns the cached token, or a new one from `request` if its renewal is due. During the pause after a
-    /// failed request, it returns the old token, or that failure if none is valid. `random` is between 0 and
-    /// 1.
+    /// Like `token_with_expiry`, for a JWT, which tells its own expiry.
     pub fn token(
         &self,
         now_ms: i64,
         random: f64,
         request: impl FnOnce() -> Result<String, ProviderError>,
+    ) -> Result<String, Arc<ProviderError>> {
+        self.token_with_expiry(now_ms, random, || {
+            let text = request()?;
+            let expires_ms = Jwt::parse(&text)?.expires_ms()?;
+            Ok((text, expires_ms))
+        })
+    }
+
+    /// Returns the cached token, or a new one from `request` if its renewal is due. During the pause after a
+    /// failed request, it returns the old token, or that failure if none is valid. `random` is between 0 and
+    /// 1.
+    pub fn token_with_expiry(
+        &self,
+        now_ms: i64,
+        random: f64,
+        request: impl FnOnce() -> Result<(String, i64), ProviderError>,
     ) -> Result<String, Arc<ProviderError>> {
         let started = Instant::now();
         let valid = self.cached_if(|token| now_ms < token.expires_ms);
@@ -83,7 +97,8 @@ impl TokenCache {
         let earlier_failures = last_failure
             .take()
             .map_or(0, |failure| failure.earlier_failures.saturating_add(1));
-        let error = match request().and_then(|text| self.keep(text, now_ms, random)) {
+        let error = match request().and_then(|(text, expires_ms)| self.keep(text, expires_ms, now_ms, random))
+        {
             Ok(token) => return Ok(token),
             Err(error) => error,
         };
@@ -116,9 +131,8 @@ impl TokenCache {
             .map(|token| token.text.clone())
     }
 
-    /// Caches a new token with the time of its renewal, and returns it. Fails if it is malformed or expired.
-    fn keep(&self, text: String, now_ms: i64, random: f64) -> Result<String, ProviderError> {
-        let expires_ms = Jwt::parse(&text)?.expires_ms()?;
+    /// Caches a new token with the time of its renewal, and returns it. Fails if it has expired.
+    fn keep(&self, text: String, expires_ms: i64, now_ms: i64, random: f64) -> Result<String, ProviderError> {
         if expires_ms <= now_ms {
             return Err(TokenError::Expired.into());
         }
