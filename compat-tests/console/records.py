@@ -67,6 +67,7 @@ def on_any_cluster(kind: Kind, browser: Browser) -> None:
         check("Chromium", registry_of_a_flag_decodes_and_no_page_takes_a_url, shop, browser)
         for test in record_tools.TESTS:
             check("records", test, shop)
+        shop.close()
 
 
 def on_secured_nodes(browser: Browser) -> None:
@@ -83,6 +84,7 @@ def on_secured_nodes(browser: Browser) -> None:
         for screen in record_screens.TESTS:
             tab.errors.clear()
             check("Chromium", screen, shop, tab)
+        shop.close()
 
 
 def run(kind: Kind) -> None:

@@ -134,6 +134,10 @@ class Shop:
         self._fill()
         self.till = self._fill_ledger()
 
+    def close(self) -> None:
+        """Ends the threads of librdkafka, which would otherwise still run while Python exits."""
+        del self.producer, self.till
+
     def _registry_answers(self) -> bool:
         try:
             return self.registry.get_subjects() is not None
