@@ -106,6 +106,7 @@ async fn exchange_tokens(
         let response = connection.send(ANY_VERSION, |_| request).await?;
         let code = ErrorCode::from_code(response.error_code);
         if code.is_error() {
+            exchange.on_refusal(SystemClock::new().now_ms());
             let reason = response.error_message.as_deref().unwrap_or(code.message());
             return Err(LoginError::Refused(reason.to_owned()));
         }

@@ -13,7 +13,7 @@ use kavka_metadata::metadata_version::KRAFT_VERSION;
 use kavka_metadata::{MetadataImage, MetadataVersion};
 use kavka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kavka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use kavka_protocol::private_tags::COPY_TAG;
+use kavka_protocol::private_tags::{COPY_TAG, PRINCIPAL_TAG};
 use kavka_protocol::{ApiKey, ErrorCode, StrBytes};
 
 pub async fn handle(
@@ -36,6 +36,11 @@ pub async fn handle(
         response
             .unknown_tagged_fields
             .insert(COPY_TAG, Default::default());
+    }
+    // The console cannot tell from a user's token which principal the listener makes of it.
+    if request.unknown_tagged_fields.contains_key(&PRINCIPAL_TAG) {
+        let name = context.principal.name.as_bytes().to_vec();
+        response.unknown_tagged_fields.insert(PRINCIPAL_TAG, name.into());
     }
     Ok(Reply::Value(response))
 }

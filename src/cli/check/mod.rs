@@ -35,6 +35,7 @@ use kavka_client::{Address, Connector};
 use kavka_config::{KafkaConfig, properties};
 use kavka_remote::store::SegmentStore;
 use kavka_shell::Flags;
+use kavka_shell::duration;
 use kavka_shell::flags::{file, value};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -282,8 +283,8 @@ fn flags(command: Command) -> Command {
         value("accept", "SUBJECT,...", subjects),
         value(
             "wait-in-sync",
-            "SECONDS",
-            "Checks nothing else, but waits until the restarted node has caught up.",
+            "DURATION",
+            "Checks nothing else, but waits until the restarted node has caught up. A plain number counts seconds.",
         ),
     ]);
     command.after_help(
@@ -293,9 +294,12 @@ fn flags(command: Command) -> Command {
 
 fn read_flags(flags: &Flags) -> Result<CheckArguments, CliError> {
     let subjects = flags.texts("accept").iter().flat_map(|list| list.split(','));
-    let seconds = |text: &String| match text.parse() {
-        Ok(seconds) => Ok(Duration::from_secs(seconds)),
-        Err(_) => refuse!("--wait-in-sync {text}: expected a number of seconds"),
+    let seconds = |text: &String| match duration::parse_or_seconds(text) {
+        Some(patience) => Ok(patience),
+        None => refuse!(
+            "--wait-in-sync {text}: expected a number of seconds or a duration. {}",
+            duration::ADVICE
+        ),
     };
     let arguments = CheckArguments {
         file: flags.last_path("file"),
