@@ -48,6 +48,7 @@ static TOOLS_BY_FOLDER: &[&[Tool]] = &[
     configs::TOOLS,
     node_scripts::TOOLS,
     setup::TOOLS,
+    super::init::TOOLS,
     partitions::TOOLS,
     records::TOOLS,
     schemas::TOOLS,

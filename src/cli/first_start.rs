@@ -5,7 +5,7 @@
 //! `kavka.auto.format.enable`. Even then it formats no directory beside one that a node has run on, unless
 //! the operator adds a volume with `docker-run --ignore-formatted`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use kavka_config::KafkaConfig;
@@ -13,7 +13,7 @@ use kavka_io::clock::{Clock, SystemClock};
 use kavka_io::disk::Disk;
 use kavka_log::meta_properties::{CLUSTER_METADATA_DIR_NAME, MetaPropertiesEnsemble};
 
-use super::{CliError, founding, misplaced_data};
+use super::{CliError, founding, founding_permit, misplaced_data};
 use kavka_server::formatting::{self, FormatOptions, InitialControllers};
 use kavka_telemetry::info;
 
@@ -38,6 +38,7 @@ pub(super) fn prepare_log_dirs(
         return Ok(());
     }
     if ensemble.unformatted.is_empty() {
+        founding_permit::use_up(disk, config, &ensemble)?;
         return check_metadata_log_exists(&**disk, config);
     }
     // These two fail if the data seems to lie elsewhere, such as behind a broken link.
@@ -125,13 +126,24 @@ fn not_formatted(config: &KafkaConfig, dirs: &[PathBuf], reason: &str) -> CliErr
     let flags = match sole_voter(config) {
         Ok(InitialControllers::Standalone) => "-t $(kavka random-uuid) --standalone",
         Ok(_) => "-t $(kavka random-uuid)",
+        // Any other flag would found a second quorum beside the one that this controller belongs to.
+        Err(_) if config.is_controller() && config.auto_founds_quorum() => {
+            "-t <the id that all nodes of the cluster share> --no-initial-controllers"
+        }
         Err(_) => "-t <the id that all nodes of the cluster share>",
+    };
+    // The start script of `kavka init` runs the node in its folder.
+    let command = match ["format", "internal.pem"]
+        .iter()
+        .all(|name| Path::new(name).is_file())
+    {
+        true => "./format in its folder".to_owned(),
+        false => format!("`kavka format -c <file> {flags}`"),
     };
     let dirs: Vec<_> = dirs.iter().map(|dir| dir.to_string_lossy()).collect();
     CliError(format!(
         "No readable meta.properties files found in {}. If this node had data, check the path and the \
-         mounts. If it is new, run `kavka format -c <file> {flags}`. It does not format by itself, because \
-         {reason}.",
+         mounts. If it is new, run {command}. It does not format by itself, because {reason}.",
         dirs.join(", ")
     ))
 }

@@ -41,7 +41,11 @@ pub(super) fn complete(config: &KafkaConfig, options: &mut FormatOptions) -> Res
     add_own_scram_user(config, options)?;
     let would_join = options.initial_controllers == InitialControllers::None;
     if would_join && is_first_controller(config)? {
-        options.initial_controllers = initial_controllers(config, &options.cluster_id)?;
+        let own = ReplicaKey::new(
+            config.node_id,
+            meta_properties::generate_directory_id(&mut kavka_io::random),
+        );
+        options.initial_controllers = initial_controllers(config, &options.cluster_id, own)?;
     }
     Ok(())
 }
@@ -63,7 +67,11 @@ fn add_own_scram_user(config: &KafkaConfig, options: &mut FormatOptions) -> Resu
     Ok(())
 }
 
-fn initial_controllers(config: &KafkaConfig, cluster_id: &str) -> Result<InitialControllers, CliError> {
+pub(super) fn initial_controllers(
+    config: &KafkaConfig,
+    cluster_id: &str,
+    own: ReplicaKey,
+) -> Result<InitialControllers, CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -82,10 +90,6 @@ fn initial_controllers(config: &KafkaConfig, cluster_id: &str) -> Result<Initial
         info!("another controller has been part of a quorum, so this one joins that quorum");
         return Ok(InitialControllers::None);
     };
-    let own = ReplicaKey::new(
-        config.node_id,
-        meta_properties::generate_directory_id(&mut kavka_io::random),
-    );
     let voters = voters(config, [own].into_iter().chain(others))?;
     info!("no other controller has been part of a quorum, so this one founds it");
     Ok(InitialControllers::Voters(voters))
@@ -96,7 +100,7 @@ fn initial_controllers(config: &KafkaConfig, cluster_id: &str) -> Result<Initial
 ///
 /// Fails if no server is this node. That mistake must be found now: once its disk is formatted, the first
 /// controller would not ask the others again.
-fn is_first_controller(config: &KafkaConfig) -> Result<bool, CliError> {
+pub(super) fn is_first_controller(config: &KafkaConfig) -> Result<bool, CliError> {
     let own = config.advertised_controller_listeners.first();
     let (own_host, own_port) = own.map_or(("", 0), |own| (own.host.as_str(), own.port));
     let mut servers = config.controller_quorum_bootstrap_servers.iter();

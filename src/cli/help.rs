@@ -37,7 +37,7 @@ const SUBJECTS: [(&str, &str); 8] = [
     ),
     (
         "The cluster",
-        "console status clients changes backup restore mirror balance drain add-replicas restart-check \
+        "init console status clients changes backup restore mirror balance drain add-replicas restart-check \
          reassign-partitions leader-election log-dirs metadata-quorum cluster features broker-api-versions",
     ),
     (

@@ -4,6 +4,7 @@
 //! and `saltedpassword`. Only keys derived from the password are stored.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -42,6 +43,22 @@ pub(super) fn parse(
         "Unknown SCRAM configurations: {}",
         unknown.join(", ")
     )))
+}
+
+/// Reads the file of `--add-scram-file`. An error quotes nothing of it, because any part may be a secret.
+pub(super) fn read(path: &Path) -> Result<Vec<UserScramCredentialRecord>, CliError> {
+    let text = std::fs::read_to_string(path).map_err(|error| CliError::in_file(path, error))?;
+    let lines = text.lines().filter(|line| !line.trim().is_empty());
+    match lines
+        .map(|line| parse(line, kavka_io::random))
+        .collect::<Result<Vec<_>, _>>()
+    {
+        Ok(users) if !users.is_empty() => Ok(users),
+        _ => Err(CliError::in_file(
+            path,
+            "expected lines like SCRAM-SHA-512=[name=alice,password=secret]",
+        )),
+    }
 }
 
 /// Makes a user whose name and password may hold any character.

@@ -17,7 +17,7 @@ use kavka_tools::cluster::feature_levels::{
 };
 
 use super::basic_command::BasicCommand;
-use super::{CliError, node_config, scram, start};
+use super::{CliError, founding_permit, node_config, scram, start};
 use kavka_collections::stable_sort::CollectByInsert;
 use kavka_server::formatting::{self, DynamicVoter, FormatOptions, InitialControllers};
 use kavka_shell::Flags;
@@ -26,7 +26,12 @@ use kavka_shell::flags::{file, switch, value};
 pub(super) const FORMAT: BasicCommand = BasicCommand {
     name: "format",
     summary: "formats log directories",
-    flags: |command| command.args(config_flags()).args(format_flags()),
+    flags: |command| {
+        command
+            .args(config_flags())
+            .args(format_flags())
+            .args(own_format_flags())
+    },
     main: |flags, _| run(FORMAT.name, flags, &mut stdout()),
 };
 
@@ -108,6 +113,15 @@ pub(super) fn format_flags() -> Vec<Arg> {
     flags
 }
 
+/// The scripts of `kavka init` use these.
+fn own_format_flags() -> [Arg; 2] {
+    let users =
+        "Adds the users of a file, one on each line as for --add-scram, and does not print their keys.";
+    let permit = "If the file exists, it is deleted, and the first start founds a quorum unless another \
+                  controller knows of one.";
+    [file("add-scram-file", users), file("founding-permit", permit)]
+}
+
 pub(super) fn run(command: &str, flags: &Flags, out: &mut dyn Write) -> Result<(), CliError> {
     match command {
         "random-uuid" => Ok(writeln!(out, "{}", random_uuid())?),
@@ -175,7 +189,17 @@ fn load_config(flags: &Flags) -> Result<KafkaConfig, CliError> {
 }
 
 fn format(flags: &Flags, out: &mut dyn Write) -> Result<(), CliError> {
-    let options = format_options(flags)?;
+    let mut options = format_options(flags)?;
+    let own_flag = |name| {
+        flags
+            .has_if_declared(name)
+            .then(|| flags.last_path(name))
+            .flatten()
+    };
+    let users = own_flag("add-scram-file");
+    if let Some(path) = &users {
+        options.scram_users.extend(scram::read(path)?);
+    }
     let config = load_config(flags)?;
     if options.cluster_id.is_empty() {
         refuse!("argument --cluster-id/-t is required");
@@ -191,14 +215,31 @@ fn format(flags: &Flags, out: &mut dyn Write) -> Result<(), CliError> {
     }
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
     let now_ms = SystemClock::new().now_ms();
-    Ok(formatting::format(
-        &disk,
-        &config,
-        &options,
-        now_ms,
-        kavka_io::random,
-        out,
-    )?)
+    let permit = own_flag("founding-permit").filter(|path| path.exists());
+    if permit.is_some() {
+        founding_permit::check(&config, &options)?;
+    }
+    let mut printed = Vec::new();
+    let result = formatting::format(&disk, &config, &options, now_ms, kavka_io::random, &mut printed);
+    let permitted = match &permit {
+        Some(permit) if result.is_ok() => founding_permit::move_to_disk(&*disk, &config, permit),
+        _ => Ok(()),
+    };
+    for line in String::from_utf8_lossy(&printed).lines() {
+        // That line holds the keys of the users.
+        if users.is_none() || !line.starts_with("Bootstrap metadata") {
+            writeln!(out, "{line}")?;
+        }
+    }
+    result?;
+    if permit.is_none() && own_flag("founding-permit").is_some() {
+        writeln!(
+            out,
+            "The founding permit is used up, so a new disk only joins the quorum of the other controllers. If \
+             they have none, make a new cluster with `kavka init`."
+        )?;
+    }
+    permitted
 }
 
 /// What `info` finds in a node's log directories.

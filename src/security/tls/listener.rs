@@ -40,6 +40,14 @@ const CLIENT_VERIFIES_PEERS: bool = true;
 /// Makes TLS connections to other nodes.
 pub struct TlsClient {
     config: ArcSwap<ClientConfig>,
+    followed: Option<Box<FollowedStores>>,
+}
+
+struct FollowedStores {
+    options: TlsOptions,
+    settings: StoreSettings,
+    /// The stamps of the files when they were last read, even if that has failed.
+    stamps: Mutex<FileStamps>,
 }
 
 impl fmt::Debug for TlsClient {
@@ -54,6 +62,21 @@ impl TlsClient {
         Self::with_options(settings, &TlsOptions::without_sasl(settings)?)
     }
 
+    /// Returns a client that reads its stores again when their files have changed.
+    #[doc(hidden)]
+    pub fn following_files(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
+        let stores = StoreSettings::new(settings)?;
+        let followed = FollowedStores {
+            options: TlsOptions::without_sasl(settings)?,
+            stamps: Mutex::new(stores.stamps()),
+            settings: stores,
+        };
+        Ok(Self {
+            followed: Some(Box::new(followed)),
+            ..Self::new(settings)?
+        })
+    }
+
     /// Returns a client that also obeys the JVM's `https.protocols` and `https.cipherSuites`.
     pub(crate) fn for_https(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
         Self::with_options(settings, &TlsOptions::without_sasl(settings)?.for_https()?)
@@ -65,6 +88,7 @@ impl TlsClient {
         stores.keys.clear();
         Ok(Self {
             config: TlsOptions::without_sasl(settings)?.client_config(&stores)?.into(),
+            followed: None,
         })
     }
 
@@ -72,10 +96,21 @@ impl TlsClient {
         let config = options.client_config(&StoreSettings::new(settings)?.load(CLIENT_VERIFIES_PEERS)?)?;
         Ok(Self {
             config: config.into(),
+            followed: None,
         })
     }
 
     pub fn config(&self) -> Arc<ClientConfig> {
+        if let Some(followed) = &self.followed {
+            let (stamps, mut stamps_read) = (followed.settings.stamps(), followed.stamps.lock());
+            if std::mem::replace(&mut *stamps_read, stamps) != stamps {
+                let stores = followed.settings.load(CLIENT_VERIFIES_PEERS);
+                match stores.and_then(|stores| followed.options.client_config(&stores)) {
+                    Ok(config) => self.config.store(config),
+                    Err(error) => warn!("a client in this node keeps its old stores: {error}"),
+                }
+            }
+        }
         self.config.load_full()
     }
 
@@ -207,6 +242,7 @@ impl ListenerTls {
             server: options.server_config(&stores)?.into(),
             client: Arc::new(TlsClient {
                 config: options.client_config(&stores)?.into(),
+                followed: None,
             }),
             certificate_end: Mutex::default(),
             advertised_host: advertised_host(config, name),

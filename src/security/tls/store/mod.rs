@@ -5,9 +5,12 @@ mod pem;
 mod pkcs12;
 mod private_key;
 mod pss_key;
+mod server_check;
 mod settings;
 
 pub use pem::pem_private_key;
+#[doc(hidden)]
+pub use server_check::check_server;
 pub(super) use settings::{FileStamps, StoreSettings, Stores};
 
 use super::der;

@@ -1,0 +1,398 @@
+//! What `kavka init` can do. Each action collects its files, and returns the lines to print once they are
+//! written. No line holds a secret.
+
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+
+use super::certificates::{ClusterAuthority, CompanyFolder};
+use super::client_files;
+use super::layout::{self, PlannedNode};
+use super::node_files::{self, PERMIT_FILE};
+use super::output::NewFiles;
+use super::roster::Roster;
+use kavka_security::tls::crypto_provider;
+use kavka_shell::quoting::shell_word;
+use kavka_shell::{Flags, ToolResult, fail, misuse};
+
+const HOW_TO_START: &str =
+    "\nCopy each node's folder to its host. There, run ./format once, and then ./start.";
+
+/// All that the folder of a node is made from.
+struct Ingredients {
+    roster: Roster,
+    authority: ClusterAuthority,
+    company: Option<CompanyFolder>,
+}
+
+impl Ingredients {
+    fn load(flags: &Flags, files: &NewFiles) -> ToolResult<Self> {
+        let roster = Roster::load(&files.root)?;
+        Ok(Self {
+            authority: ClusterAuthority::load(flags, &roster.cluster_id, &files.root)?,
+            company: flags.last_path("certificates").map(CompanyFolder),
+            roster,
+        })
+    }
+
+    /// Returns the line that describes the folder.
+    fn add_node(&self, node: &PlannedNode, folder: &str, files: &mut NewFiles) -> ToolResult<String> {
+        let roster = &self.roster;
+        let is_founder = roster.is_new() && node.id == 1;
+        files.add_folder(folder);
+        files.add(
+            format!("{folder}/server.properties"),
+            node_files::server_properties(roster, node),
+        );
+        files.add(
+            format!("{folder}/format"),
+            node_files::format_script(roster, node, is_founder),
+        );
+        files.add(format!("{folder}/start"), node_files::START);
+        files.add(format!("{folder}/internal-ca.crt"), &self.authority.certificate);
+        self.add_internal_key(node, folder, files)?;
+        if node.is_broker {
+            self.add_external_key(node, folder, files)?;
+        }
+        if node.is_controller && roster.is_new() {
+            files.add(format!("{folder}/admin.scram"), node_files::admin_scram(roster));
+        }
+        if is_founder {
+            files.add(format!("{folder}/{PERMIT_FILE}"), node_files::PERMIT);
+        }
+        Ok(describe(node, folder, files))
+    }
+
+    fn add_nodes_from(&self, first: usize, files: &mut NewFiles) -> ToolResult<Vec<String>> {
+        let nodes = self.roster.nodes[first..].iter();
+        nodes
+            .map(|node| self.add_node(node, &format!("node-{}", node.id), files))
+            .collect()
+    }
+
+    fn add_internal_key(&self, node: &PlannedNode, folder: &str, files: &mut NewFiles) -> ToolResult {
+        files.add(
+            format!("{folder}/internal.pem"),
+            self.authority.issue(node, &[ServerAuth, ClientAuth])?,
+        );
+        Ok(())
+    }
+
+    fn add_external_key(&self, node: &PlannedNode, folder: &str, files: &mut NewFiles) -> ToolResult {
+        let authorities = &self.roster.external_authorities;
+        let key_store = match (&self.company, self.roster.uses_company_certificates) {
+            (None, false) => self.authority.issue(node, &[ServerAuth])?,
+            (Some(company), true) => company.key_store(&node.host, authorities)?,
+            (None, true) => fail!(
+                "This cluster shows clients your company's certificates, so a broker needs --certificates."
+            ),
+            (Some(_), false) => fail!(
+                "Clients trust only this cluster's own authority. Change that first, with --renew --certificates."
+            ),
+        };
+        files.add(format!("{folder}/external.pem"), key_store);
+        files.add(format!("{folder}/external-ca.crt"), authorities);
+        Ok(())
+    }
+}
+
+fn describe(node: &PlannedNode, folder: &str, files: &NewFiles) -> String {
+    let port = if node.is_broker {
+        node.ports.external
+    } else {
+        node.ports.controller
+    };
+    format!(
+        "{}  {}  {}",
+        files.shown(folder),
+        node.address(port),
+        node.roles()
+    )
+}
+
+pub(super) fn create(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<String>> {
+    flags.required("hosts")?;
+    if files.has("admin") {
+        fail!(
+            "{} exists, and nothing is overwritten. Use --add, --replace or --renew for that cluster, or another DIR.",
+            files.shown("admin")
+        );
+    }
+    let mut nodes = Vec::new();
+    append_nodes(flags, &mut nodes)?;
+    if !flags.has("controllers") {
+        layout::choose_controllers(&mut nodes);
+    }
+    files.add_folder("admin");
+    let cluster_id = kavka_concepts::ids::random_uuid();
+    let authority = ClusterAuthority::create(flags, &cluster_id, files)?;
+    let company = flags.last_path("certificates").map(CompanyFolder);
+    let roster = Roster {
+        edition: 0,
+        cluster_id,
+        node_password: random_password()?,
+        admin_password: random_password()?,
+        replicas: nodes.iter().filter(|node| node.is_broker).count().min(3),
+        external_authorities: match &company {
+            Some(company) => company.authorities()?,
+            None => authority.certificate.clone(),
+        },
+        uses_company_certificates: company.is_some(),
+        nodes,
+    };
+    let cluster = Ingredients {
+        roster,
+        authority,
+        company,
+    };
+    let (roster, mut lines) = (&cluster.roster, cluster.add_nodes_from(0, files)?);
+    client_files::add_for_admin(roster, "admin", files)?;
+    roster.save(files)?;
+    lines.extend([
+        format!(
+            "{}   has the authority's key and your login. Keep it safe, and off the nodes.",
+            files.shown("admin")
+        ),
+        HOW_TO_START.to_owned(),
+        "The cluster begins once all its controllers run. Then try:".to_owned(),
+        format!(
+            "  kavka status --command-config {}",
+            shell_word(&files.shown("admin/profile.properties"))
+        ),
+    ]);
+    lines.extend(roster.brokers().next().map(|node| {
+        let (address, file) = (node.address(node.ports.console), files.shown("admin/password"));
+        format!("The console is at https://{address}/, for the user admin with the password in {file}.")
+    }));
+    lines.extend(warning_of_size(roster));
+    Ok(lines)
+}
+
+fn warning_of_size(roster: &Roster) -> Option<String> {
+    let (replicas, controllers) = (roster.replicas, roster.controllers().count());
+    (replicas < 3 || controllers < 3).then(|| format!(
+        "\nTo outlast the loss of any node, a cluster needs three replicas and three controllers. This one has \
+             {replicas} and {controllers}.\ndocs/secured-cluster.md says how to grow it."
+    ))
+}
+
+pub(super) fn add(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<String>> {
+    if !flags.has("hosts") && !flags.has("controllers") {
+        misuse!("--add needs --hosts or --controllers.");
+    }
+    let mut cluster = Ingredients::load(flags, files)?;
+    let (count, controllers) = (cluster.roster.nodes.len(), cluster.roster.controller_addresses());
+    append_nodes(flags, &mut cluster.roster.nodes)?;
+    let mut lines = cluster.add_nodes_from(count, files)?;
+    lines.push(HOW_TO_START.to_owned());
+    if flags.has("hosts") {
+        lines.push("A new broker gets only new partitions, until you run `kavka balance`.".to_owned());
+    }
+    lines.extend(change_of_controllers(&controllers, &cluster.roster, files)?);
+    lines.extend(warning_of_size(&cluster.roster));
+    cluster.roster.save(files)?;
+    Ok(lines)
+}
+
+pub(super) fn replace(flags: &Flags, id: u32, files: &mut NewFiles) -> ToolResult<Vec<String>> {
+    let mut cluster = Ingredients::load(flags, files)?;
+    let controllers = cluster.roster.controller_addresses();
+    let nodes = &mut cluster.roster.nodes;
+    let Some(index) = nodes.iter().position(|node| node.id == id) else {
+        fail!("The cluster has no node {id}.");
+    };
+    let mut node = nodes.remove(index);
+    match list(flags, "hosts")[..] {
+        [] => {}
+        [entry] => node.place(entry, nodes)?,
+        _ => misuse!("--replace takes only one host."),
+    }
+    match list(flags, "racks")[..] {
+        [] => {}
+        [rack] if node.rack.is_some() => node.rack = Some(plain_name(rack)?),
+        _ => misuse!("--replace takes only one rack, and only for a broker that has one."),
+    }
+    node.data_dir = data_dir(flags)?.or(node.data_dir);
+    nodes.insert(index, node.clone());
+    let folder = files.next_name(&format!("node-{id}-replacement"))?;
+    let mut lines = vec![cluster.add_node(&node, &folder, files)?];
+    let is_sole_controller = node.is_controller && cluster.roster.controllers().count() == 1;
+    lines.push(match is_sole_controller {
+        true => "\nThis is the only controller, so there is no quorum to join. Run ./start on its old data."
+            .to_owned(),
+        false => HOW_TO_START.to_owned(),
+    });
+    lines.push(format!("The old node {id} must never run again."));
+    lines.extend(change_of_controllers(&controllers, &cluster.roster, files)?);
+    cluster.roster.save(files)?;
+    Ok(lines)
+}
+
+/// Returns what the operator must do if the controllers' addresses are no longer those of `before`.
+fn change_of_controllers(before: &str, roster: &Roster, files: &NewFiles) -> ToolResult<Option<String>> {
+    let (now, permit) = (roster.controller_addresses(), format!("node-1/{PERMIT_FILE}"));
+    if now == before {
+        return Ok(None);
+    }
+    if files.has(&permit) {
+        fail!(
+            "{} could found a second quorum, because that folder would not know the new controller. If the \
+             cluster has run, delete that file and its copies, and try again. If not, make the cluster anew.",
+            files.shown(&permit)
+        );
+    }
+    Ok(Some(format!(
+        "Put this line into the server.properties of the other nodes, for their next start:\n  \
+         controller.quorum.bootstrap.servers={now}"
+    )))
+}
+
+pub(super) fn renew(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<String>> {
+    let mut cluster = Ingredients::load(flags, files)?;
+    let trusted_before = cluster.roster.external_authorities.clone();
+    if let Some(company) = &cluster.company {
+        cluster.roster.external_authorities = company.authorities_after(&trusted_before)?;
+        cluster.roster.uses_company_certificates = true;
+    }
+    let roster = &cluster.roster;
+    let has_new_authorities = roster.external_authorities != trusted_before;
+    // A company may renew its certificates one by one, and has none for a host that is gone.
+    let gets_external_key = |node: &PlannedNode| match &cluster.company {
+        Some(company) => company.chain_path(&node.host).exists(),
+        None => !roster.uses_company_certificates,
+    };
+    if cluster.company.is_some() && !roster.brokers().any(gets_external_key) {
+        fail!("The folder of --certificates has no file HOST.crt for any broker.");
+    }
+    let (renewal, mut lines) = (files.next_name("renewal")?, Vec::new());
+    files.add_folder(&renewal);
+    for node in &roster.nodes {
+        let folder = format!("{renewal}/node-{}", node.id);
+        files.add_folder(&folder);
+        cluster.add_internal_key(node, &folder, files)?;
+        lines.push(describe(node, &folder, files));
+        if node.is_broker && gets_external_key(node) {
+            cluster.add_external_key(node, &folder, files)?;
+        } else if node.is_broker {
+            // Its console is a client of the other brokers.
+            files.add(format!("{folder}/external-ca.crt"), &roster.external_authorities);
+            lines.push(format!(
+                "  Its certificate for clients is not renewed. That needs --certificates with {}.crt.",
+                node.host
+            ));
+        }
+    }
+    lines.push("\nCopy the files of each folder over those of its node.".to_owned());
+    if has_new_authorities {
+        let folder = format!("{renewal}/admin");
+        files.add_folder(&folder);
+        client_files::add_for_admin(roster, &folder, files)?;
+        lines.push(format!(
+            "But first let all clients trust the new ca.crt, as the settings in {} do.\nAfterwards, restart the \
+             brokers one at a time.",
+            files.shown(&folder)
+        ));
+    } else {
+        lines.push("A running kavka node takes them within seconds, and says so in its log.".to_owned());
+    }
+    if cluster.company.is_some() {
+        roster.save(files)?;
+    }
+    Ok(lines)
+}
+
+pub(super) fn add_user(name: &str, files: &mut NewFiles) -> ToolResult<Vec<String>> {
+    let folder = format!("user-{}", plain_name(name)?);
+    if ["admin", "kavka-node"].contains(&name) {
+        fail!("{name} is a super user. Give the application a name of its own.");
+    }
+    let (roster, password) = (Roster::load(&files.root)?, random_password()?);
+    let scram = format!("{folder}/scram.properties");
+    files.add_folder(&folder);
+    files.add(scram.clone(), format!("SCRAM-SHA-512=password={password}\n"));
+    client_files::add(&roster, &folder, name, &password, files)?;
+    Ok(vec![
+        format!(
+            "{} has the settings for Java and librdkafka.",
+            files.shown(&folder)
+        ),
+        "The cluster does not know this user yet. With the administrator's profile, run:".to_owned(),
+        format!(
+            "  kavka configs --alter --user {name} --add-config-file {}",
+            shell_word(&files.shown(&scram))
+        ),
+        format!(
+            "  kavka acls --add --allow-principal User:{name} --producer --consumer --topic TOPIC --group GROUP"
+        ),
+    ])
+}
+
+/// Appends the nodes of `--controllers`, and then those of `--hosts`.
+fn append_nodes(flags: &Flags, nodes: &mut Vec<PlannedNode>) -> ToolResult {
+    let (hosts, racks) = (list(flags, "hosts"), list(flags, "racks"));
+    let has_racks = nodes.iter().any(|node| node.rack.is_some());
+    if !nodes.is_empty() && !has_racks && !racks.is_empty() {
+        misuse!("The other brokers have no racks, so a new one cannot have one.");
+    }
+    if (has_racks || !racks.is_empty()) && racks.len() != hosts.len() {
+        misuse!("--racks must name one rack for each entry of --hosts.");
+    }
+    let data_dir = data_dir(flags)?.or_else(|| nodes.first()?.data_dir.clone());
+    let controllers = list(flags, "controllers")
+        .into_iter()
+        .map(|entry| (entry, false, None));
+    let brokers = hosts
+        .iter()
+        .enumerate()
+        .map(|(index, entry)| (*entry, true, racks.get(index).copied()));
+    for (entry, is_broker, rack) in controllers.chain(brokers) {
+        let mut node = PlannedNode {
+            id: nodes.last().map_or(1, |last| last.id.saturating_add(1)),
+            is_broker,
+            is_controller: !is_broker || flags.has("both-roles"),
+            rack: rack.map(plain_name).transpose()?,
+            data_dir: data_dir.clone(),
+            ..PlannedNode::default()
+        };
+        node.place(entry, nodes)?;
+        nodes.push(node);
+    }
+    Ok(())
+}
+
+fn list<'a>(flags: &'a Flags, name: &str) -> Vec<&'a str> {
+    flags
+        .texts(name)
+        .iter()
+        .flat_map(|text| text.split(','))
+        .map(str::trim)
+        .collect()
+}
+
+/// Such a name needs no quoting in a properties file, a JAAS line, a path or a command.
+fn plain_name(name: &str) -> ToolResult<String> {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-@".contains(letter);
+    if !name.starts_with(|first: char| first.is_ascii_alphanumeric()) || !name.chars().all(is_plain) {
+        misuse!("The name {name:?} must begin with a letter or a digit, and may also have . _ - and @.");
+    }
+    Ok(name.to_owned())
+}
+
+fn data_dir(flags: &Flags) -> ToolResult<Option<String>> {
+    let is_plain = |letter: char| matches!(letter, ' '..='~') && !",\\$".contains(letter);
+    match flags.text("data-dir")? {
+        Some(path) if !path.starts_with('/') || !path.chars().all(is_plain) => {
+            misuse!(
+                "--data-dir must be one absolute path in ASCII, without a comma, a backslash or a dollar sign."
+            )
+        }
+        path => Ok(path.map(str::to_owned)),
+    }
+}
+
+/// Unlike `kavka_io::random`, this has no weaker source to fall back on.
+fn random_password() -> ToolResult<String> {
+    let mut bytes = [0; 16];
+    if crypto_provider().secure_random.fill(&mut bytes).is_err() {
+        fail!("The system gives no random numbers for a password.");
+    }
+    Ok(format!("{:032x}", u128::from_ne_bytes(bytes)))
+}

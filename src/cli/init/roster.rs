@@ -1,0 +1,86 @@
+//! Reads and writes the roster. A run that changes it writes the next `admin/cluster-N.json`, so nothing is
+//! overwritten, and of two runs at the same time only one succeeds.
+
+use std::fs;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::layout::PlannedNode;
+use super::output::{NewFiles, read};
+use kavka_shell::{ToolResult, fail};
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Roster {
+    /// The number in the name of the file that this was read from.
+    #[serde(skip)]
+    pub(super) edition: u32,
+    pub(super) cluster_id: String,
+    pub(super) node_password: String,
+    pub(super) admin_password: String,
+    /// Nodes that are added get the same default as the first ones.
+    pub(super) replicas: usize,
+    /// The certificates that clients trust, as PEM.
+    pub(super) external_authorities: String,
+    pub(super) uses_company_certificates: bool,
+    pub(super) nodes: Vec<PlannedNode>,
+}
+
+impl Roster {
+    pub(super) fn load(root: &Path) -> ToolResult<Self> {
+        let folder = root.join("admin");
+        let advice = "Give the DIR in which `kavka init --hosts` has made the cluster.";
+        let entries = match fs::read_dir(&folder) {
+            Ok(entries) => entries,
+            Err(error) => fail!("Cannot read {}: {error}. {advice}", folder.display()),
+        };
+        let editions = entries.filter_map(|entry| {
+            let name = entry.ok()?.file_name().into_string().ok()?;
+            name.strip_prefix("cluster-")?
+                .strip_suffix(".json")?
+                .parse::<u32>()
+                .ok()
+        });
+        let Some(edition) = editions.max() else {
+            fail!("{} has no file cluster-N.json. {advice}", folder.display());
+        };
+        let path = root.join(file_name(edition));
+        match serde_json::from_str(&read(&path)?) {
+            Ok(roster) => Ok(Self { edition, ..roster }),
+            // The text of the error may quote a password.
+            Err(error) => fail!("{} is damaged in line {}.", path.display(), error.line()),
+        }
+    }
+
+    /// This must add the last of the files, so that a run that is killed leaves the old roster in force.
+    pub(super) fn save(&self, files: &mut NewFiles) -> ToolResult {
+        let text = serde_json::to_string_pretty(self).map_err(std::io::Error::from)?;
+        files.add(file_name(self.edition.saturating_add(1)), text + "\n");
+        Ok(())
+    }
+
+    /// True in the run that makes the cluster.
+    pub(super) fn is_new(&self) -> bool {
+        self.edition == 0
+    }
+
+    pub(super) fn brokers(&self) -> impl Iterator<Item = &PlannedNode> {
+        self.nodes.iter().filter(|node| node.is_broker)
+    }
+
+    pub(super) fn controllers(&self) -> impl Iterator<Item = &PlannedNode> {
+        self.nodes.iter().filter(|node| node.is_controller)
+    }
+
+    pub(super) fn broker_addresses(&self) -> String {
+        Vec::from_iter(self.brokers().map(|node| node.address(node.ports.external))).join(",")
+    }
+
+    pub(super) fn controller_addresses(&self) -> String {
+        Vec::from_iter(self.controllers().map(|node| node.address(node.ports.controller))).join(",")
+    }
+}
+
+fn file_name(edition: u32) -> String {
+    format!("admin/cluster-{edition}.json")
+}

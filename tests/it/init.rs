@@ -1,0 +1,398 @@
+//! `kavka init`: its files, its refusals, and clusters on loopback. `compat-tests/init` has those on several
+//! hosts, with stock clients.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+
+use crate::support::node::{kavka_command, program, wait_until};
+use crate::support::ports::Port;
+
+const AS_ADMIN: &str = "--command-config c/admin/profile.properties";
+
+/// A folder in which commands are typed. The cluster is always `c`.
+struct Desk {
+    folder: tempfile::TempDir,
+    nodes: BTreeMap<&'static str, Child>,
+    ports: Vec<Port>,
+}
+
+impl Desk {
+    fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink(program(), folder.path().join("kavka")).unwrap();
+        Self {
+            folder,
+            nodes: BTreeMap::new(),
+            ports: Vec::new(),
+        }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    fn shell(&self, line: &str) -> Command {
+        let (mut shell, model) = (Command::new("sh"), kavka_command(&[]));
+        shell
+            .env_clear()
+            .envs(model.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        shell
+            .current_dir(&self.folder)
+            .args(["-ec", &format!("umask 0; PATH=\"$PWD:$PATH\"; {line}")]);
+        shell
+    }
+
+    fn attempt(&self, line: &str) -> Result<String, String> {
+        let output = self.shell(line).output().unwrap();
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        if output.status.success() {
+            Ok(printed)
+        } else {
+            Err(printed)
+        }
+    }
+
+    #[track_caller]
+    fn run(&self, line: &str) -> String {
+        self.attempt(line).unwrap()
+    }
+
+    #[track_caller]
+    fn fails(&self, line: &str, words: &str) {
+        let printed = self.attempt(line).unwrap_err();
+        assert!(printed.contains(words), "{line}: {printed}");
+    }
+
+    #[track_caller]
+    fn refuses(&self, flags: &str, words: &str) {
+        let before = files_below(&self.path("c"));
+        self.fails(&format!("kavka init {flags} c"), words);
+        assert!(
+            before == files_below(&self.path("c")),
+            "{flags} has changed something"
+        );
+    }
+
+    fn setting(&self, node: u32, key: &str) -> String {
+        let path = self.path(&format!("c/node-{node}/server.properties"));
+        kavka::config::properties::read(&path).unwrap()[key].clone()
+    }
+
+    /// An entry of `--hosts`, whose four ports belong to this test.
+    fn free_host(&mut self) -> String {
+        loop {
+            let ports = [(); 4].map(|()| Port::free());
+            if ports
+                .windows(2)
+                .all(|pair| pair[0].number() + 1 == pair[1].number())
+            {
+                let host = format!("127.0.0.1:{}", ports[0]);
+                self.ports.extend(ports);
+                return host;
+            }
+        }
+    }
+
+    fn start(&mut self, node: &'static str) {
+        let log = File::create(self.path(&format!("{node}.log"))).unwrap();
+        let mut shell = self.shell(&format!("exec c/{node}/start 2>&1"));
+        self.nodes.insert(node, shell.stdout(log).spawn().unwrap());
+    }
+
+    fn kill(&mut self, node: &str) {
+        let mut process = self.nodes.remove(node).unwrap();
+        process.kill().unwrap();
+        process.wait().unwrap();
+    }
+
+    fn wait_for_line(&self, node: &str, words: &str) {
+        wait_until(words, || self.read(&format!("{node}.log")).contains(words));
+    }
+
+    fn wait_until_ready(&self, host: &str) {
+        let line = format!("kavka health --ready --bootstrap-server {host} {AS_ADMIN}");
+        wait_until(&line, || self.attempt(&line).is_ok());
+    }
+
+    /// Writes a folder for `--certificates`. The certificate of the host `old` has ended.
+    fn company(&self, name: &str) {
+        let write = |file: &str, text: String| fs::write(self.path(name).join(file), text).unwrap();
+        fs::create_dir(self.path(name)).unwrap();
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(DnType::CommonName, name);
+        let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+        write("ca.crt", authority.pem() + &authority.key().serialize_pem());
+        for (host, year) in [("a", 2100), ("b", 2100), ("old", 2020)] {
+            let (mut params, key) = (
+                CertificateParams::new([host.to_owned()]).unwrap(),
+                KeyPair::generate().unwrap(),
+            );
+            params.not_after = rcgen::date_time_ymd(year, 1, 1);
+            write(
+                &format!("{host}.crt"),
+                params.signed_by(&key, &authority).unwrap().pem(),
+            );
+            write(&format!("{host}.key"), key.serialize_pem());
+        }
+    }
+}
+
+impl Drop for Desk {
+    fn drop(&mut self) {
+        for node in Vec::from_iter(self.nodes.keys().copied()) {
+            self.kill(node);
+            println!("{node}:\n{}", self.read(&format!("{node}.log")));
+        }
+    }
+}
+
+/// Each file with its text, and each folder with an empty one.
+fn files_below(path: &Path) -> BTreeMap<PathBuf, String> {
+    let mut found = BTreeMap::new();
+    for entry in fs::read_dir(path).into_iter().flatten() {
+        let path = entry.unwrap().path();
+        found.extend(files_below(&path));
+        found.insert(path.clone(), fs::read_to_string(path).unwrap_or_default());
+    }
+    found
+}
+
+#[test]
+fn later_runs_only_add_files_and_secrets_stay_in_their_places() {
+    let desk = Desk::new();
+    let mut printed = desk.run("kavka init --hosts a,b,c c");
+    let before = files_below(&desk.path("c"));
+    for flags in [
+        "--add --hosts d",
+        "--replace 1",
+        "--renew",
+        "--renew --valid-for P30D",
+        "--user app",
+    ] {
+        printed += &desk.run(&format!("kavka init {flags} c"));
+    }
+    let after = files_below(&desk.path("c"));
+    assert!(before.iter().all(|(path, text)| after[path] == *text));
+    let (key, password) = (desk.read("c/admin/cluster-ca.key"), desk.read("c/admin/password"));
+    for (path, text) in &after {
+        assert_eq!(
+            path.metadata().unwrap().permissions().mode() & 0o077,
+            0,
+            "{path:?}"
+        );
+        let has_secret_of_admin = text.contains(&key) || text.contains(password.trim());
+        assert!(
+            !has_secret_of_admin || path.starts_with(desk.path("c/admin")),
+            "{path:?}"
+        );
+        let may_found = path.ends_with("founding-permit") || text.contains("founding-permit");
+        assert!(!may_found || path.starts_with(desk.path("c/node-1")), "{path:?}");
+    }
+    assert!(!desk.path("c/node-1-replacement-1/admin.scram").exists());
+    assert_ne!(
+        desk.read("c/node-4/internal.pem"),
+        desk.read("c/renewal-2/node-4/internal.pem")
+    );
+    assert_eq!(
+        desk.read("c/node-1/server.properties"),
+        desk.read("c/node-1-replacement-1/server.properties")
+    );
+
+    printed += &desk.run("sh -x c/node-1/format; kavka init --hosts a,b,c other");
+    // The metadata holds the keys of the users.
+    assert_eq!(desk.run("find c/node-1/data -prune -perm 700"), "c/node-1/data\n");
+    let login = desk.setting(4, "listener.name.internal.plain.sasl.jaas.config");
+    let of_nodes = login.split('"').nth(3).unwrap();
+    for secret in [
+        of_nodes,
+        password.trim(),
+        desk.read("c/user-app/password").trim(),
+        "storedKey",
+        "salt",
+    ] {
+        assert!(!printed.contains(secret), "{printed}");
+        assert!(!desk.read("other/admin/cluster-1.json").contains(secret));
+    }
+}
+
+#[test]
+fn layouts_get_their_roles_ports_and_replicas() {
+    for (flags, controllers, replicas) in [
+        ("--hosts A", "a:9093", "1"),
+        ("--hosts a,b", "a:9093", "2"),
+        ("--hosts a,a,a", "a:9093,a:9193,a:9293", "3"),
+        ("--hosts a,a,b,b,c", "a:9093,b:9093,c:9093", "3"),
+        ("--hosts a,b,c,d,e --racks x,x,y,y,z", "a:9093,c:9093,e:9093", "3"),
+        ("--controllers a,b,c --hosts a,b", "a:9093,b:9093,c:9093", "2"),
+        (
+            "--hosts 'fd00::1:2,[fd00::2]:7000,192.0.2.1'",
+            "[fd00::1:2]:9093,[fd00::2]:7001,192.0.2.1:9093",
+            "3",
+        ),
+    ] {
+        let desk = Desk::new();
+        desk.run(&format!(
+            "kavka init {flags} c; for node in c/node-*; do $node/format; done"
+        ));
+        assert_eq!(
+            desk.setting(1, "controller.quorum.bootstrap.servers"),
+            controllers
+        );
+        assert_eq!(desk.setting(1, "default.replication.factor"), replicas);
+    }
+}
+
+#[test]
+fn refusal_changes_nothing() {
+    let desk = Desk::new();
+    for host in [
+        "a,", "a_b", "'a b'", "../a", "0.0.0.0", "a:x", "kafka.1", "'a\nb=c'",
+    ] {
+        desk.refuses(&format!("--hosts {host}"), "is not a host name");
+    }
+    desk.refuses("--hosts a:65533", "must lie between");
+    desk.refuses("--hosts a:9000,a:9003", "overlap");
+    desk.refuses("--hosts a,localhost", "loopback");
+    desk.refuses("--hosts a,b --racks x", "one rack for each");
+    desk.refuses("--hosts a --data-dir /x,/y", "one absolute path");
+    desk.refuses("--hosts a --valid-for 9999y", "ten years");
+    desk.refuses("--renew", "has made the cluster");
+    desk.run("mkdir c; ln -s elsewhere c/node-2");
+    desk.refuses("--hosts a,b", "Nothing was changed");
+
+    desk.run("rm c/node-2; kavka init --hosts a --racks x c; kavka init --user app c");
+    desk.refuses("--hosts a", "nothing is overwritten");
+    desk.refuses("--user app", "Nothing was changed");
+    desk.refuses("--user kavka-node", "super user");
+    desk.refuses("--user ../x", "must begin with");
+    desk.refuses("--add --hosts b", "one rack for each");
+    desk.refuses("--add --controllers b", "second quorum");
+    desk.refuses("--replace 1 --hosts b", "second quorum");
+    desk.refuses("--replace 2", "no node 2");
+    desk.run("kavka init --hosts a other; cp other/admin/cluster-ca.key c/admin");
+    desk.refuses("--renew", "Nodes would refuse");
+}
+
+#[test]
+fn certificates_of_a_company_are_checked_and_serve_only_clients() {
+    let desk = Desk::new();
+    desk.company("acme");
+    desk.company("other");
+    desk.run("cp acme/a.crt acme/x.crt; cp acme/a.key acme/x.key; cp acme/a.crt acme/y.crt; cp acme/b.key acme/y.key");
+    desk.refuses("--hosts a,x --certificates acme", "not for x");
+    desk.refuses("--hosts a,y --certificates acme", "does not belong");
+    desk.refuses("--hosts a,old --certificates acme", "is valid only from");
+    desk.run("kavka init --hosts a --certificates acme c");
+    desk.refuses("--add --hosts b", "needs --certificates");
+    desk.refuses(
+        "--add --hosts b --certificates other",
+        "Clients could not connect",
+    );
+    desk.run("kavka init --add --hosts b --certificates acme c");
+    assert!(
+        desk.read("c/node-2/external.pem")
+            .ends_with(&desk.read("acme/b.crt"))
+    );
+    assert_eq!(
+        desk.read("c/node-2/internal-ca.crt"),
+        desk.read("c/admin/cluster-ca.crt")
+    );
+    let trusted = desk.read("c/admin/ca.crt");
+    assert!(desk.read("acme/ca.crt").starts_with(&trusted) && !trusted.contains("PRIVATE KEY"));
+
+    assert!(desk.run("kavka init --renew c").contains("is not renewed"));
+    assert_eq!(
+        desk.run("ls c/renewal-1/node-1"),
+        "external-ca.crt\ninternal.pem\n"
+    );
+    desk.refuses("--renew --certificates other", "none of the running brokers");
+    desk.run("cat c/admin/ca.crt >> other/ca.crt");
+    desk.run("kavka init --renew --certificates other c; kavka init --user app c");
+    for folder in ["renewal-2/admin", "user-app"] {
+        let both = desk.read(&format!("c/{folder}/ca.crt"));
+        assert!(both.ends_with(&trusted) && both.matches("BEGIN").count() == 2);
+    }
+}
+
+#[test]
+fn one_node_serves_an_application_and_founds_only_once() {
+    let mut desk = Desk::new();
+    let host = desk.free_host();
+    desk.run(&format!(
+        "kavka init --hosts {host} c; kavka init --user app c; c/node-1/format"
+    ));
+    desk.start("node-1");
+    desk.wait_until_ready(&host);
+    desk.run(&format!(
+        "kavka configs {AS_ADMIN} --alter --user app --add-config-file c/user-app/scram.properties"
+    ));
+    desk.run(&format!("kavka topics {AS_ADMIN} --create --topic _schemas"));
+    desk.fails(
+        &format!("kavka topics {AS_ADMIN} --delete --topic _schemas"),
+        "kavka.protected.topics",
+    );
+    desk.fails(
+        "kavka topics --command-config c/user-app/java.properties --create --topic t",
+        "Authorization failed",
+    );
+
+    desk.kill("node-1");
+    desk.run("test ! -e c/node-1/data/.kavka_may_found; rm -r c/node-1/data");
+    desk.fails("c/node-1/start", "run ./format in its folder");
+    desk.fails(
+        "cd c/node-1; mv format saved; ./start",
+        "--no-initial-controllers",
+    );
+    assert!(desk.run("c/node-1/saved").contains("permit is used up"));
+    desk.run("echo initial.broker.registration.timeout.ms=500 >> c/node-1/server.properties");
+    desk.start("node-1");
+    desk.wait_for_line("node-1", "goes on waiting");
+    assert!(!desk.read("node-1.log").contains("founds it"));
+}
+
+#[test]
+fn copy_of_the_first_folder_founds_no_second_quorum() {
+    let mut desk = Desk::new();
+    let hosts = [(); 3].map(|()| desk.free_host());
+    desk.run(&format!(
+        "kavka init --hosts {} c; cp -r c/node-1 c/copy",
+        hosts.join(",")
+    ));
+    desk.fails(
+        "c/node-2/format --founding-permit ../copy/founding-permit",
+        "names first",
+    );
+    for node in ["node-1", "node-2", "node-3"] {
+        desk.run(&format!("c/{node}/format"));
+        desk.start(node);
+    }
+    hosts.iter().for_each(|host| desk.wait_until_ready(host));
+    desk.run(&format!("kavka topics {AS_ADMIN} --create --topic kept"));
+    for node in ["node-1", "node-2", "node-3"] {
+        desk.kill(node);
+    }
+
+    // Two new disks would be a majority, and at first the only node that knows better is down.
+    desk.run("mv c/node-2/data saved; c/node-2/format; c/copy/format");
+    desk.start("node-2");
+    desk.start("copy");
+    desk.wait_for_line("copy", "asks the others");
+    desk.start("node-3");
+    desk.wait_for_line("copy", "joins that quorum");
+
+    desk.kill("node-2");
+    desk.run("rm -r c/node-2/data; mv saved c/node-2/data");
+    desk.start("node-2");
+    desk.wait_until_ready(&hosts[0]);
+    assert_eq!(desk.run(&format!("kavka topics {AS_ADMIN} --list")), "kept\n");
+}
