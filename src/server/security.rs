@@ -80,7 +80,7 @@ pub fn own_connector(
     let protocol = config.listener_security_protocol_map.get(listener_name);
     if protocol.is_some_and(|protocol| protocol.uses_tls()) {
         let settings = ListenerSettings::new(config, listener_name);
-        connector = connector.with_tls(Arc::new(TlsClient::new(&settings)?));
+        connector = connector.with_tls(Arc::new(TlsClient::following_files(&settings)?));
     }
     let file = config.without_dynamic()?;
     let login = if listener_name == config.controller_listener_name() {

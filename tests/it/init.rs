@@ -132,11 +132,15 @@ impl Desk {
         params.distinguished_name.push(DnType::CommonName, name);
         let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         write("ca.crt", authority.pem() + &authority.key().serialize_pem());
-        for (host, year) in [("a", 2100), ("b", 2100), ("old", 2020)] {
+        for (host, year) in [("a", 2100), ("b", 2100), ("bare", 2100), ("old", 2020)] {
             let (mut params, key) = (
                 CertificateParams::new([host.to_owned()]).unwrap(),
                 KeyPair::generate().unwrap(),
             );
+            if host == "bare" {
+                params.subject_alt_names.clear();
+                params.distinguished_name.push(DnType::CommonName, host);
+            }
             params.not_after = rcgen::date_time_ymd(year, 1, 1);
             write(
                 &format!("{host}.crt"),
@@ -181,6 +185,11 @@ fn later_runs_only_add_files_and_secrets_stay_in_their_places() {
     ] {
         printed += &desk.run(&format!("kavka init {flags} c"));
     }
+    assert!(printed.contains("end on 2") && !printed.contains("Warning"));
+    assert!(
+        desk.run("kavka init --renew --valid-for 6m c")
+            .contains("six minutes")
+    );
     let after = files_below(&desk.path("c"));
     assert!(before.iter().all(|(path, text)| after[path] == *text));
     let (key, password) = (desk.read("c/admin/cluster-ca.key"), desk.read("c/admin/password"));
@@ -266,6 +275,7 @@ fn refusal_changes_nothing() {
     desk.refuses("--hosts a,b --racks x", "one rack for each");
     desk.refuses("--hosts a --data-dir /x,/y", "one absolute path");
     desk.refuses("--hosts a --valid-for 9999y", "ten years");
+    desk.refuses("--hosts a --valid-for 365", "with a unit");
     desk.refuses("--renew", "has made the cluster");
     desk.run("mkdir c; ln -s elsewhere c/node-2");
     desk.refuses("--hosts a,b", "Nothing was changed");
@@ -292,7 +302,15 @@ fn certificates_of_a_company_are_checked_and_serve_only_clients() {
     desk.refuses("--hosts a,x --certificates acme", "not for x");
     desk.refuses("--hosts a,y --certificates acme", "does not belong");
     desk.refuses("--hosts a,old --certificates acme", "is valid only from");
-    desk.run("kavka init --hosts a --certificates acme c");
+    assert!(
+        desk.run("kavka init --hosts bare --certificates acme d")
+            .contains("no subjectAltName")
+    );
+    assert!(
+        !desk
+            .run("kavka init --hosts a --certificates acme c")
+            .contains("Warning")
+    );
     desk.refuses("--add --hosts b", "needs --certificates");
     desk.refuses(
         "--add --hosts b --certificates other",

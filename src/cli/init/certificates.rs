@@ -81,11 +81,24 @@ fn failed(error: rcgen::Error) -> ToolError {
 fn lifetime(flags: &Flags) -> ToolResult<Duration> {
     match flags.text("valid-for")?.map_or(Some(730 * DAY), duration::parse) {
         Some(lifetime) if (Duration::from_secs(60)..=3653 * DAY).contains(&lifetime) => Ok(lifetime),
-        _ => misuse!(
-            "--valid-for must lie between a minute and ten years. {}",
-            duration::ADVICE
-        ),
+        Some(_) => misuse!("--valid-for must lie between a minute and ten years."),
+        None => misuse!("Write --valid-for with a unit, like 90d, 6months, 2y or P90D."),
     }
+}
+
+/// Says when the certificates of this run end.
+pub(super) fn describe_end(flags: &Flags) -> ToolResult<String> {
+    let lifetime = lifetime(flags)?;
+    let end = params_of(String::new(), lifetime).not_after;
+    let (date, hour, minute) = (end.date(), end.hour(), end.minute());
+    let mut text = format!(
+        "The new certificates of the cluster's authority end on {date} at {hour:02}:{minute:02} UTC."
+    );
+    if lifetime < 30 * DAY {
+        text +=
+            "\nWarning: That is in less than 30 days. 6m means six minutes, and 6months means six months.";
+    }
+    Ok(text)
 }
 
 fn params_of(name: String, lifetime: Duration) -> CertificateParams {
@@ -152,8 +165,26 @@ impl CompanyFolder {
                 self.chain_path(host).display()
             );
         }
+        if has_alternative_names(&chain) == Some(false) {
+            kavka_io::print_error(&format!(
+                "Warning: {} has no subjectAltName, so browsers and Go clients will refuse it.",
+                self.chain_path(host).display()
+            ));
+        }
         Ok(key + &chain)
     }
+}
+
+fn has_alternative_names(chain: &str) -> Option<bool> {
+    let (_, first) = x509_parser::pem::parse_x509_pem(chain.as_bytes()).ok()?;
+    Some(
+        first
+            .parse_x509()
+            .ok()?
+            .subject_alternative_name()
+            .ok()?
+            .is_some(),
+    )
 }
 
 /// Returns only the certificates of a file, so that a key beside them is not passed on.

@@ -116,6 +116,9 @@ fn run(call: &Call) -> ToolResult {
     };
     files.write()?;
     say!(call, "{}", lines.join("\n"));
+    if !flags.has("user") {
+        say!(call, "\n{}", certificates::describe_end(flags)?);
+    }
     Ok(())
 }
 
