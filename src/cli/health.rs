@@ -294,7 +294,7 @@ fn no_response(_: &Address, error: &ClientError) -> String {
         ClientError::Connect { source, .. } => source.to_string(),
         ClientError::TimedOut => format!("no answer within {TIMEOUT:?}"),
         ClientError::Disconnected { source, .. } => format!(
-            "the connection ended ({source}); a secured listener needs --command-config with its security.protocol"
+            "the connection ended ({source}); a secured listener needs --command-config with its security.protocol, or --profile"
         ),
         _ => error.to_string(),
     }

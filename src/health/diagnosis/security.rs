@@ -74,7 +74,8 @@ fn way_to_renew(key_store: Option<&str>) -> String {
     match key_store {
         Some(file) => format!(
             "Replace the key store {} by one with a new certificate for the same names. The node reads \
-             it within seconds. If it refuses it, its log says why.",
+             it within seconds. If it refuses it, its log says why. For a cluster from `kavka init`, \
+             `kavka init --renew` writes the new files.",
             name(file)
         ),
         None => "Put a new certificate into ssl.keystore.certificate.chain, and its key into \

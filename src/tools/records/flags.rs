@@ -101,7 +101,12 @@ pub(crate) fn registry(call: &Call, properties: &Properties) -> ToolResult<Resul
 }
 
 pub(crate) fn time_of(call: &Call, flag: &str) -> ToolResult<Option<i64>> {
-    let refusal = || ToolError::Usage(format!("--{flag} is not a time. {}", time::ADVICE));
+    let advice = time::ADVICE;
+    let refusal = || {
+        ToolError::Usage(format!(
+            "--{flag} is not a time, nor a duration such as 2h. {advice}"
+        ))
+    };
     let now_ms = jiff::Timestamp::now().as_millisecond();
     let parse = |text| time::parse_or_ago_ms(text, now_ms).ok_or_else(refusal);
     call.flags.text(flag)?.map(parse).transpose()

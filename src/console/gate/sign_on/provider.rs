@@ -22,6 +22,8 @@ use kavka_security::https_client;
 use kavka_security::sasl::oauthbearer::jwks::Jwks;
 use kavka_security::sasl::oauthbearer::jwt::{Jwt, TokenError};
 
+/// Providers often show the address of this document, so people give it in place of the issuer.
+const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 const TIMEOUT: Duration = Duration::from_secs(5);
 const DOCUMENT_BYTES_MAX: u64 = 256 << 10;
 const ERROR_CODE_BYTES_MAX: usize = 40;
@@ -124,7 +126,11 @@ impl IdentityProvider {
         let key = secret().map_err(|error| ConfigError::rule(error.to_string()))?;
         Ok(Self {
             agent: https_client::agent(config, Some(&trust))?,
-            issuer_url: settings.issuer_url.trim_end_matches('/').to_owned(),
+            issuer_url: settings
+                .issuer_url
+                .trim_end_matches(DISCOVERY_PATH)
+                .trim_end_matches('/')
+                .to_owned(),
             client_id: settings.client_id.to_owned(),
             client_secret: settings.client_secret.map(str::to_owned),
             scope: Vec::from_iter(["openid"].into_iter().chain(further_scopes)).join(" "),
@@ -135,7 +141,7 @@ impl IdentityProvider {
     }
 
     pub(super) fn discover(&self) -> Result<Discovery, SignOnError> {
-        let url = format!("{}/.well-known/openid-configuration", self.issuer_url);
+        let url = format!("{}{DISCOVERY_PATH}", self.issuer_url);
         let document = document_of(self.agent.get(url).call()?, "its discovery document")?;
         let issuer = text_of(&document, "issuer")?;
         if issuer.trim_end_matches('/') != self.issuer_url {

@@ -62,7 +62,8 @@ impl ExpiringKeys {
         let fails_fast = options.flag("fail.fast", true)?;
         match loader.load() {
             Err(error) if fails_fast => {
-                return Err(options.error(JWKS_URI, &format!("leads to no keys: {error}")));
+                let remedy = "With oauth.fail.fast=false, the node starts and keeps trying";
+                return Err(options.error(JWKS_URI, &format!("leads to no keys: {error}. {remedy}")));
             }
             result => loader.report(result),
         }

@@ -33,6 +33,11 @@ pub(super) enum StrimziRefusal {
     Token(#[from] TokenError),
     #[error("its claims do not satisfy oauth.{0}")]
     Option(&'static str),
+    /// Has the claim's name, its value as JSON, and the option.
+    #[error("its claim {0} is {1:.200}, which does not satisfy oauth.{2}")]
+    Claim(&'static str, String, &'static str),
+    #[error("oauth.username.claim names none of its claims, or is not set although a prefix is")]
+    NoName,
     #[error("its header is invalid")]
     Header,
     #[error("the node could not load the provider's keys within oauth.jwks.expiry.seconds")]

@@ -76,14 +76,18 @@ impl StrimziRules {
             return Err(TokenError::Expired.into());
         }
         let require = |option, holds: bool| holds.then_some(()).ok_or(StrimziRefusal::Option(option));
-        require(
-            ISSUER,
-            self.issuer.is_none() || self.issuer == claims.get("iss").and_then(as_text),
-        )?;
+        let refuse = |claim: &'static str, option| {
+            Err(StrimziRefusal::Claim(claim, claims[claim].to_string(), option))
+        };
+        if self.issuer.is_some() && self.issuer != claims.get("iss").and_then(as_text) {
+            return refuse("iss", ISSUER);
+        }
         let token_type = claims.get("typ").unwrap_or(&claims["token_type"]);
         require(CHECK_TYPE, !self.checks_type || token_type == "Bearer")?;
-        if let Some(audience) = &self.audience {
-            require(CHECK_AUDIENCE, has_audience(&claims["aud"], audience))?;
+        if let Some(audience) = &self.audience
+            && !has_audience(&claims["aud"], audience)
+        {
+            return refuse("aud", CHECK_AUDIENCE);
         }
         if let Some(check) = &self.custom_check {
             require(CUSTOM_CHECK, check.holds(claims) == Some(true))?;
@@ -98,7 +102,7 @@ impl StrimziRules {
         if !words(claims["scope"].as_str().unwrap_or_default()).all(|scope| seen.insert(scope)) {
             return Err(TokenError::claim("scope").into());
         }
-        let name = self.name(claims).ok_or(StrimziRefusal::Option(USERNAME))?;
+        let name = self.name(claims).ok_or(StrimziRefusal::NoName)?;
         Ok(Bearer { name, expires_ms })
     }
 
