@@ -11,11 +11,11 @@ from pathlib import Path
 import doors
 import jvm
 import results
-from application import Shop
 from certificates import Authority
 from cluster import wait_for
 from machines import Machines
 from results import expect
+from shop_clients import Shop
 
 
 def open_shop(machines: Machines) -> Shop:
