@@ -19,16 +19,17 @@ class Backup:
     def __init__(self, directory: Path, store: Store | None = None, scheme: str = "s3") -> None:
         """Without a store, it lies in `directory`. A store gets the very settings of a node that tiers."""
         self._log, self._place = directory / "backup.log", [str(directory / FOLDER)]
-        self._program = [str(servers.kavka_binary())]
+        self.binary = servers.kavka_binary()
+        self._wrapper: list[str] = []
         if store:
             file = directory / "store.properties"
             file.write_text("".join(f"{key}={it}\n" for key, it in store.properties.items()))
             self._place = [f"{scheme}://{BUCKET}/{FOLDER}", "--store-config", str(file)]
-            self._program[:0] = ["env", *(f"{name}={it}" for name, it in store.environment.items())]
+            self._wrapper = ["env", *(f"{name}={it}" for name, it in store.environment.items())]
 
     def _call(self, *words: str) -> str:
         done = subprocess.run(
-            [*self._program, *words], capture_output=True, text=True, timeout=PATIENCE_SECONDS
+            [*self._wrapper, self.binary, *words], capture_output=True, text=True, timeout=PATIENCE_SECONDS
         )
         print("$ kavka", *words, f"\n{done.stdout}{done.stderr}", flush=True)
         assert done.returncode == 0, f"{words[0]} ended with {done.returncode}: {done.stderr}"
@@ -47,8 +48,9 @@ class Backup:
         return self._call("restore", "--from", *self._place, "--bootstrap-server", into.address, *flags)
 
     @contextlib.contextmanager
-    def running(self, source: Side) -> Iterator[None]:
-        with background([*self._program, *self._run(source)], self._log) as self._process:
+    def running(self, source: Side, *flags: str) -> Iterator[None]:
+        command = [*self._wrapper, self.binary, *self._run(source), *flags]
+        with background(command, self._log) as self._process:
             self.wait_until_it_says("It is complete")
             yield
             self._process.terminate()

@@ -30,13 +30,14 @@ class Mirror:
     def __init__(
         self, name: str, source: str, destination: Cluster, settings: Mapping[str, str] | None = None
     ) -> None:
+        self.binary = servers.kavka_binary()
         self._file = destination.directory / f"{name}.properties"
         self._log = self._file.with_suffix(".log")
         sides = {"source.bootstrap.servers": source, "destination.bootstrap.servers": destination.bootstrap}
         self._file.write_text("".join(f"{key}={it}\n" for key, it in {**sides, **(settings or {})}.items()))
 
     def _command(self, name: str, *flags: str) -> list[str]:
-        return [str(servers.kavka_binary()), "mirror", name, str(self._file), *flags]
+        return [str(self.binary), "mirror", name, str(self._file), *flags]
 
     def call(self, name: str, *flags: str, says: str = "", code: int = 0) -> None:
         command = self._command(name, *flags)

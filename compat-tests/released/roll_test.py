@@ -1,5 +1,6 @@
 """Rolls a running cluster from the last release to this kavka and back, under the load of a takeover.
 
+Its mirror, the mirror's destination and its backup change their version too.
 KAVKA_RELEASED_BIN names the release's binary. Without it, the release is built from git's history.
 """
 
@@ -16,6 +17,7 @@ from clients import Clients
 from cluster import KAVKA, TEST_PROPERTIES, Cluster, Kind, Node
 from history import history_binary
 from results import check, finish
+from rolled_copies import RolledCopies
 
 RELEASE = "45adf4c"
 PROPERTIES = {
@@ -69,13 +71,24 @@ def roll(cluster: Cluster, clients: Clients, kind: Kind, name: str) -> None:
 def there_and_back() -> None:
     released = Kind(kavka_binary=released_binary(RELEASE, "KAVKA_RELEASED_BIN"))
     history_binary()
-    with Cluster([Node(node_id, released) for node_id in (1, 2, 3)], properties=PROPERTIES) as cluster:
+    with (
+        Cluster([Node(node_id, released) for node_id in (1, 2, 3)], properties=PROPERTIES) as cluster,
+        Cluster([Node(1, released)]) as standby,
+    ):
+        copies = RolledCopies(cluster, standby)
         try:
             with contextlib.closing(Clients(cluster, ["classic", "consumer"])) as clients:
                 clients.wait_for_progress()
-                roll(cluster, clients, KAVKA, "this version")
-                roll(cluster, clients, released, RELEASE)
-                report = clients.judge()
+                with copies.running(released):
+                    roll(cluster, clients, KAVKA, "this version")
+                    standby.exchange(1, KAVKA)
+                with copies.running(KAVKA):
+                    roll(cluster, clients, released, RELEASE)
+                    standby.exchange(1, released)
+                with copies.running(released):
+                    clients.wait_for_progress()
+                    report = clients.judge()
+            copies.expect_complete(released)
             replicas.compare_topics(cluster)
             replicas.compare_metadata_logs(cluster)
             for node in cluster.brokers:
