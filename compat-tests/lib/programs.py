@@ -1,7 +1,9 @@
-"""Installs and builds client programs. The families share these installations."""
+"""Installs and builds client programs and released versions of kavka. The families share them."""
 
 import os
+import shutil
 import subprocess
+import tempfile
 from pathlib import Path
 
 from servers import CACHE, ROOT
@@ -47,3 +49,21 @@ def node_command(family: str, script: Path) -> list[object]:
     command = ["flock", ".", "sh", "-c", install, str(COMPAT / family / "package.json")]
     subprocess.run(command, cwd=directory, check=True)
     return ["env", f"NODE_PATH={directory / 'node_modules'}", "node", script]
+
+
+def released_binary(commit: str, variable: str) -> Path:
+    """The program that the variable names, or else a build of the commit."""
+    if given := os.environ.get(variable):
+        return Path(given)
+    binary = CACHE / f"kavka-{commit}"
+    if not binary.exists():
+        CACHE.mkdir(parents=True, exist_ok=True)
+        # The cache may lie inside this workspace, where Cargo would not build another.
+        with tempfile.TemporaryDirectory() as source:
+            archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
+            subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
+            build = "cargo build --release --locked --quiet --bin kavka --target-dir target"
+            subprocess.run(build.split(), cwd=source, check=True)
+            shutil.copy(f"{source}/target/release/kavka", binary.with_suffix(".partial"))
+        binary.with_suffix(".partial").rename(binary)
+    return binary

@@ -9,8 +9,8 @@ import oldest_source
 import other_brokers
 from cluster import APACHE, KAVKA, Kind, uniform_cluster
 from old_kafka import OldKafka
+from programs import released_binary
 from results import check, finish
-from roll_test import released_binary
 
 IS_LONG = bool(os.environ.get("KAVKA_LONG"))
 

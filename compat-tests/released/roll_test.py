@@ -5,17 +5,12 @@ KAVKA_RELEASED_BIN names the release's binary. Without it, the release is built 
 """
 
 import contextlib
-import os
-import shutil
-import subprocess
-import tempfile
-from pathlib import Path
 
 import replicas
-import servers
 from clients import Clients
 from cluster import KAVKA, TEST_PROPERTIES, Cluster, Kind, Node
 from history import history_binary
+from programs import released_binary
 from results import check, finish
 from rolled_copies import RolledCopies
 
@@ -28,24 +23,6 @@ PROPERTIES = {
     "metadata.log.max.snapshot.interval.ms": 5000,
     "min.insync.replicas": 2,
 }
-
-
-def released_binary(commit: str, variable: str) -> Path:
-    """The program that the variable names, or else a build of the commit."""
-    if given := os.environ.get(variable):
-        return Path(given)
-    binary = servers.CACHE / f"kavka-{commit}"
-    if not binary.exists():
-        servers.CACHE.mkdir(parents=True, exist_ok=True)
-        # The cache may lie inside this workspace, where Cargo would not build another.
-        with tempfile.TemporaryDirectory() as source:
-            archive = subprocess.check_output(["git", "archive", commit], cwd=servers.ROOT)
-            subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
-            build = "cargo build --release --locked --quiet --bin kavka --target-dir target"
-            subprocess.run(build.split(), cwd=source, check=True)
-            shutil.copy(f"{source}/target/release/kavka", binary.with_suffix(".partial"))
-        binary.with_suffix(".partial").rename(binary)
-    return binary
 
 
 def roll(cluster: Cluster, clients: Clients, kind: Kind, name: str) -> None:
