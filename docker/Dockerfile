@@ -1,8 +1,8 @@
-# kavka in a container. docs/docker.md is the manual.
+# kavka in a container. docs/reference/setup/docker.md is the manual.
 #
 #     docker build -f docker/Dockerfile -t kavka .                            stands in for apache/kafka and cp-kafka
 #     docker build -f docker/Dockerfile -t kavka-bitnami --target bitnami .   stands in for bitnami/kafka
-#     docker build -f docker/Dockerfile -t kavka-strimzi --target strimzi .   runs under Strimzi (docs/strimzi.md)
+#     docker build -f docker/Dockerfile -t kavka-strimzi --target strimzi .   runs under Strimzi (docs/reference/setup/strimzi.md)
 #     docker build -f docker/Dockerfile -t kavka-bare --target bare .         has no shell
 #
 # --platform linux/amd64,linux/arm64 builds for both. The compiler always runs on this machine's processor, and only the

@@ -1,4 +1,4 @@
-"""Follows docs/secured-cluster.md. Copies stand in for scp, and child processes for systemd."""
+"""Follows docs/guides/secured-cluster.md. Copies stand in for scp, and child processes for systemd."""
 
 import functools
 import json

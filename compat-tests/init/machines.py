@@ -1,4 +1,4 @@
-"""The administrator's terminal and the hosts of docs/secured-cluster.md."""
+"""The administrator's terminal and the hosts of docs/guides/secured-cluster.md."""
 
 import json
 import os
@@ -51,7 +51,7 @@ class Machines:
 
     def follow_guide(self, words: str) -> str:
         """Types the one block of the guide that has these words."""
-        page = (servers.ROOT / "docs" / "secured-cluster.md").read_text()
+        page = (servers.ROOT / "docs/guides/secured-cluster.md").read_text()
         (block,) = (each for each in re.findall("```sh\n(.*?)```", page, re.DOTALL) if words in each)
         return self.type(block.replace("/var/lib/kavka", f"{self.home}/disks"))
 

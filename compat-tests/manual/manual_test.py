@@ -1,4 +1,4 @@
-"""Types the commands of the README and of docs/cluster.md, as a user without Java would.
+"""Types the commands of the README and of docs/guides/cluster.md, as a user without Java would.
 
 Only folders are changed, and the hosts on which the nodes of different machines listen. The commands of
 cargo are left out, and so are those of Docker, which docker/test runs.
@@ -90,13 +90,13 @@ def quick_start(terminal: Terminal) -> None:
 
 def one_machine(terminal: Terminal) -> None:
     terminal.environment["KAVKA_CLUSTER_DIR"] = str(terminal.home / "cluster")
-    assert "\nhello\n" in terminal.type(blocks("docs/cluster.md")[0], servers.ROOT)
+    assert "\nhello\n" in terminal.type(blocks("docs/guides/cluster.md")[0], servers.ROOT)
 
 
 def machine(terminal: Terminal, node_id: int) -> Path:
     folder = terminal.home / f"host{node_id}"
     folder.mkdir()
-    (settings,) = blocks("docs/cluster.md", "properties")
+    (settings,) = blocks("docs/guides/cluster.md", "properties")
     settings = re.sub(r"://(host1)?:", f"://host{node_id}:", settings)
     settings = settings.replace("node.id=1", f"node.id={node_id}")
     settings = settings.replace("/var/lib/kavka", f"{folder}/disk1,{folder}/disk2")
@@ -106,7 +106,7 @@ def machine(terminal: Terminal, node_id: int) -> Path:
 
 def several_machines(terminal: Terminal) -> None:
     _, ids, start, look, add, balance, drain, unregister, restart, empty_disk, cordon = blocks(
-        "docs/cluster.md"
+        "docs/guides/cluster.md"
     )
     hosts = {node_id: machine(terminal, node_id) for node_id in (1, 2, 3, 4)}
     names = re.findall(r"(\w+)=\$", ids)

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/security/README.md. Only their ports are changed."""
+"""Runs the commands of docs/reference/security/README.md. Only their ports are changed."""
 
 import contextlib
 import os
@@ -15,7 +15,7 @@ from cluster import KAVKA, PATIENCE_SECONDS
 from results import check
 from transcript import KIND
 
-PAGE = servers.ROOT / "docs" / "security" / "README.md"
+PAGE = servers.ROOT / "docs/reference/security/README.md"
 SCRIPTS = {
     "kafka-acls.sh": "org.apache.kafka.tools.AclCommand",
     "kafka-console-consumer.sh": "org.apache.kafka.tools.consumer.ConsoleConsumer",
@@ -59,4 +59,4 @@ def follow_the_page() -> None:
 
 
 def main() -> None:
-    check("security", "the node of docs/security/README.md", follow_the_page)
+    check("security", "the node of docs/reference/security/README.md", follow_the_page)

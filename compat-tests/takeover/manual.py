@@ -1,4 +1,4 @@
-"""Reads the commands of docs/takeover.md and runs them in a shell, as an operator would."""
+"""Reads the commands of docs/guides/takeover.md and runs them in a shell, as an operator would."""
 
 import os
 import re
@@ -11,7 +11,7 @@ import jvm
 import servers
 from cluster import Cluster, Node, wait_for
 
-PAGE = servers.ROOT / "docs" / "takeover.md"
+PAGE = servers.ROOT / "docs/guides/takeover.md"
 
 
 def _commands_by_heading() -> dict[str, list[str]]:

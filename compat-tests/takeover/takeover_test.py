@@ -1,4 +1,4 @@
-"""Moves clusters of Apache Kafka to kavka and back under load, with the commands of docs/takeover.md.
+"""Moves clusters of Apache Kafka to kavka and back under load, with the commands of docs/guides/takeover.md.
 
 TAKEOVER=all runs the long form; any other value is a regular expression that selects from its scenarios.
 """

@@ -20,7 +20,7 @@ INVALID_PARTITIONS, INVALID_CONFIG, POLICY_VIOLATION = 37, 40, 44
 
 def first_lines_of_the_manual_work() -> None:
     start, use = re.findall(
-        "```sh\n(.*?)```", (servers.ROOT / "docs/tiered-storage.md").read_text(), re.DOTALL
+        "```sh\n(.*?)```", (servers.ROOT / "docs/reference/broker/tiered-storage.md").read_text(), re.DOTALL
     )[:2]
     with tempfile.TemporaryDirectory() as directory:
         home, (broker, controller) = Path(directory), servers.free_ports(2)

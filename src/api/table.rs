@@ -1,6 +1,6 @@
 //! THE ROUTER TABLE lists every API that kavka serves, with its versions, listeners and handler.
 //!
-//! ApiVersions, the router and `docs/requests.md` are made from it. An API is here only if it works in full.
+//! ApiVersions, the router and `docs/reference/broker/requests.md` are made from it. An API is here only if it works in full.
 
 /// The one handler that also answers before a login.
 pub(super) use super::cluster::api_versions::answer as answer_api_versions;
@@ -179,7 +179,7 @@ pub fn rows(scope: ListenerScope) -> impl Iterator<Item = &'static ApiRow> {
     TABLE.iter().filter(move |row| row.is_on(scope))
 }
 
-/// Returns the table for `docs/requests.md`, which a test compares with it.
+/// Returns the table for `docs/reference/broker/requests.md`, which a test compares with it.
 pub fn markdown() -> String {
     let mut text = String::from("| key | API | versions | listeners |\n| ---: | --- | --- | --- |\n");
     for row in TABLE {

@@ -361,7 +361,7 @@ fn obstacle_to_sign_on(
     if !is_offered || !checks_signatures {
         return Ok(Some(
             "single sign-on needs OAUTHBEARER with a check of signed tokens, as by \
-             sasl.oauthbearer.jwks.endpoint.url (see docs/single-sign-on.md)",
+             sasl.oauthbearer.jwks.endpoint.url (see docs/reference/security/single-sign-on.md)",
         ));
     }
     let mut advertised = config.advertised_broker_listeners.iter();

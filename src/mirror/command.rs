@@ -35,7 +35,7 @@ const EXAMPLE: &str = "FILE has the settings of two clients, and may choose topi
   source.bootstrap.servers=old-kafka:9092
   destination.bootstrap.servers=localhost:9092
   topics=orders.*,payments
-docs/mirror.md goes from the check to the cut-over.";
+docs/reference/mirror/mirror.md goes from the check to the cut-over.";
 
 fn accept_loss_in_status() -> Arg {
     accept_loss_flag().help("`kavka status` names what the copy lacks, but does not fail over it.")

@@ -232,7 +232,7 @@ fn flood_of_client_ids_displaces_no_other_user() {
     flood_with_client_ids(15_000);
 }
 
-/// docs/limits.md states the bound.
+/// docs/reference/broker/limits.md states the bound.
 #[test]
 #[ignore = "scripts/test-long runs it"]
 fn hundred_thousand_client_ids_take_under_32_mib() {

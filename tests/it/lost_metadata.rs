@@ -72,7 +72,7 @@ fn last_copies_of_the_metadata_survive_two_voters_with_new_disks() {
         assert!(has_in_its_metadata_log(cluster.node(id), "orders"));
     }
 
-    // This is the way back that docs/quorum.md describes.
+    // This is the way back that docs/reference/broker/quorum.md describes.
     for id in [1, 2] {
         cluster.node(id).kill();
         cluster.exchange_disk(id);

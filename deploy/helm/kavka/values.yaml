@@ -1,4 +1,4 @@
-# docs/kubernetes.md is the manual of this chart.
+# docs/reference/setup/kubernetes.md is the manual of this chart.
 
 # Required. An image of the default target of docker/Dockerfile, such as REGISTRY/kavka:TAG.
 image: ""

@@ -170,7 +170,7 @@ fn warning_of_size(roster: &Roster) -> Option<String> {
     let (replicas, controllers) = (roster.replicas, roster.controllers().count());
     (replicas < 3 || controllers < 3).then(|| format!(
         "\nTo outlast the loss of any node, a cluster needs three replicas and three controllers. This one has \
-             {replicas} and {controllers}.\ndocs/secured-cluster.md says how to grow it."
+             {replicas} and {controllers}.\ndocs/guides/secured-cluster.md says how to grow it."
     ))
 }
 

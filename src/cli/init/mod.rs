@@ -48,7 +48,7 @@ pub(super) const TOOLS: &[Tool] = &[Tool {
 }];
 
 const EXAMPLES: &str = "\
-It contacts no host and overwrites nothing. The guide is docs/secured-cluster.md.
+It contacts no host and overwrites nothing. The guide is docs/guides/secured-cluster.md.
 
   kavka init --hosts host1,host2,host3 prod
   kavka init --user orders prod

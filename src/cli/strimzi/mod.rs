@@ -57,7 +57,7 @@ fn flags(command: Command) -> Command {
             "Where the readiness probe asks. The default is 127.0.0.1:8080.",
         ),
     ]);
-    command.after_help("The image for Strimzi calls it. docs/strimzi.md is the manual.")
+    command.after_help("The image for Strimzi calls it. docs/reference/setup/strimzi.md is the manual.")
 }
 
 fn folder_of(flags: &Flags) -> PathBuf {

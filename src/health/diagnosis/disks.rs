@@ -87,7 +87,7 @@ fn failed(case: &Case<'_>, id: i32, path: &str, cause: Option<&str>) -> Finding 
         .step("Mend the disk so that it keeps its files, and restart the broker. The broker's log has the error.")
         .step("Or copy its replicas from their leaders to other brokers:")
         .command(drain_command(case, id, path));
-    let restart = "restart the broker with a new disk, formatted as docs/cluster.md says, or without this one in log.dirs";
+    let restart = "restart the broker with a new disk, formatted as docs/guides/cluster.md says, or without this one in log.dirs";
     match loss_with_disk(case, id) {
         Some(loss) => finding.losing_step(format!("Only if its files cannot be saved, {restart}. {loss}.")),
         None => finding.step(format!(

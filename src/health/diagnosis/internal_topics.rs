@@ -89,14 +89,14 @@ fn deleted(case: &Case<'_>, topic: &str) -> Option<Finding> {
         _ if case.overview.metadata.topic(topic).is_ok() => (
             "It was created again, so ids begin at 1 again. Old records may be decoded with the wrong schema.",
             "Unless the schemas were imported with their old ids, stop the producers that register schemas, and \
-             import them from a backup or a mirror; see docs/schema-registry.md.",
+             import them from a backup or a mirror; see docs/reference/registry/schema-registry.md.",
         ),
         _ => (
             "A running registry may have the last copy in its memory. With a new topic, ids begin at 1 again, so \
              old records would be decoded with the wrong schema.",
             "Do not create the topic or restart a registry yet. First save each schema from the registry's \
              /schemas/ids/ID, or find a backup. Then import them with their old ids before any producer \
-             registers one; see docs/schema-registry.md.",
+             registers one; see docs/reference/registry/schema-registry.md.",
         ),
     };
     let effect = format!("{effect} This is shown for a day, whether or not it is mended.");

@@ -72,7 +72,7 @@ fn no_quorum(case: &Case<'_>) -> Finding {
         "Start the controllers that have stopped. More than half of them must run and reach each other. The \
          controllers are: {controllers}. Restart no other node until then, because it could not register again."
     ))
-    .step("If most controllers have lost their disks, follow docs/quorum.md, and do not format them yet.")
+    .step("If most controllers have lost their disks, follow docs/reference/broker/quorum.md, and do not format them yet.")
 }
 
 fn address_of(broker: &Broker) -> String {

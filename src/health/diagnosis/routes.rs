@@ -157,7 +157,7 @@ fn disagreement(one: (&Address, &Registrations), other: (&Address, &Registration
         );
         return Some(Finding::new(Kind::OtherCluster, Level::Trouble, title, effect).step(
             "Take the wrong one out of bootstrap.servers. If they were meant to be one cluster, they were \
-             formatted with different cluster ids; see docs/cluster.md.",
+             formatted with different cluster ids; see docs/guides/cluster.md.",
         ));
     }
     // Even a broker that is cut off, or lags, still lists some broker that the others list.
@@ -171,7 +171,7 @@ fn disagreement(one: (&Address, &Registrations), other: (&Address, &Registration
         return Some(Finding::new(Kind::OtherCluster, Level::Trouble, title, effect).step(
             "Give clients only the addresses of one. If they were meant to be one cluster, each has founded a \
              quorum, as when several nodes are formatted with --standalone. They cannot be merged, so copy the \
-             records that you need, and let the other nodes join with empty disks; see docs/quorum.md.",
+             records that you need, and let the other nodes join with empty disks; see docs/reference/broker/quorum.md.",
         ));
     }
     let (here, there) = one.1.nodes.iter().find_map(|here| {

@@ -59,7 +59,7 @@ fn way_to_records(cause: &str) -> String {
         true => format!(
             "The objects may be whole, so do not delete them. {REMOTE_LOG_METADATA_TOPIC} may have lost the records \
              that describe them, as in an unclean election. Its replicas then have set those aside in folders that \
-             end in -stray, as docs/replication.md says. When they are back in that topic, read there, so that the \
+             end in -stray, as docs/reference/broker/replication.md says. When they are back in that topic, read there, so that the \
              broker notices:"
         ),
         false => "See that the broker has the right store and keys, that the store is mounted, and that no lifecycle \

@@ -36,7 +36,7 @@ const EXAMPLE: &str = "Examples:
   kavka backup run --to s3://bucket/prod --keep 30d
   kavka backup list --from s3://bucket/prod
   kavka restore --from s3://bucket/prod --topics orders
-docs/backup.md says what a restore promises.";
+docs/reference/backup/backup.md says what a restore promises.";
 const OBJECT_BYTES: usize = 8 << 20;
 /// In a small container, the drafts get a quarter of its memory instead.
 const DRAFT_BYTES_MAX: u64 = 256 << 20;

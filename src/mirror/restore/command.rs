@@ -26,7 +26,7 @@ pub const TOOL: Tool = Tool {
 const EXAMPLE: &str = "Examples:
   kavka restore --from s3://bucket/prod --topics orders
   kavka restore --from s3://bucket/prod --topics orders --at 2026-01-31T09:00Z --rename orders=old --no-groups
-docs/backup.md says what a restore promises.";
+docs/reference/backup/backup.md says what a restore promises.";
 
 fn flags(command: Command) -> Command {
     let own = [

@@ -1,6 +1,6 @@
 //! The JSONPath filter of `oauth.custom.claim.check`, such as `'admin' in @.roles && !@.guest`. Pure.
 //!
-//! Only the forms that docs/security/strimzi-oauth.md lists can be parsed.
+//! Only the forms that docs/reference/security/strimzi-oauth.md lists can be parsed.
 
 use serde_json::Value;
 

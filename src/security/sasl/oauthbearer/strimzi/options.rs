@@ -12,7 +12,7 @@ use kavka_telemetry::warn;
 
 pub(super) const EXTENSION_PREFIX: &str = "sasl.extension.";
 
-/// All options of the library 0.18.1. docs/security/strimzi-oauth.md says what becomes of each.
+/// All options of the library 0.18.1. docs/reference/security/strimzi-oauth.md says what becomes of each.
 pub(super) const KNOWN: &str = "access.token access.token.is.jwt access.token.location audience \
     check.access.token.type check.audience check.issuer client.assertion client.assertion.location \
     client.assertion.type client.credentials.grant.type client.id client.secret config.id \

@@ -318,7 +318,7 @@ fn logins_send_the_requests_of_the_library_and_renew_their_tokens() {
 
 #[test]
 fn manual_names_every_option() {
-    let page = read("docs/security/strimzi-oauth.md");
+    let page = read("docs/reference/security/strimzi-oauth.md");
     for name in options::KNOWN.split(' ') {
         assert!(page.contains(&format!("`{name}`")), "{name}");
     }
