@@ -114,7 +114,7 @@ impl Mirror {
                 .map(|it| it.partitions.len())
                 .sum();
             self.say(format!(
-                "To copy: {} with {}, and the positions of {}.",
+                "To copy: {} with {}, and the committed offsets of {}.",
                 counted(sizes.len(), "topic"),
                 counted(partitions, "partition"),
                 counted(read.positions.len(), "group")
@@ -467,7 +467,8 @@ impl Mirror {
         match read {
             0 => self.say(format!("They hold about {}.", bytes(total))),
             _ => self.say(format!(
-                "They hold about {}. At {}/s, as from one partition just now, the first copy takes {}.",
+                "They hold about {}. At {}/s, as measured on one partition just now, the first copy takes \
+                 {}.",
                 bytes(total),
                 bytes(rate),
                 duration(time)

@@ -190,7 +190,8 @@ impl Mirror {
                     self.settings.command("run")
                 ),
                 false => refuse!(
-                    "The destination knows no mirror {name}, but {}. The name is that of the file, unless that sets one.",
+                    "The destination knows no mirror {name}, but {}. A mirror has the name of its file, \
+                     unless the file sets another.",
                     listed(state.mirrors.keys())
                 ),
             }

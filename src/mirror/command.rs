@@ -35,23 +35,23 @@ const EXAMPLE: &str = "FILE has the settings of two clients, and may choose topi
   source.bootstrap.servers=old-kafka:9092
   destination.bootstrap.servers=localhost:9092
   topics=orders.*,payments
-docs/reference/mirror/mirror.md goes from the check to the cut-over.";
+docs/guides/migrate.md has the steps of a migration, and docs/reference/mirror/mirror.md all settings.";
 
 fn accept_loss_in_status() -> Arg {
-    accept_loss_flag().help("`kavka status` names what the copy lacks, but does not fail over it.")
+    accept_loss_flag().help("`kavka status` reports what the copy lacks, but does not count that as trouble.")
 }
 
 fn reverse_flag() -> Arg {
     switch(
         "reverse",
-        "Acts on the way back, where the file's source is the destination.",
+        "Acts on the failback, in which the file's source is the destination.",
     )
 }
 
 fn accept_loss_flag() -> Arg {
     switch(
         "accept-loss",
-        "Names what the copy lacks, but does not fail over it.",
+        "Reports what the copy lacks, but does not count that as a failure.",
     )
 }
 
@@ -77,29 +77,34 @@ fn flags(command: Command) -> Command {
         .subcommands([
             named(
                 "check",
-                "Names what cannot be copied, and how long the copy may take.",
+                "Reports what cannot be copied, and how long the copy may take.",
             )
             .args([accept_loss_flag(), reverse_flag()]),
             named(
                 "run",
-                "Copies until it is stopped. It goes on where it has left off.",
+                "Copies until it is stopped. It continues where it left off.",
             )
             .arg(accept_loss_in_status()),
             named(
                 "verify",
-                "Compares the records, positions, schemas and ACLs of both sides.",
+                "Compares the records, committed offsets, schemas and ACLs of both sides.",
             )
             .args([topics.clone(), accept_loss_flag(), reverse_flag()]),
-            named("promote", "Ends the copy of topics, and makes them writable.").args([
+            named(
+                "promote",
+                "Stops copying topics and makes them writable, for a migration or a failover.",
+            )
+            .args([
                 topics.clone().required(true),
                 switch(
                     "force",
-                    "Does not ask the source. What is not copied yet stays behind.",
+                    "Fails over without asking the source. What is not copied yet will be missing.",
                 ),
                 value(
                     "wait",
                     "SECONDS",
-                    "How long to wait for the source to come to rest. The default is 60.",
+                    "How long to wait for the source's clients to stop and the copy to catch up. The \
+                     default is 60.",
                 )
                 .conflicts_with("force"),
                 accept_loss_flag(),
@@ -107,12 +112,13 @@ fn flags(command: Command) -> Command {
             ]),
             named(
                 "reverse",
-                "Like run, but copies promoted topics back. The source must be kavka.",
+                "Like run, but copies promoted topics back, for a failback. The source must be kavka.",
             )
             .arg(accept_loss_in_status()),
             named(
                 "recopy",
-                "Lists what only the destination has of stopped or incomplete topics, and copies them anew.",
+                "Lists the records of stopped or incomplete topics that only the destination has. With \
+                 --execute, those topics are deleted there and copied again.",
             )
             .args([
                 topics.required(true),
@@ -175,13 +181,13 @@ fn settings(call: &Call) -> ToolResult<Settings> {
     }
     if settings.replication_factor.is_some() || !settings.topic_configs.is_empty() {
         call.out
-            .warn("On the way back, the mirror uses neither replication.factor nor topic.config.*.");
+            .warn("In a failback, the mirror uses neither replication.factor nor topic.config.*.");
     }
     let settings = settings.reversed();
     let [source, destination] =
         [&settings.source, &settings.destination].map(|it| kavka_shell::units::listed(&it.client.bootstrap));
     call.out.line(&format!(
-        "On the way back, the source is {source} and the destination is {destination}."
+        "In a failback, the source is {source} and the destination is {destination}."
     ));
     Ok(settings)
 }
@@ -243,7 +249,7 @@ async fn copy(mirror: &Mirror) -> ToolResult {
         Err(error) = mirror.run() => return Err(error.into()),
         signal = await_signal() => signal?,
     }
-    mirror.say("The mirror has ended. Its next start goes on from here.");
+    mirror.say("The mirror has ended. Its next start continues from here.");
     Ok(())
 }
 

@@ -59,7 +59,7 @@ impl<'p> Jobs<'p> {
         let mut failures = self.failures.borrow_mut();
         match result {
             Ok(()) if failures.remove(job).is_some() => {
-                (self.print)(&format!("The {} goes on {job}.", self.owner))
+                (self.print)(&format!("The {} continues {job}.", self.owner))
             }
             Ok(()) => {}
             Err(error) => {

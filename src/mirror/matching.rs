@@ -307,7 +307,8 @@ async fn match_tail(source: &Cluster, tail: &Tail<'_>, epochs: Epochs) -> Mirror
             LastCopied::Stored(..) => "",
         };
         stop!(
-            "The source lacks the record at offset {} of {}. It has lost records, or the topic was made anew{third}.",
+            "The source lacks the record at offset {} of {}. It has lost records, or the topic was \
+             recreated{third}.",
             tail.end - 1,
             tail.source.name
         );

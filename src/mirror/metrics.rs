@@ -68,7 +68,11 @@ fn page(mirror: &Mirror, started_ms: i64) -> String {
     add("copied_bytes_total", "Bytes copied.", bytes as f64);
     add("lag_records", "Offsets left to copy.", report.lag as f64);
     add("behind_seconds", "How far the slowest topic is behind.", behind);
-    add("checkpoint_age_seconds", "The age of the positions.", positions);
+    add(
+        "checkpoint_age_seconds",
+        "The age of the committed offsets.",
+        positions,
+    );
     add("report_age_seconds", "The age of the report.", age(report.at_ms));
 
     let count = |is_counted: &dyn Fn(&TopicEntry) -> bool| {
@@ -83,7 +87,11 @@ fn page(mirror: &Mirror, started_ms: i64) -> String {
         ("topics_copying", "Topics that are being copied.", copying),
         ("topics_stopped", "Topics that are stopped.", stopped),
         ("topics_waiting", "Topics of which a partition waits.", waiting),
-        ("topics_left_out", "Topics not begun.", report.left_out.len()),
+        (
+            "topics_left_out",
+            "Topics whose copy has not begun.",
+            report.left_out.len(),
+        ),
         ("topics_near_retention", "Topics that may miss records.", late),
         ("topics_with_loss", "Topics that have missed records.", with_loss),
         ("failing_jobs", "Jobs that keep failing.", report.failures.len()),

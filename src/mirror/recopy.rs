@@ -32,7 +32,8 @@ impl Mirror {
             }
             if topics.is_empty() {
                 refuse!(
-                    "None of these topics is stopped. One that is promoted or lacks records is copied anew only if --topics has its exact name."
+                    "None of these topics is stopped. One that is promoted or lacks records is copied again \
+                     only if --topics has its exact name."
                 );
             }
             let Survey {
@@ -61,13 +62,16 @@ impl Mirror {
             let address = kavka_shell::units::listed(&self.settings.destination.client.bootstrap);
             self.remark("Note: Until the new copies have caught up, a forced promotion puts all groups at the log's start.");
             if !executes {
-                self.say(format!("Nothing was changed. --execute deletes these topics at {address}, with their groups' positions."));
+                self.say(format!(
+                    "Nothing was changed. --execute deletes these topics at {address}, with their groups' \
+                     committed offsets."
+                ));
                 return Ok(());
             }
             for (name, entry) in &topics {
                 self.delete_copy(name, entry, &copy, &listed_ends).await?;
                 self.say(format!(
-                    "{name} is deleted at {address}. {} copies it anew.",
+                    "{name} is deleted at {address}. {} copies it again.",
                     self.settings.command("run")
                 ));
             }

@@ -103,7 +103,7 @@ impl Mirror {
                             return None;
                         }
                         _ => TopicFate::Stopped(
-                            "The topic was deleted and made anew at the source.".to_owned(),
+                            "The topic was deleted and recreated at the source.".to_owned(),
                         ),
                     }
                 }
@@ -354,7 +354,7 @@ impl Mirror {
                      again."
                 ),
                 Cure::Recopy => format!(
-                    "To copy {topics} anew, give the exact names to {recopy}. It first lists the records \
+                    "To copy {topics} again, give the exact names to {recopy}. It first lists the records \
                      that only the copy has, and --execute then deletes the copy."
                 ),
                 Cure::Resend => format!(

@@ -311,7 +311,7 @@ fn expiry_leaves_what_is_needed_and_what_is_foreign() {
         &node,
         "restore --topics orders --rename orders=old",
         1,
-        &["orders was deleted", "Choose a time"],
+        &["orders was deleted", "Choose a checkpoint"],
     );
     wait_until("the early times expire", || {
         backup.expect(&node, "backup run --once --keep 1s", 0, &[]);

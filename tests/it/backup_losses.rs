@@ -117,7 +117,7 @@ fn last_copy_of_a_vanished_cluster_expires_only_on_request() {
         &empty,
         "restore --rename orders=old",
         1,
-        &["Choose a time", "--accept-loss"],
+        &["Choose a checkpoint", "--accept-loss"],
     );
     wait_until("--keep has passed", || topic::now_ms() > since_ms + 1000);
     for _ in 0..2 {
@@ -501,5 +501,5 @@ fn restore_without_a_time_passes_over_no_deleted_topic() {
         &["records that orders-eu once had"],
     );
     let line = "restore --topics orders,orders-us --rename orders=half";
-    backup.expect(&node, line, 1, &["has a later time of orders-us"]);
+    backup.expect(&node, line, 1, &["has a later checkpoint of orders-us"]);
 }

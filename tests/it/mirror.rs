@@ -102,7 +102,7 @@ fn groups_go_on_where_they_would_at_the_source() {
         0,
         &[
             "early keeps its own offset 3",
-            "deleted keeps the positions",
+            "deleted keeps the committed offsets",
             "still read-only: other.",
         ],
     );

@@ -213,7 +213,7 @@ fn mirror_says_when_its_acls_shut_it_out() {
     let batch = topic::batch(None, &["a".into()]);
     topic::produce(&mut Client::connect(source.address()), "orders", 0, batch).unwrap();
     change(&node, "add", "topic", "copier@orders");
-    mirror.wait_for("goes on copying the ACLs");
+    mirror.wait_for("continues copying the ACLs");
     wait_until("the record is copied", || {
         topic::read_all(node.address(), "orders", 0).len() == 1
     });

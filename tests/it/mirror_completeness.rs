@@ -338,6 +338,6 @@ fn dead_promotion_and_a_source_that_is_made_anew_after_one_are_losses() {
     create_topics(&old, "orders");
     wait_until("it takes a record", || produce(&old, "orders", "late").is_ok());
     mirror.start("run");
-    Operator::at(&new).sees("mirror_incomplete", "made anew at the source");
+    Operator::at(&new).sees("mirror_incomplete", "recreated at the source");
     Operator::at(&new).sees("mirror_loss", "from offset 0 on");
 }

@@ -52,7 +52,7 @@ fn records_wait_for_their_acls_and_a_lockout_holds_up_only_its_topic() {
         "check",
         0,
         &[
-            "others go on: closed",
+            "others continue: closed",
             "as names: User:1234.",
             "_kavka_mirrors: TOPIC _*.",
         ],
@@ -119,7 +119,7 @@ fn restored_acl_holds_up_only_its_topic() {
         Folder::new(),
     );
     backup.expect(&source, "backup run --once", 0, &[]);
-    backup.expect(&node, "restore --acls", 1, &["others go on: closed"]);
+    backup.expect(&node, "restore --acls", 1, &["others continue: closed"]);
     assert!(!has_records(&node, "closed"));
     let batch = topic::batch(None, &["b".into()]);
     assert_eq!(

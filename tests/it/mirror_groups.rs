@@ -253,7 +253,7 @@ fn forced_promotion_does_not_run_ahead_of_a_drilled_or_newly_chosen_topic() {
     mirror.expect(
         "promote --topics orders",
         1,
-        &["unseen is at offset 1", "may lack their positions"],
+        &["unseen is at offset 1", "may lack their committed offsets"],
     );
     // A copier compares both sides as soon as it starts.
     mirror.kill();

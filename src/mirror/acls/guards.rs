@@ -18,8 +18,9 @@ use kavka_security::acl::{AccessControlEntry, AclOperation};
 
 pub(crate) const KEPT_OFF_STATE: &str = "These ACLs are created only for the copied topics, because they, or a DENY \
     that limits them, could shut this user out of _kavka_mirrors";
-pub(crate) const CURE_OF_LOCKOUT: &str = "Put this user in super.users. Or grant it its rights, and remove any DENY \
-    that applies to it, also where that was copied from.";
+pub(crate) const CURE_OF_LOCKOUT: &str = "Put this user in super.users. Or grant it the permissions that it \
+                                          needs, and remove any DENY that applies to it, also where that \
+                                          was copied from.";
 const NEEDED_ON_TOPICS: i32 = 1 << AclOperation::Write as i32
     | 1 << AclOperation::Delete as i32
     | 1 << AclOperation::AlterConfigs as i32;
@@ -101,10 +102,10 @@ pub(crate) fn naming(text: &str, names: BTreeSet<String>) -> Option<String> {
 pub(crate) fn warnings(new: &Acls, topics_at_risk: BTreeSet<String>) -> impl Iterator<Item = String> + use<> {
     let risk = match topics_at_risk.contains(STATE_TOPIC) {
         true => Some(format!(
-            "The new ACLs may shut this user out of {STATE_TOPIC}, which would hold up all topics."
+            "The new ACLs may shut this user out of {STATE_TOPIC}, which would block all topics."
         )),
         false => naming(
-            "The new ACLs may shut this user out of these topics, which then wait while the others go on",
+            "The new ACLs may shut this user out of these topics, which then wait while the others continue",
             topics_at_risk,
         ),
     };

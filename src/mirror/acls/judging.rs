@@ -46,7 +46,7 @@ impl Mirror {
         );
         if !closed.is_empty() {
             self.say(format!(
-                "Warning: The ACLs that deny writing to {} now hold at the destination too.",
+                "Warning: The ACLs that deny writing to {} now apply at the destination too.",
                 some_of(closed)
             ));
         }
@@ -110,8 +110,9 @@ impl Mirror {
         let extra = here.difference(wanted).filter(|acl| allows(acl));
         let (revoked, mut staying): (Vec<_>, Vec<_>) = extra.partition(|acl| to_delete.contains(*acl));
         for resource in resources_of(revoked.into_iter()) {
-            let text =
-                format!("The destination still grants rights on {resource} that the source has revoked.");
+            let text = format!(
+                "The destination still grants permissions on {resource} that the source has revoked."
+            );
             judgement.add(shortfall, Part::Acls, text);
         }
         let own = self.own_principal();
@@ -150,7 +151,7 @@ impl Mirror {
             ));
         }
         notes.extend(naming(
-            "These groups get no new rights, because the destination uses them for something else",
+            "These groups get no new permissions, because the destination uses them for something else",
             survey.local_groups.clone(),
         ));
         notes.extend(naming(

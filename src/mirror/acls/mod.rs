@@ -50,8 +50,8 @@ enum AclError {
     )]
     NoAuthorizer,
     #[error(
-        "The source shows no ACL at all, which may be a fault, so the copies on {0} stay. \
-         Delete them yourself, or set acls=none."
+        "The source shows no ACL at all, which may be a fault, so the copied ACLs on {0} stay. Delete them \
+         yourself, or set acls=none."
     )]
     SuddenlyNone(String),
     #[error(transparent)]

@@ -173,7 +173,7 @@ fn wildcard_that_may_close_the_state_is_named_with_its_cure() {
         text.contains("all topics") && text.contains("super.users"),
         "{text}"
     );
-    assert!(!text.contains("others go on"), "{text}");
+    assert!(!text.contains("others continue"), "{text}");
 }
 
 #[test]

@@ -201,7 +201,8 @@ impl AclPlan {
         let document = match &checkpoint.acls {
             Some(object) => backup.read_document::<Acls>(object).await,
             None if settings.has_acls => refuse!(
-                "The backup has no ACLs of that time. Its user may have lacked Describe on the cluster. Leave out --acls."
+                "The backup has no ACLs at that checkpoint. Its user may have lacked Describe on the \
+                 cluster. Leave out --acls."
             ),
             None => return Ok(Self::default()),
         };
@@ -343,7 +344,10 @@ impl AclPlan {
             .iter()
             .any(|acl| [TOPIC, GROUP].contains(&acl.resource_type) && (is_open || !allows(acl)))
         {
-            backup.say("If the new ACLs shut out this user, run the restore again as one of super.users, or mend them and leave out --acls.");
+            backup.say(
+                "If the new ACLs shut out this user, run the restore again as one of super.users, or fix \
+                 them and leave out --acls.",
+            );
         }
         Ok(())
     }

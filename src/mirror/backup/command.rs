@@ -56,7 +56,7 @@ const SELECTION: [(&str, &str, &str); 4] = [
     (
         "groups",
         "groups",
-        "The groups whose positions are taken. The default is all.",
+        "The groups whose committed offsets are included. The default is all.",
     ),
     (
         "exclude-groups",
@@ -96,7 +96,7 @@ pub fn cluster_flags() -> impl Iterator<Item = Arg> {
 pub fn loss_flag() -> Arg {
     switch(
         "accept-loss",
-        "Succeeds although something is missing, and names it.",
+        "Succeeds although something is missing, and reports what that is.",
     )
 }
 
@@ -110,28 +110,30 @@ pub fn on_loss(call: &Call) -> OnLoss {
 
 fn run_flags() -> Command {
     Command::new("run")
-        .about("Copies until it is stopped. It goes on where it has left off.")
+        .about("Copies until it is stopped. It continues where it left off.")
         .args(store_flags("to"))
         .args([
             switch("once", "Ends when it has all that the cluster had at its start."),
             value(
                 "keep",
                 "DURATION",
-                "Deletes what only older times need, as in 30d. Without it, nothing is deleted.",
+                "The retention of checkpoints, such as 30d. Without it, nothing is deleted.",
             ),
             switch(
                 "force-expiry",
-                "Lets times expire although the cluster has vanished or the clock has jumped.",
+                "Lets checkpoints expire although the cluster has vanished or the clock has jumped.",
             ),
             value(
                 "interval",
                 "DURATION",
-                "How often a time becomes restorable. The default is 1m.",
+                "How often it writes a checkpoint, which is a point in time that can be restored. The \
+                 default is 1m.",
             ),
             value(
                 "max-age",
                 "DURATION",
-                "When `kavka status` calls the backup too old. The default is 15m, or 26h with --once.",
+                "The age at which `kavka status` reports the backup as too old. The default is 15m, or 26h \
+                 with --once.",
             ),
             accept_gaps_flag(),
             value("bytes-per-second", "AMOUNT", "A limit such as 50MB."),
@@ -158,21 +160,21 @@ fn flags(command: Command) -> Command {
             run_flags().args(cluster_flags()),
             reading(
                 "list",
-                "Shows the times that can be restored.",
-                "Shows those up to this one.",
+                "Lists the checkpoints, which are the points in time that can be restored.",
+                "Lists the checkpoints up to this time.",
             )
-            .arg(switch("all", "Shows more than the last ten.")),
+            .arg(switch("all", "Lists all checkpoints, not only the last ten.")),
             reading(
                 "verify",
                 "Reads and checks the whole backup, without a cluster.",
-                "Checks only what a restore of this time needs.",
+                "Checks only what a restore to this point in time needs.",
             )
             .arg(loss_flag()),
             Command::new("forget")
                 .about(
                     "Makes `kavka status` stop watching a backup that no longer runs. It deletes no object.",
                 )
-                .arg(value("to", "URL", "The backup, as `kavka status` names it.").required(true))
+                .arg(value("to", "URL", "The backup, as `kavka status` lists it.").required(true))
                 .args(broker_flags()),
         ])
 }

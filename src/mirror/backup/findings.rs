@@ -37,7 +37,8 @@ impl Judgement {
                 let kind = if wants_all { Kind::Missing } else { Kind::Lag };
                 judgement.add(kind, Part::Records, text.trim_end());
                 if wanted.groups.is_some() && !lacks.knows_groups {
-                    let text = "The backup had not read all groups yet, so some may get no positions.";
+                    let text =
+                        "The backup had not read all groups yet, so some may get no committed offsets.";
                     judgement.add(Kind::Unseen, Part::Groups, text);
                 }
             }
@@ -95,7 +96,7 @@ impl Judgement {
         let awaits_positions = manifest.first_bytes.is_none() && positions.all(|it| it.0 == 0);
         if (checkpoint.complete_ms.is_none() || awaits_positions) && !manifest.groups.is_empty() {
             let text = format!(
-                "The backup had no positions on {} yet, so these groups begin at its log start: {}.",
+                "The backup had no committed offsets on {} yet, so these groups begin at its log start: {}.",
                 manifest.topic,
                 some_of(manifest.groups.keys().cloned())
             );

@@ -25,7 +25,7 @@ fn edits_reach_the_checks_behind_the_hashes() {
     assert!(said.ends_with("None\n[Ok(()), Ok(())]"), "{said}");
     let mut unseen = vec![
         "no backup has such a key",
-        "no sound manifest",
+        "not a valid manifest",
         "agree with its spans",
         "no object has the offsets",
     ];

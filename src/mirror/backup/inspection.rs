@@ -75,7 +75,7 @@ impl Backup {
                     .map(|it| format!(", from {} on", iso(it.at_ms)));
                 self.say(format!(
                     "It has {}{}. --at and --all show more.",
-                    counted(numbers.len(), "earlier time"),
+                    counted(numbers.len(), "earlier checkpoint"),
                     since.unwrap_or_default()
                 ));
             }

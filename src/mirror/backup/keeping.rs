@@ -85,13 +85,13 @@ impl Keeping {
         newest
             .last_copy_warning()
             .or(self.recent_jump(newest).map(|jump| {
-            format!(
-                "No checkpoint lies between {} and {}. The clock may have jumped, so that gap does not count \
-                 towards --keep, and older times stay. {WAY_ON}",
-                iso(jump.at_ms.saturating_sub(jump.gap_ms)),
-                iso(jump.at_ms)
-            )
-        }))
+                format!(
+                    "No checkpoint lies between {} and {}. The clock may have jumped, so that gap does not \
+                     count towards --keep, and older checkpoints stay. {WAY_ON}",
+                    iso(jump.at_ms.saturating_sub(jump.gap_ms)),
+                    iso(jump.at_ms)
+                )
+            }))
     }
 }
 
@@ -99,8 +99,8 @@ impl Checkpoint {
     pub(super) fn last_copy_warning(&self) -> Option<String> {
         self.holds_last_copy.then(|| {
             format!(
-                "The cluster has lost all its topics, or records of them all, so this backup may have the only \
-                 copy. Its times stay until those topics are restored. {WAY_ON}"
+                "The cluster has lost all its topics, or records of them all, so this backup may have the \
+                 only copy. Its checkpoints stay until those topics are restored. {WAY_ON}"
             )
         })
     }

@@ -1,4 +1,5 @@
-//! `kavka backup` copies topics into a store of objects. docs/reference/backup/backup-format.md describes what it writes.
+//! `kavka backup` copies topics into a store of objects. docs/reference/backup/backup-format.md
+//! describes what it writes.
 //!
 //! ```text
 //! command         the command line

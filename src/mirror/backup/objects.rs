@@ -103,7 +103,7 @@ impl Backup {
             Ok(it) if it.topic == topic && it.folder == object.parts()?.folder && it.is_sound() => Ok(it),
             Ok(_) => Err(damaged(
                 &object.key,
-                format!("it is no sound manifest of {topic}"),
+                format!("it is not a valid manifest of {topic}"),
             )),
             Err(MirrorError::Store(error)) if error.is_loss() => {
                 Err(StoreError::Damaged(format!("{error}. It leads to all offsets of {topic}.")).into())

@@ -44,7 +44,7 @@ impl Backup {
         while let Some(number) = numbers.split_off_last() {
             match Box::pin(self.read_checkpoint(*number)).await {
                 Err(error) if error.is_loss() => {
-                    self.say(format!("Warning: A time cannot be restored. {error}"))
+                    self.say(format!("Warning: A checkpoint cannot be restored. {error}"))
                 }
                 read => return read.map(Some),
             }
@@ -98,7 +98,7 @@ impl Backup {
         };
         let Some(found) = self.search(&timeline.numbers, at_ms).await? else {
             refuse!(
-                "The backup has nothing as old as {}. `kavka backup list` shows its times.",
+                "The backup has nothing as old as {}. `kavka backup list` shows its checkpoints.",
                 iso(at_ms)
             );
         };
@@ -106,12 +106,12 @@ impl Backup {
             // Somebody who leaves out the milliseconds of a time gets the one before it.
             self.say(match self.read_checkpoint(found.number + 1).await {
                 Ok(next) => format!(
-                    "{} lies between the backup's times {} and {}, so the first is taken.",
+                    "{} lies between the backup's checkpoints {} and {}, so the first is taken.",
                     iso(at_ms),
                     iso(found.at_ms),
                     iso(next.at_ms)
                 ),
-                Err(error) => format!("Warning: A later time may have been nearer. {error}"),
+                Err(error) => format!("Warning: A later checkpoint may have been nearer. {error}"),
             });
         }
         Ok(found)

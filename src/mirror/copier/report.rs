@@ -215,7 +215,7 @@ impl Copier<'_> {
             let line = match (&entry.phase, obstacle, &entry.loss) {
                 (Phase::Stopped { reason, .. }, ..) => {
                     format!(
-                        "{name} is stopped, and keeps its records. {reason} {} copies it anew.",
+                        "{name} is stopped, and keeps its records. {reason} {} copies it again.",
                         mirror.settings.command("recopy")
                     )
                 }

@@ -107,10 +107,10 @@ pub(crate) fn places(
         Place::of(copy, name).at_destination()?,
     );
     if !may_be(source.topic(&name.topic).at_source()?, &entry.source_id) {
-        refuse!("{} was made anew at the source.", name.topic);
+        refuse!("{} was recreated at the source.", name.topic);
     }
     if id_of(copy.topic(&name.topic).at_destination()?) != entry.id {
-        refuse!("{} was made anew at the destination.", name.topic);
+        refuse!("{} was recreated at the destination.", name.topic);
     }
     Ok(places)
 }

@@ -402,14 +402,14 @@ pub(super) fn copied_ends(state: &State, topic: &str, original: &Topic) -> Offse
 
 fn no_longer_chosen() -> Phase {
     Phase::Stopped {
-        reason: "The mirror's file no longer chooses it. It goes on if that is undone.".to_owned(),
+        reason: "The mirror's file no longer chooses it. Copying continues if that is undone.".to_owned(),
         is_source_gone: false,
     }
 }
 
 fn source_gone(is_made_anew: bool) -> Phase {
     let reason = match is_made_anew {
-        true => "The topic was deleted and made anew at the source.",
+        true => "The topic was deleted and recreated at the source.",
         false => "The topic was deleted at the source, or the mirror may no longer see it.",
     };
     Phase::Stopped {

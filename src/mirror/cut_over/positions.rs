@@ -50,7 +50,7 @@ fn add_failure(judgement: &mut Judgement, error: impl std::fmt::Display) {
     judgement.add(
         Kind::Missing,
         Part::Groups,
-        format!("Some positions could not be set. {error}"),
+        format!("Some committed offsets could not be set. {error}"),
     );
 }
 
@@ -119,7 +119,7 @@ impl Mirror {
         if !ahead.is_empty() {
             refuse!(
                 "Do not start these groups yet, because their offsets could not be set back: {}. Remove the \
-                 cause or name them in groups.exclude, and run this command again.",
+                 cause or add them to groups.exclude, and run this command again.",
                 some_of(ahead.into_keys().map(|it| it.id))
             );
         }
@@ -133,7 +133,8 @@ impl Mirror {
             return Ok(Judgement::default());
         }
         self.remark(format!(
-            "This run tries to set the positions that an earlier promotion has left out, for these groups: {}.",
+            "This run tries to set the committed offsets that an earlier promotion has left out, for these \
+             groups: {}.",
             some_of(owed.keys().map(|it| it.id.clone()))
         ));
         let names = Vec::from_iter(BTreeSet::from_iter(
@@ -184,9 +185,10 @@ impl Mirror {
         };
         if wanted != *last {
             self.remark(format!(
-                "Warning: The copy of {} is missing or had not caught up, so it may lack the output of any group. The \
-                 groups therefore begin at the log's start, and process records again. To give them their last \
-                 positions instead, name it in topics.exclude, and run this command again before they start.",
+                "Warning: The copy of {} is missing or had not caught up, so it may lack the output of any \
+                 group. The groups therefore begin at the log's start, and process records again. To give \
+                 them their last committed offsets instead, name it in topics.exclude, and run this command \
+                 again before they start.",
                 some_of(uncovered)
             ));
         }
@@ -318,7 +320,8 @@ impl Mirror {
                 fate = "loses";
             }
             let text = format!(
-                "The group {} {fate} the positions that the source no longer has, such as that in {first}.",
+                "The group {} {fate} the committed offsets that the source no longer has, such as that in \
+                 {first}.",
                 group.id
             );
             judgement.add(Kind::DeletedAtSource, Part::Groups, text);

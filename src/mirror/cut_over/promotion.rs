@@ -67,7 +67,7 @@ pub(super) fn advance(
             ..
         }) => {
             refuse!(
-                "{name} is stopped. {reason} Copy it anew with recopy, or promote it as it is with --force."
+                "{name} is stopped. {reason} Copy it again with recopy, or promote it as it is with --force."
             )
         }
         _ => refuse!("Another process is changing {name}. Try again."),
@@ -194,7 +194,7 @@ impl Mirror {
             .for_each(|name| self.say(format!("{name} is promoted.")));
         if !promoted.is_empty() {
             self.say(format!(
-                "{} can be written to. Start the applications anew, with the destination's address.",
+                "{} can be written to. Restart the applications with the destination's address.",
                 counted(promoted.len(), "topic")
             ));
         }
@@ -251,7 +251,7 @@ impl Mirror {
             return Ok(judgement);
         };
         match self.store.update(&give_back).await {
-            Ok(()) => refuse!("{error}\nNothing was promoted, and the copy goes on."),
+            Ok(()) => refuse!("{error}\nNothing was promoted, and copying continues."),
             Err(_) => refuse!("{error}\nThe promotion is not finished. Run this command again."),
         }
     }
@@ -328,7 +328,7 @@ impl Mirror {
         }
         if let Some(at_ms) = report.checkpoint_ms {
             self.say(format!(
-                "The positions of the groups are at least {} old, so records may be processed twice.",
+                "The committed offsets of the groups are at least {} old, so records may be processed twice.",
                 ago(at_ms)
             ));
         }
@@ -437,7 +437,7 @@ impl Mirror {
         groups
             .conclude(self.settings.on_loss, &self.print_remark)
             .or_else(|error| {
-                refuse!("The topics are promoted, but groups may lack their positions. {error}")
+                refuse!("The topics are promoted, but groups may lack their committed offsets. {error}")
             })?;
         self.check_no_latecomer(&TopicIds::new(), patterns, &copy)
             .or_else(|error| refuse!("{error}\nThe other topics are promoted."))

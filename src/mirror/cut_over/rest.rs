@@ -49,7 +49,7 @@ impl Mirror {
     /// It gives up at the first obstacle after `patience`.
     pub(super) async fn await_rest(&self, topics: &TopicIds, patience: Duration) -> MirrorResult<Standstill> {
         self.say(format!(
-            "Waiting until the source has stood still for {REST_SECONDS} seconds, and all is copied."
+            "Waiting until the source has been idle for {REST_SECONDS} seconds, and all is copied."
         ));
         let (began, mut last, mut told) = (Instant::now(), None::<(Standstill, Instant)>, BTreeSet::new());
         let mut named_writers = BTreeSet::new();
@@ -166,7 +166,7 @@ impl Mirror {
             .values()
             .any(|error| error.code() == ErrorCode::UnstableOffsetCommit)
         {
-            refuse!("A transaction still commits positions at the source.");
+            refuse!("A transaction still commits offsets at the source.");
         }
         let positions = read.whole().at_source()?;
         let ends = offsets(&self.source, &names, LATEST).await.at_source()?;

@@ -188,7 +188,8 @@ impl Mirror {
                     };
                     if in_use.contains(topic) || sides.partitions(topic).iter().any(is_open) {
                         unmarked.insert(topic.clone(), limits(&claim.max_message_bytes, &configs[topic]));
-                        reason += " It is in use, so it stays writable. Stop its producers before you copy it anew.";
+                        reason += " It is in use, so it stays writable. Stop its producers before you copy \
+                                   it again.";
                     }
                     Phase::Stopped {
                         reason,

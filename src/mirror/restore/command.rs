@@ -15,7 +15,7 @@ use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult};
 pub const TOOL: Tool = Tool {
     name: "restore",
     classes: &[],
-    summary: "brings topics back from a backup, with their offsets and their groups' positions",
+    summary: "brings topics back from a backup, at their original offsets, with committed offsets",
     syntax: Syntax::Plain,
     old_spellings: &[],
     has_json: false,
@@ -33,7 +33,8 @@ fn flags(command: Command) -> Command {
         value(
             "at",
             "TIME",
-            "Takes the backup's last time up to this one. The default is the newest, or the last of a deleted topic.",
+            "Restores the last checkpoint up to this time. The default is the newest checkpoint, or the \
+             last one that has a deleted topic.",
         ),
         switch("dry-run", "Only prints what it would do."),
         value("rename", "OLD=NEW", "Gives a topic another name."),
@@ -43,7 +44,7 @@ fn flags(command: Command) -> Command {
             "The default is the topic's own, or the number of brokers if that is lower.",
         ),
         value("config", "KEY=VALUE", "A config of all restored topics."),
-        switch("no-groups", "Restores no positions."),
+        switch("no-groups", "Restores no committed offsets."),
         switch(
             "acls",
             "Also restores ACLs, although they may have been revoked since.",
@@ -54,11 +55,12 @@ fn flags(command: Command) -> Command {
         ),
         switch(
             "partial-copy",
-            "Of a topic that was being copied anew, takes the new copy as far as it had come.",
+            "If the backup was copying a topic again, restores the unfinished new copy and not the previous \
+             one.",
         ),
         switch(
             "skip-damaged",
-            "Leaves a gap for each damaged or missing object, and names it.",
+            "Leaves a gap for each damaged or missing object, and reports it.",
         ),
         loss_flag(),
     ];
@@ -101,6 +103,7 @@ async fn run(call: &Call) -> ToolResult {
     };
     tokio::select! {
         restored = backup.restore(&restoration) => Ok(restored.map(drop)?),
-        Ok(()) = await_signal() => Err(ToolError::Failed("The restore is not finished. It goes on when it is run again.".to_owned())),
+        Ok(()) = await_signal() => Err(ToolError::Failed("The restore is not finished. It continues when it \
+                                                          is run again.".to_owned())),
     }
 }

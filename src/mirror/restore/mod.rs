@@ -154,7 +154,7 @@ impl Backup {
                 Box::pin(restore.bring_back(&checkpoint, &mut targets)).await
             };
             steps.await.or_else(|error| {
-                refuse!("{error}\nThe restore is not finished. It goes on when it is run again.")
+                refuse!("{error}\nThe restore is not finished. It continues when it is run again.")
             })?;
             restore.drop_unfinished(&mut targets);
             let verdict = restore.conclude(&checkpoint);
@@ -254,7 +254,7 @@ impl Restore<'_> {
         let unfinished = self.unfinished.take();
         if !unfinished.is_empty() {
             refuse!(
-                "The restore of these topics is not finished: {}. It goes on when it is run again with \
+                "The restore of these topics is not finished: {}. It continues when it is run again with \
                  --at {}, and --exclude-topics leaves them out.",
                 some_of(unfinished),
                 iso(checkpoint.at_ms)
@@ -276,7 +276,8 @@ fn is_outage(code: ErrorCode) -> bool {
 
 fn expiry_advice(at_ms: i64) -> String {
     format!(
-        "The time {} has expired meanwhile. Delete the half restored topics, and choose a later one.",
+        "The checkpoint {} has expired meanwhile. Delete the half restored topics, and choose a later \
+         checkpoint.",
         iso(at_ms)
     )
 }

@@ -59,7 +59,8 @@ impl Restore<'_> {
         self.print(&checkpoint, &targets);
         for (name, _) in catalog.topics.iter().filter(|(_, it)| it.previous.is_some()) {
             self.backup.say(format!(
-                "Warning: {name} was being copied anew, so it comes from its copy before, which is older. --partial-copy takes the new one."
+                "Warning: {name} was being copied again, so it comes from its previous copy, which is \
+                 older. --partial-copy takes the new one."
             ));
         }
         self.find_begun(&mut targets, &here).await?;
@@ -111,7 +112,7 @@ impl Restore<'_> {
             self.shortfalls.borrow_mut().entry(name.clone()).or_default();
             match error.is_loss() {
                 true if self.settings.skips_damaged => self.backup.say(format!(
-                    "Warning: {error} The topic is skipped, but another time may have it."
+                    "Warning: {error} The topic is skipped, but another checkpoint may have it."
                 )),
                 true => self.set_aside(self.new_name(name), MirrorError::Stop(error.to_string()))?,
                 false => self.set_aside(self.new_name(name), error)?,
@@ -291,7 +292,7 @@ impl Restore<'_> {
             .filter(|it| *it != ".*")
         {
             backup.say(format!(
-                "Warning: No group that gets positions matches '{pattern}'."
+                "Warning: No group that gets committed offsets matches '{pattern}'."
             ));
         }
         for Target { manifest, .. } in targets {
@@ -330,9 +331,10 @@ impl Restore<'_> {
                 Some(entry) if entry.manifest == target.entry.manifest => {
                     self.backup.say(match entry.phase {
                         RestorePhase::Done => format!(
-                            "{name} was restored before, so it and the positions on it stay as they are now."
+                            "{name} was restored before, so it and the committed offsets on it stay as they \
+                             are now."
                         ),
-                        _ => format!("The restore of {name} goes on where it has left off."),
+                        _ => format!("The restore of {name} continues where it left off."),
                     });
                     if entry.has_gaps {
                         self.backup.remark(format!(
@@ -383,7 +385,8 @@ impl Restore<'_> {
         groups.retain(|it| wanted.contains(&it.group_id) && may_have_members(it));
         if !groups.is_empty() {
             refuse!(
-                "These groups have members, so they cannot get their positions: {}. Stop them, or use --exclude-groups or --no-groups.",
+                "These groups have members, so they cannot get their committed offsets: {}. Stop them, or \
+                 use --exclude-groups or --no-groups.",
                 some_of(groups.into_iter().map(|it| it.group_id))
             );
         }

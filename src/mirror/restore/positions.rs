@@ -184,7 +184,8 @@ impl Restore<'_> {
         }
         if self.settings.on_loss == OnLoss::Accept {
             self.backup.remark(format!(
-                "Warning: With --accept-loss, the groups get their last positions, although the restore may lack their output in {}.",
+                "Warning: With --accept-loss, the groups get their last committed offsets, although the \
+                 restore may lack their output in {}.",
                 some_of(shortfalls.into_keys())
             ));
             return Ok(());
@@ -192,11 +193,15 @@ impl Restore<'_> {
         self.note_setback(&affected, &shortfalls).await?;
         let found = self.time_before(taken, &shortfalls).await?;
         self.backup.remark(format!(
-            "Warning: The restore lacks records of {}, which may be the output of a group. So the groups on the \
-             other topics begin {}, and process records again. To give them their last positions, run the restore \
-             again before they start, with the cause repaired or with --accept-loss.",
+            "Warning: The restore lacks records of {}, which may be the output of a group. So the groups on \
+             the other topics begin {}, and process records again. To give them their last committed \
+             offsets, run the restore again before they start, with the cause repaired or with \
+             --accept-loss.",
             some_of(shortfalls.into_keys()),
-            found.as_ref().map_or("at the log start".to_owned(), |it| format!("where they were at {}", iso(it.0)))
+            found.as_ref().map_or("at the log start".to_owned(), |it| format!(
+                "where they were at {}",
+                iso(it.0)
+            ))
         ));
         let (_, catalog) = &found.unwrap_or_default();
         let steps = stream::iter(affected).map(|Target { manifest, .. }| async move {
@@ -266,7 +271,10 @@ impl Restore<'_> {
             if error.code().is_retriable() {
                 return Err(error).at_destination();
             }
-            let text = format!("The positions of the group {} cannot be read: {error}", group.id);
+            let text = format!(
+                "The committed offsets of the group {} cannot be read: {error}",
+                group.id
+            );
             self.judgement.borrow_mut().add(Kind::Unseen, Part::Groups, text);
             wanted.remove(&group);
         }
@@ -301,7 +309,7 @@ impl Restore<'_> {
         if !positions.is_empty() {
             let ids = some_of(positions.keys().map(|it| it.id.clone()));
             self.backup.remark(format!(
-                "These groups get the positions that an earlier run has left out: {ids}."
+                "These groups get the committed offsets that an earlier run has left out: {ids}."
             ));
         }
         for (group, more) in positions_of(copied.iter().copied()) {
@@ -319,7 +327,7 @@ impl Restore<'_> {
                     .borrow_mut()
                     .extend(read.map(|it| it.name.clone()));
             }
-            let text = format!("A group lacks positions. {error}");
+            let text = format!("A group lacks committed offsets. {error}");
             self.judgement.borrow_mut().add(Kind::Missing, Part::Groups, text);
         }
         Ok(self.judgement.borrow().losses().len() == losses_before)

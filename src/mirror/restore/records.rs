@@ -257,7 +257,11 @@ impl Filling<'_> {
             let open = &logs[gap.partition].open_transactions;
             match Copies::of_gap(gap.start..gap.end, -1, open, self.restore.backup.clock.now_ms()) {
                 Ok(copies) if copies.offsets.end == gap.end => Ok(copies),
-                _ => refuse!("The skipped offsets of {} are too few to abort its open transactions. Restore an earlier time.", self.target.partition(gap.partition)),
+                _ => refuse!(
+                    "The skipped offsets of {} are too few to abort its open transactions. Restore an \
+                     earlier checkpoint.",
+                    self.target.partition(gap.partition)
+                ),
             }
         });
         fillers.collect()

@@ -69,8 +69,8 @@ impl Restore<'_> {
             && !settings.skips_damaged
         {
             refuse!(
-                "The newest checkpoint is damaged, so its records cannot be restored. --skip-damaged or --at {} \
-                 takes the time before it.",
+                "The newest checkpoint is damaged, so its records cannot be restored. --skip-damaged or \
+                 --at {} takes the one before it.",
                 iso(checkpoint.at_ms)
             );
         }
@@ -87,8 +87,8 @@ impl Restore<'_> {
         } = timeline.newest;
         if oldest > 1 && checkpoint.number.saturating_sub(oldest) < (newest - oldest).div_ceil(10) {
             backup.remark(
-                "Warning: This time is among the next to expire. If the backup of another cluster still writes \
-                 here, raise its --keep until the restore has ended.",
+                "Warning: This checkpoint is among the next to expire. If the backup of another cluster \
+                 still writes here, raise its --keep until the restore has ended.",
             );
         }
         Ok((checkpoint, catalog))
@@ -112,7 +112,8 @@ impl Restore<'_> {
         });
         if let Some(ending) = later {
             refuse!(
-                "The restore of the time {} is not finished, and --at with that time goes on with it. But the backup has a later time of {}. {}",
+                "The restore of the checkpoint {} is not finished, and --at with that time continues it. \
+                 But the backup has a later checkpoint of {}. {}",
                 iso(begun.at_ms),
                 ending.topic,
                 ending.advice()
@@ -152,8 +153,8 @@ impl Restore<'_> {
         told.take(20).for_each(|it| self.backup.say(it.advice()));
         if let Some(Ending { topic, .. }) = doubted {
             refuse!(
-                "The newest time, {}, lacks records that {topic} once had. Choose a time with --at, or take this \
-                 one with --accept-loss.",
+                "The newest checkpoint, {}, lacks records that {topic} once had. Choose a checkpoint with \
+                 --at, or take this one with --accept-loss.",
                 iso(taken.at_ms)
             );
         }

@@ -307,7 +307,8 @@ impl Restore<'_> {
             let is_asked_for = self.settings.applies_retention || self.settings.configs.contains_key(key);
             if !is_asked_for && let Some(value) = wanted.get_mut(&name).and_then(|it| it.remove(key)) {
                 self.backup.say(format!(
-                    "Warning: {name} keeps {key}=-1, because its own could delete restored records. This puts it back: kavka configs --alter --topic {name} --add-config {key}={}",
+                    "Warning: {name} keeps {key}=-1, because its original value could delete restored \
+                     records. This puts it back: kavka configs --alter --topic {name} --add-config {key}={}",
                     value.trim()
                 ));
             }

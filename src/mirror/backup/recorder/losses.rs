@@ -134,7 +134,7 @@ impl Recorder<'_> {
                     lines.push(ending.advice());
                     endings.push(ending);
                 }
-                Some((_, reason)) => lines.push(format!("{reason} It is copied anew.")),
+                Some((_, reason)) => lines.push(format!("{reason} It is copied again.")),
                 None => {}
             }
         }

@@ -255,7 +255,7 @@ impl Recorder<'_> {
             && let Some((at_ms, name)) = self.oldest_restore().await?.filter(|it| it.0 < since_ms)
         {
             self.backup.remark(format!(
-                "Note: No more times expire until {name} is restored or deleted."
+                "Note: No more checkpoints expire until {name} is restored or deleted."
             ));
             since_ms = at_ms;
         }

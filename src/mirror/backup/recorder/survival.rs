@@ -88,7 +88,7 @@ impl Recorder<'_> {
                 return Ok(());
             }
         }
-        refuse!("The cluster may have been emptied, so this time keeps the ACLs of the one before.")
+        refuse!("The cluster may have been emptied, so this checkpoint keeps the ACLs of the one before.")
     }
 
     /// Returns what the checkpoint may take of the ACLs and the schemas that were just read.

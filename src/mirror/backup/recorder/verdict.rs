@@ -128,7 +128,10 @@ impl Recorder<'_> {
         notes.extend(self.keeping.explain(checkpoint));
         let half_restored = some_of(self.ledger.borrow().being_restored.iter().cloned());
         if !half_restored.is_empty() {
-            notes.push(format!("These topics are not backed up, and their time does not expire, until their restore ends: {half_restored}."));
+            notes.push(format!(
+                "Until their restore ends, these topics are not backed up, and the checkpoint that they are \
+                 restored from does not expire: {half_restored}."
+            ));
         }
         let mut told = BTreeSet::from_iter(self.notes.replace(notes.clone()));
         told.extend(

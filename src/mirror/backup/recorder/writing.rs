@@ -64,7 +64,8 @@ impl<'a> Writer<'a> {
                     Ok(true) => format!("Another process writes to {}. So this one ends.", backup.url),
                     Err(outage @ MirrorError::Store(_)) => return Err(outage),
                     _ => format!(
-                        "{error}\nThe backup cannot go on from there. Keep it for restores, and begin another in a new place."
+                        "{error}\nThe backup cannot continue from there. Keep it for restores, and begin \
+                         another in a new place."
                     ),
                 }))
             }
@@ -95,7 +96,10 @@ impl<'a> Writer<'a> {
         }
         drop(manifests);
         if self.pieces.len() < self.ids.len() {
-            return Err(format::damaged(&newest.catalog.key, "two topics have one folder"));
+            return Err(format::damaged(
+                &newest.catalog.key,
+                "two topics have one directory",
+            ));
         }
         recorder.ledger.borrow_mut().complete_ms = newest.complete_ms;
         recorder.ledger.borrow_mut().end_again(&catalog.endings);
@@ -157,7 +161,7 @@ impl<'a> Writer<'a> {
             return Ok(());
         } else if !is_done {
             refuse!(
-                "The backup is not complete, and its next start goes on from here. {}",
+                "The backup is not complete, and its next start continues from here. {}",
                 self.holdup().unwrap_or_default()
             );
         }
@@ -168,7 +172,7 @@ impl<'a> Writer<'a> {
         let failures = self.recorder.jobs.failures.borrow();
         let failure = failures.get(COMPLETING).or(failures.get(READING_GROUPS)).cloned();
         let failure = failure.or((!self.recorder.has_completed.get())
-            .then(|| "The run that wrote this time had not caught up yet.".to_owned()));
+            .then(|| "The run that wrote this checkpoint had not caught up yet.".to_owned()));
         self.recorder
             .ledger
             .borrow()

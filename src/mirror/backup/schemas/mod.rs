@@ -72,7 +72,10 @@ impl Schemas {
                 if text.is_some_and(|it| *it != schema.text)
                     || ids.insert((name, number), id).is_some_and(|it| it != id)
                 {
-                    refuse!("The registry has begun anew, so this time keeps the schemas of the one before.");
+                    refuse!(
+                        "The registry has started over, so this checkpoint keeps the schemas of the one \
+                         before."
+                    );
                 }
             }
         }

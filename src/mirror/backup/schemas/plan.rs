@@ -178,7 +178,7 @@ impl SchemaPlan {
         };
         let Some(object) = &checkpoint.schemas else {
             if settings.registry.is_some() {
-                backup.say("Warning: The backup has no schemas of that time.");
+                backup.say("Warning: The backup has no schemas at that checkpoint.");
             }
             return Ok(plan);
         };
@@ -194,7 +194,7 @@ impl SchemaPlan {
                     }
                     plan.compare(backup, registry, choice).await
                 }
-                None => refuse!("If the registry has lost them, name it with --schema-registry."),
+                None => refuse!("If the registry has lost them, give its URL with --schema-registry."),
             }
         };
         match planned.await {

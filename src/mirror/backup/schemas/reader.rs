@@ -135,7 +135,10 @@ impl SchemaReader {
                 && let Ok(Ok(found)) = timeout(backup.seconds(5), settings.source.metadata(None)).await
                 && found.topic("_schemas").is_ok()
             {
-                backup.say("Warning: A schema registry is in use, but its schemas are left out. Name it with --schema-registry.");
+                backup.say(
+                    "Warning: A schema registry is in use, but its schemas are left out. Give its URL with \
+                     --schema-registry.",
+                );
             }
             return Ok(None);
         };
