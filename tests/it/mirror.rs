@@ -132,7 +132,7 @@ fn way_back_discards_records_only_on_request() {
     mirror.start("run");
     wait_for(&new, "status --output text", "cannot reach its source");
     mirror.kill();
-    mirror.expect("promote --force --topics .*", 0, &["2 topics"]);
+    mirror.expect("promote --force --topics .*", 0, &["2 topics", "processed twice"]);
     for name in ["orders", "other"] {
         produce(&new, name, "e f").unwrap();
     }

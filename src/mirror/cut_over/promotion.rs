@@ -305,6 +305,7 @@ impl Mirror {
     fn tell_of_lag(&self, topics: &TopicIds) {
         let state = self.state();
         let Some(report) = state.reports.get(&self.settings.name) else {
+            self.say(warning_of_duplicates(None));
             return;
         };
         let ago = |at_ms: i64| {
@@ -326,12 +327,7 @@ impl Mirror {
                 _ => {}
             }
         }
-        if let Some(at_ms) = report.checkpoint_ms {
-            self.say(format!(
-                "The committed offsets of the groups are at least {} old, so records may be processed twice.",
-                ago(at_ms)
-            ));
-        }
+        self.say(warning_of_duplicates(report.checkpoint_ms.map(ago)));
     }
 
     /// The destination's metadata, the partitions of these topics in it, and the topics that it lacks.
@@ -449,4 +445,26 @@ pub(super) fn takes_no_copies(code: ErrorCode) -> bool {
         code,
         ErrorCode::InvalidTopicException | ErrorCode::UnsupportedVersion
     )
+}
+
+/// The `age` of the copied offsets is unknown until the copier has reported one.
+fn warning_of_duplicates(age: Option<String>) -> String {
+    let age = age.map_or("of unknown age".to_owned(), |age| format!("at least {age} old"));
+    format!("The committed offsets of the groups are {age}, so records may be processed twice.")
+}
+
+#[cfg(test)]
+mod promotion_test {
+    use super::warning_of_duplicates;
+
+    #[test]
+    fn duplicates_are_announced_whether_or_not_the_age_is_known() {
+        for (age, phrase) in [(None, "of unknown age"), (Some("5 s"), "at least 5 s old")] {
+            let text = warning_of_duplicates(age.map(str::to_owned));
+            assert!(
+                text.contains(phrase) && text.contains("processed twice"),
+                "{text}"
+            );
+        }
+    }
 }
