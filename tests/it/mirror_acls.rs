@@ -164,12 +164,21 @@ fn destination_without_an_authorizer_is_named() {
     let (source, node) = (Node::start(&SECURED), Node::start(&[]));
     create_topics(&source, "orders");
     let mut mirror = MirrorFile::new(&source, &node, "");
-    mirror.expect("check", 0, &[]);
+    assert!(!mirror.expect("check", 0, &[]).contains("no ACLs to copy"));
     change(&source, "add", "topic", "app@orders");
     mirror.expect("check", 1, &["has no authorizer", "acls=none"]);
     MirrorFile::new(&source, &node, "acls=none").expect("check", 0, &[]);
     mirror.start("run");
     mirror.wait_for("has no authorizer");
+}
+
+#[test]
+fn check_warns_if_only_the_destination_has_an_authorizer() {
+    let (source, node) = (Node::start(&[]), Node::start(&SECURED));
+    create_topics(&source, "orders");
+    MirrorFile::new(&source, &node, "").expect("check", 0, &["no ACLs to copy"]);
+    let printed = MirrorFile::new(&source, &node, "acls=none").expect("check", 0, &[]);
+    assert!(!printed.contains("no ACLs to copy"), "{printed}");
 }
 
 #[test]

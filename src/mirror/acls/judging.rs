@@ -8,7 +8,10 @@ use super::{COPYING_ACLS, Survey, resources_of};
 use crate::check::{Remarks, some_of};
 use crate::completeness::{Judgement, Kind, Part};
 use crate::positions::TopicIds;
+use crate::settings::AclChoice;
 use crate::{Mirror, MirrorError, MirrorResult};
+use kavka_cluster_client::admin::acls::ALL_ACLS;
+use kavka_protocol::ErrorCode;
 use kavka_security::acl::{AclOperation, codes};
 use kavka_shell::units::counted;
 
@@ -189,8 +192,22 @@ impl Mirror {
         remarks.judgement.obstacles(Part::Acls, checked.err());
     }
 
+    /// Only a warning depends on this, so a request that fails counts as no.
+    async fn destination_has_authorizer(&self) -> bool {
+        match Box::pin(self.destination.describe_acls(ALL_ACLS)).await {
+            Ok(_) => true,
+            Err(error) => error.code() == ErrorCode::ClusterAuthorizationFailed,
+        }
+    }
+
     async fn tell_of_acls(&self, reach: Reach, notes: &mut Vec<String>) -> MirrorResult {
         let Some(source) = self.source_acls().await?.filter(|it| !it.is_empty()) else {
+            if self.settings.acls != AclChoice::None && self.destination_has_authorizer().await {
+                self.remark(
+                    "Warning: The destination has an authorizer, but the source has no ACLs to copy. Make \
+                     sure that your applications have permissions at the destination before they move.",
+                );
+            }
             return Ok(());
         };
         let survey = self.survey_acls(&source, reach).await?;
