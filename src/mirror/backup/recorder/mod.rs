@@ -322,7 +322,7 @@ impl Recorder<'_> {
         };
         tokio::select! {
             biased;
-            () = stopped => refuse!("The backup is ending."),
+            () = stopped => Err(MirrorError::Refused(verdict::STOPPED.to_owned())),
             result = read => result,
         }
     }

@@ -14,14 +14,23 @@ use kavka_cluster_client::mirror_state::KEEPING_THE_COPY_COMPLETE;
 pub(super) const READING_ACLS: &str = "reading the ACLs";
 pub(super) const READING_SCHEMAS: &str = "reading the schemas";
 pub(super) const READING_SUBJECTS: &str = "reading all subjects";
+/// Why a read was given up for the last checkpoint.
+pub(super) const STOPPED: &str = "The backup was stopped before it got an answer.";
+
+fn describe_failure(job: &str, cause: &str) -> String {
+    match cause {
+        STOPPED => format!(
+            "The backup was stopped before it had finished {job}. It keeps any that it had read earlier, \
+             which may be out of date."
+        ),
+        _ => format!("The backup has failed in {job}. {cause:.1000}"),
+    }
+}
 
 impl Recorder<'_> {
     fn failure_in(&self, job: &str) -> Option<String> {
         let failures = self.jobs.failures.borrow();
-        Some(format!(
-            "The backup has failed in {job}. {:.1000}",
-            failures.get(job)?
-        ))
+        Some(describe_failure(job, failures.get(job)?))
     }
 
     /// The topics that the backup has begun, and may no longer read. Waiting does not bring their records.
@@ -168,5 +177,21 @@ impl Recorder<'_> {
             }
         }
         judgement.conclude(self.settings.on_loss, &self.backup.print_remark)
+    }
+}
+
+#[cfg(test)]
+mod verdict_test {
+    use super::*;
+
+    #[test]
+    fn read_that_a_stop_cuts_short_is_not_called_a_failure() {
+        let cause = MirrorError::Refused(STOPPED.to_owned()).to_string();
+        let text = describe_failure(READING_ACLS, &cause);
+        assert!(text.contains("out of date") && !text.contains("failed"), "{text}");
+        assert_eq!(
+            describe_failure(READING_ACLS, "Denied."),
+            "The backup has failed in reading the ACLs. Denied."
+        );
     }
 }
