@@ -193,7 +193,7 @@ impl Copier<'_> {
         let (mut topics, mut positions, mut report) = Default::default();
         let (mut acls, mut schemas, mut source_ends) = Default::default();
         let jobs = [
-            jobs.repeat("looking for topics", 10, async move || {
+            jobs.repeat(report::LOOKING_FOR_TOPICS, 10, async move || {
                 self.follow_topics(&mut topics).await
             }),
             jobs.repeat(COPYING_POSITIONS, 1, async move || {

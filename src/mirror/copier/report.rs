@@ -22,6 +22,7 @@ use kavka_shell::units::{bytes, counted, duration};
 
 /// This keeps a report below a hundred kilobytes.
 const TOPICS_MAX: usize = 200;
+pub(super) const LOOKING_FOR_TOPICS: &str = "looking for topics";
 pub(super) const COMPARING: &str = "comparing both sides";
 pub(super) const COMPARISON_SECONDS: u32 = 30;
 
@@ -71,7 +72,7 @@ impl Copier<'_> {
         for (name, fate) in mirror.fates(&survey, mirror.settings.selection.topic_patterns()) {
             // The copier stops any other topic that was made anew at the source.
             if is_wanted(&name) && !copied.contains_key(&name) {
-                judgement.topic(&name, &fate, Stage::Final);
+                judgement.topic(&name, &fate, stage_of_promoted(&self.jobs.failures.borrow()));
             }
         }
         judgement.merge(Box::pin(mirror.judge_promoted_groups(&survey.upstream, &is_wanted)).await?);
@@ -267,5 +268,32 @@ impl Copier<'_> {
             counted(count, "topic"),
             bytes(copied)
         ));
+    }
+}
+
+/// After a failback, a promoted topic counts as not begun until the copier has taken it back. That is only
+/// lag, unless the job that does it keeps failing.
+fn stage_of_promoted(failures: &BTreeMap<String, String>) -> Stage {
+    match failures.contains_key(LOOKING_FOR_TOPICS) {
+        true => Stage::Final,
+        false => Stage::Growing,
+    }
+}
+
+#[cfg(test)]
+mod report_test {
+    use super::*;
+
+    #[test]
+    fn topic_that_is_about_to_be_taken_back_is_no_loss() {
+        let is_complete = |fate: TopicFate, failures: &BTreeMap<String, String>| {
+            let mut judgement = Judgement::default();
+            judgement.topic("orders", &fate, stage_of_promoted(failures));
+            judgement.is_complete()
+        };
+        let failing = BTreeMap::from([(LOOKING_FOR_TOPICS.to_owned(), String::new())]);
+        assert!(is_complete(TopicFate::NotBegun, &BTreeMap::new()));
+        assert!(!is_complete(TopicFate::NotBegun, &failing));
+        assert!(!is_complete(TopicFate::Stopped(String::new()), &BTreeMap::new()));
     }
 }
