@@ -138,7 +138,7 @@ def long_search_is_cancelled_and_resumed(shop: Shop, tab: Tab) -> None:
         results.expect((keys(tab), held), (before, []), "the rows and the requests after cancelling")
     finally:
         tab.page.unroute(re.compile("so-far="))
-    tab.page.get_by_role("link", name="Search on").click()
+    tab.page.get_by_role("link", name="Continue the search").click()
     expect(tab.page.locator("#search-on")).to_have_count(0)
     tab.sees("5 records in 5 offsets", picture="searched")
     results.expect(sorted(keys(tab)), places)

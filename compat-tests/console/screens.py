@@ -244,7 +244,7 @@ def healthy_cluster_has_its_graphs(stage: Stage, tab: Tab, browser: Browser) -> 
         "Throughput of all brokers",
         "Produce latency of broker 1",
         "Records produced",
-        "Lag of all groups",
+        "Consumer lag of all groups",
     ):
         expect(tab.page.get_by_role("img", name=title)).to_be_visible()
     tab.sees("archive", picture="overview")

@@ -85,7 +85,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: kavka, instance: a, severity: critical}
             exp_annotations:
-              summary: Partitions that a leads refuse produces with acks=all.
+              summary: Partitions that a leads refuse writes with acks=all.
 
   - interval: 1m
     input_series:
@@ -219,7 +219,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: kavka, group: g, topic: t, severity: warning}
             exp_annotations:
-              summary: The lag of g on t keeps growing.
+              summary: The consumer lag of g on t keeps growing.
 
   - interval: 1m
     input_series:
@@ -253,7 +253,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: kavka, instance: a, kind: no_quorum, severity: critical}
             exp_annotations:
-              summary: a is in contact with no active controller.
+              summary: a cannot reach an active controller.
 
   - interval: 1m
     input_series:
@@ -331,7 +331,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: kavka, instance: a, kind: store_lags, severity: warning}
             exp_annotations:
-              summary: Segments of a have waited for their copy for over 30 minutes.
+              summary: Segments of a have waited for their upload to tiered storage for over 30 minutes.
 
   - interval: 1m
     input_series:
@@ -383,7 +383,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: kavka, instance: a, kind: stale_cordon, severity: warning}
             exp_annotations:
-              summary: cordoned.log.dirs of a names a directory that it lacks.
+              summary: cordoned.log.dirs of a lists a directory that is not in log.dirs.
 
   - interval: 1m
     input_series:
@@ -396,7 +396,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: kavka, instance: a, kind: certificate_expires, severity: warning}
             exp_annotations:
-              summary: A certificate of a ends within 30 days.
+              summary: A certificate of a expires within 30 days.
 
   - interval: 1m
     input_series:
@@ -454,7 +454,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: kavka, instance: a, topic: orders, severity: warning}
             exp_annotations:
-              summary: A transaction has held back the readers of orders for over 20 minutes.
+              summary: A transaction has blocked read_committed consumers of orders for over 20 minutes.
 
   - interval: 1m
     input_series:
@@ -482,7 +482,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: kavka, severity: warning}
             exp_annotations:
-              summary: A share group of kavka names a dead-letter topic that takes no letters.
+              summary: A share group of kavka has a dead-letter topic that would refuse its dead letters.
 
   - interval: 1m
     input_series:
@@ -696,7 +696,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: m, instance: a, mirror: old, severity: warning}
             exp_annotations:
-              summary: The mirror old cannot begin a topic, or cannot go on with one.
+              summary: The mirror old cannot start or continue to copy a topic.
       - {alertname: KavkaMirrorFails, eval_time: 19m, exp_alerts: []}
       - alertname: KavkaMirrorFails
         eval_time: 40m
@@ -710,7 +710,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: m, instance: a, mirror: quick, severity: warning}
             exp_annotations:
-              summary: The mirror quick copies records, but not the positions of groups.
+              summary: The mirror quick copies records, but not the committed offsets of groups.
 
   - interval: 1m
     input_series:

@@ -38,7 +38,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "Partitions that {{ $labels.instance }} leads refuse produces with acks=all."
+          summary: "Partitions that {{ $labels.instance }} leads refuse writes with acks=all."
 
       - alert: KavkaOfflineLogDirectory
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0
@@ -57,7 +57,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is in contact with no active controller."
+          summary: "{{ $labels.instance }} cannot reach an active controller."
 
       - alert: KavkaDiskFull
         expr: kavka_node_troubles_present{kind="disk_full"} > 0
@@ -145,7 +145,7 @@ groups:
         expr: kavka_node_troubles_oldestseconds{kind="store_lags"} > 1800
         labels: {severity: warning}
         annotations:
-          summary: "Segments of {{ $labels.instance }} have waited for their copy for over 30 minutes."
+          summary: "Segments of {{ $labels.instance }} have waited for their upload to tiered storage for over 30 minutes."
 
       - alert: KavkaGroupKeepsRebalancing
         expr: kavka_node_troubles_present{kind="group_rebalances"} > 0
@@ -171,20 +171,20 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "A share group of {{ $labels.job }} names a dead-letter topic that takes no letters."
+          summary: "A share group of {{ $labels.job }} has a dead-letter topic that would refuse its dead letters."
 
       - alert: KavkaStaleCordon
         expr: kavka_node_troubles_present{kind="stale_cordon"} > 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "cordoned.log.dirs of {{ $labels.instance }} names a directory that it lacks."
+          summary: "cordoned.log.dirs of {{ $labels.instance }} lists a directory that is not in log.dirs."
 
       - alert: KavkaCertificateExpires
         expr: kavka_node_troubles_present{kind="certificate_expires"} > 0
         labels: {severity: warning}
         annotations:
-          summary: "A certificate of {{ $labels.instance }} ends within 30 days."
+          summary: "A certificate of {{ $labels.instance }} expires within 30 days."
 
       - alert: KavkaSecurityClassIgnored
         expr: kavka_node_troubles_present{kind="security_class_ignored"} > 0
@@ -289,7 +289,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A transaction has held back the readers of {{ $labels.topic }} for over 20 minutes."
+          summary: "A transaction has blocked read_committed consumers of {{ $labels.topic }} for over 20 minutes."
 
       - alert: KavkaForgottenThrottle
         expr: >-
@@ -319,7 +319,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The lag of {{ $labels.group }} on {{ $labels.topic }} keeps growing."
+          summary: "The consumer lag of {{ $labels.group }} on {{ $labels.topic }} keeps growing."
 
   # These are for the pages of a mirror's metrics.listener.
   - name: kavka-mirror
@@ -372,7 +372,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The mirror {{ $labels.mirror }} cannot begin a topic, or cannot go on with one."
+          summary: "The mirror {{ $labels.mirror }} cannot start or continue to copy a topic."
 
       - alert: KavkaMirrorFails
         expr: kavka_mirror_failing_jobs > 0
@@ -388,7 +388,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The mirror {{ $labels.mirror }} copies records, but not the positions of groups."
+          summary: "The mirror {{ $labels.mirror }} copies records, but not the committed offsets of groups."
 
   # These are for the pages of a backup's --metrics-listener.
   - name: kavka-backup

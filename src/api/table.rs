@@ -1,6 +1,7 @@
 //! THE ROUTER TABLE lists every API that kavka serves, with its versions, listeners and handler.
 //!
-//! ApiVersions, the router and `docs/reference/broker/requests.md` are made from it. An API is here only if it works in full.
+//! ApiVersions, the router and `docs/reference/broker/requests.md` are made from it. An API is here only if
+//! it works in full.
 
 /// The one handler that also answers before a login.
 pub(super) use super::cluster::api_versions::answer as answer_api_versions;

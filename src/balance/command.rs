@@ -334,7 +334,7 @@ impl Run<'_> {
         if !left.started.is_empty() {
             let moves = counted(left.started.len(), "move");
             out.note(&format!(
-                "The cluster goes on with {moves}, unthrottled. --execute resumes, --cancel reverts."
+                "The cluster continues with {moves}, unthrottled. --execute resumes, --cancel reverts."
             ));
         }
         let mut owners: Vec<&Owner> = left.throttles.keys().map(|(owner, _)| owner).collect();

@@ -21,7 +21,8 @@ pub(super) const BALANCE: Tool = Tool {
     old_spellings: &[],
     has_json: true,
     flags: |command| {
-        let help = "A broker this close to the mean of bytes is even, however small the mean. Default: 1GiB.";
+        let help = "A broker counts as balanced if its bytes are this close to the mean, however small the \
+             mean is. Default: 1GiB.";
         shared_flags(command).arg(value("min-difference", "BYTES", help))
     },
     main: |call| Box::pin(run(call)),
@@ -98,7 +99,7 @@ fn read_drain(flags: &Flags) -> ToolResult<Drain> {
     }
     drain.paths.extend(flags.texts("log-dir").iter().cloned());
     if !drain.paths.is_empty() && drain.brokers.len() > 1 {
-        misuse!("--log-dir goes with a single --broker.");
+        misuse!("--log-dir needs a single --broker.");
     }
     Ok(drain)
 }

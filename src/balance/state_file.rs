@@ -21,7 +21,7 @@ impl StateFile {
         };
         let under_home = || variable("HOME").map(|home| home.join(".local/state"));
         let Some(base) = variable("XDG_STATE_HOME").or_else(under_home) else {
-            fail!("Set XDG_STATE_HOME or HOME to a folder in which the state of this run can be saved.");
+            fail!("Set XDG_STATE_HOME or HOME to a directory in which the state of this run can be saved.");
         };
         // The id comes from the cluster, and must not lead out of the folder.
         let name = cluster_id.replace(|it: char| !it.is_ascii_alphanumeric() && it != '-', "_");
@@ -81,7 +81,7 @@ impl StateFile {
     fn failed(&self, error: &io::Error) -> ToolError {
         let path = self.path.display();
         ToolError::Failed(format!(
-            "Cannot keep the state of this run in {path}: {error}. XDG_STATE_HOME chooses another folder."
+            "Cannot keep the state of this run in {path}: {error}. XDG_STATE_HOME chooses another directory."
         ))
     }
 }

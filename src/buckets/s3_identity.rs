@@ -134,7 +134,7 @@ pub(super) fn sources_of(recipe: &Recipe) -> Result<(Source, Option<Source>), Co
         }
         (Ok(source), Ok(literal)) if source != literal => Ok((source, Some(literal))),
         (Err(error), Ok(literal)) => {
-            warn!("The remote store goes on with the next source of credentials: {error}");
+            warn!("The remote store continues with the next source of credentials: {error}");
             Ok((literal, None))
         }
         (source, _) => Ok((source?, None)),

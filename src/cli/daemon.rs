@@ -105,7 +105,7 @@ pub(super) fn run(program: &Path, daemon: Daemon) -> Result<(), CliError> {
     let path = log_folder(program).join(name);
     let log = create_log(&path).map_err(|error| {
         CliError::new(format!(
-            "Cannot write {}: {error}. LOG_DIR names another folder.",
+            "Cannot write {}: {error}. Set LOG_DIR to use another directory.",
             path.display()
         ))
     })?;

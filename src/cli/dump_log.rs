@@ -149,7 +149,7 @@ fn print_log_title(path: &Path, out: &mut dyn Write) -> Result<(), CliError> {
         .unwrap_or_default()
         .to_string_lossy()
         .into_owned();
-    let refuse = || CliError::new(format!("{}: the name says no offset", path.display()));
+    let refuse = || CliError::new(format!("{}: the file name contains no offset", path.display()));
     let title = if name == "bootstrap.checkpoint" {
         "KRaft bootstrap snapshot".to_owned()
     } else if let Some(stem) = name.strip_suffix(".checkpoint") {

@@ -29,7 +29,8 @@ fn open_log(index: &Path) -> Result<LogFile, CliError> {
 }
 
 fn base_offset_of(path: &Path) -> Result<i64, CliError> {
-    base_offset(path).ok_or_else(|| CliError::new(format!("{}: the name says no offset", path.display())))
+    base_offset(path)
+        .ok_or_else(|| CliError::new(format!("{}: the file name contains no offset", path.display())))
 }
 
 /// The offset and position of every entry, including preallocated ones that are all zeros.

@@ -137,7 +137,7 @@ fn not_formatted(config: &KafkaConfig, dirs: &[PathBuf], reason: &str) -> CliErr
         .iter()
         .all(|name| Path::new(name).is_file())
     {
-        true => "./format in its folder".to_owned(),
+        true => "./format in its directory".to_owned(),
         false => format!("`kavka format -c <file> {flags}`"),
     };
     let dirs: Vec<_> = dirs.iter().map(|dir| dir.to_string_lossy()).collect();

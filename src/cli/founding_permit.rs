@@ -41,8 +41,8 @@ fn is_founder(config: &KafkaConfig) -> Result<bool, CliError> {
 pub(super) fn move_to_disk(disk: &dyn Disk, config: &KafkaConfig, permit: &Path) -> Result<(), CliError> {
     if let Err(error) = disk.remove_file(permit) {
         refuse!(
-            "Cannot remove {}, so this node would found no quorum: {error}. Make its folder writable, and \
-             format again with --ignore-formatted.",
+            "Cannot remove {}, so this node would found no quorum: {error}. Make its directory writable, \
+             and format again with --ignore-formatted.",
             permit.display()
         );
     }

@@ -28,8 +28,8 @@ pub(super) const COMMAND: BasicCommand = BasicCommand {
 };
 
 fn flags(command: Command) -> Command {
-    let ready = "The node must also follow the quorum and be in sync for all its partitions that have a leader. \
-                 This paces a rolling restart.";
+    let ready = "The node must also follow the quorum and be in sync for all its partitions that have a \
+         leader. Wait for this between the nodes of a rolling restart.";
     let local = "Asks the node that runs among this user's processes, however it was started. This is the image's \
                  health check, so it passes if no node runs and no variable describes one.";
     let profile = "Takes the addresses and the login from ~/.config/kavka/NAME.properties. --bootstrap-server \

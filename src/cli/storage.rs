@@ -102,7 +102,7 @@ pub(super) fn format_flags() -> Vec<Arg> {
         feature_flag(),
         value("add-scram", "USER", user).short('S'),
     ];
-    let voters = "All first voters, as ID@HOST:PORT:DIRECTORY_ID,... Each of them needs the same list.";
+    let voters = "All initial voters, as ID@HOST:PORT:DIRECTORY_ID,... Each of them needs the same list.";
     let of_quorum = [
         switch("standalone", "This node is the first and only voter.").short('s'),
         value("initial-controllers", "LIST", voters).short('I'),

@@ -72,7 +72,7 @@ fn flags(command: Command) -> Command {
             ),
             switch(
                 "allow-insecure",
-                "Serves other machines although the way is not encrypted.",
+                "Serves other machines although the connection is not encrypted.",
             ),
         ])
         .args(sign_on_flags())

@@ -49,13 +49,13 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 pub enum Error {
     #[error("a cluster has 1 to {NODES_MAX} nodes, not {0}")]
     NodeCount(usize),
-    #[error("{0} cannot be set, because the cluster chooses its ids, ports and folders itself")]
+    #[error("{0} cannot be set, because the cluster chooses its ids, ports and directories itself")]
     ReservedKey(String),
     #[error("the cluster has no node {0}; the ids begin at 1")]
     NoSuchNode(i32),
     #[error(transparent)]
     Config(#[from] ConfigError),
-    #[error("cannot get a port, a folder or a thread: {0}")]
+    #[error("cannot get a port, a directory or a thread: {0}")]
     System(#[from] std::io::Error),
     #[error("cannot format node {id}: {reason}")]
     Format { id: i32, reason: String },

@@ -44,7 +44,7 @@ fn flags(command: Command) -> Command {
             optional_value(
                 "wait",
                 "SECONDS",
-                "Asks again until it can stop, for at most this long if given.",
+                "Waits until the node can stop. With a value, it waits at most that long.",
             ),
             switch(
                 "accept-no-spare",

@@ -25,16 +25,22 @@ fn flags(command: Command) -> Command {
     let patience = value(
         "patience",
         "SECONDS",
-        "How long a transaction, a move or a copy to the store may take before it is named. The default is 300.",
+        "How long a transaction, a reassignment, an upload to tiered storage or a stuck consumer may take \
+         before it is reported. A transaction that writes nothing is reported after a fifth of this time. \
+         The default is 300.",
     );
     command
         .args([
-            switch("all", "Does not cut long lists."),
+            switch("all", "Prints long lists in full."),
             timeout_flag(),
             patience,
         ])
         .args(broker_flags())
-        .after_help("The exit code is 2 if there is trouble, else 1 if a part could not be read, else 0.")
+        .after_help(
+            "The exit code is 2 if a finding has the level TROUBLE. Otherwise it is 1 if the cluster or a \
+             part of it could not be read, and 0 if not. ADVICE, such as a stuck consumer, leaves it at 0. \
+             The same codes apply with --output json.",
+        )
 }
 
 async fn run(call: &Call) -> ToolResult {

@@ -14,7 +14,8 @@
 //! | `leader_epoch_cache.rs` | the offset at which each leader epoch starts |
 //! | `checkpoint.rs`, `meta_properties.rs` | the formats of the small text files |
 //!
-//! This layer knows nothing of replicas, requests or error codes. `docs/reference/broker/durability.md` says what it promises.
+//! This layer knows nothing of replicas, requests or error codes. `docs/reference/broker/durability.md` says
+//! what it promises.
 //!
 //! - A *log directory* is one entry of `log.dirs`, and a *folder* holds one partition in it.
 //! - A *gap* is a range of offsets without records, as compaction leaves. In a *hole*, records were lost.

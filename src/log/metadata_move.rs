@@ -168,8 +168,8 @@ impl<'a> MetadataMove<'a> {
             // started between steps 2 and 3: it then found no metadata log, and began an empty one.
             if self.lengths_in(&set_aside)? != self.lengths_in(log)? {
                 warn!(
-                    "An interrupted move has left a metadata log in {}, and the node has begun another since. \
-                     Delete the folder if the cluster has all its topics.",
+                    "An interrupted move has left a metadata log in {}, and the node has begun another \
+                     since. Delete the directory if the cluster has all its topics.",
                     set_aside.display()
                 );
                 continue;

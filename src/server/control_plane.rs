@@ -91,8 +91,8 @@ impl ControlPlane {
                 return Err(ServerError::Fatal(reason));
             }
             warn!(
-                "{reason}. The node goes on waiting, because the first of these founds a quorum only while all \
-                 others run"
+                "{reason}. The node keeps waiting, because the first of these founds a quorum only while \
+                 all others run"
             );
         }
         Ok(())

@@ -39,7 +39,11 @@ impl Storage {
             || fastrand::u128(..),
         )?;
         for (dir, reason) in &identities.failed {
-            error!(dir = %dir.display(), reason, "a log directory cannot be read; the node goes on without it");
+            error!(
+                dir = %dir.display(),
+                reason,
+                "a log directory cannot be read; the node continues without it"
+            );
         }
         let on_failure = Arc::<OnceLock<LogDirFailureListener>>::default();
         let listener = on_failure.clone();

@@ -118,8 +118,8 @@ fn refusal<'a>(node_id: i32, image: &MetadataImage, topics: impl Iterator<Item =
         format!(
             "This broker has replicas of {count} topic(s) with remote.storage.enable=true, such as {}. Its \
              tiered storage is off, and serving them would lose their remote records. Give it the cluster's \
-             kavka.remote.storage.url or the plug-in's settings (docs/reference/broker/tiered-storage.md), or move these replicas \
-             away.",
+             kavka.remote.storage.url or the plug-in's settings (docs/reference/broker/tiered-storage.md), \
+             or move these replicas away.",
             names.join(", ")
         )
     })

@@ -153,7 +153,7 @@ impl Tool {
             let output = value(
                 "output",
                 "FORMAT",
-                "With json, stdout is JSON and any failure exits with 1.",
+                "With json, stdout is JSON and any failure gives a nonzero exit code.",
             );
             command = command.arg(output.value_parser(["text", "json"]).global(true));
         }

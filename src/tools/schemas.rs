@@ -85,14 +85,14 @@ fn flags(command: Command) -> Command {
                 .args(offer)
                 .arg(switch(
                     "allow-unsafe",
-                    "Passes what the registry accepts although it is not truly safe.",
+                    "Passes a schema that the registry accepts, even if a consumer may fail on some records.",
                 )),
             Command::new("delete")
-                .about("Deletes a subject or a version softly, so that its ids still work.")
+                .about("Soft-deletes a subject or a version, so that its ids still work.")
                 .args([
                     subject.clone().required(true),
                     value("version", "NUMBER", "Deletes only this version."),
-                    switch("permanent", "Removes for good what was deleted softly before."),
+                    switch("permanent", "Permanently deletes what was soft-deleted before."),
                 ]),
             Command::new("level")
                 .about("Shows or sets the level of compatibility of a subject, or else of the registry.")

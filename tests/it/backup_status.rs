@@ -148,7 +148,7 @@ fn unfinished_restore_owns_its_mark_and_goes_on_with_the_advice() {
 
     operator.shell("cp -r ~/whole/. ~/a");
     operator.run("configs", "--alter --topic old --delete-config max.message.bytes");
-    let finding = operator.sees("restore_unfinished", "has lost its mark");
+    let finding = operator.sees("restore_unfinished", "has lost its read-only mark");
     operator.follows(&finding, "mark it again");
     operator.follows(&finding, "run its command again");
     operator.sees_it_go("restore_unfinished");

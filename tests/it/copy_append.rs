@@ -332,7 +332,7 @@ fn follower_takes_copied_gaps_and_every_answer_waits_for_it() {
         fetch_committed(&mut cluster.client(1), FAR)
     );
     assert_eq!(
-        cluster.node(2).output().matches("fetched anew, because").count(),
+        cluster.node(2).output().matches("fetched again, because").count(),
         0
     );
 

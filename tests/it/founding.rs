@@ -160,7 +160,7 @@ fn others_outwait_their_timeout_and_a_waiting_first_controller_can_be_stopped() 
             &["KAFKA_INITIAL_BROKER_REGISTRATION_TIMEOUT_MS=2000".to_owned()],
         );
     }
-    (1..3).for_each(|id| pods.wait_for_line(id, "goes on waiting"));
+    (1..3).for_each(|id| pods.wait_for_line(id, "keeps waiting"));
     pods.start(0);
     pods.wait_until_ready();
 }

@@ -185,7 +185,7 @@ fn later_runs_only_add_files_and_secrets_stay_in_their_places() {
     ] {
         printed += &desk.run(&format!("kavka init {flags} c"));
     }
-    assert!(printed.contains("end on 2") && !printed.contains("Warning"));
+    assert!(printed.contains("expire on 2") && !printed.contains("Warning"));
     assert!(
         desk.run("kavka init --renew --valid-for 6m c")
             .contains("six minutes")
@@ -366,7 +366,7 @@ fn one_node_serves_an_application_and_founds_only_once() {
 
     desk.kill("node-1");
     desk.run("test ! -e c/node-1/data/.kavka_may_found; rm -r c/node-1/data");
-    desk.fails("c/node-1/start", "run ./format in its folder");
+    desk.fails("c/node-1/start", "run ./format in its directory");
     desk.fails(
         "cd c/node-1; mv format saved; ./start",
         "--no-initial-controllers",
@@ -374,7 +374,7 @@ fn one_node_serves_an_application_and_founds_only_once() {
     assert!(desk.run("c/node-1/saved").contains("permit is used up"));
     desk.run("echo initial.broker.registration.timeout.ms=500 >> c/node-1/server.properties");
     desk.start("node-1");
-    desk.wait_for_line("node-1", "goes on waiting");
+    desk.wait_for_line("node-1", "keeps waiting");
     assert!(!desk.read("node-1.log").contains("founds it"));
 }
 

@@ -188,7 +188,7 @@ fn topic_whose_records_are_stamped_in_seconds_is_named() {
     }
     operator.follows(
         &operator.sees("misdated_records", "sensors"),
-        "let the brokers stamp",
+        "let the brokers set the timestamps",
     );
     operator.sees_it_go("misdated_records");
 }
@@ -240,7 +240,7 @@ fn deleted_state_of_the_cluster_is_told_also_after_its_topic_is_back() {
     let names = ["_schemas", "_kavka_mirrors"].map(topic::name).to_vec();
     let deletion = kavka::protocol::messages::DeleteTopicsRequest::default().with_topic_names(names);
     client.call(5, &deletion.with_timeout_ms(30_000));
-    operator.sees("internal_topic_deleted", "no mirror can go on");
+    operator.sees("internal_topic_deleted", "no mirror can continue");
     operator.sees("mark_without_owner", "The topic copy ");
     operator.sees("internal_topic_deleted", "Do not create the topic");
     assert!(

@@ -499,7 +499,7 @@ fn progress_has_rate_and_time_left_and_names_a_stall_once() {
             .lines
             .borrow()
             .iter()
-            .filter(|line| line.contains("no closer"))
+            .filter(|line| line.contains("no progress"))
             .count(),
         2
     );

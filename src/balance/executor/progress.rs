@@ -120,7 +120,7 @@ impl Meter {
                 watch.is_reported = true;
                 let (name, cause) = (&partition.name, stall_cause(layout, partition));
                 stalls.push(format!(
-                    "{name} has come no closer for {}: {cause}.",
+                    "{name} has made no progress for {}: {cause}.",
                     duration(STALL)
                 ));
             }

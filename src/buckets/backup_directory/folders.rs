@@ -37,7 +37,7 @@ pub(super) fn open_folder(parent: impl AsFd, name: &str) -> io::Result<File> {
     ) {
         Err(Errno::NOTDIR | Errno::LOOP) => Err(io::Error::new(
             ErrorKind::InvalidData,
-            format!("{name} must be a folder, and not a symbolic link"),
+            format!("{name} must be a directory, and not a symbolic link"),
         )),
         opened => Ok(opened?.into()),
     }

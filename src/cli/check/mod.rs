@@ -257,7 +257,8 @@ async fn check_in_sync(
         && !arguments.accepted.contains(&Subject::Offline)
     {
         refuse!(
-            "these replicas are offline: {names}. The node's log says why; --accept offline goes on regardless"
+            "these replicas are offline: {names}. The node's log says why; --accept offline continues \
+             regardless"
         );
     }
     let lag = replicas.lag_of(config.node_id);

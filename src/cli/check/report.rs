@@ -99,8 +99,10 @@ impl Report {
         self.line("OBSTACLE", subject, fact);
         self.text.push_str(&format!("{:LABEL_WIDTH$}{advice}", ""));
         if Subject::ACCEPTABLE.contains(&subject) {
-            self.text
-                .push_str(&format!(" To go on regardless, add --accept {}.", subject.name()));
+            self.text.push_str(&format!(
+                " To continue regardless, add --accept {}.",
+                subject.name()
+            ));
         }
         self.text.push('\n');
     }

@@ -68,7 +68,7 @@ pub(super) fn check_counted(file: &str, text: &str, report: &mut Report) {
         Some(versions) => report.obstacle(
             Subject::Requests,
             format!("{file} shows that clients have sent versions that kavka refuses: {versions}."),
-            "Upgrade these clients. The broker's request log names them.",
+            "Upgrade these clients. The broker's request log lists them.",
         ),
     }
     let absent = counted.iter().filter(|(key, _)| table::row(*key).is_none());

@@ -192,7 +192,7 @@ fn with_dynamic_configs(
     for key in dynamic_config::waiting_for_restart(file, &effective.config) {
         let listeners = effective.config.original("listeners").unwrap_or_default();
         let fact = format!(
-            "listeners was changed dynamically to {listeners}, but kavka would go on with the file's {key}."
+            "listeners was changed dynamically to {listeners}, but kavka would keep using the file's {key}."
         );
         report.obstacle(Subject::Settings, fact, "Put the same value into the file.");
     }

@@ -119,7 +119,8 @@ async fn check_one_segment(survey: &Survey, store: &SegmentStore, report: &mut R
                 Err(error) => report.obstacle(
                     Subject::Tiering,
                     format!("kavka cannot read {name}: {error}."),
-                    "Correct the store's settings, and run the check with the node's user, folder and environment.",
+                    "Correct the store's settings, and run the check with the node's user, directory and \
+                     environment.",
                 ),
             }
         }

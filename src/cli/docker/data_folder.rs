@@ -205,12 +205,12 @@ fn folder_with_data(
         ([], None) => Ok(None),
         ([folder], _) => Ok(Some(*folder)),
         ([], Some((folder, error))) => refuse!(
-            "Cannot tell whether {folder} holds the node's data: {error}. Give the folder to the container's user, \
-             or name another in KAFKA_LOG_DIRS."
+            "Cannot tell whether {folder} holds the node's data: {error}. Give the directory to the \
+             container's user, or name another in KAFKA_LOG_DIRS."
         ),
         _ => refuse!(
-            "{} each hold a node's data. Remove the volume that is out of use, or name the right folder in \
-             KAFKA_LOG_DIRS.",
+            "{} each hold a node's data. Remove the volume that is out of use, or name the right directory \
+             in KAFKA_LOG_DIRS.",
             with_data.join(" and ")
         ),
     }

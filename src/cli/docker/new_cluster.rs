@@ -231,8 +231,8 @@ impl<'a> NewCluster<'a> {
         }
         self.notes.push(format!(
             "The broker is {ANONYMOUS} at its controller. Once the cluster resource has an ACL, that user\n  \
-             needs one for ClusterAction. Limit it with --allow-host {LOOPBACK}, because that right also lets a\n  \
-             client without a login read every topic."
+             needs one for ClusterAction. Limit it with --allow-host {LOOPBACK}, because that permission\n  \
+             also lets a client without a login read every topic."
         ));
         let allows_everyone = self.given("allow.everyone.if.no.acl.found");
         allows_everyone.is_some_and(|text| text.eq_ignore_ascii_case("true"))

@@ -14,7 +14,7 @@ use kavka_shell::quoting::shell_word;
 use kavka_shell::{Flags, ToolResult, fail, misuse};
 
 const HOW_TO_START: &str =
-    "\nCopy each node's folder to its host. There, run ./format once, and then ./start.";
+    "\nCopy each node's directory to its host. There, run ./format once, and then ./start.";
 
 /// All that the folder of a node is made from.
 struct Ingredients {
@@ -82,10 +82,12 @@ impl Ingredients {
             (None, false) => self.authority.issue(node, &[ServerAuth])?,
             (Some(company), true) => company.key_store(&node.host, authorities)?,
             (None, true) => fail!(
-                "This cluster shows clients your company's certificates, so a broker needs --certificates."
+                "This cluster presents your company's certificates to clients, so a broker needs \
+                 --certificates."
             ),
             (Some(_), false) => fail!(
-                "Clients trust only this cluster's own authority. Change that first, with --renew --certificates."
+                "Clients trust only this cluster's own certificate authority. Change that first, with \
+                 --renew --certificates."
             ),
         };
         files.add(format!("{folder}/external.pem"), key_store);
@@ -148,7 +150,7 @@ pub(super) fn create(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<Stri
     roster.save(files)?;
     lines.extend([
         format!(
-            "{}   has the authority's key and your login. Keep it safe, and off the nodes.",
+            "{}   has the CA's private key and your login. Keep it safe, and off the nodes.",
             files.shown("admin")
         ),
         HOW_TO_START.to_owned(),
@@ -169,8 +171,8 @@ pub(super) fn create(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<Stri
 fn warning_of_size(roster: &Roster) -> Option<String> {
     let (replicas, controllers) = (roster.replicas, roster.controllers().count());
     (replicas < 3 || controllers < 3).then(|| format!(
-        "\nTo outlast the loss of any node, a cluster needs three replicas and three controllers. This one has \
-             {replicas} and {controllers}.\ndocs/guides/secured-cluster.md says how to grow it."
+        "\nTo survive the loss of any node, a cluster needs three replicas and three controllers. This one \
+         has {replicas} and {controllers}.\ndocs/guides/secured-cluster.md says how to grow it."
     ))
 }
 
@@ -234,8 +236,9 @@ fn change_of_controllers(before: &str, roster: &Roster, files: &NewFiles) -> Too
     }
     if files.has(&permit) {
         fail!(
-            "{} could found a second quorum, because that folder would not know the new controller. If the \
-             cluster has run, delete that file and its copies, and try again. If not, make the cluster anew.",
+            "{} could found a second quorum, because that directory would not know the new controller. If \
+             the cluster has run, delete that file and its copies, and try again. If not, recreate the \
+             cluster.",
             files.shown(&permit)
         );
     }
@@ -260,7 +263,7 @@ pub(super) fn renew(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<Strin
         None => !roster.uses_company_certificates,
     };
     if cluster.company.is_some() && !roster.brokers().any(gets_external_key) {
-        fail!("The folder of --certificates has no file HOST.crt for any broker.");
+        fail!("The directory of --certificates has no file HOST.crt for any broker.");
     }
     let (renewal, mut lines) = (files.next_name("renewal")?, Vec::new());
     files.add_folder(&renewal);
@@ -280,7 +283,7 @@ pub(super) fn renew(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<Strin
             ));
         }
     }
-    lines.push("\nCopy the files of each folder over those of its node.".to_owned());
+    lines.push("\nCopy the files of each directory over those of its node.".to_owned());
     if has_new_authorities {
         let folder = format!("{renewal}/admin");
         files.add_folder(&folder);
@@ -291,7 +294,7 @@ pub(super) fn renew(flags: &Flags, files: &mut NewFiles) -> ToolResult<Vec<Strin
             files.shown(&folder)
         ));
     } else {
-        lines.push("A running kavka node takes them within seconds, and says so in its log.".to_owned());
+        lines.push("A running kavka node loads them within seconds, and says so in its log.".to_owned());
     }
     if cluster.company.is_some() {
         roster.save(files)?;

@@ -91,9 +91,8 @@ pub(super) fn describe_end(flags: &Flags) -> ToolResult<String> {
     let lifetime = lifetime(flags)?;
     let end = params_of(String::new(), lifetime).not_after;
     let (date, hour, minute) = (end.date(), end.hour(), end.minute());
-    let mut text = format!(
-        "The new certificates of the cluster's authority end on {date} at {hour:02}:{minute:02} UTC."
-    );
+    let mut text =
+        format!("The new certificates from the cluster's CA expire on {date} at {hour:02}:{minute:02} UTC.");
     if lifetime < 30 * DAY {
         text +=
             "\nWarning: That is in less than 30 days. 6m means six minutes, and 6months means six months.";

@@ -26,7 +26,7 @@ pub(super) fn add(
 {}
 sasl.username={user}
 sasl.password={password}
-# Change this path if you move the folder.
+# Change this path if you move the directory.
 ssl.ca.location={}
 ",
         common(roster),

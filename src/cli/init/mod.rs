@@ -39,7 +39,7 @@ use output::NewFiles;
 pub(super) const TOOLS: &[Tool] = &[Tool {
     name: "init",
     classes: &[],
-    summary: "writes the folders of a secured cluster, adds a node, renews certificates",
+    summary: "writes the directories of a secured cluster, adds a node, renews certificates",
     syntax: Syntax::Plain,
     old_spellings: &[],
     has_json: false,
@@ -57,18 +57,19 @@ It contacts no host and overwrites nothing. The guide is docs/guides/secured-clu
 
 fn flags(command: Command) -> Command {
     let folder = Arg::new("folder").value_name("DIR").required(true);
-    let hosts = "A broker for each entry. Without --controllers, three of them are also controllers, or one if \
-                 there are fewer. A host may be repeated. PORT is the first of the node's four ports.";
-    let data = "Each node keeps its data in PATH/node-ID. The default is `data` in the node's folder.";
-    let company = "Shows clients your company's certificates. FOLDER has ca.crt, and HOST.crt and HOST.key for \
-                   each broker.";
+    let hosts = "Creates a broker for each entry. Without --controllers, three of them are also \
+         controllers, or one if there are fewer. A host may be repeated. PORT is the first of the node's \
+         four ports.";
+    let data = "Each node keeps its data in PATH/node-ID. The default is `data` in the node's directory.";
+    let company = "Presents your company's certificates to clients. CERT_DIR has ca.crt, and HOST.crt and \
+         HOST.key for each broker.";
     let later = [
         switch("add", "Adds the nodes of --hosts and --controllers."),
         switch("both-roles", "With --add, the brokers are also controllers."),
         value(
             "replace",
             "ID",
-            "Writes a new folder for this node. --hosts moves it to another host.",
+            "Writes a new directory for this node. --hosts moves it to another host.",
         ),
         switch("renew", "Writes new keys and certificates for all nodes."),
         value(
@@ -79,21 +80,23 @@ fn flags(command: Command) -> Command {
     ];
     let command = command.after_help(EXAMPLES).args([
         folder
-            .help("Gets a folder for each node, and one for the administrator.")
+            .help(
+                "The output directory. It gets a subdirectory for each node, and one for the administrator.",
+            )
             .value_hint(ValueHint::DirPath),
         value("hosts", "HOST[:PORT],...", hosts),
         value(
             "controllers",
             "HOST[:PORT],...",
-            "A node that is only a controller for each entry.",
+            "Creates a dedicated controller for each entry.",
         ),
         value("racks", "RACK,...", "The rack of each entry of --hosts."),
         value("data-dir", "PATH", data),
-        value("certificates", "FOLDER", company).value_hint(ValueHint::DirPath),
+        value("certificates", "CERT_DIR", company).value_hint(ValueHint::DirPath),
         value(
             "valid-for",
             "DURATION",
-            "How long new certificates last. The default is 730d.",
+            "How long new certificates are valid. The default is 730d.",
         ),
     ]);
     command.args(later.map(|flag| flag.help_heading("Later, with the same DIR")))

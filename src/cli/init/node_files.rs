@@ -78,7 +78,7 @@ fn identity(node: &PlannedNode) -> String {
     };
     let rack = String::from_iter(node.rack.iter().map(|rack| format!("broker.rack={rack}\n")));
     format!(
-        "# This file holds the nodes' password. Its paths are relative to its folder.
+        "# This file holds the nodes' password. Its paths are relative to its directory.
 # Apache Kafka can run it too, and ignores the keys that begin with \"kavka.\".
 node.id={id}
 process.roles={roles}
@@ -142,8 +142,7 @@ controller.quorum.bootstrap.servers={}
 }
 
 fn between_nodes(roster: &Roster, node: &PlannedNode) -> String {
-    let mut text = "\
-# A node needs both a certificate of the cluster's own authority and the nodes' password.
+    let mut text = "# A node needs both a certificate from the cluster's own CA and the nodes' password.
 ssl.keystore.type=PEM
 ssl.keystore.location=internal.pem
 ssl.truststore.type=PEM

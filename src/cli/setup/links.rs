@@ -14,12 +14,12 @@ use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult, fail, say};
 pub(super) const TOOL: Tool = Tool {
     name: "links",
     classes: &[],
-    summary: "makes links such as kafka-topics.sh and kafka-topics in a folder",
+    summary: "makes links such as kafka-topics.sh and kafka-topics in a directory",
     syntax: Syntax::Plain,
     old_spellings: &[],
     has_json: false,
     flags: |command| {
-        let folder = Arg::new("folder").value_name("FOLDER").required(true);
+        let folder = Arg::new("folder").value_name("DIR").required(true);
         command.args([
             folder
                 .help("It is created if it is missing.")

@@ -49,12 +49,12 @@ fn flags(command: Command) -> Command {
         value(
             "agent-address",
             "[HOST]:PORT",
-            "Where the operator asks. The default is :8443.",
+            "The address at which the operator queries the node. The default is :8443.",
         ),
         value(
             "probe-address",
             "[HOST]:PORT",
-            "Where the readiness probe asks. The default is 127.0.0.1:8080.",
+            "The address of the readiness probe. The default is 127.0.0.1:8080.",
         ),
     ]);
     command.after_help("The image for Strimzi calls it. docs/reference/setup/strimzi.md is the manual.")

@@ -362,7 +362,8 @@ pub fn read_file(path: &Path) -> std::io::Result<String> {
     let metadata = std::fs::metadata(path)?;
     if metadata.is_dir() {
         return Err(std::io::Error::other(
-            "it is a folder and not a regular file; Docker mounts a folder where the host lacks the file",
+            "it is a directory and not a regular file; Docker mounts a directory where the host lacks the \
+             file",
         ));
     }
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {

@@ -85,7 +85,7 @@ function showStep(page) {
 // Asks for one step of a search after the other, until it ends or is cancelled.
 function offerSearching(link) {
   function show(searches, words) {
-    link.textContent = searches ? "Cancel" : "Search on";
+    link.textContent = searches ? "Cancel" : "Continue the search";
     document.getElementById("search-state").textContent = words;
   }
 

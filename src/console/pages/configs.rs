@@ -314,8 +314,8 @@ async fn form(visit: &Visit) -> ConsoleResult {
 fn hint(key: &str) -> Option<&'static str> {
     match key {
         "share.auto.offset.reset" => Some(
-            "Write latest, earliest, or a time back such as by_duration:PT1H. It holds only for the partitions \
-             that the group has not begun to read.",
+            "Write latest, earliest, or a time back such as by_duration:PT1H. It applies only to the \
+             partitions that the group has not begun to read.",
         ),
         "share.isolation.level" => Some("Write read_uncommitted or read_committed."),
         _ => None,
@@ -390,8 +390,8 @@ fn warning(key: &str) -> Option<&'static str> {
     }
     if key.ends_with("cleanup.policy") {
         return Some(
-            "With compact, only the last record of each key is kept. With delete, all records beyond the retention \
-             go, also from tiered storage. What is deleted does not come back.",
+            "With compact, only the last record of each key is kept. With delete, all records beyond the \
+             retention are deleted, also from tiered storage. What is deleted does not come back.",
         );
     }
     match key {

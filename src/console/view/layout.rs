@@ -188,7 +188,7 @@ pub(crate) fn onward_page(wanted: &Link) -> Markup {
 }
 
 pub(crate) fn starting_page() -> Markup {
-    let text = html! { p { "The node is starting. This page goes on when it serves its clients." } };
+    let text = html! { p { "The node is starting. This page loads once the node serves its clients." } };
     porch("One moment", text, true)
 }
 

@@ -89,7 +89,7 @@ impl WaitWarnings {
         };
         Some(format!(
             "{count} partition(s), such as {example}, wait for the logs of the brokers {missing:?}, which \
-             may hold the last copies of acknowledged records. {advice}. To go on without their records, \
+             may hold the last copies of acknowledged records. {advice}. To continue without their records, \
              unregister them or run kafka-leader-election.sh --election-type unclean \
              --all-topic-partitions"
         ))

@@ -30,7 +30,8 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
             let title = format!("The backup to {} has missed records.", name(url));
             let finding = Finding::new(Kind::BackupLoss, Level::Note, title, &loss.text).step(
                 "That is normal where an application deletes what it has read, as Kafka Streams does. \
-                 Otherwise raise the topic's retention, or let the backup run more often. This goes after a day.",
+                 Otherwise raise the topic's retention, or let the backup run more often. This finding \
+                 disappears after a day.",
             );
             findings.push(finding.since(Some(all.age_ms(loss.at_ms))));
         }
@@ -73,13 +74,15 @@ fn old_or_failing(case: &Case<'_>, url: &str, report: &BackupReport) -> Option<F
     if !report.failures.is_empty() {
         finding = finding.step("Remove that cause. A backup that runs keeps trying.");
     } else if report.holdup.is_some() {
-        finding =
-            finding.step("If it still copies, give it time, or a higher --bytes-per-second if it has that.");
+        finding = finding.step(
+            "If it is still copying, give it time. If it runs with --bytes-per-second, raise that \
+                 limit.",
+        );
     }
     let finding = finding
         .step(
             "If it runs, look at its output and at its machine's clock. Otherwise start `kavka backup run` \
-             with the flags that it had, and it goes on where it has left off.",
+             with the flags that it had, and it continues where it left off.",
         )
         .step("If it has ended for good, stop watching it. That deletes no object:")
         .command(case.command("backup forget", &flag("to", url)));
@@ -90,7 +93,7 @@ fn old_or_failing(case: &Case<'_>, url: &str, report: &BackupReport) -> Option<F
 fn unfinished(case: &Case<'_>, url: &str, at_ms: i64, topics: &[(&String, &RestoreEntry)]) -> Finding {
     let names = listed(topics.iter().map(|(topic, _)| name(topic)));
     let title = format!("The restore of {names} is not finished.");
-    let effect = "Records and positions may still be missing there, and producers may be refused.";
+    let effect = "Records and committed offsets may still be missing there, and producers may be refused.";
     let mut finding = Finding::new(Kind::RestoreUnfinished, Level::Advice, title, effect);
     let patterns = Vec::from_iter(topics.iter().map(|(_, it)| it.original.replace('.', r"\.")));
     let mut flags = vec![flag("from", url), flag("at", &iso(at_ms))];
@@ -102,17 +105,23 @@ fn unfinished(case: &Case<'_>, url: &str, at_ms: i64, topics: &[(&String, &Resto
         if entry.phase == RestorePhase::Copying && case.overview.mirrors.marks.get(*topic) == Some(&false) {
             let change = format!("--alter {} --add-config {MARK_KEY}={MARK}", flag("topic", topic));
             finding = finding
-                .step("This topic has lost its mark. If no producer has written to it, first mark it again:")
+                .step(
+                    "This topic has lost its read-only mark. If no producer has written to it, first mark \
+                     it again:",
+                )
                 .command(case.command("configs", &change));
         }
     }
     finding
         .step(
-            "Unless it still runs, run its command again. This one goes on with the topics that it has begun, \
-             if you add the other flags that it had, such as --store-config, --no-groups or --config:",
+            "Unless it still runs, run its command again. The command below continues with the topics that \
+             the restore has begun, if you add the other flags that it had, such as --store-config, \
+             --no-groups or --config:",
         )
         .command(case.command("restore", &flags.join(" ")))
-        .losing_step("Or delete these topics. That gives up their records, which the backup may no longer have.")
+        .losing_step(
+            "Or delete these topics. That gives up their records, which the backup may no longer have.",
+        )
 }
 
 #[cfg(test)]

@@ -64,7 +64,7 @@ pub(super) fn findings(case: &Case<'_>, known: &[Finding]) -> Vec<Finding> {
         let effect = "Clients may suffer from it.";
         let finding = Finding::new(Kind::Complaint, Level::Advice, title, effect)
             .since(reported.age_ms)
-            .step("Remove the cause that it names. The node's log has what came before.");
+            .step("Fix the cause that the message reports. The node's log has what came before.");
         let is_in = |modules: &[&str]| modules.iter().any(|start| module.starts_with(start));
         let is_of_disk = with_bad_disk.contains(&reported.node) && is_in(&MODULES_ON_DISKS);
         (module != SETTINGS && !is_of_disk && !is_in(&explained)).then_some(finding)

@@ -54,7 +54,8 @@ fn served_from_store(title: String, is_gap: bool) -> Finding {
 fn gap(title: String) -> Finding {
     let effect = "Consumers skip them. Compaction or a power loss has removed them.";
     Finding::new(Kind::DamagedRange, Level::Advice, title, effect).step(
-        "If another replica is in sync, this one fetches its log anew by itself. Otherwise nothing can be done.",
+        "If another replica is in sync, this one fetches its whole log again by itself. Otherwise nothing \
+         can be done.",
     )
 }
 
@@ -70,7 +71,7 @@ fn damaged(
     let Ok(state) = case.overview.metadata.partition(partition) else {
         let effect = "Consumers get CORRUPT_MESSAGE there if this replica leads.";
         return Finding::new(Kind::DamagedRange, Level::Advice, title, effect)
-            .step("Its other replicas are not known. Ask again as a user who may describe the topic.");
+            .step("Its other replicas are not known. Check again as a user who may describe the topic.");
     };
     let others = Vec::from_iter(state.replicas.iter().filter(|other| **other != id));
     let (level, effect) = match state.leader.is_some_and(|leader| leader != id) {
@@ -94,17 +95,20 @@ fn damaged(
         .any(|other| state.isr.contains(other) || !added.contains(other))
     {
         return finding.step(format!(
-            "The replica fetches its log anew by itself once min.insync.replicas others are in sync. See that \
-             the other replicas run ({}), and that min.insync.replicas is not above {}.",
+            "The replica fetches its whole log again by itself once min.insync.replicas others are in sync. \
+             Make sure that the other replicas run ({}), and that min.insync.replicas is not above {}.",
             listed(&others),
             others.len()
         ));
     }
     if may_be_in_store {
-        return finding.step(
-            "If the topic is tiered, the store may have them whole, and a shorter local.retention.ms then has them \
-             served from there. The broker does not say so yet: it is starting, or runs an older kavka.",
-        ).step(seek);
+        return finding
+            .step(
+                "If the topic is tiered, the store may have an intact copy, and a shorter local.retention.ms \
+             then has them served from there. The broker does not say so yet: it is starting, or runs an \
+             older kavka.",
+            )
+            .step(seek);
     }
     let has_lost_object = case.reported().any(|reported| {
         matches!(reported.kind, TroubleKind::LostObject { partition: lost, first_offset, end_offset, .. }
@@ -112,21 +116,21 @@ fn damaged(
     });
     if has_lost_object {
         let finding = finding.step(format!(
-            "They were copied to tiered storage, but the broker cannot read that copy. Mend that first. {seek}"
+            "They were copied to tiered storage, but the broker cannot read that copy. Fix that first. {seek}"
         ));
         return case.with_deletion(finding, "Only if that copy is lost for good,", partition, offsets);
     }
     if others.is_empty() {
         let finding = finding.step(format!(
-            "There is no other replica, and the broker knows of no whole copy in tiered storage. Only if \
+            "There is no other replica, and the broker knows of no intact copy in tiered storage. Only if \
              __remote_log_metadata has lost records can the store have one. {seek}"
         ));
         return case.with_deletion(finding, "Or", partition, offsets);
     }
     // A replica that is being filled cannot pass the damage, unless it has done so before.
     let finding = finding.step(format!(
-        "A move is filling a replica on {}, which may have copied them before the damage. See that it runs, and \
-         wait for it. {seek}",
+        "A move is filling a replica on {}, which may have copied them before the damage. Make sure that it \
+         runs, and wait for it. {seek}",
         named("broker", others)
     ));
     case.with_deletion(finding, "Only if that move stays stuck,", partition, offsets)

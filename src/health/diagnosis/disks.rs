@@ -45,8 +45,10 @@ fn of_report(case: &Case<'_>, reported: &Reported<'_>) -> Option<Finding> {
                 span(*full_in_ms)
             );
             let effect = "That is at its rate of the last minutes. A full disk refuses writes.";
-            Finding::new(Kind::DiskFilling, Level::Advice, title, effect)
-                .step("Enlarge it, or see that retention begins to delete before then. `kavka log-dirs` shows what grows.")
+            Finding::new(Kind::DiskFilling, Level::Advice, title, effect).step(
+                "Enlarge it, or make sure that retention begins to delete before then. `kavka log-dirs` \
+                     shows what grows.",
+            )
         }
         _ => return None,
     };
@@ -84,10 +86,14 @@ fn failed(case: &Case<'_>, id: i32, path: &str, cause: Option<&str>) -> Finding 
     let title = format!("The disk {} of broker {id} has failed{cause}.", name(path));
     let effect = "Its replicas are offline until the broker starts again.";
     let finding = Finding::new(Kind::DiskFailed, Level::Trouble, title, effect)
-        .step("Mend the disk so that it keeps its files, and restart the broker. The broker's log has the error.")
+        .step(
+            "Fix the disk so that it keeps its files, and restart the broker. The broker's log has the \
+             error.",
+        )
         .step("Or copy its replicas from their leaders to other brokers:")
         .command(drain_command(case, id, path));
-    let restart = "restart the broker with a new disk, formatted as docs/guides/cluster.md says, or without this one in log.dirs";
+    let restart = "restart the broker with a new disk, formatted as docs/guides/cluster.md says, or without \
+         this one in log.dirs";
     match loss_with_disk(case, id) {
         Some(loss) => finding.losing_step(format!("Only if its files cannot be saved, {restart}. {loss}.")),
         None => finding.step(format!(
@@ -154,15 +160,15 @@ fn survivors_of_failed_disks<'a>(case: &Case<'a>) -> HashMap<i32, HashSet<(&'a s
 fn stalled(title: String) -> Finding {
     let effect = "Requests for its partitions wait. Where another replica is in sync, that one takes over.";
     Finding::new(Kind::DiskStalled, Level::Trouble, title, effect).step(
-        "Look at the device or the network storage behind it, and at the kernel's log. The broker goes on by \
-         itself once the disk responds.",
+        "Look at the device or the network storage behind it, and at the kernel's log. The broker continues \
+         by itself once the disk responds.",
     )
 }
 
 fn full(case: &Case<'_>, id: i32, path: &str, shortage: Shortage) -> Finding {
     let title = format!("The disk {} of node {id} is full.", name(path));
-    let effect = "It refuses writes, so producers fail unless another replica takes over. Reads go on, and \
-                  writes resume by themselves when there is space.";
+    let effect = "It refuses writes, so producers fail unless another replica takes over. Reads continue, \
+         and writes resume by themselves when there is space.";
     let finding = Finding::new(Kind::DiskFull, Level::Trouble, title, effect);
     let log_dirs = case
         .overview

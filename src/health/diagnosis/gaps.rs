@@ -25,7 +25,7 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         Some(
             finding
                 .since(reported.age_ms)
-                .step("Ask with the version of kavka that the node runs."),
+                .step("Run this command with the version of kavka that the node runs."),
         )
     });
     let gaps = [
@@ -41,8 +41,8 @@ fn incomplete(case: &Case<'_>) -> Option<Finding> {
     case.overview.reports().find(|report| !report.is_complete)?;
     let title = "Refused requests, failed logins and the nodes' warnings cannot be seen.";
     let effect = "Clients may fail without a finding.";
-    let step =
-        "Ask as a user who has DescribeConfigs on the cluster. Older versions of kavka do not report these.";
+    let step = "Check again as a user who has DescribeConfigs on the cluster. Older versions of kavka do not \
+         report these.";
     Some(Finding::new(Kind::Unseen, Level::Unseen, title, effect).step(step))
 }
 
@@ -59,10 +59,10 @@ fn unseen_standstill(case: &Case<'_>) -> Option<Finding> {
         return None;
     }
     let title = format!(
-        "Groups that stand still cannot be seen on {}.",
+        "Stuck consumer groups cannot be detected on {}.",
         named("broker", old)
     );
-    let effect = "Older versions of kavka do not tell since when an offset has not moved.";
+    let effect = "Older versions of kavka do not report how long a committed offset has not moved.";
     let step = "Run this version of kavka there. Until then, watch whether the lag of a group keeps growing.";
     Some(Finding::new(Kind::Unseen, Level::Unseen, title, effect).step(step))
 }
@@ -101,12 +101,15 @@ fn unseen(case: &Case<'_>) -> Option<Finding> {
     );
     let first = mute.first()?;
     let title = format!("Some troubles cannot be seen on {}.", named("broker", &mute));
-    let effect = "Apache Kafka and older versions of kavka do not report stalled disks, damaged records, their \
-                  store, open transactions, groups that rebalance, stand still or give up records, internal \
-                  topics that cannot be created, slow moves, throttles, certificates, \
-                  refused requests or their warnings.";
+    let effect = "Apache Kafka and older versions of kavka do not report stalled disks, damaged records, \
+         their store, open transactions, groups that rebalance, are stuck or give up records, internal \
+         topics that cannot be created, slow moves, throttles, certificates, refused requests or their \
+         warnings.";
     let finding = Finding::new(Kind::Unseen, Level::Unseen, title, effect)
-        .step("Watch their logs and metrics for these. Hanging transactions can be sought on each broker:")
+        .step(
+            "Watch their logs and metrics for these. You can search for hanging transactions on each \
+             broker:",
+        )
         .command(case.command("transactions", &format!("find-hanging --broker-id {first}")));
     Some(finding)
 }

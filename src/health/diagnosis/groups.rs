@@ -95,7 +95,7 @@ fn keeps_rebalancing(coordinator: i32, group: &str, rebalances: u32) -> Finding 
     );
     let effect = "Each time its members pause, and they may process records twice.";
     Finding::new(Kind::GroupRebalances, Level::Advice, title, effect).step(format!(
-        "Stop or mend the member that keeps leaving; the log of broker {coordinator} names it. It may crash \
+        "Stop or fix the member that keeps leaving; the log of broker {coordinator} names it. It may crash \
          again and again, as at a record that it cannot read, or need longer than max.poll.interval.ms for \
          the records of one poll."
     ))
@@ -119,17 +119,17 @@ fn before_start(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
     let gaps = outside.iter().map(|position| position.missed_records());
     let missed = usize::try_from(gaps.fold(0, i64::saturating_add)).unwrap_or(usize::MAX);
     let title = format!(
-        "The group {} has an offset that is older than all records of {}.",
+        "The group {} has a committed offset that is older than all records of {}.",
         name(&group.group_id),
         partitions(&outside)
     );
     let effect = format!(
         "It has missed up to {}, which were deleted, although Kafka's tools still count them as lag. Its \
-         consumers jump by auto.offset.reset, which by default also skips all that is left.",
+         consumers fall back to auto.offset.reset, which by default also skips all that is left.",
         counted(missed, "record")
     );
     let finding = Finding::new(Kind::OffsetOutsideLog, Level::Advice, title, effect)
-        .step("Stop its consumers, and let it go on with the oldest record that is left:")
+        .step("Stop its consumers, and let it continue with the oldest record that is left:")
         .command(reset(case, group, &outside, "--to-earliest"));
     Some(finding)
 }
@@ -145,12 +145,12 @@ fn beyond_end(case: &Case<'_>, group: &GroupLag) -> Option<Finding> {
         return None;
     }
     let title = format!(
-        "The group {} has an offset beyond the end of {}.",
+        "The group {} has a committed offset beyond the end of {}.",
         name(&group.group_id),
         partitions(&outside)
     );
-    let effect = "The log has lost records, or the offset is from another cluster. Its consumers jump by \
-                  auto.offset.reset, or skip new records if the log reaches that offset first.";
+    let effect = "The log has lost records, or the offset is from another cluster. Its consumers fall back \
+         to auto.offset.reset, or skip new records if the log reaches that offset first.";
     let finding = Finding::new(Kind::OffsetOutsideLog, Level::Advice, title, effect)
         .step("Stop its consumers, and let it read those partitions again. With --to-latest it skips them instead:")
         .command(reset(case, group, &outside, "--to-earliest"));

@@ -75,31 +75,32 @@ fn deleted(case: &Case<'_>, topic: &str) -> Option<Finding> {
     let (effect, step) = match topic {
         GROUP_METADATA_TOPIC | SHARE_GROUP_STATE_TOPIC => (
             "Groups begin where their reset policy says, so they skip or repeat records.",
-            "Check the position of each group, and reset it where it is wrong.",
+            "Check the committed offsets of each group, and reset those that are wrong.",
         ),
         TRANSACTION_STATE_TOPIC => (
             "The transactions that were open may hang, and their producers fail.",
             "Restart the transactional producers, and ask again to find what hangs.",
         ),
         STATE_TOPIC => (
-            "The copied topics stay read-only, but no mirror can go on with them or promote them.",
+            "The copied topics stay read-only, but no mirror can continue to copy them or promote them.",
             "Delete the copies and copy them again, if their source still has the records. Otherwise remove \
-             their marks, and set their retention and the offsets of their groups yourself.",
+             their read-only marks, and set their retention and the offsets of their groups yourself.",
         ),
         _ if case.overview.metadata.topic(topic).is_ok() => (
             "It was created again, so ids begin at 1 again. Old records may be decoded with the wrong schema.",
-            "Unless the schemas were imported with their old ids, stop the producers that register schemas, and \
-             import them from a backup or a mirror; see docs/reference/registry/schema-registry.md.",
+            "Unless the schemas were imported with their old ids, stop the producers that register schemas, \
+             and import them from a backup or a mirror; see docs/reference/registry/schema-registry.md.",
         ),
         _ => (
             "A running registry may have the last copy in its memory. With a new topic, ids begin at 1 again, so \
              old records would be decoded with the wrong schema.",
-            "Do not create the topic or restart a registry yet. First save each schema from the registry's \
-             /schemas/ids/ID, or find a backup. Then import them with their old ids before any producer \
-             registers one; see docs/reference/registry/schema-registry.md.",
+            "Do not create the topic or restart a registry yet. First save the registry's \
+             /schemas?deleted=true, which gives 1,000 versions at a time (continue with &offset=1000), and \
+             also /config and each /config/SUBJECT. Or find a backup. Then import the schemas with their \
+             old ids before any producer registers one; see docs/reference/registry/schema-registry.md.",
         ),
     };
-    let effect = format!("{effect} This is shown for a day, whether or not it is mended.");
+    let effect = format!("{effect} This is shown for a day, whether or not it is fixed.");
     let finding = Finding::new(Kind::InternalTopicDeleted, Level::Advice, title, effect)
         .step(step)
         .step("If it was a mistake, add the topic to kavka.protected.topics. This shows who has deleted it:")
@@ -111,8 +112,8 @@ fn expires(case: &Case<'_>, topic: &ExpiringTopic) -> Finding {
     let ExpiringTopic { name, content } = topic;
     let title = format!("Retention may delete records of the topic {name}.");
     let effect = format!(
-        "They are {content}. Some may be gone already. Those are served from memory until the next restart or \
-         fail-over, and are then lost."
+        "They are {content}. Some may be gone already. Those are served from memory until the next restart \
+         or failover, and are then lost."
     );
     let change = format!(
         "--alter {} --add-config retention.ms=-1,retention.bytes=-1",
@@ -125,8 +126,10 @@ fn expires(case: &Case<'_>, topic: &ExpiringTopic) -> Finding {
         ",cleanup.policy=compact"
     };
     Finding::new(Kind::InternalTopicExpires, Level::Trouble, title, effect)
-        .step("Keep its records from now on. That brings back none. If its earliest offset is above 0, then before any \
-             restart save the schemas, or let each group commit again:")
+        .step(
+            "Keep its records from now on. That does not bring back deleted records. If its earliest offset \
+             is above 0, then before any restart save the schemas, or let each group commit again:",
+        )
         .command(case.command("configs", &(change + policy)))
 }
 

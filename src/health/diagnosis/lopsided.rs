@@ -133,7 +133,7 @@ fn displaced_leaders(case: &Case<'_>, partitions: &[&Partition]) -> Option<Findi
             title,
             "Some brokers serve more than their share, as after a restart.",
         )
-        .step("By default the controller mends this within five minutes. To do it now:")
+        .step("By default the controller fixes this within five minutes. To do it now:")
         .command(case.command(
             "leader-election",
             "--election-type preferred --all-topic-partitions",

@@ -77,8 +77,9 @@ fn command(mirror: &MirrorSummary<'_>, verb: &str, topics: &[&str]) -> String {
 fn unseen() -> Finding {
     let title = "Mirrors, backups and restores cannot be seen.";
     let effect = "One may have stopped without a finding.";
-    Finding::new(Kind::Unseen, Level::Unseen, title, effect)
-        .step(format!("Ask as a user who has Read on the topic {STATE_TOPIC}."))
+    Finding::new(Kind::Unseen, Level::Unseen, title, effect).step(format!(
+        "Check again as a user who has Read on the topic {STATE_TOPIC}."
+    ))
 }
 
 fn silent(mirror: &MirrorSummary<'_>) -> Finding {
@@ -102,12 +103,15 @@ fn stopped(mirror: &MirrorSummary<'_>, topic: &str, reason: &str, is_source_gone
     let mut finding = Finding::new(Kind::MirrorTopicStopped, Level::Trouble, title, effect);
     if is_source_gone {
         finding = finding.step(
-            "If the mirror has only lost its rights on the source's topic, give them back. From a source with topic \
-             ids, the copy then goes on.",
+            "If the mirror has only lost its permissions on the source's topic, grant them again. If the \
+             source has topic ids, the copy then continues.",
         );
     }
     finding
-        .step("To copy it anew, first list the records that only this side has. This changes nothing:")
+        .step(
+            "To copy it again from the start, first list the records that only this side has. This changes \
+             nothing:",
+        )
         .command(command(mirror, "recopy", &[topic]))
         .losing_step(
             "Or keep it as it is, as an ordinary topic. That gives up the records that only the source has:",
@@ -136,7 +140,7 @@ fn unfinished_promotion(all: &Mirrors, mirror: &MirrorSummary<'_>) -> Option<Fin
     );
     let finding = Finding::new(Kind::PromotionUnfinished, Level::Trouble, title, effect)
         .since(Some(age_ms))
-        .step("Unless it still runs, run it again, with --force if it had that:")
+        .step("Unless it still runs, run it again, with --force if you used that before:")
         .command(command(mirror, "promote", &topics));
     Some(finding)
 }
@@ -152,7 +156,7 @@ fn unplaced_groups(all: &Mirrors, mirror: &MirrorSummary<'_>) -> Option<Finding>
         return None;
     }
     let title = format!(
-        "The promotion of {} has left groups without positions.",
+        "The promotion of {} has left groups without committed offsets.",
         listed(topics.iter().map(|it| name(it)))
     );
     let mut effect = format!(
@@ -165,7 +169,7 @@ fn unplaced_groups(all: &Mirrors, mirror: &MirrorSummary<'_>) -> Option<Finding>
         effect += &format!(" The offsets of {unread} could not be read, so they may have been set since.");
     }
     let finding = Finding::new(Kind::PromotionUnfinished, Level::Trouble, title, effect)
-        .step("Remove the cause, and run it again before they start, with --force if it had that:")
+        .step("Remove the cause, and run it again before they start, with --force if you used that before:")
         .command(command(mirror, "promote", &topics));
     Some(finding)
 }
@@ -203,7 +207,7 @@ fn reported(all: &Mirrors, mirror: &MirrorSummary<'_>, report: &Report) -> Vec<F
         // All its other failures follow from this one.
         let title = format!("The mirror {} cannot reach its source.", name(mirror.name));
         let finding = Finding::new(Kind::MirrorFails, Level::Trouble, title, cause.as_str()).step(
-            "Nothing is copied, and the lag is not known. Bring the source back, and the copy goes on.",
+            "Nothing is copied, and the lag is not known. Bring the source back, and the copy continues.",
         );
         return vec![finding.losing_step(IF_SOURCE_IS_GONE)];
     }
@@ -218,7 +222,8 @@ fn reported(all: &Mirrors, mirror: &MirrorSummary<'_>, report: &Report) -> Vec<F
         let step = match mirror.topics > 0 && mirror.promoted_topics == mirror.topics {
             true => "All its topics are promoted, so end its process if the source is no longer used.",
             false => {
-                "Remove that cause; the mirror keeps trying. `kavka mirror check` tests its logins and rights."
+                "Remove that cause; the mirror keeps trying. `kavka mirror check` tests its logins and \
+                 permissions."
             }
         };
         add(Kind::MirrorFails, format!("fails in {job}"), cause, step);
@@ -244,11 +249,11 @@ fn reported(all: &Mirrors, mirror: &MirrorSummary<'_>, report: &Report) -> Vec<F
         }
         let (topic, behind) = (name(topic), span(copy.behind_ms));
         if let Some(obstacle) = &copy.obstacle {
-            let step = "Remove that cause, and the copy goes on. Each partition needs a leader on both sides, and \
-                        here that must be a kavka broker that takes copies.";
+            let step = "Remove that cause, and the copy continues. Each partition needs a leader on both \
+                 sides, and here that must be a kavka broker that takes copies.";
             add(
                 Kind::MirrorTopicWaits,
-                format!("waits with the topic {topic}, which is {behind} behind"),
+                format!("is waiting to copy the topic {topic}, which is {behind} behind"),
                 obstacle,
                 step,
             );
@@ -275,8 +280,8 @@ fn lost(mirror: &MirrorSummary<'_>, topic: &str, text: &str) -> Finding {
         name(topic)
     );
     Finding::new(Kind::MirrorLoss, Level::Advice, title, text).step(
-        "If the source has deleted them, raise its retention. If producers still write there after a promotion, \
-         move them here, and send those records again. This goes after a day.",
+        "If the source has deleted them, raise its retention. If producers still write there after a \
+         promotion, move them here, and send those records again. This finding disappears after a day.",
     )
 }
 
@@ -289,9 +294,14 @@ fn mark_missing(case: &Case<'_>, mirror: &MirrorSummary<'_>, topic: &str) -> Fin
     let effect = format!("Its {MARK_KEY} was changed, so nothing is copied, and producers can write.");
     let change = format!("--alter {} --add-config {MARK_KEY}={MARK}", flag("topic", topic));
     Finding::new(Kind::MarkMissing, Level::Trouble, title, effect)
-        .step("If no producer has written here, mark it again, and keep tools such as Terraform from that config:")
+        .step(
+            "If no producer has written here, mark it again, and keep tools such as Terraform from changing \
+             that config:",
+        )
         .command(case.command("configs", &change))
-        .losing_step("If it is in use here, end its copy. That gives up the records that only the source has:")
+        .losing_step(
+            "If it is in use here, end its copy. That gives up the records that only the source has:",
+        )
         .command(command(mirror, "promote", &[topic]) + " --force")
 }
 

@@ -197,8 +197,8 @@ impl<'a> Case<'a> {
         let cut = serde_json::json!({ "topic": topic, "partition": index, "offset": end });
         finding
             .losing_step(format!(
-                "{opening} give up ALL records of {partition} below offset {end}. That also deletes any below \
-                 offset {start}, which may be whole, from all replicas and from tiered storage:"
+                "{opening} give up ALL records of {partition} below offset {end}. That also deletes any \
+                 below offset {start}, which may be intact, from all replicas and from tiered storage:"
             ))
             .command(self.command_with_partitions("delete-records", "--offset-json-file", vec![cut]))
     }

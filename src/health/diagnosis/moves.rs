@@ -85,7 +85,7 @@ pub(super) fn cancellation(case: &Case<'_>, partitions: &[&TopicPartition]) -> O
 
 fn with_cancellation(case: &Case<'_>, finding: Finding, partitions: &[&TopicPartition]) -> Finding {
     match cancellation(case, partitions) {
-        Some(command) => finding.step("Or take the move back:").command(command),
+        Some(command) => finding.step("Or cancel the reassignment:").command(command),
         None => finding,
     }
 }

@@ -72,7 +72,8 @@ fn no_quorum(case: &Case<'_>) -> Finding {
         "Start the controllers that have stopped. More than half of them must run and reach each other. The \
          controllers are: {controllers}. Restart no other node until then, because it could not register again."
     ))
-    .step("If most controllers have lost their disks, follow docs/reference/broker/quorum.md, and do not format them yet.")
+    .step("If most controllers have lost their disks, follow docs/reference/broker/quorum.md, and do not \
+         format them yet.")
 }
 
 fn address_of(broker: &Broker) -> String {
@@ -98,7 +99,7 @@ fn silent_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
     match case.overview.last_fetches_ms_ago.get(&id) {
         _ if case.overview.is_in_touch(id) => finding.step(unreachable).step(
             "If its log says that it is at max.connections or max.connections.per.ip, the clients that are \
-             connected go on. Stop the one that leaks connections, or raise the limit.",
+             connected keep working. Stop the one that leaks connections, or raise the limit.",
         ),
         age_ms => finding.since(age_ms.copied()).step(format!(
             "Start it if it has stopped, and restart it if it hangs. If it runs, see whether this machine \
@@ -128,7 +129,8 @@ fn fenced_broker(case: &Case<'_>, id: i32, broker: &Broker) -> Finding {
              knows as: {controllers}."
         )),
         None => finding.step(
-            "If it is starting or stopping, wait. If this does not pass, its log says why its heartbeats fail.",
+            "If it is starting or stopping, wait. If the problem persists, its log says why its heartbeats \
+             fail.",
         ),
     }
 }
@@ -155,7 +157,7 @@ fn with_way_to_replace(case: &Case<'_>, finding: Finding, id: i32, broker: &Brok
     let coming = moves.filter(|(_, reassignment)| reassignment.adding.contains(&id));
     if let Some(command) = cancellation(case, &Vec::from_iter(coming.map(|(partition, _)| partition))) {
         return finding
-            .step("If it is gone for good, take back the moves to it, and ask again:")
+            .step("If it is gone for good, cancel the reassignments to it, and ask again:")
             .command(command);
     }
     let drain = case.command("drain", &format!("--broker {id} --execute"));
@@ -179,7 +181,7 @@ fn with_way_to_replace(case: &Case<'_>, finding: Finding, id: i32, broker: &Brok
         .count();
     if broker.replicas == 0 && case.overview.has_read(Part::Partitions) {
         finding
-            .losing_step("If it is gone for good, let the cluster forget it. That gives up any last copy on its disks:")
+            .losing_step("If it is gone for good, unregister it. That gives up any last copy on its disks:")
             .command(case.command("cluster", &format!("unregister --id {id}")))
     } else if most_replicas > usable_brokers {
         let step = format!(

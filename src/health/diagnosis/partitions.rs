@@ -121,14 +121,12 @@ fn with_ways_to_replicas(case: &Case<'_>, mut finding: Finding, sets: &[&Replica
     }
     if !without_disk.is_empty() {
         let brokers = named("broker", without_disk);
-        finding = finding.step(format!(
-            "Mend the disks of {brokers}, where replicas are offline."
-        ));
+        finding = finding.step(format!("Fix the disks of {brokers}, where replicas are offline."));
     }
     if !behind.is_empty() {
         finding = finding.step(format!(
-            "Wait for {} to catch up. If this does not pass, look there at the log, the disk, the network to \
-             the leaders, and any throttle.",
+            "Wait for {} to catch up. If the problem persists, look there at the log, the disk, the network \
+             to the leaders, and any throttle.",
             named("broker", behind)
         ));
     }
@@ -137,7 +135,7 @@ fn with_ways_to_replicas(case: &Case<'_>, mut finding: Finding, sets: &[&Replica
     }
     match finding.advice.is_empty() {
         true => finding
-            .step("All their brokers run. If this does not pass, the active controller's log says why."),
+            .step("All their brokers run. If the problem persists, the active controller's log says why."),
         false => finding,
     }
 }

@@ -15,8 +15,8 @@ use kavka_concepts::refusals::{Example, Refusal, RefusalKind, Subject};
 use kavka_protocol::ErrorCode;
 use kavka_shell::units::counted;
 
-const LOST_STATE: &str = "If this topic was deleted, do not simply create it again. Its clients would go on from an \
-                          empty state, and a schema registry would give old ids to other schemas.";
+const LOST_STATE: &str = "If this topic was deleted, do not simply create it again. Its clients would \
+     continue from an empty state, and a schema registry would give old ids to other schemas.";
 
 /// One refusal on all nodes.
 struct Sum<'a> {
@@ -133,9 +133,12 @@ fn finding(case: &Case<'_>, refusal: &Refusal, sum: &Sum<'_>) -> Finding {
                 name(listener)
             );
             let effect = format!("{count}. The latest came from {address}.");
-            let finding = Finding::new(Kind::FailedConnections, Level::Advice, title, effect).step(
-                "Mend what the reason names, in the client at that address or in the listener's settings.",
-            );
+            let remedy = if reason.ends_with("max.connections.per.ip") {
+                "Close unused connections of that host, or raise max.connections.per.ip."
+            } else {
+                "Fix that cause, either in the client at that address or in the listener's settings."
+            };
+            let finding = Finding::new(Kind::FailedConnections, Level::Advice, title, effect).step(remedy);
             with_other_brokers(case, finding, &sum.nodes)
         }
     }
@@ -184,11 +187,12 @@ fn remedy(request: &str, error: ErrorCode, is_mirrored: bool) -> &'static str {
             "If the topic is protected and the change is wanted, take it out of kavka.protected.topics."
         }
         MessageTooLarge => {
-            "Raise the topic's max.message.bytes, or lower the producer's batch.size or its records."
+            "Raise the topic's max.message.bytes, or lower the producer's batch.size or the size of its \
+             records."
         }
         RecordListTooLarge => "Raise the topic's segment.bytes, or lower the producer's batch.size.",
         InvalidRecord | CorruptMessage => {
-            "Mend the producer. If the cleanup.policy is compact, each record needs a key."
+            "Fix the producer. If the cleanup.policy is compact, each record needs a key."
         }
         InvalidTimestamp => {
             "Correct the producer's clock or timestamps, or raise the topic's message.timestamp.before.max.ms or \

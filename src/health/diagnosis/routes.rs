@@ -169,9 +169,10 @@ fn disagreement(one: (&Address, &Registrations), other: (&Address, &Registration
             named("broker", those)
         );
         return Some(Finding::new(Kind::OtherCluster, Level::Trouble, title, effect).step(
-            "Give clients only the addresses of one. If they were meant to be one cluster, each has founded a \
-             quorum, as when several nodes are formatted with --standalone. They cannot be merged, so copy the \
-             records that you need, and let the other nodes join with empty disks; see docs/reference/broker/quorum.md.",
+            "Give clients only the addresses of one. If they were meant to be one cluster, each has founded \
+             a quorum, as when several nodes are formatted with --standalone. They cannot be merged, so \
+             copy the records that you need, and let the other nodes join with empty disks; see \
+             docs/reference/broker/quorum.md.",
         ));
     }
     let (here, there) = one.1.nodes.iter().find_map(|here| {

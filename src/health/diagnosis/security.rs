@@ -61,7 +61,8 @@ fn ignored_classes(case: &Case<'_>) -> impl Iterator<Item = Finding> {
         };
         let names = listed(keys.iter().map(|key| name(key)));
         let title = format!("The dynamic configs of {whose} name a Java class for security in {names}.");
-        let effect = "kavka cannot run it, so users may get other names or rights than under Apache Kafka.";
+        let effect = "kavka cannot run it, so users may get other names or permissions than under \
+            Apache Kafka.";
         let deletion = flag("delete-config", &Vec::from_iter(keys).join(","));
         Finding::new(Kind::SecurityClassIgnored, Level::Trouble, title, effect)
             .step("Replace what the class did by principal mapping rules, TLS settings or ACLs, and then delete it:")

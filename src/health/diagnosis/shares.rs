@@ -84,8 +84,8 @@ fn gives_up(case: &Case<'_>, id: i32, group: &str, topic: &str, records: u64) ->
         "The share group {} has given up {records} of {topic} on broker {id}.",
         name(group)
     );
-    let effect =
-        "They reached the delivery limit, so no member has done them. The broker's log has their offsets.";
+    let effect = "They reached the delivery limit, so no member has processed them successfully. The \
+         broker's log has their offsets.";
     let letter_topic = format!("dlq.{topic}");
     let change = format!(
         "--alter {} {}",
@@ -131,7 +131,7 @@ fn with_ways_to_letters(
     obstacle: &DeadLetterObstacle,
 ) -> Finding {
     finding.effect.push_str(&format!(
-        " A letter holds the record itself only if the group has {WITH_RECORDS}."
+        " A dead letter holds the record itself only if the group has {WITH_RECORDS}."
     ));
     let finding = match obstacle {
         DeadLetterObstacle::TopicMissing => finding
@@ -147,8 +147,8 @@ fn with_ways_to_letters(
         }
         DeadLetterObstacle::Other(cause) => finding.step(format!("Remove the cause: {cause}.")),
     };
-    let step = "Or give the letters up. The group then drops the records that wait and those that it rejects from \
-                now on, and only their own topics keep them:";
+    let step = "Or do without dead letters. The group then drops the records that wait and those that it \
+         rejects from now on, and only their own topics keep them:";
     finding.losing_step(step).command(case.command(
         "configs",
         &format!("--alter {} --delete-config {TOPIC_KEY}", flag("group", group)),

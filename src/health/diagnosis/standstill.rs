@@ -46,10 +46,10 @@ fn step_if_hidden(case: &Case<'_>, backlog: &Backlog) -> Option<String> {
     if backlog.age_ms.is_some() || !case.is_overdue(backlog.standing_ms) {
         return None;
     }
-    let look = "Look whether their offsets move, with `kavka consumer-groups --describe`.";
+    let look = "Check whether their committed offsets move, with `kavka consumer-groups --describe`.";
     match &backlog.error {
         Some(error) if error.code() == ErrorCode::TopicAuthorizationFailed => {
-            Some("Ask as a user who has Read on their topics.".to_owned())
+            Some("Check again as a user who has Read on their topics.".to_owned())
         }
         Some(error) => Some(format!("{look} {error}")),
         // In a large healthy cluster, more idle groups stand at a transaction's marker than can be asked.

@@ -49,22 +49,22 @@ fn fails(id: i32, request: StoreRequest, cause: &str) -> Finding {
     };
     let title = format!("Broker {id} cannot {verb} the store of tiered storage: {cause}.");
     Finding::new(Kind::StoreFails, level, title, effect).step(
-        "Mend the store, the broker's way to it, or its credentials. The broker keeps trying, and goes \
-         on by itself.",
+        "Fix the store, the broker's network path to it, or the broker's credentials. The broker keeps \
+         trying, and continues by itself.",
     )
 }
 
 fn way_to_records(cause: &str) -> String {
     match cause.contains(REMOTE_LOG_METADATA_TOPIC) {
         true => format!(
-            "The objects may be whole, so do not delete them. {REMOTE_LOG_METADATA_TOPIC} may have lost the records \
-             that describe them, as in an unclean election. Its replicas then have set those aside in folders that \
-             end in -stray, as docs/reference/broker/replication.md says. When they are back in that topic, read there, so that the \
-             broker notices:"
+            "The objects may be intact, so do not delete them. {REMOTE_LOG_METADATA_TOPIC} may have lost \
+             the records that describe them, as in an unclean election. Its replicas then have set those \
+             aside in directories that end in -stray, as docs/reference/broker/replication.md says. When \
+             they are back in that topic, read there, so that the broker notices:"
         ),
-        false => "See that the broker has the right store and keys, that the store is mounted, and that no lifecycle \
-             rule deletes objects. Restore the objects from a backup or from the bucket's old versions. Then \
-             read there, so that the broker notices:"
+        false => "Make sure that the broker has the right store and keys, that the store is mounted, and \
+             that no lifecycle rule deletes objects. Restore the objects from a backup or from the bucket's \
+             old versions. Then read there, so that the broker notices:"
             .to_owned(),
     }
 }
@@ -95,8 +95,8 @@ fn lost_object(
     let state = case.overview.metadata.partition(partition);
     if !state.is_ok_and(|state| state.replicas.len() == 1) {
         finding = finding.step(
-            "Another replica may still have them on its disk, if its folder has a segment that begins at or below \
-             their first offset. Copy that folder before retention takes it.",
+            "Another replica may still have them on its disk, if its directory has a segment that begins at \
+             or below their first offset. Copy that directory before retention deletes it.",
         );
     }
     // The object of a damaged local segment is lost too. The finding for the damage gives up less.

@@ -91,8 +91,9 @@ fn shortened(case: &Case<'_>) -> Vec<Finding> {
         &copied,
         "They get the records back if another replica was in sync. Otherwise those are lost.",
     );
-    let step = "Find out why: a power loss, a disk from a backup, or deleted files. Send any lost records again, and \
-                check the offsets of the groups that read there. This goes after a day, or with the next restart.";
+    let step = "Find out why: a power loss, a disk from a backup, or deleted files. Send any lost records \
+         again, and check the offsets of the groups that read there. This finding disappears after a day, \
+         or with the next restart.";
     lost.into_iter()
         .chain(copied)
         .map(|finding| finding.step(step))
@@ -105,13 +106,16 @@ fn misdated(case: &Case<'_>, topic: &str) -> Finding {
         name(topic)
     );
     let effect =
-        "Retention goes by timestamps. A producer probably gives them in seconds, not in milliseconds.";
+        "Retention is based on timestamps. A producer probably gives them in seconds, not in milliseconds.";
     let topic = flag("topic", topic);
     let change = format!("--alter {topic} --add-config message.timestamp.type=LogAppendTime");
     Finding::new(Kind::MisdatedRecords, Level::Advice, title, effect)
-        .step("Mend the producer, and this goes a day after its last such record. It is among these clients:")
+        .step(
+            "Fix the producer, and this finding disappears a day after its last such record. It is among \
+             these clients:",
+        )
         .command(case.command("clients", &topic))
-        .step("If it cannot be mended now, let the brokers stamp the records:")
+        .step("If it cannot be fixed now, let the brokers set the timestamps:")
         .command(case.command("configs", &change))
 }
 

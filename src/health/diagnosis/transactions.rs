@@ -115,9 +115,9 @@ fn lacks_marker(case: &Case<'_>, open: &OpenTransaction, id: &str, readers: &Rea
     let effect = effect(&[open], readers);
     Finding::new(Kind::HangingTransaction, Level::Trouble, title, effect)
         .step(
-            "Its coordinator's record proves the commit, so write the marker again. Do that before the application \
-             starts again, which ends the proof. Its last records in this partition may have been lost with the \
-             marker, so compare with the application:",
+            "Its coordinator's record proves the commit, so write the marker again. Do that before the \
+             application starts again, because that overwrites the coordinator's record. Its last records \
+             in this partition may have been lost with the marker, so compare with the application:",
         )
         .command(end_command(case, "commit", open))
 }

@@ -500,7 +500,7 @@ impl LogManager {
         }
         log.log_dir().mark_dirty();
         info!(
-            "{}: renamed its folder to {}",
+            "{}: renamed its directory to {}",
             log.topic_partition(),
             to.display()
         );

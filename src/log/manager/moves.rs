@@ -369,7 +369,7 @@ impl LogManager {
         for extra in found.iter().filter(|extra| !Arc::ptr_eq(extra, kept)) {
             match self.rename_to_stray(extra) {
                 Ok(renamed) => warn!(
-                    "{}: the move goes on with {}; the other copy in {} was renamed to {}",
+                    "{}: the move continues with {}; the other copy in {} was renamed to {}",
                     kept.topic_partition(),
                     kept.dir().display(),
                     extra.parent_dir().display(),

@@ -33,7 +33,7 @@ impl LogManager {
         let partition = current.topic_partition();
         let dir = self.managed_dir(&current.parent_dir())?;
         dir.dir
-            .check_space_for(current.size_in_bytes(), "fetching a log anew in")?;
+            .check_space_for(current.size_in_bytes(), "fetching a log again in")?;
         let name = Folder::deleted_name(partition, self.random_id());
         let config = (*current.config()).clone();
         let log = self.create_log(&dir, &name, partition.clone(), current.topic_id(), config)?;
@@ -111,7 +111,7 @@ impl LogManager {
             && !suffix_fits
             && let Err(error) = self.set_aside_for_deletion(current)
         {
-            warn!(%error, "{partition}: the old log may stay in a -stray folder");
+            warn!(%error, "{partition}: the old log may stay in a -stray directory");
         }
         Ok(())
     }
@@ -120,7 +120,7 @@ impl LogManager {
     fn cancel_move_of_replaced(&self, current: &UnifiedLog) -> Result<(), LogError> {
         let partition = current.topic_partition();
         if let Some(future) = self.take_future(partition) {
-            warn!("{partition}: its move is cancelled, because the log was fetched anew");
+            warn!("{partition}: its move is cancelled, because the log was fetched again");
             self.cleaner.manager.resume(partition);
             if future.log_dir().is_online() {
                 self.set_aside_for_deletion(&future)?;

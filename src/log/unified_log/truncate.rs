@@ -125,7 +125,7 @@ impl UnifiedLog {
         self.store_beginning(beginning)?;
 
         info!(
-            "{}: emptying the log to go on at {offset}, after remote storage",
+            "{}: emptying the log to continue at {offset}, after remote storage",
             self.topic_partition
         );
         self.rename_early_if_many(&mut reading, &mut writer, &self.segments(), offset)?;

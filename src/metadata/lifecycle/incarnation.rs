@@ -2,8 +2,8 @@
 //!
 //! Apache Kafka draws this id at random and only compares it. kavka begins it with a signature. The signature
 //! says that the node takes part in kavka's comparison of the replicas' logs, which finds a leader for a
-//! partition that has none (`docs/reference/broker/durability.md`). The id is stored with the registration by any kind of
-//! controller, so a new controller can read the signature even of a node that is down.
+//! partition that has none (`docs/reference/broker/durability.md`). The id is stored with the registration by
+//! any kind of controller, so a new controller can read the signature even of a node that is down.
 
 use uuid::Uuid;
 

@@ -190,7 +190,8 @@ impl MetadataLog {
         // A snapshot that is being written can change its name during the first attempt.
         match save().or_else(|_| save()) {
             Ok(saved) => warn!(
-                "the metadata log is saved in {}; docs/reference/broker/quorum.md says how to recover from it",
+                "the metadata log is saved in {}; docs/reference/broker/quorum.md says how to recover from \
+                 it",
                 saved.display()
             ),
             Err(error) => {

@@ -130,7 +130,7 @@ impl Partition {
             true => "it is damaged",
             false => "the leader has compacted records that this replica never had",
         };
-        warn!(partition = %self.topic_partition(), "the log is fetched anew, because {reason}");
+        warn!(partition = %self.topic_partition(), "the log is fetched again, because {reason}");
         following.replacement = Some(Replacement {
             log,
             is_repair,
@@ -225,7 +225,7 @@ impl Partition {
         self.handover.lock().on_repaired();
         self.context.check_requested.notify_one();
         self.waiters.on_state_change();
-        info!(partition = %self.topic_partition(), "the log that was fetched anew has replaced the old one");
+        info!(partition = %self.topic_partition(), "the log that was fetched again has replaced the old one");
         Ok(())
     }
 }

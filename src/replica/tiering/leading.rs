@@ -83,7 +83,7 @@ async fn beginning(
     let (epochs, producer_snapshot) = match tiering.parts.store.state_at_end(segment).await {
         Ok(state) => state,
         Err(error) if error.is_loss() && is_object_lost && log.size_in_bytes() > 0 => {
-            warn!("{name} keeps its records and goes on at its own end, because {error}");
+            warn!("{name} keeps its records and continues at its own end, because {error}");
             return Ok(None);
         }
         // The log is empty. It begins with this segment's epochs, and gets the earlier ones from the catalog

@@ -286,8 +286,8 @@ impl JvmGuards {
         Ok(Self {
             warning: distrusted.map(|_| {
                 format!(
-                    "{DISTRUST_POLICIES} has no effect; to distrust a public authority, remove it from the \
-                     trust store or from the system's authorities"
+                    "{DISTRUST_POLICIES} has no effect; to distrust a public certificate authority, remove \
+                     it from the trust store or from the system's certificate authorities"
                 )
             }),
             groups: groups(property("jdk.tls.namedGroups"), &disabled, now_seconds)?,

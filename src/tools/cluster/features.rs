@@ -44,7 +44,7 @@ fn flags(command: Command) -> Command {
         "The levels of a release, such as 4.1 or 4.1-IV1.",
     );
     let dry_run = switch("dry-run", "Only asks whether the change is possible.");
-    let is_unsafe = switch("unsafe", "Goes on even if metadata would be lost.");
+    let is_unsafe = switch("unsafe", "Continues even if metadata would be lost.");
     let metadata = value(
         "metadata",
         "VERSION",

@@ -39,7 +39,7 @@ fn flags(command: Command) -> Command {
                 .about("Removes the registration of a broker that is gone for good.")
                 .arg(&id),
             Command::new("unregister-controller")
-                .about("Removes the registration of a controller that has no vote.")
+                .about("Removes the registration of a controller that is not a voter.")
                 .arg(id),
             Command::new("list-endpoints")
                 .about("Lists the brokers, or with --bootstrap-controller the controllers.")

@@ -44,17 +44,22 @@ fn flags(command: Command) -> Command {
         .subcommands([
             Command::new("describe").about("Describes the quorum.").args([
                 switch("status", "Prints a summary."),
-                switch("replication", "Prints how far each voter and observer is."),
+                switch(
+                    "replication",
+                    "Prints the log end offset and the lag of each voter and observer.",
+                ),
                 switch(
                     "human-readable",
                     "With --replication, prints ages in place of timestamps.",
                 ),
             ]),
             Command::new("add-controller")
-                .about("Gives a vote to the running controller whose properties --command-config names.")
+                .about(
+                    "Adds a running controller to the voters. Give its properties file as --command-config.",
+                )
                 .arg(&dry_run),
             Command::new("remove-controller")
-                .about("Takes the vote from a controller.")
+                .about("Removes a controller from the voters.")
                 .args([
                     value("controller-id", "ID", "The node id of the controller.")
                         .short('i')

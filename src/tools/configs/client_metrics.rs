@@ -40,11 +40,11 @@ fn flags(command: Command) -> Command {
         value("name", "NAME", "The subscription."),
     ];
     let configs = [
-        switch("generate-name", "Makes up a name."),
+        switch("generate-name", "Generates a name."),
         value(
             "metrics",
             "PREFIX,...",
-            "The metrics whose names begin so, or * for all.",
+            "The metrics whose names have these prefixes, or * for all.",
         ),
         value("interval", "MS", "The time between two pushes."),
         value(

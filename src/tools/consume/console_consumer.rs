@@ -51,7 +51,7 @@ fn flags(command: Command) -> Command {
         ),
         switch(
             "from-beginning",
-            "Begins at the first record where the group has no offset, not at the end.",
+            "Begins at the first record where the group has no committed offset, not at the end.",
         ),
         value(
             "tail",
@@ -69,7 +69,7 @@ fn flags(command: Command) -> Command {
         ),
         switch(
             "skip-message-on-error",
-            "Goes on after a record that cannot be formatted.",
+            "Continues after a record that cannot be formatted.",
         ),
     ];
     command

@@ -42,7 +42,7 @@ fn flags(command: Command) -> Command {
         switch("reject", "Rejects each printed record, instead of accepting it."),
         switch(
             "reject-message-on-error",
-            "Rejects a record that cannot be formatted, and goes on.",
+            "Rejects a record that cannot be formatted, and continues.",
         ),
     ];
     command.args(own).args(console::flags()).args(broker_flags())

@@ -50,7 +50,7 @@ fn flags(command: Command) -> Command {
         value("num-fetch-threads", "COUNT", "").hide(true),
         switch(
             "from-latest",
-            "Begins at the end where the group has no offset, not at the first record.",
+            "Begins at the end where the group has no committed offset, not at the first record.",
         ),
         value(
             "fetch-size",

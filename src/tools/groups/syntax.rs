@@ -19,9 +19,12 @@ pub(super) fn common_flags(command: Command, kind: Kind) -> Command {
         switch("delete", "Deletes groups that have no members."),
         switch(
             "reset-offsets",
-            "Moves the offsets of groups that have no members.",
+            "Resets the committed offsets of groups that have no members.",
         ),
-        switch("delete-offsets", "Deletes one group's offsets of topics."),
+        switch(
+            "delete-offsets",
+            "Deletes one group's committed offsets of topics.",
+        ),
         value("group", "GROUP", "A group. It may be repeated."),
         switch("all-groups", "All groups, in place of --group."),
         value(
@@ -30,7 +33,10 @@ pub(super) fn common_flags(command: Command, kind: Kind) -> Command {
             "A topic, or some of its partitions. It may be repeated.",
         ),
         switch(all_topics, "Each topic for which the group has offsets."),
-        switch("offsets", "Describes offsets and lag. This is the default."),
+        switch(
+            "offsets",
+            "Describes committed offsets and consumer lag. This is the default.",
+        ),
         switch(
             lag_seconds::FLAG,
             "Adds the age of the first unread record to the offsets. It needs Read on the topic.",
@@ -55,7 +61,7 @@ pub(super) fn common_flags(command: Command, kind: Kind) -> Command {
         ),
         switch(
             "to-current",
-            "Resets to the present offset, or to the end if there is none.",
+            "Resets to the committed offset, or to the end if there is none.",
         ),
     ]);
     let command = command.args(target::absolute_flags());

@@ -30,7 +30,7 @@ impl JsonFile {
         // gets only a warning.
         if let Some(line) = rest.lines().map(str::trim).find(|line| !line.is_empty()) {
             out.note(&format!(
-                "Warning: {path} goes on after its JSON with `{}`. That is ignored.",
+                "Warning: {path} continues after its JSON with `{}`. That is ignored.",
                 shortened(line)
             ));
         }

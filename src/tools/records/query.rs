@@ -38,7 +38,7 @@ pub enum QueryError {
     ManyConditions,
     #[error("Write a field with its value, as in customer=Ada or address.city=Praha.")]
     Field,
-    #[error("The end of the time must lie after its start.")]
+    #[error("The end of the time range must lie after its start.")]
     NoTime,
     #[error("The key cannot be sought in its format. {0}")]
     Key(#[from] EncodeError),

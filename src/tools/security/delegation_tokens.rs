@@ -54,9 +54,12 @@ fn flags(command: Command) -> Command {
         switch("create", "Creates a token. Needs --max-life-time-period."),
         switch(
             "renew",
-            "Puts off the expiry of a token. Needs --hmac and --renew-time-period.",
+            "Renews a token, so that it expires later. Needs --hmac and --renew-time-period.",
         ),
-        switch("expire", "Ends a token. Needs --hmac and --expiry-time-period."),
+        switch(
+            "expire",
+            "Expires a token. Needs --hmac and --expiry-time-period.",
+        ),
         switch("describe", "Lists the tokens that you may see."),
     ];
     let options = [
@@ -83,7 +86,7 @@ fn flags(command: Command) -> Command {
         value(
             EXPIRY_PERIOD,
             "MS",
-            "How long until the token ends. -1 ends it at once.",
+            "How long until the token expires. -1 expires it at once.",
         ),
         value("hmac", "BASE64", "The token's HMAC."),
     ];

@@ -90,7 +90,7 @@ fn flags(command: Command) -> Command {
         value(
             "partitions",
             "COUNT",
-            "The number of partitions. More partitions send keys elsewhere.",
+            "The number of partitions. Adding partitions changes which partition a key is sent to.",
         ),
         value(
             "replication-factor",

@@ -41,7 +41,7 @@ fn offsets_outside_the_log_are_advice_and_lag_counts_from_the_start() {
 
     for words in [
         "missed up to 80 records",
-        "high has an offset beyond the end of orders-0",
+        "high has a committed offset beyond the end of orders-0",
     ] {
         let finding = operator.sees("offset_outside_log", words);
         assert_eq!(finding.exit_code, 0);

@@ -23,7 +23,7 @@ fn move_to_a_dead_broker_is_taken_back() {
     let operator = Operator::at(cluster.node(1));
     operator.follows(
         &operator.sees("stuck_move", "waits for broker 2"),
-        "take the move back",
+        "Or cancel the reassignment",
     );
     cluster.reassign("orders", 0, &[2]);
     operator.run(
@@ -32,7 +32,7 @@ fn move_to_a_dead_broker_is_taken_back() {
     );
     operator.sees("throttle", "no move is copying");
     operator.follows(
-        &operator.sees("broker_down", "take back the moves"),
+        &operator.sees("broker_down", "cancel the reassignments"),
         "gone for good",
     );
     operator.follows(&operator.sees("broker_down", "unregister"), "gone for good");

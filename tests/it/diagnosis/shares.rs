@@ -75,7 +75,7 @@ fn dead_letters_that_wait_are_written_or_given_up() {
     let cases = [
         ("first", "dlq.missing", "Create the topic"),
         ("second", "dlq.plain", "Let the topic take"),
-        ("third", "without-prefix", "give the letters up"),
+        ("third", "without-prefix", "do without dead letters"),
     ];
     for (group, topic, _) in cases {
         exhaust(&operator, group, &format!(",{TOPIC_KEY}={topic}"));

@@ -185,9 +185,9 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
             ]))
             (widgets::notice(Tone::Warn, html! {
                 @if acl.permission_type == codes::ALLOW {
-                    "The principal loses this right, unless another ACL gives it."
+                    "The principal loses this permission, unless another ACL gives it."
                 }
-                @else { "The principal gains this right if another ACL allows it." }
+                @else { "The principal gains this permission if another ACL allows it." }
                 " With " code { "allow.everyone.if.no.acl.found" } ", a resource without ACLs is open to all."
             }))
             (forms::confirm("Delete the ACL", &Link::to(ACLS.path)))

@@ -78,7 +78,9 @@ fn entity_of(
         ));
     }
     if entity.len() > 1 && entity.contains_key(IP) {
-        return Err(Problem::invalid("An IP address goes with no user or client id."));
+        return Err(Problem::invalid(
+            "An IP address cannot be combined with a user or a client id.",
+        ));
     }
     Ok(entity)
 }
@@ -234,7 +236,7 @@ fn page(visit: &Visit) -> Page {
                     }
                 }
                 p.muted {
-                    "Give a user, a client id, both, or an IP address. A default holds for all without a "
+                    "Give a user, a client id, both, or an IP address. A default applies to all without a "
                     "quota."
                 }
             } @else { div { (subject(&entity)) } }
@@ -325,7 +327,7 @@ pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
             (widgets::facts(&[("For", subject(&entity)), ("Quota", text::name(&key)),
                 ("Limit", limit(&key, value))]))
             (widgets::notice(Tone::Warn, html! {
-                "The next quota that matches then holds, such as a default. Without one, there is no limit."
+                "The next quota that matches then applies, such as a default. Without one, there is no limit."
             }))
             (confirmation::seen(value.to_bits()))
             (forms::confirm("Delete the quota", &Link::to(QUOTAS.path)))

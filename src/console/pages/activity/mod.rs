@@ -47,7 +47,10 @@ fn reason(error: &ClusterError) -> String {
 fn unanswered(title: &str, error: &ClusterError) -> ConsoleResult {
     match error.code() {
         ErrorCode::UnsupportedVersion => {
-            let note = widgets::empty("These brokers do not tell", html! { p { (reason(error)) } });
+            let note = widgets::empty(
+                "These brokers do not report this",
+                html! { p { (reason(error)) } },
+            );
             Ok(Page::new(title, html! { .card { (note) } }).into())
         }
         ErrorCode::ClusterAuthorizationFailed => Err(Problem::denied(reason(error))),

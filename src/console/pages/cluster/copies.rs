@@ -69,7 +69,8 @@ pub(super) async fn mirror(visit: &Visit) -> ConsoleResult {
         }
         (widgets::figures(&[
             ("Lag", text::or_unknown(fresh.map(|it| text::number(it.lag))), html! { "records" }),
-            ("Positions", ago(last.and_then(|it| it.checkpoint_ms)), html! { "as read at the source" }),
+            ("Committed offsets", ago(last.and_then(|it| it.checkpoint_ms)),
+                html! { "as read at the source" }),
             ("Last report", ago(last.map(|it| it.at_ms)), html! {}),
         ]))
         (widgets::card("Topics", table_of_topics(visit, topics, fresh)))
@@ -149,7 +150,8 @@ pub(super) async fn backup(visit: &Visit) -> ConsoleResult {
         ]))
         (widgets::card("What can be restored", html! {
             .padded {
-                p { "The console does not read the backup's store. This command lists its topics and times:" }
+                p { "The console does not read the backup's store. This command lists its topics and \
+                     checkpoints:" }
                 pre { "kavka backup list " (flag("from", url)) }
             }
         }))

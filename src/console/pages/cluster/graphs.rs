@@ -78,7 +78,7 @@ pub(super) fn of_node(visit: &Visit) -> Option<NodeGraphs> {
         ],
         step_max_ms: TRAFFIC_STEP_MAX_MS,
         unit: bytes_per_second,
-        while_empty: "The broker notes it every 10 seconds.",
+        while_empty: "The broker samples it every 10 seconds.",
     };
     let latency = Chart {
         title: &format!("Produce latency of broker {id}"),
@@ -156,7 +156,7 @@ async fn sum_of_end_offsets(visit: &Visit, partitions: Vec<TopicPartition>) -> O
 
 pub(super) fn of_lag(visit: &Visit, lag: i64) -> Markup {
     let chart = Chart {
-        title: "Lag of all groups",
+        title: "Consumer lag of all groups",
         lines: vec![("records", visit.sample("lag of all groups", lag as f64))],
         step_max_ms: SAMPLE_STEP_MAX_MS,
         unit: text::amount,

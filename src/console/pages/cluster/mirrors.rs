@@ -20,7 +20,7 @@ pub(super) fn card(visit: &Visit, mirrors: &[MirrorSummary<'_>]) -> Markup {
         TableColumn::number("Promoted"),
         TableColumn::number("Lag"),
         TableColumn::number("Behind"),
-        TableColumn::number("Positions"),
+        TableColumn::number("Age of group offsets"),
     ];
     let keys = |it: &&MirrorSummary<'_>| {
         sort_keys![

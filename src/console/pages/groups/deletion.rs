@@ -58,7 +58,9 @@ fn losses(visit: &Visit, group: &Group, partitions: &[TopicPartition]) -> Markup
     );
     html! {
         (widgets::notice(Tone::Warn, html! {
-            strong { "The group loses its place in " (text::counted(partitions.len(), "partition")) "." }
+            strong {
+                "The group loses its committed offsets in " (text::counted(partitions.len(), "partition")) "."
+            }
             " A consumer then begins where " code { (setting) }
             " says, and may skip records or read them again."
         }))
@@ -75,7 +77,8 @@ pub(super) async fn preview_group(visit: &Visit) -> ConsoleResult {
         @else if partitions.is_empty() { p { "The group has no members, and no offsets that you may see." } }
         @else { (losses(visit, &group, &partitions)) }
         p.muted {
-            "Its offsets of topics that you may not describe go too. No topic and no record is deleted."
+            "Its offsets of topics that you may not describe are deleted too. No topic and no record is \
+             deleted."
         }
         (forms::post(visit, &link("group-delete", &group.id), html! {
             (confirmation::seen(group.fingerprint(|_| true)))

@@ -201,8 +201,8 @@ fn sample_and_draw_lag(visit: &Visit, group: &Group, lag: &Lag) -> Markup {
             "Lag of the partitions that have an offset"
         },
         while_empty: match points {
-            Some(_) => "It is noted every 5 seconds while this page is open.",
-            None => "The graph goes on when the lag is known.",
+            Some(_) => "It is sampled every 5 seconds while this page is open.",
+            None => "The graph continues when the lag is known.",
         },
         lines: vec![("records", points.unwrap_or_default())],
         step_max_ms: SAMPLE_STEP_MAX_MS,
@@ -296,7 +296,9 @@ pub(super) async fn configs(visit: &Visit) -> ConsoleResult {
             let body = html! {
                 (list)
                 @if group.kind == Kind::Consumer && is_classic && failure.is_none() {
-                    p.muted { "These configs hold only for members with " code { "group.protocol=consumer" } "." }
+                    p.muted {
+                        "These configs apply only to members with " code { "group.protocol=consumer" } "."
+                    }
                 }
             };
             page(visit, &group, "Configs", body)
@@ -305,7 +307,7 @@ pub(super) async fn configs(visit: &Visit) -> ConsoleResult {
             let body = html! {
                 @if problem.kind == ProblemKind::NotFound {
                     (widgets::notice(Tone::Plain, html! {
-                        "There is no such group yet. What you set here holds once it starts."
+                        "There is no such group yet. What you set here applies once it starts."
                     }))
                 }
                 (list)

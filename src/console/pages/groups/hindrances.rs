@@ -85,7 +85,7 @@ pub(super) fn transaction_notice(held_back: &BTreeMap<TopicPartition, HeldBack>)
                 (text::name(&partition.to_string())) ". "
                 @if others > 0 { "The same holds for " (text::counted(others, "other partition")) ". " }
                 "If that lasts, look at the " a href=(Link::to("transactions")) { "open transactions" }
-                ". This command names its producer: "
+                ". This command shows its producer: "
                 code {
                     "kavka transactions describe-producers --topic " (&*partition.topic) " --partition "
                     (partition.partition)
@@ -118,7 +118,7 @@ pub(super) fn outside_notice(group: &Group, outside: &Outside) -> Markup {
                     @if !is_share {
                         "A consumer that starts there jumps as its " code { "auto.offset.reset" } " says, or fails. "
                     }
-                    "To choose where the group goes on, stop its members and reset its offsets."
+                    "To choose where the group continues, stop its members and reset its offsets."
                 }
             }))
         }

@@ -91,7 +91,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         @if !flights.unsupported.is_empty() {
             (widgets::notice(Tone::Plain, html! {
                 strong { "The records in flight cannot be known for broker " (listed(&flights.unsupported)) "." }
-                " Apache Kafka and older versions of kavka do not tell them. The group's lag includes them."
+                " Apache Kafka and older versions of kavka do not report them. The group's lag includes them."
             }))
         }
         @for (id, problem) in &flights.failures {

@@ -222,7 +222,7 @@ fn progress(choice: &Choice, found: &Found, partition_count: usize, next_step: &
                     strong #search-state { "The search is not complete." }
                     span #searched { " It has read " (text::counted(total.offsets, "offset")) "." }
                 }
-                a.button #search-on href=(next_step) { "Search on" }
+                a.button #search-on href=(next_step) { "Continue the search" }
             }
         },
     )

@@ -107,7 +107,8 @@ async fn deletion_page(visit: &Visit, topic: &NamedTopic<'_>) -> Page {
         (widgets::facts(&facts))
         (widgets::notice(Tone::Warn, html! {
             strong { "This cannot be undone." }
-            " All records go, with the topic's configs and the offsets that groups have committed on it."
+            " All records are deleted, with the topic's configs and the offsets that groups have committed \
+             on it."
             (further_losses)
         }))
         (forms::field("Type the name of the topic to confirm", None, html! {

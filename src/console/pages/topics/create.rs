@@ -55,7 +55,7 @@ fn page(visit: &Visit) -> Page {
         .row {
             (choice("Cleanup", "cleanup.policy", &POLICIES))
             (choice("Retention", "retention.ms", &RETENTIONS))
-            (number("Least replicas in sync", Some("min.insync.replicas"), "min.insync.replicas"))
+            (number("Minimum in-sync replicas", Some("min.insync.replicas"), "min.insync.replicas"))
         }
         (forms::field("Further configs", Some("One key=value on each line."), html! {
             textarea name="configs" rows="3" spellcheck="false" { "\n" (sent("configs").unwrap_or_default()) }

@@ -56,7 +56,7 @@ pub(super) async fn card(visit: &Visit, topic: &NamedTopic<'_>, measures: &Measu
     html! {
         (chart.card(visit.now_ms))
         p.muted.caption {
-            "It goes by the timestamps of the records. "
+            "It is based on the timestamps of the records. "
             a href=(visit.here.clone().with("span", other_span)) { (link_label) }
         }
     }

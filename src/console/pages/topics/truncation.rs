@@ -136,7 +136,8 @@ fn confirmation(
         input type="hidden" name="offsets" value=(offsets.join(","));
         (widgets::notice(Tone::Warn, html! {
             strong { "This cannot be undone." } " Up to " (text::counted(total.sum, "record")) " in "
-            (text::counted(to_delete.len(), "partition")) " will go, whether groups have read them or not. "
+            (text::counted(to_delete.len(), "partition")) " will be deleted, whether groups have read them \
+                 or not. "
             "Records that arrive from now on stay." (further_losses)
             @if unread > 0 {
                 p { (text::counted(unread, "partition")) " could not be read, and will be left alone." }

@@ -169,5 +169,5 @@ fn card(visit: &Visit, open: Vec<OpenTransaction>, server: &str) -> Markup {
         }
         (rows)
     };
-    widgets::card_with("Transactions that hang, or may", effect, body)
+    widgets::card_with("Transactions that hang or may hang", effect, body)
 }

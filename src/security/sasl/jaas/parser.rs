@@ -20,7 +20,8 @@ pub enum JaasError {
     #[error("option {0} is not of the form name=\"value\"; it or the value before it may lack its quotes")]
     InvalidOption(usize),
     #[error(
-        "JAAS config entry not terminated by semi-colon; in a properties file, a line goes on only if its last character is a backslash"
+        "JAAS config entry not terminated by semi-colon; in a properties file, a line continues only if its \
+         last character is a backslash"
     )]
     NoSemicolon,
     #[error("text follows the semi-colon, but the JAAS config property should be 1 module")]

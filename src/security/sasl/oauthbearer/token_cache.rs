@@ -103,7 +103,7 @@ impl TokenCache {
             Err(error) => error,
         };
         if valid.is_some() {
-            warn!("The node cannot renew its OAUTHBEARER token, and goes on with the old one: {error}");
+            warn!("The node cannot renew its OAUTHBEARER token, and continues with the old one: {error}");
         }
         // The pause begins now, so that logins that waited for this request share its failure.
         let failed_at_ms = now_ms + started.elapsed().as_millis() as i64;

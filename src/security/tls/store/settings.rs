@@ -222,7 +222,7 @@ impl StoreSource {
             let empty = suffixes.find(|suffix| configs.text(suffix).is_some());
             if !is_key_store && let Some(empty) = empty {
                 return Err(ConfigError::rule(format!(
-                    "{} is empty; remove it only if the system's authorities are to be trusted",
+                    "{} is empty; remove it only if the system's certificate authorities are to be trusted",
                     configs.name(empty)
                 )));
             }

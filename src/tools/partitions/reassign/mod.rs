@@ -66,7 +66,7 @@ fn flags(command: Command) -> Command {
         ),
         switch(
             "cancel",
-            "Takes back the unfinished moves of a plan, and clears the throttles.",
+            "Cancels the unfinished moves of a plan, and clears the throttles.",
         ),
         switch("list", "Lists the moves between brokers that are under way."),
     ];

@@ -179,8 +179,8 @@ fn json_path<T>(
     name: &str,
     parse: impl Fn(&str) -> Option<T>,
 ) -> Result<Option<T>, ConfigError> {
-    let complaint =
-        "has a form of JSONPath that kavka does not serve. docs/reference/security/strimzi-oauth.md lists the forms";
+    let complaint = "has a form of JSONPath that kavka does not serve. \
+         docs/reference/security/strimzi-oauth.md lists the forms";
     let parsed = options.text(name).map(|text| parse(trim_as_java(&text)));
     parsed
         .map(|parsed| parsed.ok_or_else(|| options.error(name, complaint)))
