@@ -46,13 +46,6 @@ pub(super) async fn dead_ends(report: Option<&NodeReport>) -> Vec<DeadEnd> {
         .collect()
 }
 
-/// True if the machine says that no process listens there.
-pub(super) async fn is_port_closed(address: &Address) -> bool {
-    let connecting = TcpStream::connect((address.host.as_str(), address.port));
-    let outcome = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
-    matches!(outcome, Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused)
-}
-
 /// What each bootstrap address says of the cluster. A single address has nothing to be compared with.
 pub(super) async fn ask_bootstrap(cluster: &Cluster) -> Vec<(Address, ClusterResult<Registrations>)> {
     let addresses = &cluster.settings().bootstrap;

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::overview::{Answers, BrokerAnswers, ExpiringTopic};
 use super::{backlogs, large_topics, mirrors, open_transactions, routes, stuck_partitions};
+use kavka_client::Probe;
 use kavka_cluster_client::admin::lag::{Commits, GroupLag};
 use kavka_cluster_client::admin::registrations::Registrations;
 use kavka_cluster_client::internal_retention;
@@ -216,7 +217,10 @@ async fn ask_broker(cluster: &Cluster, node: &Node, began: Instant) -> (i32, Bro
             node: node.clone(),
             is_port_closed: log_dirs.is_err()
                 && report.is_err()
-                && routes::is_port_closed(&node.address).await,
+                && matches!(
+                    cluster.settings().connector.probe(&node.address).await,
+                    Probe::Refused
+                ),
             log_dirs,
             report,
             dead_ends,
