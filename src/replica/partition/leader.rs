@@ -234,20 +234,25 @@ impl Partition {
     /// Fails if an earlier batch of the producer was refused and has not come again. Once the log knows a
     /// producer, the log checks its sequence numbers itself.
     fn check_overtakes_nothing(&self, batch: BatchStart, now_ms: i64) -> Result<(), LogError> {
-        let overtaken = self.refused_batches.lock().overtaken_by(batch, now_ms);
-        match overtaken {
-            Some(expected) if !self.log.load().knows_producer(batch.producer_id) => {
-                let reason = format!(
-                    "Out of order sequence number for producer {} in partition {}: {} (incoming seq. \
-                     number), {expected} (seq. number of a refused batch)",
-                    batch.producer_id,
-                    self.topic_partition(),
-                    batch.sequence
-                );
-                Err(LogError::OutOfOrderSequence { reason })
-            }
-            _ => Ok(()),
+        let overtaken = || self.refused_batches.lock().overtaken_by(batch, now_ms);
+        if overtaken().is_none() || self.log.load().knows_producer(batch.producer_id) {
+            return Ok(());
         }
+        // Another leader may have accepted the refused batch. Once records are deleted, the log cannot tell.
+        if self.log.load().log_start_offset() > 0 {
+            self.refused_batches.lock().skip_if_not_retried(batch, now_ms);
+        }
+        let Some(expected) = overtaken() else {
+            return Ok(());
+        };
+        let reason = format!(
+            "Out of order sequence number for producer {} in partition {}: {} (incoming seq. number), \
+             {expected} (seq. number of a refused batch)",
+            batch.producer_id,
+            self.topic_partition(),
+            batch.sequence
+        );
+        Err(LogError::OutOfOrderSequence { reason })
     }
 
     /// `None` if the transaction is already open on this partition.

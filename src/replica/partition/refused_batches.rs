@@ -40,6 +40,8 @@ struct Refusal {
     is_first: bool,
     /// How many later batches have been given the same error.
     repeats: u8,
+    /// The earliest of those later batches.
+    successor: Option<BatchStart>,
     refused_ms: i64,
 }
 
@@ -49,6 +51,7 @@ impl Refusal {
             batch,
             is_first,
             repeats: 0,
+            successor: None,
             refused_ms: now_ms,
         }
     }
@@ -59,6 +62,11 @@ impl Refusal {
 
     fn precedes(&self, batch: BatchStart) -> bool {
         comes_before(self.batch, batch)
+    }
+
+    fn note_successor(&mut self, batch: BatchStart) -> BatchStart {
+        let earlier = self.successor.filter(|successor| comes_before(*successor, batch));
+        *self.successor.insert(earlier.unwrap_or(batch))
     }
 
     /// Replaces this with a later refusal of the same producer, but keeps the earlier of the two batches.
@@ -155,7 +163,21 @@ impl RefusedBatches {
         let explains = |refusal: &&mut Refusal| refusal.precedes(batch) && refusal.repeats < REPEATS_MAX;
         let refusal = self.refusals.iter_mut().find(explains)?;
         refusal.repeats += 1;
+        refusal.note_successor(batch);
         self.last_error.as_deref().cloned()
+    }
+
+    /// Stops waiting for a refused batch that has not come again during all repeats. The earliest batch that
+    /// was held back takes its place, because that one must not be overtaken either.
+    ///
+    /// Say that batch 16 was refused here and accepted by another leader. The producer now keeps sending 18,
+    /// 19 and 20. If the repeats end just before 20, then 20 must still wait for 18.
+    pub fn skip_if_not_retried(&mut self, batch: BatchStart, now_ms: i64) {
+        let is_spent = |refusal: &&mut Refusal| refusal.precedes(batch) && refusal.repeats == REPEATS_MAX;
+        if let Some(refusal) = self.refusals.iter_mut().find(is_spent) {
+            let is_first = true;
+            *refusal = Refusal::new(refusal.note_successor(batch), is_first, now_ms);
+        }
     }
 }
 

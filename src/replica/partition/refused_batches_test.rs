@@ -146,6 +146,26 @@ async fn batch_that_a_former_leader_has_truncated_is_not_overtaken() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn producer_continues_in_order_if_its_refused_batch_was_accepted_elsewhere_and_deleted() {
+    for in_flight in 1..=5 {
+        let fixture = hosted();
+        let send = |sequence| send(&fixture, PRODUCER, sequence);
+        begin(&fixture, Cause::NotLeader);
+        assert!(send(16).is_err());
+        partition(&fixture)
+            .log()
+            .truncate_fully_and_start_at(35, None)
+            .unwrap();
+        heal(&fixture);
+        let send_all = || Vec::from_iter((18..).take(in_flight).map(send));
+        for _ in 0..usize::from(REPEATS_MAX).div_ceil(in_flight) {
+            assert_eq!(send_all(), vec![Err(ErrorCode::NotLeaderOrFollower); in_flight]);
+        }
+        assert_eq!(send_all(), Vec::from_iter((35..).take(in_flight).map(Ok)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn refusal_holds_back_only_its_producer_and_only_for_a_time() {
     let fixture = hosted();
     begin(&fixture, Cause::NotLeader);
