@@ -9,7 +9,7 @@ use super::DelayReporter;
 use kavka_client::{Address, Connector};
 use kavka_config::listeners::parse_host_port;
 use kavka_config::{ConfigError, KafkaConfig, ListenerSettings, SecurityProtocol};
-use kavka_security::sasl::oauthbearer::STRIMZI_LOGIN;
+use kavka_security::sasl::oauthbearer::serves_strimzi_class;
 use kavka_security::sasl::{SaslClient, is_msk_login};
 use kavka_security::tls::TlsClient;
 
@@ -167,8 +167,7 @@ fn refuse_foreign_classes(properties: &Properties, keys: &[(&str, Option<&str>)]
         for class in properties.text(key).unwrap_or_default().split(',').map(str::trim) {
             let is_accepted =
                 class.is_empty() || accepted_prefix.is_some_and(|prefix| class.starts_with(prefix));
-            let is_strimzi_login = *key == "sasl.login.callback.handler.class" && class == STRIMZI_LOGIN;
-            if !is_accepted && !is_strimzi_login {
+            if !is_accepted && !serves_strimzi_class(key, class) {
                 return Err(ConfigError::invalid(key, class, "kavka cannot run Java classes"));
             }
         }

@@ -35,7 +35,7 @@ use kavka_config::{ConfigError, ListenerSettings};
 #[doc(hidden)]
 pub const STRIMZI_VALIDATOR: &str = "io.strimzi.kafka.oauth.server.JaasServerOauthValidatorCallbackHandler";
 #[doc(hidden)]
-pub const STRIMZI_LOGIN: &str = "io.strimzi.kafka.oauth.client.JaasClientOauthLoginCallbackHandler";
+const STRIMZI_LOGIN: &str = "io.strimzi.kafka.oauth.client.JaasClientOauthLoginCallbackHandler";
 const VALIDATOR_KEY: &str = "sasl.server.callback.handler.class";
 const LOGIN_KEY: &str = "sasl.login.callback.handler.class";
 

@@ -36,7 +36,10 @@ pub(super) enum StrimziRefusal {
     /// Has the claim's name, its value as JSON, and the option.
     #[error("its claim {0} is {1:.200}, which does not satisfy oauth.{2}")]
     Claim(&'static str, String, &'static str),
-    #[error("oauth.username.claim names none of its claims, or is not set although a prefix is")]
+    #[error(
+        "it lacks the claim with the user name. That is oauth.username.claim, or sub if neither that option nor \
+         a prefix is set"
+    )]
     NoName,
     #[error("its header is invalid")]
     Header,
