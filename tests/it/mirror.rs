@@ -95,7 +95,11 @@ fn groups_go_on_where_they_would_at_the_source() {
         &format!("delete-records --offset-json-file {}", cut.display()),
     );
     wait_for(&new, "get-offsets --topic orders --time earliest", "orders:0:1");
-    MirrorFile::new(&old, &new, "groups=plain,eraly").expect("check", 0, &["get no positions: early."]);
+    MirrorFile::new(&old, &new, "groups=plain,eraly").expect(
+        "check",
+        0,
+        &["get no committed offsets: early."],
+    );
     mirror.expect("promote --topics orders,odrers", 1, &["'odrers'"]);
     mirror.expect(
         "promote --topics orders",

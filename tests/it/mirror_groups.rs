@@ -102,7 +102,11 @@ fn topic_that_waits_keeps_no_group_from_its_floor_and_no_log_from_its_start() {
     assert_eq!(offsets(&new, "billing"), [2]);
     mirror.kill();
     change(&old, "add", "topic", "admin@orders");
-    mirror.expect("verify --topics orders", 1, &["with it the positions on it"]);
+    mirror.expect(
+        "verify --topics orders",
+        1,
+        &["with it the committed offsets on it"],
+    );
 }
 
 #[test]

@@ -127,7 +127,11 @@ impl Copier<'_> {
             .as_ref()
             .is_err_and(MirrorError::is_denial)
         {
-            findings.seen(Part::Groups, "Some positions", memory.publication_outcome.clone());
+            findings.seen(
+                Part::Groups,
+                "Some committed offsets",
+                memory.publication_outcome.clone(),
+            );
         }
         let uncovered = some_of(self.uncovered());
         if !uncovered.is_empty() {
@@ -278,14 +282,17 @@ impl Copier<'_> {
         for (name, entry) in self.mirror.state().topics_of(&self.mirror.settings.name) {
             if passed.barrier.has_bypassed(name, entry) {
                 grade = Grade::Provisional;
-                let event = match entry.phase {
-                    Phase::Stopped { .. } => "stopped",
-                    Phase::Promoted { .. } if passed.barrier.is_unreachable(name) => "was promoted",
+                let (event, advice) = match entry.phase {
+                    Phase::Stopped { .. } => ("stopped", "Copy it again, or name it in topics.exclude."),
+                    Phase::Promoted { .. } if passed.barrier.is_unreachable(name) => (
+                        "was promoted",
+                        "If that was a drill, copy it again. If it is in use here, name it in topics.exclude.",
+                    ),
                     _ => continue,
                 };
                 let text = format!(
-                    "A forced promotion would put all groups back to where they were when {name} {event}, because its \
-                     copy may lack their output. Copy it anew, or name it in topics.exclude."
+                    "A forced promotion would put all groups back to where they were when {name} {event}, \
+                     because its copy may lack their output. {advice}"
                 );
                 undone.add(Kind::Lag, Part::Groups, text);
             }
@@ -321,7 +328,8 @@ impl Copier<'_> {
         let delivery = Box::pin(self.deliver(passed.positions, &passed.topics, grade)).await?;
         for Group { id, .. } in delivery.left_alone {
             let text = format!(
-                "The group {id} is in use at the destination, so its positions no longer follow the source's."
+                "The group {id} is in use at the destination, so its committed offsets no longer follow the \
+                 source's."
             );
             undone.add(Kind::Excluded, Part::Groups, text);
         }

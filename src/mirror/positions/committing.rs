@@ -145,7 +145,8 @@ fn explain<T>(group: &Group, result: ClusterResult<T>) -> MirrorResult<T> {
     match result.as_ref().map_err(|error| error.code()) {
         Err(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup | ErrorCode::RebalanceInProgress) => {
             refuse!(
-                "The group {} has members at the destination, so it cannot get its positions. Stop them, or leave the group out.",
+                "The group {} has members at the destination, so it cannot get its committed offsets. Stop \
+                 them, or leave the group out.",
                 group.id
             )
         }

@@ -44,7 +44,8 @@ impl Mirror {
         let read = read.await.at_source()?;
         let names = topics.keys().map(String::as_str).collect();
         for name in hidden_topics(&self.source, names).await.at_source()? {
-            let text = format!("The source hides {name} from this user, and with it the positions on it.");
+            let text =
+                format!("The source hides {name} from this user, and with it the committed offsets on it.");
             judgement.add(Kind::Unseen, Part::Groups, text);
         }
         Ok(read)
@@ -116,7 +117,7 @@ impl Mirror {
         let source = self
             .source_positions(BTreeSet::new(), &topics, &mut judgement)
             .await?;
-        judgement.seen(Part::Groups, "Some positions", source.check().at_source());
+        judgement.seen(Part::Groups, "Some committed offsets", source.check().at_source());
         let groups = Vec::from_iter(source.positions.keys().cloned());
         let here = read(&self.destination, &groups, &topics).await;
         for (group, positions) in &source.positions {
@@ -130,13 +131,14 @@ impl Mirror {
             if let Some(error) = here.failed.get(group).filter(|it| it.code().is_retriable()) {
                 judgement.seen::<()>(
                     Part::Groups,
-                    "Some positions",
+                    "Some committed offsets",
                     Err(group.error(error)).at_destination(),
                 );
             } else {
                 let text = format!(
-                    "The group {} is at offset {offset} of {name} at the source, but has got no position on the \
-                     promoted topic, so it could skip records. Set its offsets before it starts.",
+                    "The group {} is at offset {offset} of {name} at the source, but has no committed \
+                     offset on the promoted topic, so it could skip records. Set its offsets before it \
+                     starts.",
                     group.id
                 );
                 judgement.add(Kind::Missing, Part::Groups, text);
@@ -185,7 +187,7 @@ impl Mirror {
         };
         let unseen = source.errors().map(|it| Err(it).at_source());
         for result in unseen.chain(here.errors().map(|it| Err(it).at_destination())) {
-            judgement.seen::<()>(Part::Groups, "Some positions", result);
+            judgement.seen::<()>(Part::Groups, "Some committed offsets", result);
         }
         for (group, positions) in &source.positions {
             let id = &group.id;
@@ -194,7 +196,7 @@ impl Mirror {
                 .map(|(name, it)| (name, it.0, offset_in(&here.positions, group, name)));
             let differing = pairs.filter(|(_, theirs, ours)| Some(*theirs) != *ours);
             match differing.min_by_key(|(_, theirs, ours)| ours.map(|ours| ours > *theirs)) {
-                None => self.say(format!("Group {id}: its positions are equal.")),
+                None => self.say(format!("Group {id}: its committed offsets are equal.")),
                 Some((name, theirs, Some(ours))) => {
                     self.say(format!(
                         "Group {id}: at offset {theirs} of {name} at the source, and at {ours} here."
@@ -207,7 +209,9 @@ impl Mirror {
                     }
                 }
                 Some((name, ..)) => {
-                    self.say(format!("Group {id}: its position in {name} is not copied yet."));
+                    self.say(format!(
+                        "Group {id}: its committed offset in {name} is not copied yet."
+                    ));
                 }
             }
         }

@@ -147,8 +147,8 @@ pub(crate) async fn hidden_groups(cluster: &Cluster) -> ClusterResult<Judgement>
     };
     let mut judgement = Judgement::default();
     if !sees_all {
-        let text = "Some groups may be hidden from this user, and their positions are then not copied. With \
-                    Describe on the source's cluster, it would learn of all groups.";
+        let text = "Some groups may be hidden from this user, and their committed offsets are then not \
+                    copied. With Describe on the source's cluster, it would learn of all groups.";
         judgement.add(Kind::MayBeHidden, Part::Groups, text);
     }
     Ok(judgement)
@@ -315,7 +315,7 @@ impl Mirror {
         let found = read(&self.source, &groups, topics).await.positions;
         Ok((!found.is_empty()).then(|| {
             format!(
-                "The file leaves out groups that read these topics, so they get no positions: {}.",
+                "The file leaves out groups that read these topics, so they get no committed offsets: {}.",
                 some_of(found.into_keys().map(|it| it.id))
             )
         }))

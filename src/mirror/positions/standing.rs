@@ -41,9 +41,9 @@ pub(crate) struct Settlement {
 /// Nothing shows whether a group has processed the records up to its own offset.
 pub(crate) fn about_own_offset(group: &Group, name: &TopicPartition, own: i64, wanted: i64) -> String {
     format!(
-        "The group {} has its own offset {own} of {name}, in place of {wanted}. If that is from a trial read, or \
-         the group began without a position, it skips the records in between. `kavka {}-groups \
-         --reset-offsets` moves it back.",
+        "The group {} has its own offset {own} of {name}, in place of {wanted}. If that is from a trial \
+         read, or the group began without a committed offset, it skips the records in between. `kavka \
+         {}-groups --reset-offsets` moves it back.",
         group.id,
         if group.is_share_group { "share" } else { "consumer" }
     )
@@ -108,10 +108,12 @@ impl GroupHere {
         start: i64,
     ) -> Option<&'static str> {
         match self.offset(name) {
-            None => Some("no position"),
-            Some(found) if found < start && start <= at_source => Some("a position before the log start"),
+            None => Some("no committed offset"),
+            Some(found) if found < start && start <= at_source => {
+                Some("a committed offset before the log start")
+            }
             Some(found) if found > at_source.max(start) && !self.foreign.contains(name) => {
-                Some("a position that the source has since taken back")
+                Some("a committed offset that the source has since taken back")
             }
             Some(_) => None,
         }
