@@ -107,7 +107,8 @@ impl Judgement {
             );
         }
         if !manifest.has_caught_up() {
-            let is_new = catalog.lacks.young_topics.contains(&manifest.topic);
+            let is_new =
+                checkpoint.complete_ms.is_some() && catalog.lacks.young_topics.contains(&manifest.topic);
             let kind = if is_new || manifest.first_bytes.is_some() {
                 Kind::Lag
             } else {

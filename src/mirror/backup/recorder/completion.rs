@@ -1,43 +1,36 @@
 //! Raises the time as of which the backup is complete, and with it the positions and the log starts.
-//!
-//! `positions/barrier.rs` has the rule. A backup does not follow transactions itself. So it waits until the
-//! source has none open below the barrier, and then reads the ends again, which now lie beyond the markers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::ledger::{Ledger, Topic};
 use super::{READING_GROUPS, Recorder};
 use crate::check::some_of;
-use crate::clusters::confirm_leaders;
-use crate::configs;
-use crate::error::{At, refuse};
+use crate::error::At;
 use crate::positions::{
-    Barrier, Group, HIDDEN_GROUPS_SECONDS, Holdup, LogEnd, Positions, Reached, TopicIds, Wait, hidden_groups,
+    Barrier, Group, HIDDEN_GROUPS_SECONDS, Holdup, Positions, Reached, TopicIds, Wait, hidden_groups,
     topics_with_records_by,
 };
-use crate::reading::{Offsets, answer_for, hidden_topics, may_be, offsets, partitions_of};
+use crate::reading::hidden_topics;
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Metadata;
-use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_concepts::TopicPartition;
-use kavka_concepts::copy_append::MARK_KEY;
 use kavka_protocol::ErrorCode;
-use kavka_protocol::special_timestamps::LATEST;
 
-/// By default, brokers allow no longer transaction.
-const TRANSACTION_SECONDS_MAX: u32 = 900;
 /// A reading waits so long for partitions that are just being admitted.
 const START_SECONDS: u32 = 5;
 /// During a long wait, the groups and the log ends are read again so often.
-const LOOK_AGAIN_SECONDS: u32 = 10;
+pub(super) const LOOK_AGAIN_SECONDS: u32 = 10;
 
 /// The positions at one time.
 #[derive(Default)]
-struct Reading {
+pub(super) struct Reading {
+    at_ms: i64,
     /// The generation of each topic, and the source's log starts before the positions were read.
     topics: BTreeMap<String, (u64, Vec<i64>)>,
+    /// True if some of those topics were begun only after the positions were read.
+    has_late_topics: bool,
     positions: Positions,
     /// The groups that could not be read. They keep their older positions.
     unread: BTreeSet<String>,
@@ -62,7 +55,25 @@ enum Placement {
 }
 
 impl Reading {
-    fn topic_in<'a>(&self, ledger: &'a mut Ledger, name: &str) -> Option<&'a mut Topic> {
+    pub(super) fn topic_names(&self) -> impl Iterator<Item = &str> {
+        self.topics.keys().map(String::as_str)
+    }
+
+    /// Any positions under that name belong to an earlier topic.
+    pub(super) fn add_late_topic(&mut self, name: &str, generation: u64) {
+        self.has_late_topics = true;
+        if self
+            .topics
+            .insert(name.to_owned(), (generation, Vec::new()))
+            .is_some()
+        {
+            for positions in self.positions.values_mut() {
+                positions.retain(|partition, _| *partition.topic != *name);
+            }
+        }
+    }
+
+    pub(super) fn topic_in<'a>(&self, ledger: &'a mut Ledger, name: &str) -> Option<&'a mut Topic> {
         let (generation, _) = self.topics.get(name)?;
         ledger
             .topics
@@ -149,10 +160,15 @@ impl Recorder<'_> {
                 .is_none_or(|it| it.manifest.first_bytes.is_none())
         };
         let new = Vec::from_iter(names.iter().copied().filter(is_new));
-        let Some(complete_ms) = self.ledger.borrow().complete_ms.filter(|_| !new.is_empty()) else {
+        let positions_ms = self
+            .ledger
+            .borrow()
+            .positions_ms
+            .max(self.ledger.borrow().complete_ms);
+        let Some(positions_ms) = positions_ms.filter(|_| !new.is_empty()) else {
             return;
         };
-        let old = topics_with_records_by(&self.brief, metadata, &new, complete_ms).await;
+        let old = topics_with_records_by(&self.brief, metadata, &new, positions_ms).await;
         let young = &mut self.ledger.borrow_mut().young_topics;
         young.extend(new.into_iter().map(str::to_owned));
         for name in old {
@@ -183,8 +199,12 @@ impl Recorder<'_> {
         }
         self.ledger.borrow_mut().holdup = None;
         let (at_ms, renewals) = (self.now_ms(), self.ledger.borrow().renewals);
-        let mut reading = Box::pin(self.read_positions()).await?;
-        let mut barrier = Box::pin(self.decided_ends(&reading)).await?;
+        let (mut reading, mut barrier) = Box::pin(self.read_with_barrier()).await?;
+        // A late topic may have had positions at `at_ms`. One that is late for the second reading too did
+        // not exist then, so no third is needed.
+        if reading.has_late_topics {
+            (reading, barrier) = Box::pin(self.read_with_barrier()).await?;
+        }
         let latest = Box::pin(self.await_barrier(&reading, &mut barrier)).await;
         let (ledger, published) = (&mut *self.ledger.borrow_mut(), &mut memory.published);
         if ledger.renewals != renewals {
@@ -210,8 +230,8 @@ impl Recorder<'_> {
         let denied = match published.unread.is_empty() {
             true => Ok(()),
             false => Err(MirrorError::Refused(format!(
-                "These groups may not be read, so their positions are older or missing: {}. Allow Describe on them, or \
-                 leave them out with --exclude-groups.",
+                "These groups may not be read, so their committed offsets are older or missing: {}. Allow \
+                 Describe on them, or leave them out with --exclude-groups.",
                 some_of(published.unread.iter().cloned())
             ))),
         };
@@ -221,9 +241,20 @@ impl Recorder<'_> {
                 && (ledger.topics.contains_key(name) || ledger.left_out.contains_key(name))
         });
         ledger.unread_groups.clone_from(&published.unread);
+        ledger.positions_ms = Some(published.at_ms);
         (ledger.complete_ms, ledger.holdup) = (Some(at_ms), None);
         ledger.wants_checkpoint |= !self.has_completed.replace(true);
         Ok(())
+    }
+
+    async fn read_with_barrier(&self) -> MirrorResult<(Reading, Barrier)> {
+        let mut reading = self.read_positions().await?;
+        // The topics that begin during the first wait must be judged before the backup is complete.
+        if self.ledger.borrow().complete_ms.is_none() {
+            self.ledger.borrow_mut().positions_ms = Some(reading.at_ms);
+        }
+        let barrier = Box::pin(self.read_barrier(&mut reading)).await?;
+        Ok((reading, barrier))
     }
 
     /// Returns the last reading that it has made meanwhile.
@@ -253,14 +284,15 @@ impl Recorder<'_> {
     }
 
     /// Finds new groups during a long wait, and logs that have lost records.
-    async fn look_again(&self, barrier: &mut Barrier) -> Option<Reading> {
+    pub(super) async fn look_again(&self, barrier: &mut Barrier) -> Option<Reading> {
         let latest = self.read_positions().await.ok()?;
-        barrier.lower_to(&self.source_ends(&latest).await.unwrap_or_default());
+        barrier.lower_to(&self.source_ends().await.unwrap_or_default());
         Some(latest)
     }
 
     async fn read_positions(&self) -> MirrorResult<Reading> {
         let (mut reading, mut known, mut names) = (Reading::default(), BTreeSet::new(), TopicIds::new());
+        reading.at_ms = self.now_ms();
         for (name, topic) in &self.ledger.borrow().topics {
             reading.topics.insert(
                 name.clone(),
@@ -303,127 +335,6 @@ impl Recorder<'_> {
         match reading.outage.take_if(|_| self.settings.is_single) {
             Some(error) => Err(error),
             None => Ok(reading),
-        }
-    }
-
-    /// Fails unless the reading is of the very topics that the cluster has. Returns their partitions.
-    fn partitions_in(&self, metadata: &Metadata, reading: &Reading) -> MirrorResult<Vec<TopicPartition>> {
-        let (mut ledger, mut names) = (self.ledger.borrow_mut(), Vec::new());
-        let needed_survey = self.needs_survey.replace(true);
-        for (name, found) in self.chosen(metadata) {
-            if let Some(reason) = ledger.left_out.get(name) {
-                refuse!("The configs of {name} cannot be read. {reason}");
-            } else if reading
-                .topic_in(&mut ledger, name)
-                .is_some_and(|it| may_be(found, &it.manifest.id))
-            {
-                names.extend(partitions_of(name, found));
-            } else if !ledger.being_restored.contains(name) || ledger.topics.contains_key(name) {
-                refuse!("{name} is new, and its backup has not begun yet.");
-            }
-        }
-        if let Some(name) = reading
-            .topics
-            .keys()
-            .find(|name| metadata.topic(name).is_err() && ledger.topics.contains_key(*name))
-        {
-            refuse!("The cluster no longer shows {name}.");
-        }
-        self.needs_survey.set(needed_survey);
-        Ok(names)
-    }
-
-    /// Producers can write to a restored topic before the survey sees that its mark is gone.
-    async fn check_still_restored(&self) -> MirrorResult {
-        let names = self.ledger.borrow().being_restored.clone();
-        let names = Vec::from_iter(names.iter().map(String::as_str));
-        let described = configs::describe(&self.brief, &names, &[MARK_KEY]).await;
-        for (name, values) in described.at_source()? {
-            if !values.as_ref().is_ok_and(configs::is_marked) {
-                self.needs_survey.set(true);
-                refuse!("{name} was restored, and its backup has not begun yet.");
-            }
-        }
-        Ok(())
-    }
-
-    async fn source_ends(&self, reading: &Reading) -> MirrorResult<Barrier> {
-        let before = self.brief.metadata(None).await.at_source()?;
-        let names = self.partitions_in(&before, reading)?;
-        self.check_still_restored().await?;
-        confirm_leaders(&self.brief, &self.settings.selection, &before).await?;
-        self.ends_of(&names, reading).await
-    }
-
-    async fn ends_of(&self, names: &[TopicPartition], reading: &Reading) -> MirrorResult<Barrier> {
-        let ends: Offsets = offsets(&self.brief, names, LATEST).await.at_source()?;
-        let after = self.brief.metadata(None).await.at_source()?;
-        for TopicPartition { topic, .. } in names {
-            let found = after.topic(topic).at_source()?;
-            if reading
-                .topic_in(&mut self.ledger.borrow_mut(), topic)
-                .is_some_and(|it| !may_be(found, &it.manifest.id))
-            {
-                refuse!("{topic} was made anew.");
-            }
-        }
-        let with_epoch = |(name, offset)| {
-            after
-                .partition(&name)
-                .map(|it| {
-                    (
-                        name,
-                        LogEnd {
-                            offset,
-                            epoch: it.leader_epoch,
-                        },
-                    )
-                })
-                .at_source()
-        };
-        let ends = ends.into_iter().map(with_epoch).collect::<MirrorResult<_>>()?;
-        Ok(Barrier { ends })
-    }
-
-    async fn decided_ends(&self, reading: &Reading) -> MirrorResult<Barrier> {
-        let (began, mut barrier) = (Instant::now(), self.source_ends(reading).await?);
-        let (mut open, mut last_look) = (Vec::from_iter(barrier.ends.keys().cloned()), began);
-        loop {
-            let stable = self
-                .brief
-                .list_offsets(open.clone(), LATEST, IsolationLevel::ReadCommitted)
-                .await
-                .at_source()?;
-            for name in std::mem::take(&mut open) {
-                open.extend(
-                    (answer_for(&stable, &name).at_source()? < barrier.ends[&name].offset).then_some(name),
-                );
-            }
-            let Some(name) = open.first() else {
-                let is_needed = |name: &TopicPartition| {
-                    reading
-                        .topic_in(&mut self.ledger.borrow_mut(), &name.topic)
-                        .is_some()
-                };
-                let names = Vec::from_iter(
-                    barrier
-                        .ends
-                        .keys()
-                        .filter(|name| barrier.ends[name].offset > 0 && is_needed(name))
-                        .cloned(),
-                );
-                barrier.ends.extend(self.ends_of(&names, reading).await?.ends);
-                return Ok(barrier);
-            };
-            if last_look.elapsed() > self.backup.seconds(LOOK_AGAIN_SECONDS) {
-                self.ledger.borrow_mut().holdup = Some(format!("A transaction is still open in {name}."));
-                Box::pin(self.look_again(&mut barrier)).await;
-                last_look = Instant::now();
-            }
-            if began.elapsed() < self.backup.seconds(TRANSACTION_SECONDS_MAX) {
-                self.last_progress.set(Instant::now());
-            }
-            sleep(self.backup.second / 2).await;
         }
     }
 

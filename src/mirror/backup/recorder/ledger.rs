@@ -35,6 +35,8 @@ pub(super) struct Ledger {
     /// How often a generation has followed another of the same topic.
     pub renewals: u64,
     pub complete_ms: Option<i64>,
+    /// When the published positions were read, or those that wait to be the first.
+    pub positions_ms: Option<i64>,
     pub holdup: Option<String>,
     /// When records were last found to be deleted before they were fetched, and which.
     pub loss: Option<(i64, String)>,
@@ -202,6 +204,11 @@ impl Ledger {
         }
     }
 
+    /// The generation of an earlier topic with that name must end first.
+    pub fn skips_until_restored(&self, name: &str) -> bool {
+        self.being_restored.contains(name) && !self.topics.contains_key(name)
+    }
+
     pub fn is_full(&self) -> bool {
         self.ready_bytes > self.draft_bytes / 100 * READY_PERCENT
     }
@@ -241,7 +248,7 @@ impl Ledger {
         let end = partition.end;
         if offset > end && end > cursor.stored_end.max(partition.start) {
             self.wants_checkpoint = true;
-            refuse!("The source has deleted offset {end}. It goes on after the next checkpoint.");
+            refuse!("The source has deleted offset {end}. The backup continues after the next checkpoint.");
         }
         // What was deleted before the generation began is no loss.
         let is_loss = offset > end && (partition.has_caught_up || end > 0);

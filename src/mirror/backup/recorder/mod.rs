@@ -4,6 +4,7 @@
 //! topics       follows the cluster's topics, leaders and configs
 //! intake       puts what `following/` has fetched into the ledger
 //! completion   reads the positions, and publishes them when all that was written before is fetched
+//! barriers     reads the log ends for which the positions wait
 //! writing      uploads objects and checkpoints, and is the only job that adds to the store
 //! losses       notes what the cluster has lost, and what a restore has brought back
 //! survival     keeps an emptied cluster's ACLs and schemas away from the old one's records
@@ -12,6 +13,7 @@
 //! ledger       what all those share: how far each partition is, and the records that wait (pure)
 //! ```
 
+mod barriers;
 mod completion;
 mod intake;
 mod ledger;

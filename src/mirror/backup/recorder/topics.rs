@@ -197,7 +197,7 @@ impl Recorder<'_> {
             });
         }
         if metadata.brokers.is_empty() {
-            refuse!("The cluster names no broker.");
+            refuse!("The cluster lists no broker.");
         }
         for name in missing {
             self.ledger

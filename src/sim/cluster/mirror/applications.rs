@@ -6,9 +6,11 @@
 //! compacted   keys and tombstones, some of them in transactions
 //! trimmed     has transactions too, and loses its start to retention and to DeleteRecords
 //! changing    gets more partitions and is made anew; its producer has no id
+//! passing-N   only in some runs: each is created, gets a record, and may soon be deleted
 //! ```
 
 use std::cell::Cell;
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 use super::super::invariants::registration;
@@ -45,6 +47,7 @@ pub const CHANGING: Topic = Topic {
     ..INPUT
 };
 pub const TOPICS: [Topic; 5] = [INPUT, OUTPUT, COMPACTED, TRIMMED, CHANGING];
+pub const PASSING_PREFIX: &str = "passing-";
 pub const GROUPS: [&str; 2] = [GROUP, PROCESSOR];
 pub const SEGMENT_BYTES: &str = "600";
 const RETENTION_BYTES: [&str; 3] = ["-1", "300", "1500"];
@@ -84,6 +87,25 @@ impl Applications {
         });
         self.spawn(world, keep_committing);
         self.spawn(world, keep_transacting);
+    }
+
+    /// Two clients create topics one after another. Only the newest `kept_count` stay.
+    pub fn start_passing_topics(&self, world: &World, kept_count: usize) {
+        for _ in 0..2 {
+            self.spawn(world, async move |mut admin, go_on| {
+                let mut kept = VecDeque::new();
+                while go_on.get() {
+                    let name = format!("{PASSING_PREFIX}{}", new_value()).leak();
+                    let topic = Topic { name, ..INPUT };
+                    create(&mut admin, topic).await;
+                    produce_plainly(&mut admin, &topic.partition(0)).await;
+                    kept.push_back(topic);
+                    if kept.len() > kept_count / 2 {
+                        delete(&mut admin, kept.pop_front().unwrap()).await;
+                    }
+                }
+            });
+        }
     }
 
     /// It does nothing once the applications were told to stop.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::super::applications::{GROUPS, OUTPUT};
+use super::super::applications::{GROUPS, OUTPUT, PASSING_PREFIX};
 use super::super::judge::{AHEAD_OF_OUTPUT, LAST_VALUE, LIVES_ON, TWO_BRANCHES};
 use super::super::ledger::{Entry, Kind, Ledger, REPEATED_EPOCHS, visible};
 use super::super::sites::{Output, Sites};
@@ -259,6 +259,19 @@ impl Sites {
         let Some(at_ms) = first_ms.filter(|it| *it <= time.at_ms) else {
             panic!("{group} had not committed {position} by time {number}");
         };
+        // Nobody knows where a group writes, so a topic that was created just before its commit counts too.
+        for name in self
+            .partitions(0)
+            .iter()
+            .filter(|it| it.topic.starts_with(PASSING_PREFIX))
+        {
+            if let Some(last) = last_before(self.judge.ledger(0, name), at_ms) {
+                assert!(
+                    self.stored_log(time, name).is_some_and(|it| it.has_passed(last)),
+                    "the position {position} of {group} in time {number} {AHEAD_OF_OUTPUT} in {name}"
+                );
+            }
+        }
         let source = self.judge.ledger(0, &OUTPUT.partition(0));
         if let Some(output) = last_before(source, at_ms) {
             let log = &time.topics[OUTPUT.name].logs[0];

@@ -1,0 +1,215 @@
+//! Reads the log ends that positions wait for, while topics may be created and deleted.
+//!
+//! `positions/barrier.rs` has the rule. A backup does not follow transactions itself. So it waits until the
+//! source has none open below the barrier, and then reads the ends again, which now lie beyond the markers.
+//!
+//! The survey learns of a new or deleted topic seconds later. A barrier waits for that and does not start
+//! over, because a busy cluster has changed another topic by then.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tokio::time::{Instant, sleep};
+
+use super::Recorder;
+use super::completion::{LOOK_AGAIN_SECONDS, Reading};
+use crate::clusters::confirm_leaders;
+use crate::error::{At, refuse};
+use crate::positions::{Barrier, LogEnd};
+use crate::reading::{answer_for, id_of, may_be, partitions_of, some_offsets};
+use crate::{MirrorResult, configs};
+use kavka_cluster_client::admin::offsets::IsolationLevel;
+use kavka_cluster_client::{Metadata, Topic};
+use kavka_concepts::TopicPartition;
+use kavka_concepts::copy_append::MARK_KEY;
+use kavka_protocol::special_timestamps::LATEST;
+
+/// By default, brokers allow no longer transaction.
+const TRANSACTION_SECONDS_MAX: u32 = 900;
+/// A barrier waits so long for the survey to begin the new topics, and to end the deleted ones.
+const SURVEY_SECONDS: u32 = 15;
+
+/// The topics that a barrier must cover, as the source has listed them after the positions were read.
+type Listing<'m> = BTreeMap<&'m str, &'m Topic>;
+
+fn is_still_shown(later: &Metadata, name: &str, listed: &Topic) -> bool {
+    later.topic(name).is_ok_and(|it| may_be(it, &id_of(listed)))
+}
+
+impl Recorder<'_> {
+    /// Adds to `reading` the topics that it lacks, because any of them may hold the output of a group.
+    pub(super) async fn read_barrier(&self, reading: &mut Reading) -> MirrorResult<Barrier> {
+        let metadata = self.confirmed_metadata().await?;
+        let listing = self.listing(&metadata).await?;
+        let barrier = Box::pin(self.decided_ends(&listing)).await?;
+        Box::pin(self.await_ledger(listing, &barrier, reading)).await?;
+        Ok(barrier)
+    }
+
+    pub(super) async fn source_ends(&self) -> MirrorResult<Barrier> {
+        let metadata = self.confirmed_metadata().await?;
+        self.first_ends(&self.listing(&metadata).await?).await
+    }
+
+    async fn confirmed_metadata(&self) -> MirrorResult<Metadata> {
+        let metadata = self.brief.metadata(None).await.at_source()?;
+        confirm_leaders(&self.brief, &self.settings.selection, &metadata).await?;
+        Ok(metadata)
+    }
+
+    async fn listing<'m>(&self, metadata: &'m Metadata) -> MirrorResult<Listing<'m>> {
+        let mut listing = Listing::from_iter(self.chosen(metadata));
+        listing.retain(|name, _| !self.ledger.borrow().skips_until_restored(name));
+        self.check_permitted(&listing)?;
+        self.check_still_restored().await?;
+        Ok(listing)
+    }
+
+    /// No wait makes up for a missing permission, so the user hears of it at once.
+    fn check_permitted(&self, listing: &Listing<'_>) -> MirrorResult {
+        let (ledger, is_listed) = (self.ledger.borrow(), |name: &str| listing.contains_key(name));
+        if let Some((name, reason)) = ledger.left_out.iter().find(|(name, _)| is_listed(name)) {
+            self.needs_survey.set(true);
+            refuse!("The configs of {name} cannot be read. {reason}");
+        }
+        if let Some((name, _)) = ledger
+            .topics
+            .iter()
+            .find(|(name, it)| it.is_hidden && !is_listed(name))
+        {
+            refuse!("The cluster no longer shows {name}.");
+        }
+        Ok(())
+    }
+
+    /// Producers can write to a restored topic before the survey sees that its mark is gone.
+    async fn check_still_restored(&self) -> MirrorResult {
+        let names = self.ledger.borrow().being_restored.clone();
+        let names = Vec::from_iter(names.iter().map(String::as_str));
+        let described = configs::describe(&self.brief, &names, &[MARK_KEY]).await;
+        for (name, values) in described.at_source()? {
+            if !values.as_ref().is_ok_and(configs::is_marked) {
+                self.needs_survey.set(true);
+                refuse!("{name} was restored, and its backup has not begun yet.");
+            }
+        }
+        Ok(())
+    }
+
+    async fn first_ends(&self, listing: &Listing<'_>) -> MirrorResult<Barrier> {
+        let names = Vec::from_iter(listing.iter().flat_map(|(name, it)| partitions_of(name, it)));
+        self.with_ends_of(names, listing, Barrier::default()).await
+    }
+
+    /// A topic that has meanwhile vanished leaves the barrier. `await_ledger` checks that it was deleted.
+    async fn with_ends_of(
+        &self,
+        names: Vec<TopicPartition>,
+        listing: &Listing<'_>,
+        mut barrier: Barrier,
+    ) -> MirrorResult<Barrier> {
+        let ends = some_offsets(&self.brief, &names, LATEST).await.at_source()?;
+        let after = self.brief.metadata(None).await.at_source()?;
+        let is_there = |name: &TopicPartition| is_still_shown(&after, &name.topic, listing[&*name.topic]);
+        barrier.ends.retain(|name, _| is_there(name));
+        for name in names.into_iter().filter(is_there) {
+            let offset = answer_for(&ends, &name).at_source()?;
+            let epoch = after.partition(&name).at_source()?.leader_epoch;
+            barrier.ends.insert(name, LogEnd { offset, epoch });
+        }
+        Ok(barrier)
+    }
+
+    async fn decided_ends(&self, listing: &Listing<'_>) -> MirrorResult<Barrier> {
+        let (began, mut barrier) = (Instant::now(), self.first_ends(listing).await?);
+        let (mut open, mut last_look) = (Vec::from_iter(barrier.ends.keys().cloned()), began);
+        loop {
+            open.retain(|name| !self.ledger.borrow().skips_until_restored(&name.topic));
+            let stable = self
+                .brief
+                .list_offsets(open.clone(), LATEST, IsolationLevel::ReadCommitted)
+                .await
+                .at_source()?;
+            for name in std::mem::take(&mut open) {
+                open.extend(
+                    (answer_for(&stable, &name).at_source()? < barrier.ends[&name].offset).then_some(name),
+                );
+            }
+            let Some(name) = open.first() else {
+                let written = barrier.ends.iter().filter(|(_, end)| end.offset > 0);
+                let names = written.map(|(name, _)| name.clone()).collect();
+                return self.with_ends_of(names, listing, barrier).await;
+            };
+            if last_look.elapsed() > self.backup.seconds(LOOK_AGAIN_SECONDS) {
+                self.ledger.borrow_mut().holdup = Some(format!("A transaction is still open in {name}."));
+                Box::pin(self.look_again(&mut barrier)).await;
+                last_look = Instant::now();
+            }
+            if began.elapsed() < self.backup.seconds(TRANSACTION_SECONDS_MAX) {
+                self.last_progress.set(Instant::now());
+            }
+            sleep(self.backup.second / 2).await;
+        }
+    }
+
+    /// Waits until each topic of the listing or of the reading is either being copied or known to be deleted.
+    async fn await_ledger(
+        &self,
+        listing: Listing<'_>,
+        barrier: &Barrier,
+        reading: &mut Reading,
+    ) -> MirrorResult {
+        let (began, mut deleted) = (Instant::now(), BTreeSet::new());
+        while let Err(error) = self.match_ledger(&listing, &deleted, barrier, reading) {
+            self.check_permitted(&listing)?;
+            if began.elapsed() > self.backup.seconds(SURVEY_SECONDS) {
+                return Err(error);
+            }
+            self.needs_survey.set(true);
+            // The survey never sees a topic that is deleted right after it was listed.
+            if began.elapsed() > self.backup.seconds(2)
+                && let Ok(later) = self.confirmed_metadata().await
+            {
+                deleted = listing.keys().copied().collect();
+                deleted.retain(|name| !is_still_shown(&later, name, listing[name]));
+            }
+            sleep(self.backup.second).await;
+        }
+        Ok(())
+    }
+
+    /// Adds the listed topics that have begun to `reading`, and fails if the survey has more to do.
+    fn match_ledger(
+        &self,
+        listing: &Listing<'_>,
+        deleted: &BTreeSet<&str>,
+        barrier: &Barrier,
+        reading: &mut Reading,
+    ) -> MirrorResult {
+        let ledger = &mut *self.ledger.borrow_mut();
+        for name in reading.topic_names() {
+            let listed = listing.get(name).filter(|_| barrier.has_topic(name));
+            if let Some(topic) = reading.topic_in(ledger, name)
+                && !listed.is_some_and(|it| may_be(it, &topic.manifest.id))
+            {
+                refuse!("The cluster no longer shows {name}.");
+            }
+        }
+        for (name, listed) in listing {
+            if reading.topic_in(ledger, name).is_some() || ledger.skips_until_restored(name) {
+                continue;
+            }
+            match ledger.topics.get(*name) {
+                Some(topic) if may_be(listed, &topic.manifest.id) => {
+                    let is_whole = topic.end.is_none() && topic.cursors.len() >= listed.partitions.len();
+                    if !is_whole || !barrier.has_topic(name) {
+                        refuse!("{name} has changed while its end offsets were read.");
+                    }
+                    reading.add_late_topic(name, topic.generation);
+                }
+                _ if deleted.contains(name) => {}
+                _ => refuse!("{name} is new, and its backup has not begun yet."),
+            }
+        }
+        Ok(())
+    }
+}
