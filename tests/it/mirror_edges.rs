@@ -76,7 +76,7 @@ fn revoked_acl_is_named_and_holds_up_no_topic_unless_acls_were_asked_for() {
     change(&source, "remove", "topic", "app@orders");
     change(&node, "add", "topic", "guest@o+");
     let extra = [
-        "rights on TOPIC orders that the source has revoked",
+        "permissions on TOPIC orders that the source has revoked",
         "does not delete them: TOPIC o*.",
     ];
     mirror.expect("verify", 0, &extra);
