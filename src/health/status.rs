@@ -26,7 +26,7 @@ fn flags(command: Command) -> Command {
         "patience",
         "SECONDS",
         "How long a transaction, a reassignment, an upload to tiered storage or a stuck consumer may take \
-         before it is reported. A transaction that writes nothing is reported after a fifth of this time. \
+         before it is reported. A transaction that stops writing is reported after a fifth of this time. \
          The default is 300.",
     );
     command
