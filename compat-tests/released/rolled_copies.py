@@ -23,7 +23,9 @@ class RolledCopies:
     @contextlib.contextmanager
     def running(self, kind: Kind) -> Iterator[None]:
         self._use(kind)
-        with self._mirror.copying(), self._backup.running(self._source, "--interval", "5s"):
+        # A backup of 0.2.0 does not become complete while topics that it has chosen keep being created.
+        choice = [] if kind is KAVKA else ["--exclude-topics", "created-.*"]
+        with self._mirror.copying(), self._backup.running(self._source, "--interval", "5s", *choice):
             yield
 
     def _records(self, side: Side) -> dict[str, object]:
