@@ -19,7 +19,8 @@ OMITTED = {
 
 INTRODUCTION = f"""# Benchmark results
 
-`scripts/bench --publish` writes this page. [Performance](../../docs/reference/broker/performance.md) explains the method.
+`scripts/bench --publish` writes this page.
+[Performance](../../docs/reference/broker/performance.md) explains the method.
 {LEGEND} "limit" is the bare program, which only moves the bytes.
 """
 

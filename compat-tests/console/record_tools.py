@@ -144,7 +144,9 @@ def commands_of_the_manual_work(shop: Shop) -> None:
         if [ "$1" = console-consumer ]; then set -- "$@" --max-messages 1; fi
         "$PROGRAM" "$@" --bootstrap-server "$BROKERS"
     }"""
-    blocks = re.findall(r"```sh\n(.*?)```", (servers.ROOT / "docs/reference/tools/records.md").read_text(), re.DOTALL)
+    blocks = re.findall(
+        r"```sh\n(.*?)```", (servers.ROOT / "docs/reference/tools/records.md").read_text(), re.DOTALL
+    )
     places = {"PROGRAM": str(servers.kavka_binary()), "BROKERS": shop.cluster.bootstrap}
     printed = subprocess.check_output(
         ["bash", "-euo", "pipefail", "-c", "\n".join([kavka, *blocks])],
