@@ -45,9 +45,18 @@ impl Recorder<'_> {
         Ok(barrier)
     }
 
+    /// It leaves out a recreated topic, whose ends say nothing about the one that is being copied.
     pub(super) async fn source_ends(&self) -> MirrorResult<Barrier> {
         let metadata = self.confirmed_metadata().await?;
-        self.first_ends(&self.listing(&metadata).await?).await
+        let mut listing = self.listing(&metadata).await?;
+        listing.retain(|name, listed| {
+            let ledger = self.ledger.borrow();
+            ledger
+                .topics
+                .get(*name)
+                .is_some_and(|it| may_be(listed, &it.manifest.id))
+        });
+        self.first_ends(&listing).await
     }
 
     async fn confirmed_metadata(&self) -> MirrorResult<Metadata> {
@@ -123,16 +132,23 @@ impl Recorder<'_> {
         let (began, mut barrier) = (Instant::now(), self.first_ends(listing).await?);
         let (mut open, mut last_look) = (Vec::from_iter(barrier.ends.keys().cloned()), began);
         loop {
+            let round_began = Instant::now();
             open.retain(|name| !self.ledger.borrow().skips_until_restored(&name.topic));
             let stable = self
                 .brief
                 .list_offsets(open.clone(), LATEST, IsolationLevel::ReadCommitted)
                 .await
                 .at_source()?;
+            // The cause of an error may be that its topic was deleted.
+            if stable.values().any(Result::is_err) {
+                barrier = self.with_ends_of(Vec::new(), listing, barrier).await?;
+            }
             for name in std::mem::take(&mut open) {
-                open.extend(
-                    (answer_for(&stable, &name).at_source()? < barrier.ends[&name].offset).then_some(name),
-                );
+                if let Some(end) = barrier.ends.get(&name)
+                    && answer_for(&stable, &name).at_source()? < end.offset
+                {
+                    open.push(name);
+                }
             }
             let Some(name) = open.first() else {
                 let written = barrier.ends.iter().filter(|(_, end)| end.offset > 0);
@@ -144,10 +160,12 @@ impl Recorder<'_> {
                 Box::pin(self.look_again(&mut barrier)).await;
                 last_look = Instant::now();
             }
-            if began.elapsed() < self.backup.seconds(TRANSACTION_SECONDS_MAX) {
-                self.last_progress.set(Instant::now());
-            }
             sleep(self.backup.second / 2).await;
+            // This wait costs a single backup no patience. But it is no progress, since a later step may fail.
+            if began.elapsed() < self.backup.seconds(TRANSACTION_SECONDS_MAX) {
+                let excused = self.last_progress.get() + round_began.elapsed();
+                self.last_progress.set(excused.min(Instant::now()));
+            }
         }
     }
 
@@ -161,7 +179,13 @@ impl Recorder<'_> {
         let (began, mut deleted) = (Instant::now(), BTreeSet::new());
         while let Err(error) = self.match_ledger(&listing, &deleted, barrier, reading) {
             self.check_permitted(&listing)?;
-            if began.elapsed() > self.backup.seconds(SURVEY_SECONDS) {
+            // A deleted topic leaves the ledger with the next checkpoint, for which a slow store takes long.
+            let is_ending = |name| {
+                let ledger = &mut *self.ledger.borrow_mut();
+                reading.topic_in(ledger, name).is_some_and(|it| it.end.is_some())
+            };
+            if began.elapsed() > self.backup.seconds(SURVEY_SECONDS) && !reading.topic_names().any(is_ending)
+            {
                 return Err(error);
             }
             self.needs_survey.set(true);

@@ -236,10 +236,11 @@ impl Recorder<'_> {
             ))),
         };
         self.jobs.note(READING_GROUPS, denied);
-        ledger.young_topics.retain(|name| {
-            !published.topics.contains_key(name)
-                && (ledger.topics.contains_key(name) || ledger.left_out.contains_key(name))
-        });
+        for name in published.topic_names() {
+            if published.topic_in(ledger, name).is_some() {
+                ledger.young_topics.remove(name);
+            }
+        }
         ledger.unread_groups.clone_from(&published.unread);
         ledger.positions_ms = Some(published.at_ms);
         (ledger.complete_ms, ledger.holdup) = (Some(at_ms), None);

@@ -209,6 +209,14 @@ impl Ledger {
         self.being_restored.contains(name) && !self.topics.contains_key(name)
     }
 
+    /// Forgets the topics that have vanished before their backup began.
+    pub fn forget_unlisted(&mut self, is_listed: impl Fn(&str) -> bool) {
+        self.left_out.retain(|name, _| is_listed(name));
+        self.being_restored.retain(|name| is_listed(name));
+        self.young_topics
+            .retain(|name| is_listed(name) || self.topics.contains_key(name));
+    }
+
     pub fn is_full(&self) -> bool {
         self.ready_bytes > self.draft_bytes / 100 * READY_PERCENT
     }

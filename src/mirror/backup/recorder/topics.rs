@@ -68,12 +68,7 @@ impl Recorder<'_> {
         self.jobs.note(CHOOSING, error.map_or(Ok(()), Err));
         self.ledger
             .borrow_mut()
-            .left_out
-            .retain(|name, _| metadata.topic(name).is_ok());
-        self.ledger
-            .borrow_mut()
-            .being_restored
-            .retain(|name| metadata.topic(name).is_ok());
+            .forget_unlisted(|name| metadata.topic(name).is_ok());
         if is_older(memory.last_full_pass, 25 + names.len() as u32 / 100) {
             memory.last_full_pass = Some(Instant::now());
         } else {
@@ -282,7 +277,7 @@ impl Recorder<'_> {
             Err(MirrorError::Source(error))
                 if error.code() == ErrorCode::UnknownTopicOrPartition
                     && !was_left_out
-                    && self.has_completed.get() =>
+                    && (self.has_completed.get() || ledger.young_topics.contains(&name)) =>
             {
                 self.needs_survey.set(true)
             }
