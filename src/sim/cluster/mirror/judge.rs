@@ -305,6 +305,7 @@ impl Judge {
             topic == COMPACTED.name
                 && (self.has_rate_limit
                     || self.has_first_copy_from_two_leaders(link)
+                    || (says("delete.retention.ms=800,") && self.has_first_copy_worked_for(link, 400))
                     || now_ms() < self.disturbed_until_ms + AFTERMATH_MS)
         } else if says("has deleted offsets") {
             ledgers(source_id).any(|it| it.deleted_below > 0)
@@ -313,6 +314,16 @@ impl Judge {
             let own_id = self.sites[link.to].topic_ids.get(topic).copied();
             says(" here") && (self.has_left_records || has_lost(own_id) || has_lost(source_id))
         }
+    }
+
+    /// Even without faults, a long log can take more than half of its `delete.retention.ms`, and the mirror
+    /// must stop then. A copy that has stood still has no such excuse.
+    fn has_first_copy_worked_for(&self, link: Link, duration_ms: i64) -> bool {
+        let copy = &self.sites[link.to];
+        let last = self.ledger(link.to, &COMPACTED.partition(0)).newest().next();
+        !self.caught_up.contains(&copy.topic_ids[COMPACTED.name])
+            && now_ms() - copy.created_ms[COMPACTED.name] >= duration_ms
+            && last.is_some_and(|it| now_ms() - it.written_ms < duration_ms / 4)
     }
 
     /// Each replica cleans by itself, so the second may have dropped the tombstone of a value from the first.
