@@ -286,7 +286,7 @@ impl Copier<'_> {
                     Phase::Stopped { .. } => ("stopped", "Copy it again, or name it in topics.exclude."),
                     Phase::Promoted { .. } if passed.barrier.is_unreachable(name) => (
                         "was promoted",
-                        "If that was a drill, copy it again. If it is in use here, name it in topics.exclude.",
+                        "If that was a drill, copy it again. If it is in use, name it in topics.exclude.",
                     ),
                     _ => continue,
                 };

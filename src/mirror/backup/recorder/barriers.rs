@@ -161,7 +161,8 @@ impl Recorder<'_> {
                 last_look = Instant::now();
             }
             sleep(self.backup.second / 2).await;
-            // This wait costs a single backup no patience. But it is no progress, since a later step may fail.
+            // This wait does not count against a single backup's time limit. It must not reset that limit
+            // either, or a backup whose next step always fails would never end.
             if began.elapsed() < self.backup.seconds(TRANSACTION_SECONDS_MAX) {
                 let excused = self.last_progress.get() + round_began.elapsed();
                 self.last_progress.set(excused.min(Instant::now()));

@@ -160,12 +160,7 @@ impl Recorder<'_> {
                 .is_none_or(|it| it.manifest.first_bytes.is_none())
         };
         let new = Vec::from_iter(names.iter().copied().filter(is_new));
-        let positions_ms = self
-            .ledger
-            .borrow()
-            .positions_ms
-            .max(self.ledger.borrow().complete_ms);
-        let Some(positions_ms) = positions_ms.filter(|_| !new.is_empty()) else {
+        let Some(positions_ms) = self.ledger.borrow().positions_ms.filter(|_| !new.is_empty()) else {
             return;
         };
         let old = topics_with_records_by(&self.brief, metadata, &new, positions_ms).await;

@@ -102,6 +102,7 @@ impl<'a> Writer<'a> {
             ));
         }
         recorder.ledger.borrow_mut().complete_ms = newest.complete_ms;
+        recorder.ledger.borrow_mut().positions_ms = newest.complete_ms;
         recorder.ledger.borrow_mut().end_again(&catalog.endings);
         recorder.oldest.set(newest.oldest);
         recorder.newest.replace(Some(newest));

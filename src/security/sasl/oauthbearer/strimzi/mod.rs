@@ -37,8 +37,8 @@ pub(super) enum StrimziRefusal {
     #[error("its claim {0} is {1:.200}, which does not satisfy oauth.{2}")]
     Claim(&'static str, String, &'static str),
     #[error(
-        "it lacks the claim with the user name. That is oauth.username.claim, or sub if neither that option nor \
-         a prefix is set"
+        "it lacks the claim with the user name. That is oauth.username.claim, or sub if neither that option \
+         nor a prefix is set"
     )]
     NoName,
     #[error("its header is invalid")]
