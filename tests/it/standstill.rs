@@ -215,7 +215,7 @@ fn partitions_of_a_broker_that_only_turns_the_tool_away_are_not_offline() {
     cluster.create_topic("orders", &[&[2]], &[]);
     cluster.produce("orders", 0, "first");
     let mut producer = cluster.client(2);
-    let _leaked = [(); 20].map(|()| TcpStream::connect(cluster.node(2).address()).unwrap());
+    let leaked = [(); 20].map(|()| TcpStream::connect(cluster.node(2).address()).unwrap());
     let operator = Operator::at(cluster.node(1)).with_flags("--timeout 1");
     operator.waits_for("a silent broker alone", |_, document| {
         assert!(!document.to_string().contains("Nobody can"), "{document:#}");
@@ -223,6 +223,8 @@ fn partitions_of_a_broker_that_only_turns_the_tool_away_are_not_offline() {
         (kinds.contains(&"broker_silent") && !kinds.contains(&"offline")).then_some(())
     });
     produce_at(&mut producer, "orders", topic::now_ms(), 1);
+    drop(leaked);
+    operator.sees("failed_connections", "Close unused connections of that host");
 }
 
 #[test]
