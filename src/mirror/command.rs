@@ -55,6 +55,14 @@ fn accept_loss_flag() -> Arg {
     )
 }
 
+fn wait_flag() -> Arg {
+    value(
+        "wait",
+        "SECONDS",
+        "How long to wait for the source's clients to stop and the copy to catch up. The default is 60.",
+    )
+}
+
 fn flags(command: Command) -> Command {
     let file = Arg::new("file")
         .value_name("FILE")
@@ -100,13 +108,7 @@ fn flags(command: Command) -> Command {
                     "force",
                     "Fails over without asking the source. What is not copied yet will be missing.",
                 ),
-                value(
-                    "wait",
-                    "SECONDS",
-                    "How long to wait for the source's clients to stop and the copy to catch up. The \
-                     default is 60.",
-                )
-                .conflicts_with("force"),
+                wait_flag().conflicts_with("force"),
                 accept_loss_flag(),
                 reverse_flag(),
             ]),

@@ -68,6 +68,14 @@ pub(super) fn findings(case: &Case<'_>, known: &[Finding]) -> Vec<Finding> {
     )
 }
 
+fn remedy_for_connections(reason: &str) -> &'static str {
+    if reason.ends_with("max.connections.per.ip") {
+        "Close unused connections of that host, or raise max.connections.per.ip."
+    } else {
+        "Fix that cause, either in the client at that address or in the listener's settings."
+    }
+}
+
 fn finding(case: &Case<'_>, refusal: &Refusal, sum: &Sum<'_>) -> Finding {
     let Example {
         client_id,
@@ -133,11 +141,7 @@ fn finding(case: &Case<'_>, refusal: &Refusal, sum: &Sum<'_>) -> Finding {
                 name(listener)
             );
             let effect = format!("{count}. The latest came from {address}.");
-            let remedy = if reason.ends_with("max.connections.per.ip") {
-                "Close unused connections of that host, or raise max.connections.per.ip."
-            } else {
-                "Fix that cause, either in the client at that address or in the listener's settings."
-            };
+            let remedy = remedy_for_connections(reason);
             let finding = Finding::new(Kind::FailedConnections, Level::Advice, title, effect).step(remedy);
             with_other_brokers(case, finding, &sum.nodes)
         }

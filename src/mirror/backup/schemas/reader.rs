@@ -122,6 +122,17 @@ async fn last_document(backup: &Backup) -> MirrorResult<Schemas> {
     Ok(Schemas::default())
 }
 
+async fn warn_of_unread_registry(backup: &Backup, settings: &Recording) {
+    if let Ok(Ok(found)) = timeout(backup.seconds(5), settings.source.metadata(None)).await
+        && found.topic("_schemas").is_ok()
+    {
+        backup.say(
+            "Warning: A schema registry is in use, but its schemas are left out. Give its URL with \
+             --schema-registry.",
+        );
+    }
+}
+
 impl SchemaReader {
     /// Returns the encoded document, or `None` without a registry.
     pub async fn read(
@@ -131,14 +142,8 @@ impl SchemaReader {
         catalog: &Catalog,
     ) -> MirrorResult<Option<String>> {
         let Some(registry) = &settings.registry else {
-            if !std::mem::replace(&mut self.has_begun, true)
-                && let Ok(Ok(found)) = timeout(backup.seconds(5), settings.source.metadata(None)).await
-                && found.topic("_schemas").is_ok()
-            {
-                backup.say(
-                    "Warning: A schema registry is in use, but its schemas are left out. Give its URL with \
-                     --schema-registry.",
-                );
+            if !std::mem::replace(&mut self.has_begun, true) {
+                warn_of_unread_registry(backup, settings).await;
             }
             return Ok(None);
         };
