@@ -191,6 +191,9 @@ pub struct Report {
     /// What the copy lacks or may lack, although nothing has failed.
     #[serde(default)]
     pub notes: Vec<String>,
+    /// How many topics the mirror should have here. If it has fewer, the copier has yet to replace a copy.
+    #[serde(default)]
+    pub expected_copies: usize,
 }
 
 impl Report {

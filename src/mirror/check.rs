@@ -8,13 +8,13 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
-use crate::clusters::confirm_leaders;
 use crate::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate};
 use crate::configs::{COPIED_KEYS, TOPICS_AT_ONCE, TopicConfigs, Values, is_refusal};
 use crate::cut_over::reversal::{Relation, relation};
 use crate::error::{At, refuse};
 use crate::fitness::sizes_on_disk;
 use crate::positions::{self, Group, TopicIds};
+use crate::reading::confirmation::confirmed_metadata;
 use crate::reading::session::fetch_alone;
 use crate::reading::{Place, answer_for, partitions_of};
 use crate::survey::{Survey, spans};
@@ -86,7 +86,7 @@ impl Mirror {
             self.check_rights(&mut remarks).await?;
             remarks
                 .judgement
-                .obstacles(Part::Groups, self.disagreement_on_leaders().await?);
+                .obstacles(Part::Groups, self.disagreement_on_leaders().await);
             remarks
                 .judgement
                 .merge(Box::pin(self.judge_copy_so_far(&survey)).await?);
@@ -203,18 +203,17 @@ impl Mirror {
         Ok(judgement)
     }
 
-    async fn disagreement_on_leaders(&self) -> MirrorResult<Option<String>> {
+    async fn disagreement_on_leaders(&self) -> Option<String> {
         let deadline = Instant::now() + self.seconds(DISAGREEMENT_SECONDS);
         loop {
-            let source = self.source.metadata(None).await.at_source()?;
-            let error = match confirm_leaders(&self.source, &self.settings.selection, &source).await {
-                Err(MirrorError::Source(error)) if error.code() == ErrorCode::LeaderNotAvailable => error,
-                _ => return Ok(None),
+            let error = match confirmed_metadata(&self.source, &self.settings.selection).await {
+                Err(error) if error.code() == ErrorCode::LeaderNotAvailable => error,
+                _ => return None,
             };
             if Instant::now() >= deadline {
-                return Ok(Some(format!(
+                return Some(format!(
                     "At the source: {error} While that lasts, no group offsets are copied, and only --force promotes."
-                )));
+                ));
             }
             sleep(self.settings.second).await;
         }

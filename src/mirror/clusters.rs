@@ -3,21 +3,18 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::{LocalBoxFuture, join, join_all};
-use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::destination::{Failures, first_of};
 use crate::error::{At, refuse};
 use crate::positions::Outputs;
-use crate::settings::Selection;
-use crate::{Mirror, MirrorError, MirrorResult, Patterns, SIDE_BY_SIDE};
+use crate::{Mirror, MirrorError, MirrorResult, Patterns};
 use kavka_cluster_client::admin::copies::CopySupport;
 use kavka_cluster_client::mirror_state::{
     Change, GroupEntry, PartitionEntry, RetentionEntry, STATE_TOPIC, State, TopicEntry, of_topic,
     read_changes,
 };
-use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Partition, Route};
+use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Route};
 use kavka_protocol::ErrorCode;
-use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 use kavka_protocol::messages::MetadataRequest;
 use kavka_shell::units::listed;
 
@@ -42,49 +39,6 @@ pub(crate) fn removal_of_parts(state: &State, id: &str) -> Vec<Change> {
         .get(id)
         .map(|_| Change::remove::<RetentionEntry>(id));
     partitions.chain(groups).chain(retention).collect()
-}
-
-/// False if one of two brokers may have missed an election.
-///
-/// With some vendors, any broker serves any partition, and the leader in an answer only spreads the load.
-/// Kafka never has two leaders in one epoch. Without epochs, its former leader is still among the replicas.
-fn views_agree(one: &Partition, other: &Partition) -> bool {
-    let share_replicas = one.replicas.iter().any(|it| other.replicas.contains(it));
-    let had_no_election =
-        one.leader_epoch == other.leader_epoch && (one.leader_epoch >= 0 || !share_replicas);
-    one.leader == other.leader || (one.leader.is_some() && other.leader.is_some() && had_no_election)
-}
-
-/// Fails unless three brokers of the source know the leaders that `source` names. One that is cut off
-/// from its controller still answers after it was deposed, with log ends that are too low.
-pub(crate) async fn confirm_leaders(
-    cluster: &Cluster,
-    selection: &Selection,
-    source: &Metadata,
-) -> MirrorResult {
-    let leaders = |view: &Metadata| {
-        let topics = view
-            .known_topics()
-            .filter(|(name, _)| *name == GROUP_METADATA_TOPIC || selection.has_topic(name));
-        Vec::from_iter(topics.flat_map(|(_, topic)| topic.partitions.iter().map(|it| (topic.id, it.clone()))))
-    };
-    let expected = leaders(source);
-    // Asking all would cost a large cluster its whole metadata for each broker, every few seconds.
-    let checks = stream::iter(fastrand::choose_multiple(&source.brokers, 3)).map(async |broker| {
-        let view = cluster.only_at(broker.address.clone()).metadata(None).await?;
-        let found = leaders(&view);
-        let mut pairs = found.iter().zip(&expected);
-        if found.len() == expected.len()
-            && pairs.all(|(one, other)| one.0 == other.0 && views_agree(&one.1, &other.1))
-        {
-            return Ok(());
-        }
-        let text = format!("Broker {} knows other leaders than the rest.", broker.id);
-        Err(ClusterError::api(ErrorCode::LeaderNotAvailable, text))
-    });
-    Box::pin(checks.buffer_unordered(SIDE_BY_SIDE).try_collect())
-        .await
-        .at_source()
 }
 
 /// Brings up to date the state that the source has as the destination of other mirrors.
@@ -246,33 +200,5 @@ impl Mirror {
                 .collect())
         };
         self.store.update(&remove).await
-    }
-}
-
-#[cfg(test)]
-mod clusters_test {
-    use super::*;
-
-    #[test]
-    fn leaders_may_differ_by_broker_unless_there_was_an_election() {
-        let view = |leader, leader_epoch, replicas: &[i32]| Partition {
-            index: 0,
-            leader,
-            leader_epoch,
-            replicas: replicas.to_vec(),
-            isr: Vec::new(),
-            offline_replicas: Vec::new(),
-        };
-        assert!(views_agree(
-            &view(Some(1), 0, &[1, 2]),
-            &view(Some(2), 0, &[1, 2])
-        ));
-        assert!(views_agree(&view(Some(1), -1, &[1]), &view(Some(2), -1, &[2])));
-        assert!(!views_agree(&view(Some(1), 0, &[1]), &view(Some(2), 1, &[2])));
-        assert!(!views_agree(
-            &view(Some(1), -1, &[1, 2]),
-            &view(Some(2), -1, &[1, 2])
-        ));
-        assert!(!views_agree(&view(Some(1), 0, &[1]), &view(None, 0, &[1])));
     }
 }

@@ -35,6 +35,16 @@ impl MirrorError {
         ];
         matches!(self, Self::Source(it) | Self::Destination(it) if codes.contains(&it.code()))
     }
+
+    /// True if the topic was deleted at the source, or is so new that the broker has not heard of it.
+    pub(crate) fn is_unknown_topic(&self) -> bool {
+        let codes = [
+            ErrorCode::UnknownTopicOrPartition,
+            ErrorCode::UnknownTopicId,
+            ErrorCode::InconsistentTopicId,
+        ];
+        matches!(self, Self::Source(it) if codes.contains(&it.code()))
+    }
 }
 
 /// Says which cluster an error comes from.

@@ -7,10 +7,10 @@ use tokio::time::Instant;
 use super::Copier;
 use super::topics::copied_ends;
 use crate::MirrorResult;
-use crate::clusters::confirm_leaders;
 use crate::error::At;
-use crate::positions::{Barrier, Holdup, LogEnd, Outputs, Reached, TopicIds, topics_with_records_by};
-use crate::reading::{about, answer_for, may_be, partitions_of, some_offsets};
+use crate::positions::{Age, Barrier, Holdup, LogEnd, Outputs, Reached, TopicIds, ages_at};
+use crate::reading::confirmation::confirmed_metadata;
+use crate::reading::{answer_for, is_still_shown, may_be, partitions_of, some_offsets};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::{Phase, State, TopicEntry};
 use kavka_concepts::TopicPartition;
@@ -29,6 +29,23 @@ fn is_deleted(named: &Metadata, topic: &str, entry: &TopicEntry) -> bool {
         Ok(found) => !may_be(found, &entry.source_id),
         Err(error) => error.code() == ErrorCode::UnknownTopicOrPartition,
     }
+}
+
+fn is_source_gone(entry: &TopicEntry) -> bool {
+    matches!(
+        entry.phase,
+        Phase::Stopped {
+            is_source_gone: true,
+            ..
+        }
+    )
+}
+
+fn maybe_old<'t>(ages: &BTreeMap<&'t str, Age>) -> Vec<&'t str> {
+    ages.keys()
+        .copied()
+        .filter(|name| ages[name] >= Age::Unreadable)
+        .collect()
 }
 
 impl Copier<'_> {
@@ -73,14 +90,7 @@ impl Copier<'_> {
     pub(super) async fn store_caught_up(&self, caught_up: &CaughtUp) -> MirrorResult {
         let (mirror, mut changes) = (self.mirror, Vec::new());
         for (name, entry) in mirror.state().topics_of(&mirror.settings.name) {
-            let is_source_gone = matches!(
-                entry.phase,
-                Phase::Stopped {
-                    is_source_gone: true,
-                    ..
-                }
-            );
-            if is_source_gone && caught_up.contains_key(name) && !entry.had_caught_up {
+            if is_source_gone(entry) && caught_up.contains_key(name) && !entry.had_caught_up {
                 let new = TopicEntry {
                     had_caught_up: true,
                     ..entry.clone()
@@ -98,14 +108,24 @@ impl Copier<'_> {
     }
 
     /// Stores which of these new topics have records that the safe positions have not waited for.
-    pub(super) async fn note_older_records(&self, topics: &[&str], source: &Metadata) -> MirrorResult {
+    /// Returns the topics without the absent ones, which are left to the next look.
+    pub(super) async fn note_older_records<'t>(
+        &self,
+        topics: &[&'t str],
+        source: &Metadata,
+    ) -> MirrorResult<Vec<&'t str>> {
         let (mirror, name) = (self.mirror, &self.mirror.settings.name);
         let safe_ms = Outputs::of(&mirror.state(), name).safe_ms();
-        let old = match safe_ms {
-            Some(at_ms) => topics_with_records_by(&mirror.brief(&mirror.source), source, topics, at_ms).await,
-            None => Vec::new(),
+        let ages = match safe_ms {
+            Some(at_ms) => ages_at(&mirror.brief(&mirror.source), source, topics, at_ms).await,
+            None => BTreeMap::new(),
         };
-        self.note_uncovered(&old).await
+        self.note_uncovered(&maybe_old(&ages)).await?;
+        Ok(topics
+            .iter()
+            .copied()
+            .filter(|name| ages.get(name) != Some(&Age::Absent))
+            .collect())
     }
 
     /// The same for topics that are left out. The safe positions stand still for one that is younger than
@@ -121,7 +141,8 @@ impl Copier<'_> {
         let (shown, mut old): (Vec<&str>, Vec<&str>) = names.partition(|name| source.topic(name).is_ok());
         let safe_ms = Outputs::of(&mirror.state(), &mirror.settings.name).safe_ms();
         let at_ms = safe_ms.unwrap_or(mirror.clock.now_ms());
-        old.extend(topics_with_records_by(&mirror.brief(&mirror.source), source, &shown, at_ms).await);
+        let ages = ages_at(&mirror.brief(&mirror.source), source, &shown, at_ms).await;
+        old.extend(maybe_old(&ages));
         self.note_uncovered(&old).await
     }
 
@@ -162,7 +183,7 @@ impl Copier<'_> {
         &self,
         caught_up: &CaughtUp,
     ) -> MirrorResult<(Barrier, BTreeSet<String>)> {
-        let source = self.mirror.source.metadata(None).await.at_source()?;
+        let source = self.confirmed_metadata().await?;
         let mut barrier = self.read_ends(&source, caught_up).await?;
         for name in self.outgrown_copies(&source).await? {
             barrier
@@ -175,6 +196,15 @@ impl Copier<'_> {
         let mut listed = BTreeSet::from_iter(left_out.into_keys());
         listed.extend(source.known_topics().map(|(name, _)| name.to_owned()));
         Ok((barrier, listed))
+    }
+
+    pub(super) async fn confirmed_metadata(&self) -> MirrorResult<Metadata> {
+        Box::pin(confirmed_metadata(
+            &self.mirror.source,
+            &self.mirror.settings.selection,
+        ))
+        .await
+        .at_source()
     }
 
     /// The promoted partitions of which the source may have more than the copy, as during a drill.
@@ -199,7 +229,6 @@ impl Copier<'_> {
     /// Topics that the mirror has yet to begin count too, and so do those that the source no longer lists.
     async fn read_ends(&self, before: &Metadata, caught_up: &CaughtUp) -> MirrorResult<Barrier> {
         let mirror = self.mirror;
-        confirm_leaders(&mirror.source, &mirror.settings.selection, before).await?;
         let is_chosen = |name: &str| {
             mirror.settings.has_topic(name)
                 && match mirror.state().topics.get(name) {
@@ -212,11 +241,16 @@ impl Copier<'_> {
         let chosen = before
             .known_topics()
             .filter(|(name, it)| is_chosen(name) && !it.is_internal);
-        let names = Vec::from_iter(chosen.flat_map(|(name, it)| partitions_of(name, it)));
+        let chosen = BTreeMap::from_iter(chosen);
+        let names = Vec::from_iter(chosen.iter().flat_map(|(name, it)| partitions_of(name, it)));
         let ends = some_offsets(&mirror.brief(&mirror.source), &names, LATEST)
             .await
             .at_source()?;
-        let after = mirror.source.metadata(None).await.at_source()?;
+        let mut after = mirror.source.metadata(None).await.at_source()?;
+        // A topic that has vanished leaves the barrier, so the word of one broker is not enough.
+        if !chosen.iter().all(|(name, it)| is_still_shown(&after, name, it)) {
+            after = self.confirmed_metadata().await?;
+        }
         let mut lost = mirror.state().topics.clone();
         lost.retain(|name, entry| {
             let is_shown = |view: &Metadata| view.topic(name).is_ok_and(|it| may_be(it, &entry.source_id));
@@ -225,13 +259,15 @@ impl Copier<'_> {
             is_chosen(name) && !goes_on
         });
         let (mut barrier, mut written) = (Barrier::default(), BTreeSet::new());
-        for (name, end) in ends {
-            if !lost.contains_key(&*name.topic) {
-                let offset = end.map_err(|error| about(&name, &error)).at_source()?;
+        for name in names {
+            let (listed, end) = (chosen[&*name.topic], answer_for(&ends, &name));
+            if let Some(entry) = lost.get(&*name.topic) {
+                let is_other_topic = !may_be(listed, &entry.source_id);
+                written.extend((is_other_topic && end != Ok(0)).then_some(name.topic));
+            } else if is_still_shown(&after, &name.topic, listed) {
+                let offset = end.at_source()?;
                 let epoch = after.partition(&name).at_source()?.leader_epoch;
                 barrier.ends.insert(name, LogEnd { offset, epoch });
-            } else if end != Ok(0) {
-                written.insert(name.topic);
             }
         }
         if lost.is_empty() {
@@ -240,11 +276,12 @@ impl Copier<'_> {
         let names = Vec::from_iter(lost.keys().map(String::as_str));
         let named = mirror.source.metadata(Some(&names)).await.at_source()?;
         for (name, entry) in &lost {
-            // Say that `scratch` was copied to its end and then deleted. It lacks no output until somebody
-            // creates it again and writes to it.
-            let was_copied =
-                entry.had_caught_up || (entry.phase == Phase::Copying && caught_up.contains_key(name));
-            if !was_copied || !is_deleted(&named, name, entry) || written.contains(name.as_str()) {
+            // Say that `scratch` was deleted before its copy began, or after that had caught up. It holds
+            // nothing back until somebody creates it again and writes to it.
+            let has_caught_up =
+                caught_up.contains_key(name) && (entry.phase == Phase::Copying || is_source_gone(entry));
+            let is_half_copied = entry.id.is_some() && !entry.had_caught_up && !has_caught_up;
+            if is_half_copied || !is_deleted(&named, name, entry) || written.contains(name.as_str()) {
                 barrier
                     .ends
                     .insert(TopicPartition::new(name.as_str(), 0), LogEnd::UNREACHABLE);

@@ -52,6 +52,7 @@ struct Copier<'a> {
     acl_gate: AclGate,
     needs_routes: Cell<bool>,
     positions_ms: Cell<Option<i64>>,
+    expected_copies: Cell<usize>,
     jobs: Jobs<'a>,
     /// What the jobs have last found the copy to lack.
     findings: RefCell<BTreeMap<Part, Judgement>>,
@@ -66,11 +67,11 @@ impl Mirror {
         Box::pin(async move {
             self.take_over().await?;
             self.warn_of_own_retention();
-            let positions_ms = self
+            let (positions_ms, expected_copies) = self
                 .state()
                 .reports
                 .get(&self.settings.name)
-                .and_then(|it| it.checkpoint_ms);
+                .map_or((None, 0), |it| (it.checkpoint_ms, it.expected_copies));
             let copier = Copier {
                 mirror: self,
                 retentions: RefCell::default(),
@@ -83,6 +84,7 @@ impl Mirror {
                     self.settings.bytes_per_second,
                 ),
                 positions_ms: Cell::new(positions_ms),
+                expected_copies: Cell::new(expected_copies),
                 jobs: Jobs::new("mirror", self.settings.second, &self.print),
                 findings: RefCell::default(),
                 left_out: RefCell::default(),

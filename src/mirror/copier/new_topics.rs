@@ -29,7 +29,7 @@ impl Copier<'_> {
         left_out: &mut LeftOut,
     ) -> MirrorResult {
         let mirror = self.mirror;
-        self.note_older_records(names, source).await?;
+        let names = &self.note_older_records(names, source).await?;
         let (mut wanted, mut claims) = (Vec::new(), Vec::new());
         for (name, configs) in mirror.source_configs(names, upstream).await? {
             match (configs, source.topic(&name).at_source()) {
@@ -50,6 +50,8 @@ impl Copier<'_> {
                     claims.push((name.clone(), None, claim));
                     wanted.push((name, original, configs));
                 }
+                // If the topic still exists, the next look begins it.
+                (Err(error), _) if error.is_unknown_topic() => {}
                 (Err(error), _) | (_, Err(error)) => drop(left_out.insert(name, error.to_string())),
             }
         }

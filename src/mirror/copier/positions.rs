@@ -18,7 +18,7 @@ use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::mirror_state::{Change, GroupEntry, MirrorEntry, Phase, State};
 
 const LOOK_SECONDS: u32 = 5;
-/// While positions wait, their barrier is read again so often, and the cause is reported.
+/// While positions wait, their barrier is read again at least so often, and the cause is reported.
 const OVERDUE_SECONDS: u32 = 60;
 /// The destination lets the positions of a group without members expire, so they are committed again.
 const RENEWAL_SECONDS: u32 = 600;
@@ -76,7 +76,8 @@ struct Pending {
     barrier: Barrier,
     /// The topics that the source had when the barrier was read.
     listed: BTreeSet<String>,
-    barrier_read: Instant,
+    /// When the wait began, or when its cause was last reported.
+    since: Instant,
     /// The source's log starts that had risen before the positions were read.
     starts: Starts,
     /// Why some groups are missing.
@@ -205,7 +206,7 @@ impl Copier<'_> {
                 .await
                 .at_source()?;
         }
-        memory.pending.take_if(|it| {
+        let given_up = memory.pending.take_if(|it| {
             self.holdup(&it.barrier)
                 .is_some_and(|it| it.wait == Wait::Unreachable)
         });
@@ -221,22 +222,38 @@ impl Copier<'_> {
                     positions,
                     barrier,
                     listed,
-                    barrier_read: Instant::now(),
+                    since: given_up.map_or_else(Instant::now, |it| it.since),
                     starts,
                     unread,
                 });
             }
-            Some(pending) if pending.barrier_read.elapsed() >= mirror.seconds(OVERDUE_SECONDS) => {
-                let (later, _) = self.read_barrier(&memory.caught_up).await?;
-                pending
-                    .barrier
-                    .forget_vanished(&later, |topic| mirror.state().topics.contains_key(topic));
-                pending.barrier.lower_to(&later);
-                pending.barrier_read = Instant::now();
-                let cause = self.holdup(&pending.barrier).and_then(|it| it.cause());
-                memory.publication_outcome = cause.map(MirrorError::Refused).map_or(Ok(()), Err);
-            }
-            Some(_) => {}
+            Some(pending) => self.lower_barrier(pending, &memory.caught_up).await?,
+        }
+        if let Some(pending) = memory.pending.as_mut().filter(|it| self.is_overdue(it)) {
+            pending.since = Instant::now();
+            let cause = self.holdup(&pending.barrier).and_then(|it| it.cause());
+            memory.publication_outcome = cause.map(MirrorError::Refused).map_or(Ok(()), Err);
+        }
+        Ok(())
+    }
+
+    fn is_overdue(&self, pending: &Pending) -> bool {
+        pending.since.elapsed() >= self.mirror.seconds(OVERDUE_SECONDS)
+    }
+
+    /// Ends the wait for what the source has deleted or lost since the barrier was read.
+    async fn lower_barrier(&self, pending: &mut Pending, caught_up: &CaughtUp) -> MirrorResult {
+        let may_be_deleted = self
+            .holdup(&pending.barrier)
+            .is_some_and(|it| it.wait >= Wait::Unmatched);
+        if may_be_deleted || self.is_overdue(pending) {
+            let (later, _) = match self.read_barrier(caught_up).await {
+                // A partition that is offline for a moment is no failure of this job.
+                Err(_) if !self.is_overdue(pending) => return Ok(()),
+                read => read?,
+            };
+            pending.barrier.forget_vanished(&later);
+            pending.barrier.lower_to(&later);
         }
         Ok(())
     }

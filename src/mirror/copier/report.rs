@@ -155,6 +155,7 @@ impl Copier<'_> {
             checkpoint_ms: self.positions_ms.get(),
             topics: topics.into_iter().take(TOPICS_MAX).collect(),
             notes,
+            expected_copies: self.expected_copies.get().max(count),
             cures: mirror.cures(&judgement),
             failures,
             left_out: self

@@ -104,6 +104,7 @@ impl Copier<'_> {
             result = result.and(Box::pin(mirror.take_back(names, &source, &copy, upstream)).await);
         }
         result = result.and(self.note_left_out_records(&left_out, &source).await);
+        self.count_copies(&known, &copy, &new);
         self.note_left_out(left_out);
         // Reading all configs is most of what an idle copier does, so many topics make it rarer.
         let period = mirror.seconds(25 + known.len() as u32 / 100);
@@ -181,6 +182,16 @@ impl Copier<'_> {
         result
     }
 
+    /// It goes by what was there when the look began, so a copy deleted since then is still expected.
+    fn count_copies(&self, known: &[(String, TopicEntry)], copy: &Metadata, new: &[&str]) {
+        let copied = self.mirror.copied_topics(&self.mirror.state());
+        let old = known
+            .iter()
+            .filter(|(name, entry)| copy.topic(name).is_ok_and(|it| id_of(it) == entry.id));
+        let begun = new.iter().filter(|name| copied.contains_key(**name));
+        self.expected_copies.set(old.count() + begun.count());
+    }
+
     fn note_left_out(&self, left_out: LeftOut) {
         for (name, reason) in left_out
             .iter()
@@ -225,17 +236,15 @@ impl Copier<'_> {
                 (Phase::Copying, Some(original)) => {
                     new.source_id = new.source_id.or(id_of(original));
                     if entry.id.is_some() && original.partitions.len() > here.partitions.len() {
-                        growth.insert(
-                            name.as_str(),
-                            NewPartitions {
-                                count: original.partitions.len() as i32,
-                                assignment: None,
-                            },
-                        );
+                        let (count, assignment) = (original.partitions.len() as i32, None);
+                        growth.insert(name.as_str(), NewPartitions { count, assignment });
                     }
                 }
                 (Phase::Copying, None) if was_missing.contains(name) && entry.id.is_some() => {
                     new.phase = source_gone(source.topic(name).is_ok())
+                }
+                (Phase::Copying, None) if was_missing.contains(name) => {
+                    result = result.and(self.give_up_claim(name, entry).await)
                 }
                 (Phase::Copying, None) => drop(missing.insert(name.clone())),
                 (
@@ -251,18 +260,36 @@ impl Copier<'_> {
             changes.extend((new != *entry).then(|| (name.clone(), Some(entry.clone()), new)));
         }
         mirror.replace_topics(&changes).await?;
+        self.grow(&growth).await.and(result)
+    }
+
+    async fn grow(&self, growth: &BTreeMap<&str, NewPartitions>) -> MirrorResult {
         if !growth.is_empty() {
             self.needs_routes.set(true);
-            for (name, grown) in mirror
+            for (name, grown) in self
+                .mirror
                 .destination
-                .create_partitions(&growth)
+                .create_partitions(growth)
                 .await
                 .at_destination()?
             {
                 grown.map_err(|error| about(name, &error)).at_destination()?;
             }
         }
-        result
+        Ok(())
+    }
+
+    /// The source may delete a topic between the creation of its copy and the start of copying.
+    async fn give_up_claim(&self, name: &str, claim: &TopicEntry) -> MirrorResult {
+        let hidden = hidden_topics(&self.mirror.source, vec![name]).await.at_source()?;
+        if hidden.is_empty() && self.confirmed_metadata().await?.topic(name).is_err() {
+            self.mirror.forget(name, claim).await?;
+            self.mirror.say(format!(
+                "{name} was deleted at the source before any record was copied. If the topic at the destination \
+                 is empty, delete it, or no later topic of that name can be copied."
+            ));
+        }
+        Ok(())
     }
 
     /// Unless the pass `is_full`, it takes only the topics that wait for it.

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::join;
 use tokio::time::{Instant, sleep_until};
 
-use crate::clusters::confirm_leaders;
 use crate::copier::places;
 use crate::error::{At, refuse};
 use crate::positions::{self, Group, Positions, TopicIds};
+use crate::reading::confirmation::confirmed_metadata;
 use crate::reading::{Offsets, about, answer_for, offsets, partitions_of};
 use crate::{Mirror, MirrorError, MirrorResult};
 use kavka_cluster_client::activity::{Direction, one_line};
@@ -126,8 +127,9 @@ impl Mirror {
     }
 
     pub(super) async fn standstill(&self, topics: &TopicIds) -> MirrorResult<Standstill> {
-        let ((source, copy), mut names) = (self.both_sides().await?, Vec::new());
-        confirm_leaders(&self.source, &self.settings.selection, &source).await?;
+        let source = confirmed_metadata(&self.source, &self.settings.selection);
+        let (source, copy) = Box::pin(join(source, self.destination.metadata(None))).await;
+        let (source, copy, mut names) = (source.at_source()?, copy.at_destination()?, Vec::new());
         for (topic, entry) in self
             .state()
             .topics

@@ -12,7 +12,7 @@ use crate::error::At;
 use crate::matching::match_tails_within;
 use crate::reading::session::fetch_alone;
 use crate::reading::{answer_for, some_offsets};
-use crate::{MirrorResult, SIDE_BY_SIDE};
+use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
 use kavka_protocol::special_timestamps::EARLIEST;
 
 /// This bounds the size of the requests, and of one change of a mirror's state.
@@ -131,15 +131,23 @@ impl<S: Sink> Track<'_, S> {
         let patience = self.following.second * MATCHING_SECONDS;
         let verdicts = match_tails_within(source, &tails, patience, fetches_at_once).await;
         let confirm = async |((member, offset), copied): &Matched<S>| {
-            verdicts[member.attempt.name()].clone()?;
-            if *offset > copied.end && copied.start < copied.end {
-                // The copy's records will be deleted, so the start must be of this very topic. Only a fetch
-                // names it by its id.
+            // This fails if the topic was recreated, because a fetch names it by its id.
+            let fetch = async || {
                 fetch_alone(source, &member.attempt.source, *offset, 1, Duration::ZERO)
                     .await
-                    .at_source()?;
+                    .at_source()
+            };
+            match verdicts[member.attempt.name()].clone() {
+                // A recreated topic seems to have lost records, but the user must hear of its deletion.
+                Err(stop @ MirrorError::Stop(_)) => Err(fetch()
+                    .await
+                    .err()
+                    .filter(MirrorError::is_unknown_topic)
+                    .unwrap_or(stop)),
+                // The copy's records will be deleted, so the start must be of this very topic.
+                Ok(()) if *offset > copied.end && copied.start < copied.end => fetch().await.map(drop),
+                verdict => verdict,
             }
-            MirrorResult::Ok(())
         };
         let confirmed = stream::iter(candidates).map(async |it| (confirm(&it).await, it));
         let mut matched = Vec::new();

@@ -82,8 +82,12 @@ impl Holdup {
 }
 
 impl Reached {
+    pub fn has_passed(&self, end: LogEnd) -> bool {
+        self.decided_end >= end.offset && self.matched_epoch >= Some(end.epoch)
+    }
+
     fn wait_for(self, end: LogEnd) -> Option<Wait> {
-        if self.decided_end >= end.offset && self.matched_epoch >= Some(end.epoch) {
+        if self.has_passed(end) {
             return None;
         }
         Some(match self.obstacle {
@@ -120,9 +124,13 @@ impl Barrier {
     }
 
     /// A log that has lost records may never reach its old end again. No end rises, or a copy that always
-    /// lags would never publish.
+    /// lags would never publish. An unreachable end stays, because it stands for all partitions of its topic.
     pub fn lower_to(&mut self, later: &Self) {
-        for (name, end) in &mut self.ends {
+        for (name, end) in self
+            .ends
+            .iter_mut()
+            .filter(|(_, end)| **end != LogEnd::UNREACHABLE)
+        {
             if let Some(new) = later.ends.get(name).filter(|it| **it != LogEnd::UNREACHABLE) {
                 *end = LogEnd {
                     offset: end.offset.min(new.offset),
@@ -132,14 +140,11 @@ impl Barrier {
         }
     }
 
-    /// A topic may be deleted before its copy begins, or be copied anew with fewer partitions.
-    pub fn forget_vanished(&mut self, later: &Self, has_copy: impl Fn(&str) -> bool) {
-        self.ends.retain(
-            |name, _| match later.ends.get(&TopicPartition::new(name.topic.clone(), 0)) {
-                None | Some(&LogEnd::UNREACHABLE) => has_copy(&name.topic),
-                Some(_) => later.ends.contains_key(name),
-            },
-        );
+    /// A `later` barrier would do for the same positions, so they need not wait for what it leaves out. That
+    /// is a deleted topic, or a partition that its recreated topic lacks.
+    pub fn forget_vanished(&mut self, later: &Self) {
+        self.ends
+            .retain(|name, _| later.ends.contains_key(name) || later.is_unreachable(&name.topic));
     }
 
     /// A position beyond its log's end would skip the records that are written there later.

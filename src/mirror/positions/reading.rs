@@ -100,14 +100,25 @@ pub(crate) fn may_have_members(group: &ListedGroup) -> bool {
     !["empty", "dead"].contains(&group.state.to_lowercase().as_str())
 }
 
-/// Those of `topics` that may have had records at `at_ms`, to judge by their first timestamps. That tells a
-/// topic that was just chosen or has just become visible from one that was just created.
-pub(crate) async fn topics_with_records_by<'t>(
+/// Whether a topic had records at some time. That tells a topic that was just chosen or has just become
+/// visible from one that was just created. A topic has the greatest age among its partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Age {
+    Young,
+    /// The topic was deleted, or the broker has not heard of it yet. The next look will tell.
+    Absent,
+    /// This may last, so the copy of a new topic does not wait for an answer, and takes it for old.
+    Unreadable,
+    Old,
+}
+
+/// It judges by the timestamps of the first records.
+pub(crate) async fn ages_at<'t>(
     cluster: &Cluster,
     metadata: &Metadata,
     topics: &[&'t str],
     at_ms: i64,
-) -> Vec<&'t str> {
+) -> BTreeMap<&'t str, Age> {
     let partitions = |topic: &str| {
         metadata
             .topic(topic)
@@ -116,12 +127,14 @@ pub(crate) async fn topics_with_records_by<'t>(
     };
     let names = Vec::from_iter(topics.iter().flat_map(|topic| partitions(topic)));
     let are_old = old_beginnings(cluster, &names, at_ms).await.unwrap_or_default();
-    let is_young = |name: &TopicPartition| are_old.get(name) == Some(&Ok(false));
-    topics
-        .iter()
-        .copied()
-        .filter(|topic| !partitions(topic).iter().all(is_young))
-        .collect()
+    let age_of = |name: &TopicPartition| match are_old.get(name) {
+        Some(Ok(true)) => Age::Old,
+        Some(Ok(false)) => Age::Young,
+        Some(Err(error)) if error.code() == ErrorCode::UnknownTopicOrPartition => Age::Absent,
+        _ => Age::Unreadable,
+    };
+    let age_of_topic = |topic| partitions(topic).iter().map(age_of).max().unwrap_or(Age::Young);
+    topics.iter().map(|topic| (*topic, age_of_topic(topic))).collect()
 }
 
 /// Without Describe on the cluster, a list of groups silently lacks those that the user may not describe.

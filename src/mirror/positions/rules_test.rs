@@ -92,12 +92,22 @@ fn barrier_only_falls_and_no_position_lies_beyond_it() {
 #[test]
 fn barrier_forgets_only_partitions_that_no_copy_will_have() {
     let mut first = barrier(&[10, 10], 1);
-    first.forget_vanished(&Barrier::default(), |_| true);
+    let ends = [(orders(0), LogEnd::UNREACHABLE)].into();
+    first.forget_vanished(&Barrier { ends });
     assert_eq!(first.ends.len(), 2);
-    first.forget_vanished(&barrier(&[3], 0), |_| true);
+    first.forget_vanished(&barrier(&[3], 0));
     assert_eq!(first.ends.len(), 1);
-    first.forget_vanished(&Barrier::default(), |_| false);
+    first.forget_vanished(&Barrier::default());
     assert!(first.ends.is_empty());
+}
+
+#[test]
+fn resumed_topic_is_not_awaited_by_its_first_partition_alone() {
+    let mut first = Barrier {
+        ends: [(orders(0), LogEnd::UNREACHABLE)].into(),
+    };
+    first.lower_to(&barrier(&[3, 900], 0));
+    assert!(first.is_unreachable("orders"));
 }
 
 #[test]

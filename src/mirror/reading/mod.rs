@@ -1,11 +1,13 @@
 //! Reads batches as they lie in a log, from Kafka 2.1 or later. Aborted records and markers come too.
 //!
 //! ```text
-//! session   fetches many partitions of one leader, again and again
-//! pace      limits what all sessions fetch
-//! records   walks over the records of one partition
+//! session        fetches many partitions of one leader, again and again
+//! pace           limits what all sessions fetch
+//! records        walks over the records of one partition
+//! confirmation   checks the metadata of one broker against that of others
 //! ```
 
+pub(crate) mod confirmation;
 pub(crate) mod pace;
 pub(crate) mod records;
 pub(crate) mod session;
@@ -79,6 +81,11 @@ pub(crate) fn id_of(topic: &Topic) -> Option<String> {
 /// False only if ids prove that this is another topic.
 pub(crate) fn may_be(topic: &Topic, id: &Option<String>) -> bool {
     id.is_none() || topic.id.is_nil() || id_of(topic) == *id
+}
+
+/// False if the topic that was `listed` has since been deleted, recreated or hidden.
+pub(crate) fn is_still_shown(later: &Metadata, name: &str, listed: &Topic) -> bool {
+    later.topic(name).is_ok_and(|it| may_be(it, &id_of(listed)))
 }
 
 pub(crate) fn partitions_of(name: &str, topic: &Topic) -> Vec<TopicPartition> {

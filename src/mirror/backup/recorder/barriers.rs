@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep};
 
 use super::Recorder;
 use super::completion::{LOOK_AGAIN_SECONDS, Reading};
-use crate::clusters::confirm_leaders;
 use crate::error::{At, refuse};
 use crate::positions::{Barrier, LogEnd};
-use crate::reading::{answer_for, id_of, may_be, partitions_of, some_offsets};
+use crate::reading::confirmation::confirmed_metadata;
+use crate::reading::{answer_for, is_still_shown, may_be, partitions_of, some_offsets};
 use crate::{MirrorResult, configs};
 use kavka_cluster_client::admin::offsets::IsolationLevel;
 use kavka_cluster_client::{Metadata, Topic};
@@ -31,8 +31,11 @@ const SURVEY_SECONDS: u32 = 15;
 /// The topics that a barrier must cover, as the source has listed them after the positions were read.
 type Listing<'m> = BTreeMap<&'m str, &'m Topic>;
 
-fn is_still_shown(later: &Metadata, name: &str, listed: &Topic) -> bool {
-    later.topic(name).is_ok_and(|it| may_be(it, &id_of(listed)))
+/// Whether the ledger has the topics that a barrier has.
+enum LedgerMatch {
+    Whole,
+    /// A generation has ended, and stays in the ledger until the next checkpoint.
+    AfterCheckpoint,
 }
 
 impl Recorder<'_> {
@@ -60,9 +63,9 @@ impl Recorder<'_> {
     }
 
     async fn confirmed_metadata(&self) -> MirrorResult<Metadata> {
-        let metadata = self.brief.metadata(None).await.at_source()?;
-        confirm_leaders(&self.brief, &self.settings.selection, &metadata).await?;
-        Ok(metadata)
+        Box::pin(confirmed_metadata(&self.brief, &self.settings.selection))
+            .await
+            .at_source()
     }
 
     async fn listing<'m>(&self, metadata: &'m Metadata) -> MirrorResult<Listing<'m>> {
@@ -109,7 +112,16 @@ impl Recorder<'_> {
         self.with_ends_of(names, listing, Barrier::default()).await
     }
 
-    /// A topic that has meanwhile vanished leaves the barrier. `await_ledger` checks that it was deleted.
+    /// Reads and returns new metadata, and takes the topics that it lacks out of the barrier. `await_ledger`
+    /// checks that they were deleted.
+    async fn forget_vanished(&self, listing: &Listing<'_>, barrier: &mut Barrier) -> MirrorResult<Metadata> {
+        let now = self.brief.metadata(None).await.at_source()?;
+        barrier
+            .ends
+            .retain(|name, _| is_still_shown(&now, &name.topic, listing[&*name.topic]));
+        Ok(now)
+    }
+
     async fn with_ends_of(
         &self,
         names: Vec<TopicPartition>,
@@ -117,9 +129,8 @@ impl Recorder<'_> {
         mut barrier: Barrier,
     ) -> MirrorResult<Barrier> {
         let ends = some_offsets(&self.brief, &names, LATEST).await.at_source()?;
-        let after = self.brief.metadata(None).await.at_source()?;
+        let after = self.forget_vanished(listing, &mut barrier).await?;
         let is_there = |name: &TopicPartition| is_still_shown(&after, &name.topic, listing[&*name.topic]);
-        barrier.ends.retain(|name, _| is_there(name));
         for name in names.into_iter().filter(is_there) {
             let offset = answer_for(&ends, &name).at_source()?;
             let epoch = after.partition(&name).at_source()?.leader_epoch;
@@ -141,7 +152,7 @@ impl Recorder<'_> {
                 .at_source()?;
             // The cause of an error may be that its topic was deleted.
             if stable.values().any(Result::is_err) {
-                barrier = self.with_ends_of(Vec::new(), listing, barrier).await?;
+                self.forget_vanished(listing, &mut barrier).await?;
             }
             for name in std::mem::take(&mut open) {
                 if let Some(end) = barrier.ends.get(&name)
@@ -177,29 +188,41 @@ impl Recorder<'_> {
         barrier: &Barrier,
         reading: &mut Reading,
     ) -> MirrorResult {
-        let (began, mut deleted) = (Instant::now(), BTreeSet::new());
-        while let Err(error) = self.match_ledger(&listing, &deleted, barrier, reading) {
-            self.check_permitted(&listing)?;
-            // A deleted topic leaves the ledger with the next checkpoint, for which a slow store takes long.
-            let is_ending = |name| {
-                let ledger = &mut *self.ledger.borrow_mut();
-                reading.topic_in(ledger, name).is_some_and(|it| it.end.is_some())
-            };
-            if began.elapsed() > self.backup.seconds(SURVEY_SECONDS) && !reading.topic_names().any(is_ending)
-            {
-                return Err(error);
-            }
-            self.needs_survey.set(true);
-            // The survey never sees a topic that is deleted right after it was listed.
-            if began.elapsed() > self.backup.seconds(2)
-                && let Ok(later) = self.confirmed_metadata().await
-            {
-                deleted = listing.keys().copied().collect();
-                deleted.retain(|name| !is_still_shown(&later, name, listing[name]));
+        let (mut began, mut deleted) = (Instant::now(), BTreeSet::new());
+        loop {
+            match self.match_ledger(&listing, &deleted, barrier, reading) {
+                Ok(LedgerMatch::Whole) => return Ok(()),
+                // The checkpoint waits for the store, so no request to the source would hasten it.
+                Ok(LedgerMatch::AfterCheckpoint) => began = Instant::now(),
+                Err(error) => {
+                    self.check_permitted(&listing)?;
+                    if began.elapsed() > self.backup.seconds(SURVEY_SECONDS) {
+                        return Err(error);
+                    }
+                    self.needs_survey.set(true);
+                }
             }
             sleep(self.backup.second).await;
+            // Nothing may be awaited between this and the match, or the next topic would be gone by then.
+            self.find_deleted(&listing, &mut deleted).await;
         }
-        Ok(())
+    }
+
+    /// Only the source can tell whether a listed topic that the ledger lacks is deleted or not yet begun.
+    async fn find_deleted<'m>(&self, listing: &Listing<'m>, deleted: &mut BTreeSet<&'m str>) {
+        let is_lacking = |name: &&str| {
+            let ledger = self.ledger.borrow();
+            let topic = ledger.topics.get(*name);
+            !deleted.contains(name)
+                && !ledger.skips_until_restored(name)
+                && topic.is_none_or(|it| it.end.is_none() && !may_be(listing[name], &it.manifest.id))
+        };
+        if listing.keys().any(is_lacking)
+            && let Ok(later) = self.confirmed_metadata().await
+        {
+            *deleted = listing.keys().copied().collect();
+            deleted.retain(|name| !is_still_shown(&later, name, listing[name]));
+        }
     }
 
     /// Adds the listed topics that have begun to `reading`, and fails if the survey has more to do.
@@ -209,14 +232,17 @@ impl Recorder<'_> {
         deleted: &BTreeSet<&str>,
         barrier: &Barrier,
         reading: &mut Reading,
-    ) -> MirrorResult {
-        let ledger = &mut *self.ledger.borrow_mut();
+    ) -> MirrorResult<LedgerMatch> {
+        let (ledger, mut outcome) = (&mut *self.ledger.borrow_mut(), LedgerMatch::Whole);
         for name in reading.topic_names() {
             let listed = listing.get(name).filter(|_| barrier.has_topic(name));
             if let Some(topic) = reading.topic_in(ledger, name)
                 && !listed.is_some_and(|it| may_be(it, &topic.manifest.id))
             {
-                refuse!("The cluster no longer shows {name}.");
+                if topic.end.is_none() {
+                    refuse!("The cluster no longer shows {name}.");
+                }
+                outcome = LedgerMatch::AfterCheckpoint;
             }
         }
         for (name, listed) in listing {
@@ -224,9 +250,9 @@ impl Recorder<'_> {
                 continue;
             }
             match ledger.topics.get(*name) {
+                Some(topic) if topic.end.is_some() => outcome = LedgerMatch::AfterCheckpoint,
                 Some(topic) if may_be(listed, &topic.manifest.id) => {
-                    let is_whole = topic.end.is_none() && topic.cursors.len() >= listed.partitions.len();
-                    if !is_whole || !barrier.has_topic(name) {
+                    if topic.cursors.len() < listed.partitions.len() || !barrier.has_topic(name) {
                         refuse!("{name} has changed while its end offsets were read.");
                     }
                     reading.add_late_topic(name, topic.generation);
@@ -235,6 +261,6 @@ impl Recorder<'_> {
                 _ => refuse!("{name} is new, and its backup has not begun yet."),
             }
         }
-        Ok(())
+        Ok(outcome)
     }
 }

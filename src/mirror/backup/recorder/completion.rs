@@ -9,8 +9,8 @@ use super::{READING_GROUPS, Recorder};
 use crate::check::some_of;
 use crate::error::At;
 use crate::positions::{
-    Barrier, Group, HIDDEN_GROUPS_SECONDS, Holdup, Positions, Reached, TopicIds, Wait, hidden_groups,
-    topics_with_records_by,
+    Age, Barrier, Group, HIDDEN_GROUPS_SECONDS, Holdup, Positions, Reached, TopicIds, Wait, ages_at,
+    hidden_groups,
 };
 use crate::reading::hidden_topics;
 use crate::{MirrorError, MirrorResult};
@@ -150,8 +150,9 @@ impl Recorder<'_> {
         }
     }
 
-    /// Any other topic in its first copy may hold output from before the stored positions.
-    pub(super) async fn note_young_topics(&self, names: &[&str], metadata: &Metadata) {
+    /// Notes which topics in their first copy cannot hold output from before the stored positions. An error
+    /// changes no earlier verdict. Returns `names` without those that are left to the next survey.
+    pub(super) async fn note_young_topics<'n>(&self, names: &[&'n str], metadata: &Metadata) -> Vec<&'n str> {
         let is_new = |name: &&str| {
             self.ledger
                 .borrow()
@@ -161,14 +162,24 @@ impl Recorder<'_> {
         };
         let new = Vec::from_iter(names.iter().copied().filter(is_new));
         let Some(positions_ms) = self.ledger.borrow().positions_ms.filter(|_| !new.is_empty()) else {
-            return;
+            return names.to_vec();
         };
-        let old = topics_with_records_by(&self.brief, metadata, &new, positions_ms).await;
-        let young = &mut self.ledger.borrow_mut().young_topics;
-        young.extend(new.into_iter().map(str::to_owned));
-        for name in old {
-            young.remove(name);
+        let ages = ages_at(&self.brief, metadata, &new, positions_ms).await;
+        let (ledger, mut judged) = (&mut *self.ledger.borrow_mut(), Vec::new());
+        for &name in names {
+            match ages.get(name) {
+                Some(Age::Young) => _ = ledger.young_topics.insert(name.to_owned()),
+                Some(Age::Old) => _ = ledger.young_topics.remove(name),
+                // Once this process has been complete, such a topic cannot be an old, newly chosen one.
+                Some(Age::Absent) if self.has_completed.get() => {
+                    self.needs_survey.set(true);
+                    continue;
+                }
+                _ => {}
+            }
+            judged.push(name);
         }
+        judged
     }
 
     async fn look_for_hidden_parts(&self) -> MirrorResult {
@@ -256,11 +267,12 @@ impl Recorder<'_> {
     /// Returns the last reading that it has made meanwhile.
     async fn await_barrier(&self, reading: &Reading, barrier: &mut Barrier) -> Reading {
         let (mut last_look, mut least_left, mut latest) = (Instant::now(), i64::MAX, Reading::default());
+        let mut passed = BTreeSet::new();
         while let Some(Holdup {
             name,
             wait,
             offsets_left,
-        }) = barrier.holdup(|name| self.reached(reading, name))
+        }) = self.holdup(reading, barrier, &mut passed)
         {
             if offsets_left < least_left {
                 least_left = offsets_left;
@@ -277,6 +289,30 @@ impl Recorder<'_> {
             self.pause().await;
         }
         latest
+    }
+
+    /// A partition that has once `passed` the barrier holds nothing up if its fetches then fail, unless
+    /// its generation is just ending. Otherwise a series of deletions would hold up the barrier to its end.
+    fn holdup(
+        &self,
+        reading: &Reading,
+        barrier: &Barrier,
+        passed: &mut BTreeSet<TopicPartition>,
+    ) -> Option<Holdup> {
+        let is_lasting = |topic: &str| {
+            reading
+                .lasting_topic_in(&mut self.ledger.borrow_mut(), topic)
+                .is_some()
+        };
+        barrier.holdup(|name| {
+            let reached = self.reached(reading, name)?;
+            if reached.has_passed(barrier.ends[name]) {
+                passed.insert(name.clone());
+            } else if passed.contains(name) && reached.obstacle.is_some() && is_lasting(&name.topic) {
+                return None;
+            }
+            Some(reached)
+        })
     }
 
     /// Finds new groups during a long wait, and logs that have lost records.

@@ -204,7 +204,7 @@ impl Recorder<'_> {
 
     /// Begins the topics that are new.
     async fn read_configs(&self, names: &[&str], before: &Metadata, state: &mut State) -> MirrorResult {
-        self.note_young_topics(names, before).await;
+        let names = &self.note_young_topics(names, before).await;
         let resources = Vec::from_iter(names.iter().copied().map(ConfigResource::topic));
         let described = self.brief.describe_configs(&resources, None).await.at_source()?;
         let mut min_isrs = BTreeMap::new();
@@ -274,8 +274,8 @@ impl Recorder<'_> {
         }
         match values.and_then(|values| TopicConfigs::of(values, state.topics.get(&name), &Values::new())) {
             // The broker that was asked has not heard of a new topic yet.
-            Err(MirrorError::Source(error))
-                if error.code() == ErrorCode::UnknownTopicOrPartition
+            Err(error)
+                if error.is_unknown_topic()
                     && !was_left_out
                     && (self.has_completed.get() || ledger.young_topics.contains(&name)) =>
             {

@@ -95,11 +95,7 @@ impl Applications {
             self.spawn(world, async move |mut admin, go_on| {
                 let mut kept = VecDeque::new();
                 while go_on.get() {
-                    let name = format!("{PASSING_PREFIX}{}", new_value()).leak();
-                    let topic = Topic { name, ..INPUT };
-                    create(&mut admin, topic).await;
-                    produce_plainly(&mut admin, &topic.partition(0)).await;
-                    kept.push_back(topic);
+                    kept.push_back(create_passing(&mut admin).await);
                     if kept.len() > kept_count / 2 {
                         delete(&mut admin, kept.pop_front().unwrap()).await;
                     }
@@ -233,6 +229,14 @@ pub async fn create(admin: &mut Client, new: Topic) {
         let _ = admin.send_to(pick(&brokers), 7, request).await;
         pause(5..30).await;
     }
+}
+
+pub async fn create_passing(admin: &mut Client) -> Topic {
+    let name = format!("{PASSING_PREFIX}{}", new_value()).leak();
+    let topic = Topic { name, ..INPUT };
+    create(admin, topic).await;
+    produce_plainly(admin, &topic.partition(0)).await;
+    topic
 }
 
 /// The topic is deleted by its id, so that a late request cannot strike its successor.

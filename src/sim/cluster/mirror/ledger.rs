@@ -172,6 +172,12 @@ pub struct News {
 }
 
 impl Ledger {
+    /// The last record that was acknowledged before that time, and that the source has had ever since.
+    pub fn last_before(&self, at_ms: i64) -> Option<&Entry> {
+        self.newest()
+            .find(|it| it.committed_ms.is_some_and(|ms| ms < at_ms) && !self.was_ever_lost(it))
+    }
+
     pub fn observe(&mut self, broker: i32, log: &UnifiedLog) -> Option<News> {
         let now = Outline::of(log);
         let before = self.replicas.insert(broker, now);

@@ -13,6 +13,7 @@
 //! judge          judges each record, position and stop when it is written
 //! verdicts       judges a copy when the faults are over
 //! successes      judges whether a success of `verify` or `promote` was true
+//! churn          runs of their own, in which the source creates and deletes topics
 //! backup/        runs of their own, with `kavka backup` and `kavka restore` in the place of the mirror
 //! ```
 //!
@@ -22,6 +23,7 @@
 
 mod applications;
 mod backup;
+mod churn;
 mod faults;
 mod judge;
 mod ledger;

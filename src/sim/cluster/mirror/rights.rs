@@ -72,6 +72,15 @@ impl Sites {
         }
     }
 
+    /// The source hides the topic from the programs of `link` until the faults are healed.
+    pub fn hide(&mut self, link: Link, topic: &str) {
+        let acls = denial(link, ResourceType::Topic, topic, codes::ALL_OPERATIONS);
+        self.complete(link.from, "a topic is hidden", async move |mut admin| {
+            let request = CreateAclsRequest::default().with_creations(acls);
+            let _ = admin.send_to(pick(&admin.setup.brokers), 3, request).await;
+        });
+    }
+
     /// Denies the programs of `link` a topic or a group of `site`.
     pub fn deny(&mut self, link: Link, site: SiteId) {
         let (topic, group) = (pick(&[INPUT, OUTPUT, COMPACTED, TRIMMED]).name, pick(&GROUPS));

@@ -61,6 +61,10 @@ pub struct Link {
     pub to: SiteId,
 }
 
+pub fn seconds_in_ms(seconds: i64) -> i64 {
+    seconds * SECOND.as_millis() as i64
+}
+
 fn host(site: SiteId, number: HostId) -> HostId {
     10 * (site as HostId + 1) + number
 }

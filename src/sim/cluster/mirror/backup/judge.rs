@@ -33,13 +33,6 @@ impl StoredLog {
     }
 }
 
-/// The last record that was acknowledged before that time, and that the source has had ever since.
-fn last_before(ledger: &Ledger, at_ms: i64) -> Option<&Entry> {
-    ledger
-        .newest()
-        .find(|it| it.committed_ms.is_some_and(|ms| ms < at_ms) && !ledger.was_ever_lost(it))
-}
-
 /// Returns the branch of the source that ends with the last of `entries`, backwards down to `start`.
 fn branch_of<'a>(source: &'a Ledger, entries: &[Entry], start: i64) -> Result<Vec<&'a Entry>, String> {
     let mut branch = Vec::new();
@@ -119,7 +112,7 @@ impl Sites {
         for name in self.backed_up_partitions(time.complete_ms.unwrap_or(0)) {
             if let Some(last) = time
                 .complete_ms
-                .and_then(|ms| last_before(self.judge.ledger(0, &name), ms))
+                .and_then(|ms| self.judge.ledger(0, &name).last_before(ms))
             {
                 let has_it = self.stored_log(time, &name).is_some_and(|it| it.has_passed(last));
                 assert!(
@@ -145,7 +138,7 @@ impl Sites {
     pub fn check_whole_topics(&self, time: &Time, is_wanted: impl Fn(&str) -> bool, output: &Output) {
         let began_ms = self.recorders().began_ms;
         for name in self.partitions(0).iter().filter(|it| is_wanted(&it.topic)) {
-            if let Some(last) = last_before(self.judge.ledger(0, name), began_ms) {
+            if let Some(last) = self.judge.ledger(0, name).last_before(began_ms) {
                 let has_it = self.stored_log(time, name).is_some_and(|it| it.has_passed(last));
                 assert!(
                     has_it,
@@ -265,7 +258,7 @@ impl Sites {
             .iter()
             .filter(|it| it.topic.starts_with(PASSING_PREFIX))
         {
-            if let Some(last) = last_before(self.judge.ledger(0, name), at_ms) {
+            if let Some(last) = self.judge.ledger(0, name).last_before(at_ms) {
                 assert!(
                     self.stored_log(time, name).is_some_and(|it| it.has_passed(last)),
                     "the position {position} of {group} in time {number} {AHEAD_OF_OUTPUT} in {name}"
@@ -273,7 +266,7 @@ impl Sites {
             }
         }
         let source = self.judge.ledger(0, &OUTPUT.partition(0));
-        if let Some(output) = last_before(source, at_ms) {
+        if let Some(output) = source.last_before(at_ms) {
             let log = &time.topics[OUTPUT.name].logs[0];
             let ends_it = |it: &Entry| {
                 it.is_marker() && it.producer_id == output.producer_id && it.offset() > output.offset()

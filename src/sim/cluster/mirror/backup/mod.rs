@@ -7,10 +7,12 @@
 //! times       reads a checkpoint without the backup's code
 //! judge       compares each of those with the source
 //! verdicts    compares restored topics with their checkpoint
+//! churn       runs of their own, in which the source creates and deletes topics
 //! ```
 //!
 //! So every time is judged, although a run restores only one or two.
 
+mod churn;
 mod judge;
 mod operator;
 mod recorders;
@@ -128,34 +130,6 @@ fn last_wish(sites: &mut Sites) -> Wish {
 fn listed_times_can_be_restored() {
     let simulation = Isolated::new(simulate);
     run_seeds(6, |seed| simulation.expect_success(seed));
-}
-
-/// The backup must keep becoming complete while there are no faults, and each time must be true under them.
-#[test]
-fn backup_becomes_complete_while_topics_are_created_and_deleted() {
-    let simulation = Isolated::new(|seed| {
-        let mut sites = begin(1, choose_kinds(), Recorders::random());
-        let kept_count = [2, 10, 60][seed as usize % 3];
-        sites
-            .applications
-            .start_passing_topics(&sites.worlds[0], kept_count);
-        sites.run_for(200);
-        let began_ms = now_ms();
-        sites.run_until("the backup is complete", |sites| {
-            sites
-                .kept_times()
-                .iter()
-                .any(|it| it.complete_ms > Some(began_ms))
-        });
-        note(format_args!(
-            "the backup is complete after {} ms",
-            now_ms() - began_ms
-        ));
-        sites.faults.end_ms = now_ms() + 1000;
-        sites.run_for(2000);
-        settle(&mut sites, None);
-    });
-    run_seeds(3, |seed| simulation.expect_success(seed));
 }
 
 /// `accident` is staged so that one of the first seeds shows the harm.

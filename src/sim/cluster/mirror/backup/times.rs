@@ -25,11 +25,14 @@ pub struct Time {
     pub complete_ms: Option<i64>,
     pub keys: BTreeSet<String>,
     pub topics: BTreeMap<String, StoredTopic>,
+    /// The topics in their first copy that may hold output from before the positions.
+    pub old_first_copies: Vec<String>,
 }
 
 pub struct StoredTopic {
     pub id: String,
     pub manifest_key: String,
+    is_first_copy: bool,
     pub warning: Option<String>,
     pub logs: Vec<StoredLog>,
     /// Those on partition 0.
@@ -88,6 +91,7 @@ impl Reader<'_> {
         let mut topic = StoredTopic {
             id: manifest["id"].as_str().unwrap().to_owned(),
             manifest_key: key_of(object),
+            is_first_copy: manifest["first_bytes"].is_null(),
             warning: manifest["warning"].as_str().map(str::to_owned),
             positions: groups.map(|(id, it)| (id.clone(), position(it))).collect(),
             pieces: Vec::new(),
@@ -147,6 +151,13 @@ impl Time {
                 topics.insert(name.clone(), reader.topic(&entry["previous"]));
             }
         }
+        let young = catalog["lacks"]["young_topics"]
+            .as_array()
+            .cloned()
+            .unwrap_or_default();
+        let old = topics
+            .iter()
+            .filter(|(name, it)| it.is_first_copy && !young.contains(&name.as_str().into()));
         let time = |field: &str| Some(checkpoint[field].as_i64()? - WALL_CLOCK_START_MS);
         Self {
             number: index(&checkpoint["number"]),
@@ -154,6 +165,7 @@ impl Time {
             at_ms: time("at_ms").unwrap(),
             complete_ms: time("complete_ms"),
             keys: reader.keys,
+            old_first_copies: old.map(|(name, _)| name.clone()).collect(),
             topics,
         }
     }

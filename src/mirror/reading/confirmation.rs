@@ -1,0 +1,126 @@
+//! Gets metadata that has all the topics and leaders which three brokers, the witnesses, know of.
+//!
+//! A broker that is cut off from its controller still answers. It then lacks the new topics, and names itself
+//! as a leader after it was deposed, with log ends that are too low.
+//!
+//! The witnesses are asked first. So a topic that is created meanwhile is no disagreement, and for one that
+//! is deleted meanwhile, a second question to the witness settles it.
+
+use futures_util::future::try_join_all;
+
+use super::is_still_shown;
+use crate::settings::Selection;
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Node, Partition, Topic};
+use kavka_protocol::ErrorCode;
+use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
+
+/// Asking all would cost a large cluster its whole metadata for each broker, every few seconds.
+const WITNESSES: usize = 3;
+
+/// A disagreement on the chosen topics or on the coordinators is the error `LeaderNotAvailable`.
+pub(crate) async fn confirmed_metadata(cluster: &Cluster, selection: &Selection) -> ClusterResult<Metadata> {
+    let witnesses = fastrand::choose_multiple(cluster.nodes().await?, WITNESSES);
+    let client_of = |broker: &Node| cluster.only_at(broker.address.clone());
+    let views = try_join_all(
+        witnesses
+            .iter()
+            .map(async |it| client_of(it).metadata(None).await),
+    )
+    .await?;
+    let metadata = cluster.metadata(None).await?;
+    let is_compared = |name: &str| name == GROUP_METADATA_TOPIC || selection.has_topic(name);
+    let checks = witnesses.iter().zip(&views).map(async |(broker, view)| {
+        let compared = view.known_topics().filter(|(name, _)| is_compared(name));
+        let disputed = Vec::from_iter(compared.filter(|(name, topic)| !covers(&metadata, name, topic)));
+        if disputed.is_empty() {
+            return Ok(());
+        }
+        let names = Vec::from_iter(disputed.iter().map(|(name, _)| *name));
+        let later = client_of(broker).metadata(Some(&names)).await?;
+        let exists =
+            |name, topic| is_still_shown(&later, name, topic) || is_still_shown(&metadata, name, topic);
+        match disputed.into_iter().find(|(name, topic)| exists(name, topic)) {
+            None => Ok(()),
+            Some((name, _)) => {
+                let text = format!(
+                    "Broker {} and another disagree on the partitions or leaders of {name}.",
+                    broker.id
+                );
+                Err(ClusterError::api(ErrorCode::LeaderNotAvailable, text))
+            }
+        }
+    });
+    try_join_all(checks).await?;
+    Ok(metadata)
+}
+
+/// True if `metadata` has each partition that a witness has `seen`, under the same leader.
+fn covers(metadata: &Metadata, name: &str, seen: &Topic) -> bool {
+    metadata.topic(name).is_ok_and(|topic| {
+        let mut pairs = topic.partitions.iter().zip(&seen.partitions);
+        topic.id == seen.id
+            && topic.partitions.len() >= seen.partitions.len()
+            && pairs.all(|(one, other)| views_agree(one, other))
+    })
+}
+
+/// False if one of two brokers may have missed an election.
+///
+/// With some vendors, any broker serves any partition, and the leader in an answer only spreads the load.
+/// Kafka never has two leaders in one epoch. Without epochs, its former leader is still among the replicas.
+fn views_agree(one: &Partition, other: &Partition) -> bool {
+    let share_replicas = one.replicas.iter().any(|it| other.replicas.contains(it));
+    let had_no_election =
+        one.leader_epoch == other.leader_epoch && (one.leader_epoch >= 0 || !share_replicas);
+    one.leader == other.leader || (one.leader.is_some() && other.leader.is_some() && had_no_election)
+}
+
+#[cfg(test)]
+mod confirmation_test {
+    use super::*;
+
+    fn view(leader: Option<i32>, leader_epoch: i32, replicas: &[i32]) -> Partition {
+        Partition {
+            index: 0,
+            leader,
+            leader_epoch,
+            replicas: replicas.to_vec(),
+            isr: Vec::new(),
+            offline_replicas: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn metadata_may_have_more_than_a_witness_but_not_less() {
+        let topic = |id, count, leader| Topic {
+            id: uuid::Uuid::from_u128(id),
+            is_internal: false,
+            partitions: vec![view(Some(leader), leader, &[1, 2]); count],
+        };
+        let metadata = Metadata {
+            brokers: Vec::new(),
+            topics: [("orders".to_owned(), Ok(topic(7, 2, 1)))].into(),
+        };
+        assert!(covers(&metadata, "orders", &topic(7, 2, 1)));
+        assert!(covers(&metadata, "orders", &topic(7, 1, 1)));
+        assert!(!covers(&metadata, "orders", &topic(7, 3, 1)), "more partitions");
+        assert!(!covers(&metadata, "orders", &topic(7, 2, 2)), "an election");
+        assert!(!covers(&metadata, "orders", &topic(8, 2, 1)), "recreated");
+        assert!(!covers(&metadata, "payments", &topic(8, 2, 1)), "new");
+    }
+
+    #[test]
+    fn leaders_may_differ_by_broker_unless_there_was_an_election() {
+        assert!(views_agree(
+            &view(Some(1), 0, &[1, 2]),
+            &view(Some(2), 0, &[1, 2])
+        ));
+        assert!(views_agree(&view(Some(1), -1, &[1]), &view(Some(2), -1, &[2])));
+        assert!(!views_agree(&view(Some(1), 0, &[1]), &view(Some(2), 1, &[2])));
+        assert!(!views_agree(
+            &view(Some(1), -1, &[1, 2]),
+            &view(Some(2), -1, &[1, 2])
+        ));
+        assert!(!views_agree(&view(Some(1), 0, &[1]), &view(None, 0, &[1])));
+    }
+}

@@ -1,0 +1,153 @@
+//! Runs in which the source creates and deletes topics while it is backed up.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use super::super::applications::{CHANGING, PASSING_PREFIX};
+use super::super::faults::choose_kinds;
+use super::super::sites::{Sites, seconds_in_ms};
+use super::{HOME, Recorders, begin, settle};
+use crate::cluster::bucket::Mood;
+use crate::cluster::faults::has_key;
+use crate::isolation::{Isolated, note, now_ms};
+use kavka_protocol::ApiKey;
+use kavka_test_support::seeds::run_seeds;
+
+/// Runs until the backup has all that the source has now. Returns how long that has taken.
+fn await_completion(sites: &mut Sites) -> i64 {
+    let began_ms = now_ms();
+    sites.run_until("the backup is complete", |sites| {
+        sites
+            .kept_times()
+            .iter()
+            .any(|it| it.complete_ms > Some(began_ms))
+    });
+    note(format_args!(
+        "the backup is complete after {} ms",
+        now_ms() - began_ms
+    ));
+    now_ms() - began_ms
+}
+
+/// Returns when a continuous backup has become complete.
+fn begin_without_faults() -> Sites {
+    let recorders = Recorders::random();
+    recorders.single_percent.set(0);
+    let mut sites = begin(1, Vec::new(), recorders);
+    await_completion(&mut sites);
+    sites
+}
+
+/// The backup must keep becoming complete while there are no faults, and each time must be true under them.
+#[test]
+fn backup_becomes_complete_while_topics_are_created_and_deleted() {
+    let simulation = Isolated::new(|seed| {
+        let mut sites = begin(1, choose_kinds(), Recorders::random());
+        let kept_count = [2, 10, 60][seed as usize % 3];
+        sites
+            .applications
+            .start_passing_topics(&sites.worlds[0], kept_count);
+        sites.run_for(200);
+        await_completion(&mut sites);
+        sites.faults.end_ms = now_ms() + 1000;
+        sites.run_for(2000);
+        settle(&mut sites, None);
+    });
+    run_seeds(3, |seed| simulation.expect_success(seed));
+}
+
+/// At any moment, some topic is deleted that the backup still takes for present.
+#[test]
+fn backup_becomes_complete_during_a_long_series_of_deletions() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, replaces) = (begin_without_faults(), false);
+        let topics = Vec::from_iter((0..120).map(|_| sites.create_passing()));
+        await_completion(&mut sites);
+        let slow = Mood {
+            latency_ms_max: 40,
+            ..Mood::default()
+        };
+        sites.recorders().store.0.lock().mood = (slow, i64::MAX);
+        for share in topics.chunks(60) {
+            sites.keep_deleting(share.to_vec(), 1..2, replaces);
+        }
+        sites.run_for(seconds_in_ms(3));
+        assert!(
+            await_completion(&mut sites) < seconds_in_ms(38),
+            "the backup waits for the last deletion"
+        );
+    });
+    run_seeds(1, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn deletion_while_the_store_is_down_adds_no_load_on_the_source() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, count) = (begin_without_faults(), Arc::new(AtomicUsize::new(0)));
+        let down = Mood {
+            failure_percent: 200,
+            ..Mood::default()
+        };
+        sites.recorders().store.0.lock().mood = (down, i64::MAX);
+        let counter = count.clone();
+        sites
+            .network
+            .set_response_filter(Some(Box::new(move |client, request, response| {
+                let is_counted = HOME.copier_hosts().contains(&client) && has_key(request, ApiKey::Metadata);
+                counter.fetch_add(usize::from(is_counted), Ordering::Relaxed);
+                Some(response)
+            })));
+        // Otherwise the next checkpoint would still take the deleted topic out of the ledger.
+        sites.run_until("a write has failed", |sites| {
+            sites.programs[&HOME.copier_hosts()[0]]
+                .1
+                .borrow()
+                .says("fails in writing")
+        });
+        sites.delete_at_source(CHANGING);
+        sites.run_for(seconds_in_ms(20));
+        count.store(0, Ordering::Relaxed);
+        sites.run_for(seconds_in_ms(20));
+        let count = count.load(Ordering::Relaxed);
+        note(format_args!("the backup has sent {count} Metadata requests"));
+        assert!(count < 35, "the backup keeps asking for metadata");
+        sites.recorders().store.0.lock().mood.1 = sites.disturb(0);
+        await_completion(&mut sites);
+    });
+    run_seeds(3, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn lagging_broker_makes_no_new_topic_seem_old() {
+    let simulation = Isolated::new(|_| {
+        let mut sites = begin_without_faults();
+        sites.answer_like_a_lagging_broker();
+        sites.create_passing();
+        sites.run_for(seconds_in_ms(35));
+        sites.network.set_response_filter(None);
+        await_completion(&mut sites);
+        for time in &sites.recorders().store.0.lock().times {
+            let seems_old = time
+                .old_first_copies
+                .iter()
+                .any(|it| it.starts_with(PASSING_PREFIX));
+            assert!(!seems_old, "a new topic counts as old in {time}");
+        }
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn recreated_topic_is_not_said_to_have_lost_records() {
+    let simulation = Isolated::new(|_| {
+        let mut sites = begin_without_faults();
+        sites.recreate_unnoticed(CHANGING);
+        await_completion(&mut sites);
+        let output = sites.end_program(HOME.copier_hosts()[0]);
+        assert!(
+            output.says("changing was deleted") && !output.says("has lost"),
+            "{output:?}"
+        );
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}

@@ -1,0 +1,298 @@
+//! Runs in which the source creates and deletes topics while it is mirrored.
+
+use std::ops::Range;
+
+use super::super::faults::{has_key, rewrite_response};
+use super::super::process::WALL_CLOCK_START_MS;
+use super::super::workloads::admin::Topic;
+use super::super::workloads::client::pause;
+use super::super::workloads::offsets::GROUP;
+use super::super::workloads::producers::COMPACTED;
+use super::super::workloads::transactions::{INPUT, STATE};
+use super::applications::{CHANGING, PASSING_PREFIX, create, create_passing, delete};
+use super::faults::{Fault, choose_kinds};
+use super::judge::AHEAD_OF_OUTPUT;
+use super::sites::{Sites, seconds_in_ms};
+use super::{FORTH, strike_for};
+use crate::isolation::{Isolated, note, now_ms};
+use kavka_cluster_client::mirror_state::{Phase, State};
+use kavka_metadata::ConfigResource;
+use kavka_protocol::messages::MetadataRequest;
+use kavka_protocol::{ApiKey, ErrorCode};
+use kavka_test_support::seeds::run_seeds;
+
+impl Sites {
+    pub fn create_passing(&mut self) -> Topic {
+        self.complete(0, "a topic is created", async |mut admin| {
+            create_passing(&mut admin).await
+        })
+    }
+
+    pub fn delete_at_source(&mut self, topic: Topic) {
+        self.complete(0, "a topic is deleted", async move |mut admin| {
+            delete(&mut admin, topic).await
+        });
+    }
+
+    /// Deletes the topics one by one. If it `replaces` them, it creates a new one for each.
+    pub fn keep_deleting(&self, topics: Vec<Topic>, pause_ms: Range<u64>, replaces: bool) {
+        self.applications
+            .spawn(&self.worlds[0], async move |mut admin, go_on| {
+                for topic in topics.into_iter().take_while(|_| go_on.get()) {
+                    delete(&mut admin, topic).await;
+                    if replaces {
+                        create_passing(&mut admin).await;
+                    }
+                    pause(pause_ms.clone()).await;
+                }
+            });
+    }
+
+    /// The copier or the recorder gets no list of all topics until it has met the new one.
+    pub fn recreate_unnoticed(&mut self, topic: Topic) {
+        let hosts = self.links[0].copier_hosts();
+        self.network
+            .set_response_filter(Some(Box::new(move |client, request, response| {
+                let lists_all = has_key(request, ApiKey::Metadata)
+                    && String::from_utf8_lossy(&response).contains(STATE.name);
+                (!hosts.contains(&client) || !lists_all).then_some(response)
+            })));
+        self.delete_at_source(topic);
+        self.complete(0, "a topic is created", async move |mut admin| {
+            create(&mut admin, topic).await
+        });
+        self.run_for(seconds_in_ms(5));
+        self.network.set_response_filter(None);
+    }
+
+    /// The list of all topics has the passing ones, but every other request for them by name meets a broker
+    /// that has not heard of them yet.
+    pub fn answer_like_a_lagging_broker(&mut self) {
+        let hosts = self.links[0].copier_hosts();
+        let sources = self.worlds[0].setup.brokers.clone();
+        self.network
+            .set_response_filter(Some(Box::new(move |client, request, response| {
+                let is_by_name = String::from_utf8_lossy(request).contains(PASSING_PREFIX);
+                if !(hosts.contains(&client)
+                    && has_key(request, ApiKey::Metadata)
+                    && is_by_name
+                    && fastrand::bool())
+                {
+                    return Some(response);
+                }
+                Some(rewrite_response::<MetadataRequest>(
+                    request,
+                    &response,
+                    |response| {
+                        let is_source = response.brokers.iter().any(|it| sources.contains(&it.node_id.0));
+                        for topic in response.topics.iter_mut().filter(|_| is_source) {
+                            if topic
+                                .name
+                                .as_ref()
+                                .is_some_and(|it| it.starts_with(PASSING_PREFIX))
+                            {
+                                topic.error_code = ErrorCode::UnknownTopicOrPartition.code();
+                            }
+                        }
+                    },
+                ))
+            })));
+    }
+
+    fn state(&self) -> &State {
+        &self.judge.sites[FORTH.to].state
+    }
+
+    /// True if a forced promotion would put all groups at the log's start.
+    fn has_uncovered_topic(&self) -> bool {
+        let mut copies = self.state().outputs.values().flat_map(|it| it.copies.values());
+        copies.any(Option::is_none)
+    }
+
+    /// Nobody knows where a group writes, so a topic that was created just before its commit counts too.
+    fn check_safe_position(&self) -> Option<()> {
+        let id = self.state().topics.get(INPUT.name)?.id.as_ref()?;
+        let stored = self.state().positions.get(&format!("{id}/{GROUP}"))?;
+        let (position, _) = *stored.partitions.get(&0)?.safe.as_ref()?;
+        let skips_records = position > self.judge.ledger(0, &INPUT.partition(0)).deleted_below;
+        let at_ms = self.judge.reached_ms(0, GROUP, position)?;
+        for name in self.partitions(0) {
+            if skips_records
+                && name.topic.starts_with(PASSING_PREFIX)
+                && let Some(last) = self.judge.ledger(0, &name).last_before(at_ms)
+            {
+                assert!(
+                    self.judge.ledger(1, &name).decided_to > last.offset() || self.has_uncovered_topic(),
+                    "the safe position {position} {AHEAD_OF_OUTPUT} in {name}"
+                );
+            }
+        }
+        Some(())
+    }
+
+    /// Runs until positions that are read from now on are safe.
+    fn await_safe_positions(&mut self, seconds_max: i64) {
+        let began_ms = now_ms();
+        self.run_until("new positions are safe", |sites| {
+            sites.check_safe_position();
+            assert!(
+                now_ms() < began_ms + seconds_in_ms(seconds_max),
+                "the safe positions stand still"
+            );
+            let mut mirrors = sites.state().mirrors.values();
+            mirrors.any(|it| it.safe_ms > Some(WALL_CLOCK_START_MS + began_ms))
+        });
+        note(format_args!(
+            "new positions are safe after {} ms",
+            now_ms() - began_ms
+        ));
+    }
+}
+
+/// Returns when so many passing topics are copied, and the first positions are safe.
+fn begin(count: usize, faults: Vec<Fault>) -> (Sites, Vec<Topic>) {
+    let mut sites = Sites::start(2, faults);
+    sites.judge.has_rate_limit = false;
+    // A topic that stops for a late gap would hold back the safe positions for good.
+    sites.complete(0, "tombstones are kept", async |mut admin| {
+        let topic = ConfigResource::topic(COMPACTED.name);
+        admin
+            .alter_configs(&topic, &[("delete.retention.ms", "600000")])
+            .await
+            .unwrap();
+    });
+    let topics = Vec::from_iter((0..count).map(|_| sites.create_passing()));
+    sites.start_applications(0);
+    sites.links.push(FORTH);
+    sites.await_safe_positions(100);
+    (sites, topics)
+}
+
+#[test]
+fn safe_positions_advance_while_copied_topics_are_deleted() {
+    let simulation = Isolated::new(|_| {
+        let ((mut sites, topics), replaces) = (begin(20, Vec::new()), true);
+        sites.keep_deleting(topics, 100..200, replaces);
+        sites.run_for(seconds_in_ms(5));
+        sites.await_safe_positions(55);
+    });
+    run_seeds(1, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn safe_positions_wait_for_new_topics_under_faults() {
+    let simulation = Isolated::new(|_| {
+        let ((mut sites, topics), replaces) = (begin(12, choose_kinds()), true);
+        sites.keep_deleting(topics, 1..400, replaces);
+        for _ in 0..80 {
+            strike_for(&mut sites, 50);
+            sites.check_safe_position();
+        }
+        sites.heal();
+        sites.stop_applications();
+        sites.run_until("the deleted topics are stopped", |sites| {
+            let mut names = sites.state().topics.keys();
+            names.all(|it| sites.topic_id(0, it).is_some() || !sites.is_copying(1, it))
+        });
+        sites.await_whole_copy(FORTH);
+        sites.check_safe_position();
+    });
+    run_seeds(1, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn topic_that_is_deleted_before_its_copy_begins_holds_up_nothing() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, _) = begin(0, Vec::new());
+        // Once the copier has begun a topic, it looks for the next only ten seconds later.
+        let first = sites.create_passing();
+        sites.run_until("a copy is begun", |sites| sites.is_copying(1, first.name));
+        let (end_ms, topic) = (now_ms() + seconds_in_ms(9), sites.create_passing());
+        sites.run_for(end_ms - now_ms());
+        sites.delete_at_source(topic);
+        sites.await_safe_positions(40);
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+/// The copier dies between the creation of a copy and its confirmation. `change` runs before the next starts.
+fn interrupt_creation(sites: &mut Sites, change: fn(&mut Sites, Topic)) -> Topic {
+    let topic = sites.create_passing();
+    sites.run_until("a copy is created", |sites| {
+        sites.topic_id(1, topic.name).is_some()
+    });
+    sites.end_program(FORTH.copier_hosts()[0]);
+    sites.faults.no_start_until_ms = i64::MAX;
+    change(sites, topic);
+    sites.faults.no_start_until_ms = sites.disturb(50);
+    assert_eq!(sites.state().topics[topic.name].id, None);
+    topic
+}
+
+#[test]
+fn claim_on_a_deleted_topic_is_given_up() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, _) = begin(0, Vec::new());
+        let topic = interrupt_creation(&mut sites, Sites::delete_at_source);
+        sites.await_safe_positions(40);
+        sites.run_until("the claim is gone", |sites| {
+            !sites.state().topics.contains_key(topic.name)
+        });
+    });
+    run_seeds(1, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn claim_on_a_hidden_topic_is_named_as_what_the_positions_wait_for() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, _) = begin(0, vec![Fault::Denial]);
+        let topic = interrupt_creation(&mut sites, |sites, topic| sites.hide(FORTH, topic.name));
+        sites.run_until("the wait is reported", |sites| {
+            let mut failures = sites.state().reports.values().flat_map(|it| it.failures.values());
+            failures.any(|it| it.contains(&format!("They wait for {}", topic.name)))
+        });
+        sites.heal();
+        sites.await_safe_positions(55);
+    });
+    run_seeds(1, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn lagging_broker_makes_no_new_topic_seem_old() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, _) = begin(0, Vec::new());
+        sites.answer_like_a_lagging_broker();
+        let topic = sites.create_passing();
+        for _ in 0..25 {
+            sites.run_for(seconds_in_ms(1));
+            assert!(!sites.has_uncovered_topic(), "a new topic counts as old");
+        }
+        sites.network.set_response_filter(None);
+        sites.await_safe_positions(55);
+        assert!(sites.is_copying(1, topic.name));
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn recreated_topic_is_not_said_to_have_lost_records() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, _) = begin(0, Vec::new());
+        sites.recreate_unnoticed(CHANGING);
+        sites.run_until("the topic is stopped", |sites| {
+            sites.judge.is_stopped(1, CHANGING.name)
+        });
+        let phase = sites.judge.phase(1, CHANGING.name);
+        assert!(
+            matches!(
+                phase,
+                Some(Phase::Stopped {
+                    is_source_gone: true,
+                    ..
+                })
+            ),
+            "{phase:?}"
+        );
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
