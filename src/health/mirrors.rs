@@ -163,6 +163,7 @@ impl Mirrors {
         catch_up(cluster, &mut state, &mut offsets).await?;
         self.marks
             .retain(|name, _| offsets.get(name).is_none_or(|offset| *offset < first_end));
+        discount_hidden_copies(cluster, metadata, &mut state).await?;
         state.topics.retain(|name, entry| {
             let topic = metadata.topic(name);
             topic.is_ok_and(|topic| entry.id.as_ref().is_none_or(|id| *id == uuid_text(topic.id)))
@@ -230,6 +231,30 @@ pub(super) async fn ask(cluster: &Cluster, metadata: Option<&Metadata>, now_ms: 
         mirrors.error = Box::pin(mirrors.read(cluster, metadata)).await.err();
     }
     mirrors
+}
+
+/// A copy that this user may not describe is not listed, but is not missing either.
+async fn discount_hidden_copies(
+    cluster: &Cluster,
+    metadata: &Metadata,
+    state: &mut State,
+) -> ClusterResult<()> {
+    let names = state.topics.keys().map(String::as_str);
+    let unlisted = Vec::from_iter(names.filter(|name| metadata.topic(name).is_err()));
+    if unlisted.is_empty() {
+        return Ok(());
+    }
+    let by_name = cluster.metadata(Some(&unlisted)).await?;
+    for name in unlisted {
+        if by_name
+            .topic(name)
+            .is_err_and(|it| it.code() == ErrorCode::TopicAuthorizationFailed)
+            && let Some(report) = state.reports.get_mut(&state.topics[name].mirror)
+        {
+            report.expected_copies = report.expected_copies.saturating_sub(1);
+        }
+    }
+    Ok(())
 }
 
 /// `offsets` gets the offset of each topic's latest entry.

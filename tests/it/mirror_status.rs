@@ -1,6 +1,7 @@
 //! What `kavka status`, the console and the copier's metrics show of a mirror.
 
 use std::process::Child;
+use std::time::Instant;
 
 use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
 use kavka::record::{BatchBuilder, BatchOptions};
@@ -11,6 +12,7 @@ use crate::copy_append::{Copier, MARKED};
 use crate::diagnosis::{Operator, own_kinds};
 use crate::metrics;
 use crate::support::client::Client;
+use crate::support::mirror::MirrorFile;
 use crate::support::node::{Node, wait_until};
 use crate::support::ports::Port;
 use crate::support::topic;
@@ -124,6 +126,42 @@ fn running_mirror_shows_with_what_holds_it_up() {
     operator.follows(&stopped, "as an ordinary topic");
     operator.sees_it_go("mirror_topic_stopped");
     assert!(!is_read_only());
+}
+
+#[test]
+fn deleted_copy_shows_until_it_is_begun_again() {
+    let source = Node::start(&[]);
+    let node = Node::start(&[
+        ("authorizer.class.name", STANDARD_AUTHORIZER),
+        ("allow.everyone.if.no.acl.found", "true"),
+    ]);
+    topic::create(&mut Client::connect(source.address()), "orders", 1, &[]);
+    let (mut mirror, operator) = (MirrorFile::new(&source, &node, "acls=none"), Operator::at(&node));
+    mirror.start("run");
+    mirror.wait_for("begins to copy orders");
+    let copied = Instant::now();
+    operator.waits_for("a report on the copy", |_, document| {
+        let age_ms = document["mirrors"][0]["report_ms_ago"].as_u64()?;
+        (u128::from(age_ms) + 1000 < copied.elapsed().as_millis()).then_some(())
+    });
+    mirror.kill();
+    operator.run("topics", "--delete --topic orders");
+    operator.sees("mirror_topic_waits", "only 0 of its 1 topic");
+    mirror.start("run");
+    operator.waits_for("a new copy", |_, document| {
+        (document["mirrors"][0]["topics"] == 1 && !own_kinds(document).contains(&"mirror_topic_waits"))
+            .then_some(())
+    });
+
+    mirror.kill();
+    operator.run(
+        "acls",
+        "--add --deny-principal User:ANONYMOUS --operation All --topic orders",
+    );
+    let is_missed = operator.waits_for("a hidden copy", |_, document| {
+        (document["mirrors"][0]["topics"] == 0).then(|| document.to_string().contains("only 0 of"))
+    });
+    assert!(!is_missed);
 }
 
 #[test]

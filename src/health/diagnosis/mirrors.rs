@@ -10,6 +10,7 @@ use kavka_cluster_client::mirror_state::{
     KEEPING_THE_COPY_COMPLETE, LOSS_SHOWN_MS, Phase, REACHING_THE_SOURCE, Report, STATE_TOPIC,
 };
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
+use kavka_shell::units::counted;
 
 const PROMOTION_MS_MAX: i64 = 60_000;
 const IF_SOURCE_IS_GONE: &str = "If the source is gone for good, make the topics writable with `kavka mirror promote \
@@ -26,6 +27,8 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
         findings.extend(unfinished_promotion(all, mirror));
         findings.extend(unplaced_groups(all, mirror));
         findings.extend(incomplete(all, mirror));
+        findings.extend(missing_copies(all, mirror));
+        findings.extend(uncovered_copies(all, mirror));
         if let Some(report) = all.fresh_report(mirror.name) {
             findings.extend(reported(all, mirror, report));
             if !report.notes.is_empty() {
@@ -91,6 +94,51 @@ fn silent(mirror: &MirrorSummary<'_>) -> Finding {
         .step("If it runs, look at its output and at its machine's clock. Otherwise start it with its file:")
         .command(format!("kavka mirror {verb} FILE"))
         .losing_step(IF_SOURCE_IS_GONE)
+}
+
+/// The last report knows nothing of a `recopy` or of the end of a drill since then. Once all topics are
+/// promoted and the copier or its source is gone, they are the user's to delete.
+fn missing_copies(all: &Mirrors, mirror: &MirrorSummary<'_>) -> Option<Finding> {
+    let report = all.state.reports.get(mirror.name)?;
+    let is_at_work = mirror.state == Activity::Running && !report.failures.contains_key(REACHING_THE_SOURCE);
+    if mirror.topics >= report.expected_copies || (!is_at_work && mirror.promoted_topics == mirror.topics) {
+        return None;
+    }
+    let title = format!(
+        "The mirror {} has only {} of its {}.",
+        name(mirror.name),
+        mirror.topics,
+        counted(report.expected_copies, "topic")
+    );
+    let effect = "A copy was deleted. Unless topics.exclude names that topic, a failover now could put all \
+                  groups at the log's start.";
+    let step = "A mirror that reaches its source copies such a topic again within 20 seconds, or stops \
+                expecting it. Without the source, this finding ends when the other topics are promoted.";
+    Some(Finding::new(Kind::MirrorTopicWaits, Level::Advice, title, effect).step(step))
+}
+
+/// The state shows these copies from the moment at which they begin, while the last report still has no lag.
+fn uncovered_copies(all: &Mirrors, mirror: &MirrorSummary<'_>) -> Option<Finding> {
+    let covered = &all.state.outputs.get(mirror.name)?.copies;
+    let uncovered = all.state.topics_of(mirror.name).filter(|(topic, entry)| {
+        entry.phase == Phase::Copying
+            && covered
+                .get(*topic)
+                .is_some_and(|id| id.is_none() || *id != entry.id)
+    });
+    let topics = listed(uncovered.map(|(topic, _)| name(topic)));
+    if topics.is_empty() {
+        return None;
+    }
+    let title = format!(
+        "The mirror {} has not caught up with the old records of {topics}.",
+        name(mirror.name)
+    );
+    let effect = "Unless topics.exclude names such a topic, a failover now would put all groups at the log's \
+                  start.";
+    let step = "If the mirror is copying, wait until it has caught up. If you can do without such a topic, add \
+                it to topics.exclude, and restart the mirror.";
+    Some(Finding::new(Kind::MirrorTopicWaits, Level::Advice, title, effect).step(step))
 }
 
 fn stopped(mirror: &MirrorSummary<'_>, topic: &str, reason: &str, is_source_gone: bool) -> Finding {

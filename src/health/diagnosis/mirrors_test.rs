@@ -86,6 +86,34 @@ fn phase_decides_whether_silence_and_the_mark_are_right() {
 }
 
 #[test]
+fn deleted_copy_is_a_finding_before_the_copier_has_noticed() {
+    for (expected_copies, expected) in [(0, &[][..]), (1, &[]), (2, &[Kind::MirrorTopicWaits])] {
+        let mut all = mirrors(Phase::Copying, true, 0);
+        all.state.reports.get_mut(MIRROR).unwrap().expected_copies = expected_copies;
+        assert_eq!(kinds(all), expected);
+    }
+}
+
+#[test]
+fn deleted_copy_is_a_finding_without_a_copier_until_all_is_promoted() {
+    for (phase, is_found) in [(Phase::Copying, true), (PROMOTED, false)] {
+        let mut all = mirrors(phase, true, 60_000);
+        all.state.reports.get_mut(MIRROR).unwrap().expected_copies = 2;
+        assert_eq!(kinds(all).contains(&Kind::MirrorTopicWaits), is_found);
+    }
+}
+
+#[test]
+fn new_copy_is_a_finding_until_it_has_the_old_records() {
+    for (covered, is_found) in [(None, true), (Some("deleted"), true), (Some("id"), false)] {
+        let mut all = mirrors(Phase::Copying, true, 0);
+        let outputs = all.state.outputs.entry(MIRROR.into()).or_default();
+        outputs.copies.insert(TOPIC.into(), covered.map(String::from));
+        assert_eq!(kinds(all).contains(&Kind::MirrorTopicWaits), is_found);
+    }
+}
+
+#[test]
 fn report_counts_while_it_is_fresh_and_a_loss_for_a_day() {
     use Kind::*;
     let kinds_at = |now_ms| {
