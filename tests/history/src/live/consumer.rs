@@ -56,6 +56,7 @@ impl ConsumerContext for GroupContext {
 /// last rebalance can hang for ever.
 struct Closing {
     consumer: Option<BaseConsumer<GroupContext>>,
+    group: String,
     workload: Arc<Workload>,
 }
 
@@ -73,7 +74,16 @@ impl Drop for Closing {
             return;
         };
         let (closed, is_closed) = mpsc::channel();
+        let stage = Arc::new(Mutex::new("stopping its fetches and leaving its group"));
+        let reached_stage = stage.clone();
         let close = move || {
+            // A drop does this too, but would not show which stage hangs. Only the first waits for brokers.
+            if consumer.close_queue().is_ok() {
+                while !consumer.closed() {
+                    consumer.poll(Duration::from_millis(100));
+                }
+            }
+            *reached_stage.lock().unwrap_or_else(PoisonError::into_inner) = "ending librdkafka's threads";
             drop(consumer);
             // The receiver may have given up.
             let _ = closed.send(());
@@ -81,6 +91,8 @@ impl Drop for Closing {
         let closing = thread::Builder::new().name("closing".into()).spawn(close);
         if closing.is_ok() && is_closed.recv_timeout(CLOSE_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
             self.workload.unclosed_consumers.fetch_add(1, Ordering::Relaxed);
+            let stage = *stage.lock().unwrap_or_else(PoisonError::into_inner);
+            eprintln!("a consumer of the group {} hangs in {stage}", self.group);
         }
     }
 }
@@ -155,6 +167,7 @@ impl Reader {
                         .create_with_context(GroupContext::default())
                         .context("a consumer")?,
                 ),
+                group: group.to_owned(),
                 workload: workload.clone(),
             },
             workload: workload.clone(),
