@@ -169,6 +169,18 @@ pub struct MirrorEntry {
 pub struct OutputEntry {
     /// By the topic's name, the id of the copy that has got those records, if one has.
     pub copies: BTreeMap<String, Option<String>>,
+    /// Those of them that the source has hidden before their copies began.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub hidden: BTreeSet<String>,
+}
+
+impl OutputEntry {
+    /// True if `topic` has such records, and its present copy, which has `copy_id`, has not got them.
+    pub fn is_uncovered(&self, topic: &str, copy_id: &Option<String>) -> bool {
+        self.copies
+            .get(topic)
+            .is_some_and(|id| id.is_none() || id != copy_id)
+    }
 }
 
 /// What a copier says of itself every five seconds.

@@ -241,15 +241,9 @@ async fn discount_hidden_copies(
 ) -> ClusterResult<()> {
     let names = state.topics.keys().map(String::as_str);
     let unlisted = Vec::from_iter(names.filter(|name| metadata.topic(name).is_err()));
-    if unlisted.is_empty() {
-        return Ok(());
-    }
-    let by_name = cluster.metadata(Some(&unlisted)).await?;
-    for name in unlisted {
-        if by_name
-            .topic(name)
-            .is_err_and(|it| it.code() == ErrorCode::TopicAuthorizationFailed)
-            && let Some(report) = state.reports.get_mut(&state.topics[name].mirror)
+    for name in cluster.hidden_among(&unlisted).await? {
+        if let Some(entry) = state.topics.get(&name)
+            && let Some(report) = state.reports.get_mut(&entry.mirror)
         {
             report.expected_copies = report.expected_copies.saturating_sub(1);
         }

@@ -86,7 +86,7 @@ impl Mirror {
             self.check_rights(&mut remarks).await?;
             remarks
                 .judgement
-                .obstacles(Part::Groups, self.disagreement_on_leaders().await);
+                .obstacles(Part::Groups, self.unconfirmed_leaders().await);
             remarks
                 .judgement
                 .merge(Box::pin(self.judge_copy_so_far(&survey)).await?);
@@ -203,14 +203,16 @@ impl Mirror {
         Ok(judgement)
     }
 
-    async fn disagreement_on_leaders(&self) -> Option<String> {
-        let deadline = Instant::now() + self.seconds(DISAGREEMENT_SECONDS);
+    /// Says why, if the source's brokers keep disagreeing on the leaders, or if one of them does not answer.
+    async fn unconfirmed_leaders(&self) -> Option<String> {
+        let mut first_failure = None;
         loop {
-            let error = match confirmed_metadata(&self.source, &self.settings.selection).await {
-                Err(error) if error.code() == ErrorCode::LeaderNotAvailable => error,
-                _ => return None,
-            };
-            if Instant::now() >= deadline {
+            let error = confirmed_metadata(&self.source, &self.settings.selection)
+                .await
+                .err()?;
+            // An attempt may wait long for a dead broker, which the next one no longer asks.
+            if first_failure.get_or_insert_with(Instant::now).elapsed() >= self.seconds(DISAGREEMENT_SECONDS)
+            {
                 return Some(format!(
                     "At the source: {error} While that lasts, no group offsets are copied, and only --force promotes."
                 ));

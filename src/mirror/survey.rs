@@ -152,19 +152,9 @@ impl Mirror {
             let text = format!("The mirror's file does not choose these topics: {excluded}.");
             judgement.add(Kind::Excluded, Part::Topics, text);
         }
-        let mut absent = BTreeSet::from_iter(source.topics.keys().cloned());
-        absent.extend(
-            self.state()
-                .topics_of(&settings.name)
-                .map(|(name, _)| name.clone()),
-        );
-        absent.extend(
-            settings
-                .selection
-                .topic_patterns()
-                .exact_names()
-                .map(str::to_owned),
-        );
+        let mut absent = self.known_names();
+        absent.extend(source.topics.keys().cloned());
+        absent.extend(self.reported_left_out().into_keys());
         absent
             .retain(|name| patterns.matches(name) && settings.has_topic(name) && source.topic(name).is_err());
         if absent.is_empty() {
@@ -183,6 +173,18 @@ impl Mirror {
             }
         }
         Ok(judgement)
+    }
+
+    /// The topics that the mirror's file or its state names. It can ask for these even if the source hides them.
+    pub(crate) fn known_names(&self) -> BTreeSet<String> {
+        let (state, settings) = (self.state(), &self.settings);
+        let exact = settings.selection.topic_patterns().exact_names();
+        let mut names = BTreeSet::from_iter(exact.map(str::to_owned));
+        names.extend(state.topics_of(&settings.name).map(|(name, _)| name.clone()));
+        if let Some(outputs) = state.outputs.get(&settings.name) {
+            names.extend(outputs.hidden.iter().cloned());
+        }
+        names
     }
 
     /// The source's partitions of the topics that exist on both sides, and are neither stopped nor reversed.

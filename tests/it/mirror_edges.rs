@@ -112,6 +112,24 @@ fn named_topic_that_is_hidden_is_reported_as_left_out() {
 }
 
 #[test]
+fn left_out_topic_that_is_then_hidden_still_fails_verify() {
+    let (source, node) = (Node::start(&OPEN_WITHOUT_ACLS), Node::start(&[]));
+    create_topics(&source, "orders payments");
+    create_topics(&node, "payments");
+    crate::mirror::produce(&node, "payments", "a").unwrap();
+    let mut mirror = MirrorFile::new(&source, &node, "acls=none");
+    mirror.start("run");
+    crate::mirror::wait_for(&node, "status", "payments");
+    mirror.kill();
+
+    change(&source, "add", "topic", "app@payments");
+    mirror.expect("verify", 1, &["payments", "--accept-loss"]);
+    mirror.start("run");
+    mirror.wait_for("payments is left out. The mirror's user may not describe it");
+    mirror.expect("verify", 1, &["payments", "--accept-loss"]);
+}
+
+#[test]
 fn restored_acl_holds_up_only_its_topic() {
     let (source, node, backup) = (
         source_with_a_closed_topic(),

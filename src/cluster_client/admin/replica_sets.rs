@@ -147,12 +147,16 @@ impl Cluster {
         let unlisted: BTreeSet<&str> = stored
             .filter(|topic| !metadata.topics.contains_key(*topic))
             .collect_by_insert();
-        if unlisted.is_empty() {
+        // A topic may also be unlisted because it has just been created or deleted.
+        self.hidden_among(&Vec::from_iter(unlisted)).await
+    }
+
+    /// Those of `names` that this client may not describe. Kafka does not say whether such a topic exists.
+    pub async fn hidden_among(&self, names: &[&str]) -> ClusterResult<Vec<String>> {
+        if names.is_empty() {
             return Ok(Vec::new());
         }
-        // A topic may also be unlisted because it has just been created or deleted, so these are asked for by
-        // name.
-        let mut topics = self.metadata(Some(&Vec::from_iter(unlisted))).await?.topics;
+        let mut topics = self.metadata(Some(names)).await?.topics;
         topics.retain(|_, topic| {
             topic
                 .as_ref()

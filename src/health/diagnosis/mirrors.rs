@@ -119,13 +119,11 @@ fn missing_copies(all: &Mirrors, mirror: &MirrorSummary<'_>) -> Option<Finding> 
 
 /// The state shows these copies from the moment at which they begin, while the last report still has no lag.
 fn uncovered_copies(all: &Mirrors, mirror: &MirrorSummary<'_>) -> Option<Finding> {
-    let covered = &all.state.outputs.get(mirror.name)?.copies;
-    let uncovered = all.state.topics_of(mirror.name).filter(|(topic, entry)| {
-        entry.phase == Phase::Copying
-            && covered
-                .get(*topic)
-                .is_some_and(|id| id.is_none() || *id != entry.id)
-    });
+    let outputs = all.state.outputs.get(mirror.name)?;
+    let uncovered = all
+        .state
+        .topics_of(mirror.name)
+        .filter(|(topic, entry)| entry.phase == Phase::Copying && outputs.is_uncovered(topic, &entry.id));
     let topics = listed(uncovered.map(|(topic, _)| name(topic)));
     if topics.is_empty() {
         return None;

@@ -10,11 +10,10 @@ use crate::MirrorResult;
 use crate::error::At;
 use crate::positions::{Age, Barrier, Holdup, LogEnd, Outputs, Reached, TopicIds, ages_at};
 use crate::reading::confirmation::confirmed_metadata;
-use crate::reading::{answer_for, is_still_shown, may_be, partitions_of, some_offsets};
+use crate::reading::{answer_for, is_deleted, is_still_shown, may_be, partitions_of, some_offsets};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::{Phase, State, TopicEntry};
 use kavka_concepts::TopicPartition;
-use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::LATEST;
 
 /// A deleted topic is stopped well within this time. An older sight of it proves nothing.
@@ -22,14 +21,6 @@ const CAUGHT_UP_SECONDS: u32 = 45;
 
 /// The topics whose copies had all that their sources were known to have, and when that was last seen.
 pub(super) type CaughtUp = BTreeMap<String, Instant>;
-
-/// `named` must have been asked for this very topic. Only then does Kafka say if it is merely hidden.
-fn is_deleted(named: &Metadata, topic: &str, entry: &TopicEntry) -> bool {
-    match named.topic(topic) {
-        Ok(found) => !may_be(found, &entry.source_id),
-        Err(error) => error.code() == ErrorCode::UnknownTopicOrPartition,
-    }
-}
 
 fn is_source_gone(entry: &TopicEntry) -> bool {
     matches!(
@@ -103,7 +94,7 @@ impl Copier<'_> {
         }
         let names = Vec::from_iter(changes.iter().map(|it| it.0.as_str()));
         let named = mirror.source.metadata(Some(&names)).await.at_source()?;
-        changes.retain(|(name, _, entry)| is_deleted(&named, name, entry));
+        changes.retain(|(name, _, entry)| is_deleted(&named, name, &entry.source_id));
         mirror.replace_topics(&changes).await
     }
 
@@ -146,6 +137,23 @@ impl Copier<'_> {
         self.note_uncovered(&old).await
     }
 
+    /// A topic that vanishes before its copy begins leaves the barrier. If it is merely hidden, this stores its
+    /// name, which no list of the source has any more.
+    pub(super) async fn note_hidden_topics(&self, mut vanished: Vec<&str>) -> MirrorResult {
+        let mirror = self.mirror;
+        vanished.retain(|name| !mirror.state().topics.contains_key(*name));
+        let hidden = mirror.source.hidden_among(&vanished).await.at_source()?;
+        if hidden.is_empty() {
+            return Ok(());
+        }
+        let note = |state: &State| {
+            let mut outputs = Outputs::of(state, &mirror.settings.name);
+            hidden.iter().for_each(|topic| outputs.note_hidden(topic));
+            Ok(outputs.changes())
+        };
+        mirror.store.update(&note).await
+    }
+
     async fn note_uncovered(&self, topics: &[&str]) -> MirrorResult {
         let (mirror, name) = (self.mirror, &self.mirror.settings.name);
         let note = |state: &State| {
@@ -185,6 +193,9 @@ impl Copier<'_> {
     ) -> MirrorResult<(Barrier, BTreeSet<String>)> {
         let source = self.confirmed_metadata().await?;
         let mut barrier = self.read_ends(&source, caught_up).await?;
+        let names = source.known_topics().map(|(name, _)| name);
+        let vanished = names.filter(|name| self.is_chosen(name) && !barrier.has_topic(name));
+        Box::pin(self.note_hidden_topics(vanished.collect())).await?;
         for name in self.outgrown_copies(&source).await? {
             barrier
                 .ends
@@ -226,21 +237,24 @@ impl Copier<'_> {
         Ok(names)
     }
 
+    /// True if this mirror is to copy the topic, whether or not it has begun.
+    fn is_chosen(&self, name: &str) -> bool {
+        let mirror = self.mirror;
+        mirror.settings.has_topic(name)
+            && match mirror.state().topics.get(name) {
+                Some(entry) => {
+                    entry.mirror == mirror.settings.name && !matches!(entry.phase, Phase::Promoted { .. })
+                }
+                None => !self.foreign_topics.borrow().contains(name),
+            }
+    }
+
     /// Topics that the mirror has yet to begin count too, and so do those that the source no longer lists.
     async fn read_ends(&self, before: &Metadata, caught_up: &CaughtUp) -> MirrorResult<Barrier> {
         let mirror = self.mirror;
-        let is_chosen = |name: &str| {
-            mirror.settings.has_topic(name)
-                && match mirror.state().topics.get(name) {
-                    Some(entry) => {
-                        entry.mirror == mirror.settings.name && !matches!(entry.phase, Phase::Promoted { .. })
-                    }
-                    None => !self.foreign_topics.borrow().contains(name),
-                }
-        };
         let chosen = before
             .known_topics()
-            .filter(|(name, it)| is_chosen(name) && !it.is_internal);
+            .filter(|(name, it)| self.is_chosen(name) && !it.is_internal);
         let chosen = BTreeMap::from_iter(chosen);
         let names = Vec::from_iter(chosen.iter().flat_map(|(name, it)| partitions_of(name, it)));
         let ends = some_offsets(&mirror.brief(&mirror.source), &names, LATEST)
@@ -256,7 +270,7 @@ impl Copier<'_> {
             let is_shown = |view: &Metadata| view.topic(name).is_ok_and(|it| may_be(it, &entry.source_id));
             let goes_on =
                 is_shown(before) && is_shown(&after) && !matches!(entry.phase, Phase::Stopped { .. });
-            is_chosen(name) && !goes_on
+            self.is_chosen(name) && !goes_on
         });
         let (mut barrier, mut written) = (Barrier::default(), BTreeSet::new());
         for name in names {
@@ -281,7 +295,10 @@ impl Copier<'_> {
             let has_caught_up =
                 caught_up.contains_key(name) && (entry.phase == Phase::Copying || is_source_gone(entry));
             let is_half_copied = entry.id.is_some() && !entry.had_caught_up && !has_caught_up;
-            if is_half_copied || !is_deleted(&named, name, entry) || written.contains(name.as_str()) {
+            if is_half_copied
+                || !is_deleted(&named, name, &entry.source_id)
+                || written.contains(name.as_str())
+            {
                 barrier
                     .ends
                     .insert(TopicPartition::new(name.as_str(), 0), LogEnd::UNREACHABLE);

@@ -247,11 +247,16 @@ impl Copier<'_> {
             .holdup(&pending.barrier)
             .is_some_and(|it| it.wait >= Wait::Unmatched);
         if may_be_deleted || self.is_overdue(pending) {
-            let (later, _) = match self.read_barrier(caught_up).await {
+            let (later, listed) = match self.read_barrier(caught_up).await {
                 // A partition that is offline for a moment is no failure of this job.
                 Err(_) if !self.is_overdue(pending) => return Ok(()),
                 read => read?,
             };
+            let names = pending.listed.iter().map(String::as_str);
+            let vanished = names.filter(|name| pending.barrier.has_topic(name) && !later.has_topic(name));
+            Box::pin(self.note_hidden_topics(vanished.collect())).await?;
+            // Otherwise the publication would take a newer, hidden topic for deleted.
+            pending.listed.extend(listed);
             pending.barrier.forget_vanished(&later);
             pending.barrier.lower_to(&later);
         }

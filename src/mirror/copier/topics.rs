@@ -12,7 +12,7 @@ use crate::completeness::{Judgement, Part};
 use crate::configs::TOPICS_AT_ONCE;
 use crate::cut_over::reversal::{Relation, relation};
 use crate::error::At;
-use crate::reading::{Offsets, about, answer_for, hidden_topics, id_of, may_be, partitions_of, some_offsets};
+use crate::reading::{Offsets, about, answer_for, id_of, may_be, partitions_of, some_offsets};
 use crate::survey::{is_reversed, is_taken_back};
 use kavka_cluster_client::admin::topics::NewPartitions;
 use kavka_cluster_client::mirror_state::{Loss, Phase, State, TopicEntry};
@@ -120,14 +120,24 @@ impl Copier<'_> {
     /// The source does not list a topic that the user may not describe, but says so if it is asked by name.
     pub(super) async fn find_hidden(&self, source: &Metadata, left_out: &mut LeftOut) -> MirrorResult {
         let (mirror, settings) = (self.mirror, &self.mirror.settings);
-        let mut names = Vec::from_iter(settings.selection.topic_patterns().exact_names());
+        let (known, mut vanished) = (mirror.known_names(), mirror.reported_left_out());
+        vanished.extend(self.left_out.borrow().clone());
+        vanished.retain(|name, _| source.topic(name).is_err() && !known.contains(name));
+        let noted = self
+            .note_hidden_topics(vanished.keys().map(String::as_str).collect())
+            .await;
+        // They stay left out until the source has said whether they are deleted.
+        noted.inspect_err(|_| left_out.extend(vanished))?;
+        let known = mirror.known_names();
+        let mut names = Vec::from_iter(known.iter().map(String::as_str));
         names.retain(|name| {
             settings.has_topic(name)
                 && source.topic(name).is_err()
                 && !mirror.state().topics.contains_key(*name)
         });
-        for name in hidden_topics(&mirror.source, names).await.at_source()? {
-            let reason = "The mirror's user may not describe it at the source.";
+        for name in mirror.source.hidden_among(&names).await.at_source()? {
+            let reason = "The mirror's user may not describe it at the source. If it was deleted with its \
+                          ACLs, name it in topics.exclude.";
             left_out.insert(name, reason.to_owned());
         }
         Ok(())
@@ -212,6 +222,7 @@ impl Copier<'_> {
     ) -> MirrorResult {
         let (mirror, was_missing) = (self.mirror, std::mem::take(missing));
         let (mut changes, mut growth, mut result) = (Vec::new(), BTreeMap::new(), Ok(()));
+        let mut claims = Vec::new();
         for (name, entry) in known
             .iter()
             .filter(|(_, it)| matches!(it.phase, Phase::Copying | Phase::Stopped { .. }))
@@ -243,9 +254,7 @@ impl Copier<'_> {
                 (Phase::Copying, None) if was_missing.contains(name) && entry.id.is_some() => {
                     new.phase = source_gone(source.topic(name).is_ok())
                 }
-                (Phase::Copying, None) if was_missing.contains(name) => {
-                    result = result.and(self.give_up_claim(name, entry).await)
-                }
+                (Phase::Copying, None) if was_missing.contains(name) => claims.push((name.as_str(), entry)),
                 (Phase::Copying, None) => drop(missing.insert(name.clone())),
                 (
                     Phase::Stopped {
@@ -260,6 +269,7 @@ impl Copier<'_> {
             changes.extend((new != *entry).then(|| (name.clone(), Some(entry.clone()), new)));
         }
         mirror.replace_topics(&changes).await?;
+        result = result.and(self.give_up_claims(claims).await);
         self.grow(&growth).await.and(result)
     }
 
@@ -280,9 +290,16 @@ impl Copier<'_> {
     }
 
     /// The source may delete a topic between the creation of its copy and the start of copying.
-    async fn give_up_claim(&self, name: &str, claim: &TopicEntry) -> MirrorResult {
-        let hidden = hidden_topics(&self.mirror.source, vec![name]).await.at_source()?;
-        if hidden.is_empty() && self.confirmed_metadata().await?.topic(name).is_err() {
+    async fn give_up_claims(&self, mut claims: Vec<(&str, &TopicEntry)>) -> MirrorResult {
+        let names = Vec::from_iter(claims.iter().map(|(name, _)| *name));
+        let hidden = self.mirror.source.hidden_among(&names).await.at_source()?;
+        claims.retain(|(name, _)| !hidden.iter().any(|it| it == name));
+        if claims.is_empty() {
+            return Ok(());
+        }
+        let source = self.confirmed_metadata().await?;
+        claims.retain(|(name, _)| source.topic(name).is_err());
+        for (name, claim) in claims {
             self.mirror.forget(name, claim).await?;
             self.mirror.say(format!(
                 "{name} was deleted at the source before any record was copied. If the topic at the destination \

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::completeness::{Judgement, Kind, Part};
 use crate::error::At;
-use crate::reading::{answer_for, hidden_topics, some_offsets};
+use crate::reading::{answer_for, some_offsets};
 use crate::survey::is_taken_back;
 use crate::{Mirror, MirrorResult, Patterns};
 use kavka_cluster_client::mirror_state::{Phase, State};
@@ -42,8 +42,8 @@ impl Mirror {
             .selection
             .read_positions(&self.source, known, topics);
         let read = read.await.at_source()?;
-        let names = topics.keys().map(String::as_str).collect();
-        for name in hidden_topics(&self.source, names).await.at_source()? {
+        let names = Vec::from_iter(topics.keys().map(String::as_str));
+        for name in self.source.hidden_among(&names).await.at_source()? {
             let text =
                 format!("The source hides {name} from this user, and with it the committed offsets on it.");
             judgement.add(Kind::Unseen, Part::Groups, text);

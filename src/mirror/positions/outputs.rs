@@ -24,6 +24,7 @@ impl<'a> Outputs<'a> {
                 .filter(|(_, it)| it.id.is_some() && !matches!(it.phase, Phase::Promoted { .. }));
             OutputEntry {
                 copies: copied.map(|(name, it)| (name.clone(), it.id.clone())).collect(),
+                hidden: BTreeSet::new(),
             }
         });
         Self { state, mirror, entry }
@@ -44,13 +45,20 @@ impl<'a> Outputs<'a> {
 
     /// `copy_id` gives the id that a topic has at the destination now.
     pub fn uncovered(&self, copy_id: impl Fn(&str) -> Option<String>) -> Vec<String> {
-        let copies = self.entry.copies.iter();
-        let lacking = copies.filter(|(name, id)| id.is_none() || **id != copy_id(name));
-        lacking.map(|(name, _)| name.clone()).collect()
+        let names = self.entry.copies.keys();
+        names
+            .filter(|name| self.entry.is_uncovered(name, &copy_id(name)))
+            .cloned()
+            .collect()
     }
 
     pub fn note_uncovered(&mut self, topic: &str) {
         self.entry.copies.insert(topic.to_owned(), None);
+    }
+
+    pub fn note_hidden(&mut self, topic: &str) {
+        self.note_uncovered(topic);
+        self.entry.hidden.insert(topic.to_owned());
     }
 
     /// Notes that the copies `passed` have passed `barrier`. The source had the topics `listed` at its time.
@@ -82,6 +90,7 @@ impl<'a> Outputs<'a> {
             };
             copies.insert(name.clone(), id);
         }
+        self.entry.hidden.retain(|name| copies.get(name) == Some(&None));
     }
 
     pub fn changes(&self) -> Vec<Change> {

@@ -8,7 +8,7 @@
 
 use futures_util::future::try_join_all;
 
-use super::is_still_shown;
+use super::{id_of, is_deleted, is_still_shown};
 use crate::settings::Selection;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Node, Partition, Topic};
 use kavka_protocol::ErrorCode;
@@ -38,7 +38,7 @@ pub(crate) async fn confirmed_metadata(cluster: &Cluster, selection: &Selection)
         let names = Vec::from_iter(disputed.iter().map(|(name, _)| *name));
         let later = client_of(broker).metadata(Some(&names)).await?;
         let exists =
-            |name, topic| is_still_shown(&later, name, topic) || is_still_shown(&metadata, name, topic);
+            |name, topic| !is_deleted(&later, name, &id_of(topic)) || is_still_shown(&metadata, name, topic);
         match disputed.into_iter().find(|(name, topic)| exists(name, topic)) {
             None => Ok(()),
             Some((name, _)) => {

@@ -88,6 +88,14 @@ pub(crate) fn is_still_shown(later: &Metadata, name: &str, listed: &Topic) -> bo
     later.topic(name).is_ok_and(|it| may_be(it, &id_of(listed)))
 }
 
+/// `named` must have been asked for this very topic. Only then does Kafka say if it is merely hidden.
+pub(crate) fn is_deleted(named: &Metadata, name: &str, id: &Option<String>) -> bool {
+    match named.topic(name) {
+        Ok(found) => !may_be(found, id),
+        Err(error) => error.code() == ErrorCode::UnknownTopicOrPartition,
+    }
+}
+
 pub(crate) fn partitions_of(name: &str, topic: &Topic) -> Vec<TopicPartition> {
     let name = std::sync::Arc::<str>::from(name);
     topic
@@ -156,16 +164,6 @@ pub(crate) async fn old_beginnings(
 fn is_old(first: ClusterResult<i64>, later: ClusterResult<i64>) -> ClusterResult<bool> {
     let first = first?;
     Ok(first >= 0 && later? != first)
-}
-
-/// Those of `names` that the user may not describe. A list of all topics just leaves them out.
-pub(crate) async fn hidden_topics(cluster: &Cluster, mut names: Vec<&str>) -> ClusterResult<Vec<String>> {
-    if !names.is_empty() {
-        let by_name = cluster.metadata(Some(&names)).await?;
-        let is_denied = |error: ClusterError| error.code() == ErrorCode::TopicAuthorizationFailed;
-        names.retain(|name| by_name.topic(name).is_err_and(is_denied));
-    }
-    Ok(names.into_iter().map(str::to_owned).collect())
 }
 
 /// Asks the one leader of these places where an epoch ends. An answer holds the highest epoch up to that one

@@ -12,6 +12,8 @@ use tokio::time::{Instant, sleep};
 
 use super::Recorder;
 use super::completion::{LOOK_AGAIN_SECONDS, Reading};
+use crate::backup::format::Lacks;
+use crate::check::some_of;
 use crate::error::{At, refuse};
 use crate::positions::{Barrier, LogEnd};
 use crate::reading::confirmation::confirmed_metadata;
@@ -44,8 +46,35 @@ impl Recorder<'_> {
         let metadata = self.confirmed_metadata().await?;
         let listing = self.listing(&metadata).await?;
         let barrier = Box::pin(self.decided_ends(&listing)).await?;
-        Box::pin(self.await_ledger(listing, &barrier, reading)).await?;
+        Box::pin(self.await_ledger(&listing, &barrier, reading)).await?;
+        self.check_vanished(reading).await?;
         Ok(barrier)
+    }
+
+    /// Fails if a topic that has vanished before its backup began is merely hidden.
+    async fn check_vanished(&self, reading: &Reading) -> MirrorResult {
+        let expected = self.expected_topics.borrow().clone();
+        let mut vanished = Vec::from_iter(expected.iter().map(String::as_str));
+        vanished.retain(|name| !reading.has_topic(name));
+        let hidden = self.brief.hidden_among(&vanished).await.at_source()?;
+        self.hidden_topics.borrow_mut().extend(hidden.iter().cloned());
+        self.expected_topics.replace(hidden.iter().cloned().collect());
+        if !hidden.is_empty() {
+            refuse!("The cluster no longer shows {}.", some_of(hidden));
+        }
+        Ok(())
+    }
+
+    /// Takes over the topics that an earlier run has seen, but could not back up. One that is chosen by its
+    /// exact name may never have been seen, and `look_for_hidden_parts` finds it anyway.
+    pub(super) fn expect_lacking_topics(&self, lacks: &Lacks) {
+        let selection = &self.settings.selection;
+        let exact = BTreeSet::from_iter(selection.topic_patterns().exact_names());
+        let names = lacks
+            .topics
+            .keys()
+            .filter(|name| selection.has_topic(name) && !exact.contains(name.as_str()));
+        self.expected_topics.replace(names.cloned().collect());
     }
 
     /// It leaves out a recreated topic, whose ends say nothing about the one that is being copied.
@@ -71,6 +100,12 @@ impl Recorder<'_> {
     async fn listing<'m>(&self, metadata: &'m Metadata) -> MirrorResult<Listing<'m>> {
         let mut listing = Listing::from_iter(self.chosen(metadata));
         listing.retain(|name, _| !self.ledger.borrow().skips_until_restored(name));
+        let new = listing
+            .keys()
+            .filter(|name| !self.ledger.borrow().topics.contains_key(**name));
+        self.expected_topics
+            .borrow_mut()
+            .extend(new.map(ToString::to_string));
         self.check_permitted(&listing)?;
         self.check_still_restored().await?;
         Ok(listing)
@@ -114,7 +149,11 @@ impl Recorder<'_> {
 
     /// Reads and returns new metadata, and takes the topics that it lacks out of the barrier. `await_ledger`
     /// checks that they were deleted.
-    async fn forget_vanished(&self, listing: &Listing<'_>, barrier: &mut Barrier) -> MirrorResult<Metadata> {
+    async fn keep_shown_topics(
+        &self,
+        listing: &Listing<'_>,
+        barrier: &mut Barrier,
+    ) -> MirrorResult<Metadata> {
         let now = self.brief.metadata(None).await.at_source()?;
         barrier
             .ends
@@ -129,7 +168,7 @@ impl Recorder<'_> {
         mut barrier: Barrier,
     ) -> MirrorResult<Barrier> {
         let ends = some_offsets(&self.brief, &names, LATEST).await.at_source()?;
-        let after = self.forget_vanished(listing, &mut barrier).await?;
+        let after = self.keep_shown_topics(listing, &mut barrier).await?;
         let is_there = |name: &TopicPartition| is_still_shown(&after, &name.topic, listing[&*name.topic]);
         for name in names.into_iter().filter(is_there) {
             let offset = answer_for(&ends, &name).at_source()?;
@@ -152,7 +191,7 @@ impl Recorder<'_> {
                 .at_source()?;
             // The cause of an error may be that its topic was deleted.
             if stable.values().any(Result::is_err) {
-                self.forget_vanished(listing, &mut barrier).await?;
+                self.keep_shown_topics(listing, &mut barrier).await?;
             }
             for name in std::mem::take(&mut open) {
                 if let Some(end) = barrier.ends.get(&name)
@@ -184,18 +223,18 @@ impl Recorder<'_> {
     /// Waits until each topic of the listing or of the reading is either being copied or known to be deleted.
     async fn await_ledger(
         &self,
-        listing: Listing<'_>,
+        listing: &Listing<'_>,
         barrier: &Barrier,
         reading: &mut Reading,
     ) -> MirrorResult {
         let (mut began, mut deleted) = (Instant::now(), BTreeSet::new());
         loop {
-            match self.match_ledger(&listing, &deleted, barrier, reading) {
+            match self.match_ledger(listing, &deleted, barrier, reading) {
                 Ok(LedgerMatch::Whole) => return Ok(()),
                 // The checkpoint waits for the store, so no request to the source would hasten it.
                 Ok(LedgerMatch::AfterCheckpoint) => began = Instant::now(),
                 Err(error) => {
-                    self.check_permitted(&listing)?;
+                    self.check_permitted(listing)?;
                     if began.elapsed() > self.backup.seconds(SURVEY_SECONDS) {
                         return Err(error);
                     }
@@ -204,7 +243,7 @@ impl Recorder<'_> {
             }
             sleep(self.backup.second).await;
             // Nothing may be awaited between this and the match, or the next topic would be gone by then.
-            self.find_deleted(&listing, &mut deleted).await;
+            self.find_deleted(listing, &mut deleted).await;
         }
     }
 

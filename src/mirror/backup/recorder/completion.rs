@@ -12,7 +12,6 @@ use crate::positions::{
     Age, Barrier, Group, HIDDEN_GROUPS_SECONDS, Holdup, Positions, Reached, TopicIds, Wait, ages_at,
     hidden_groups,
 };
-use crate::reading::hidden_topics;
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Metadata;
 use kavka_concepts::TopicPartition;
@@ -57,6 +56,10 @@ enum Placement {
 impl Reading {
     pub(super) fn topic_names(&self) -> impl Iterator<Item = &str> {
         self.topics.keys().map(String::as_str)
+    }
+
+    pub(super) fn has_topic(&self, name: &str) -> bool {
+        self.topics.contains_key(name)
     }
 
     /// Any positions under that name belong to an earlier topic.
@@ -184,10 +187,16 @@ impl Recorder<'_> {
 
     async fn look_for_hidden_parts(&self) -> MirrorResult {
         let selection = &self.settings.selection;
-        let mut names = Vec::from_iter(selection.topic_patterns().exact_names());
+        let known = self.hidden_topics.borrow().clone();
+        let mut names = BTreeSet::from_iter(selection.topic_patterns().exact_names());
+        names.extend(known.iter().map(String::as_str));
         names.retain(|name| selection.has_topic(name) && !self.ledger.borrow().topics.contains_key(*name));
-        self.hidden_topics
-            .replace(hidden_topics(&self.brief, names).await.at_source()?);
+        let hidden = self
+            .brief
+            .hidden_among(&Vec::from_iter(names))
+            .await
+            .at_source()?;
+        self.hidden_topics.replace(BTreeSet::from_iter(hidden));
         let notes = hidden_groups(&self.brief).await.at_source()?.notes();
         if self.hidden_groups.replace(notes.clone()) != notes {
             notes
@@ -306,10 +315,12 @@ impl Recorder<'_> {
         };
         barrier.holdup(|name| {
             let reached = self.reached(reading, name)?;
-            if reached.has_passed(barrier.ends[name]) {
+            if passed.contains(name) {
+                if reached.obstacle.is_some() && is_lasting(&name.topic) {
+                    return None;
+                }
+            } else if reached.has_passed(barrier.ends[name]) {
                 passed.insert(name.clone());
-            } else if passed.contains(name) && reached.obstacle.is_some() && is_lasting(&name.topic) {
-                return None;
             }
             Some(reached)
         })

@@ -25,6 +25,7 @@ mod verdict;
 mod writing;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, select_all};
@@ -107,8 +108,10 @@ struct Recorder<'a> {
     last_progress: Cell<Instant>,
     /// The note that groups may be hidden, if that is so.
     hidden_groups: RefCell<Vec<String>>,
-    /// The topics that are chosen by their exact names, and that the user may not describe.
-    hidden_topics: RefCell<Vec<String>>,
+    /// The chosen topics whose names the backup knows, and that the user may not describe.
+    hidden_topics: RefCell<BTreeSet<String>>,
+    /// The new topics that the source has listed. Each stays until a barrier finds it begun or deleted.
+    expected_topics: RefCell<BTreeSet<String>>,
     has_drafts: Notify,
     has_room: Notify,
 }
@@ -144,6 +147,7 @@ impl Backup {
                 last_progress: Cell::new(Instant::now()),
                 hidden_groups: RefCell::default(),
                 hidden_topics: RefCell::default(),
+                expected_topics: RefCell::default(),
                 has_drafts: Notify::new(),
                 has_room: Notify::new(),
             };

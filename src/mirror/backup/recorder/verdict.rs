@@ -46,11 +46,12 @@ impl Recorder<'_> {
         names
     }
 
-    /// The chosen topics that the backup has never been allowed to describe, each with that reason.
+    /// The chosen topics that the backup has not begun and may not describe, each with that reason.
     fn unseen_topics(&self) -> BTreeMap<String, String> {
         let mut names = self.hidden_topics.borrow().clone();
         names.retain(|name| !self.ledger.borrow().topics.contains_key(name));
-        let reason = "The backup's user may not describe it.";
+        let reason = "The backup's user may not describe it. If it was deleted with its ACLs, leave it out \
+                      with --exclude-topics.";
         names.into_iter().map(|name| (name, reason.to_owned())).collect()
     }
 

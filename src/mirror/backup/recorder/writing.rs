@@ -104,6 +104,7 @@ impl<'a> Writer<'a> {
         recorder.ledger.borrow_mut().complete_ms = newest.complete_ms;
         recorder.ledger.borrow_mut().positions_ms = newest.complete_ms;
         recorder.ledger.borrow_mut().end_again(&catalog.endings);
+        recorder.expect_lacking_topics(&catalog.lacks);
         recorder.oldest.set(newest.oldest);
         recorder.newest.replace(Some(newest));
         recorder.last_progress.set(Instant::now());

@@ -200,17 +200,45 @@ fn safe_positions_wait_for_new_topics_under_faults() {
     run_seeds(1, |seed| simulation.expect_success(seed));
 }
 
+/// Returns a topic that is in a barrier, but whose copy has not begun.
+fn create_between_looks(sites: &mut Sites) -> Topic {
+    // Once the copier has begun a topic, it looks for the next only ten seconds later.
+    let first = sites.create_passing();
+    sites.run_until("a copy is begun", |sites| sites.is_copying(1, first.name));
+    let (end_ms, topic) = (now_ms() + seconds_in_ms(9), sites.create_passing());
+    sites.run_for(end_ms - now_ms());
+    topic
+}
+
 #[test]
 fn topic_that_is_deleted_before_its_copy_begins_holds_up_nothing() {
     let simulation = Isolated::new(|_| {
         let (mut sites, _) = begin(0, Vec::new());
-        // Once the copier has begun a topic, it looks for the next only ten seconds later.
-        let first = sites.create_passing();
-        sites.run_until("a copy is begun", |sites| sites.is_copying(1, first.name));
-        let (end_ms, topic) = (now_ms() + seconds_in_ms(9), sites.create_passing());
-        sites.run_for(end_ms - now_ms());
+        let topic = create_between_looks(&mut sites);
         sites.delete_at_source(topic);
         sites.await_safe_positions(40);
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn topic_that_is_hidden_before_its_copy_begins_is_not_taken_for_deleted() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, _) = begin(0, vec![Fault::Denial]);
+        let topic = create_between_looks(&mut sites);
+        sites.hide(FORTH, topic.name);
+        for second in 0..80 {
+            if second == 40 {
+                sites.end_program(FORTH.copier_hosts()[0]);
+            }
+            sites.run_for(seconds_in_ms(1));
+            sites.check_safe_position();
+        }
+        sites.heal();
+        sites.run_until("the topic is copied", |sites| {
+            sites.is_copying(1, topic.name) && !sites.has_uncovered_topic()
+        });
+        sites.await_safe_positions(55);
     });
     run_seeds(2, |seed| simulation.expect_success(seed));
 }

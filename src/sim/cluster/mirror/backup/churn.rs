@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::super::applications::{CHANGING, PASSING_PREFIX};
-use super::super::faults::choose_kinds;
+use super::super::faults::{Fault, choose_kinds};
 use super::super::sites::{Sites, seconds_in_ms};
 use super::{HOME, Recorders, begin, settle};
 use crate::cluster::bucket::Mood;
@@ -135,6 +135,43 @@ fn lagging_broker_makes_no_new_topic_seem_old() {
         }
     });
     run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn topic_that_is_hidden_before_its_backup_begins_is_named() {
+    let simulation = Isolated::new(|_| {
+        let recorders = Recorders::random();
+        recorders.single_percent.set(0);
+        let mut sites = begin(1, vec![Fault::Denial], recorders);
+        await_completion(&mut sites);
+        // Without its configs, the backup of the new topic cannot begin.
+        sites
+            .network
+            .set_response_filter(Some(Box::new(|client, request, response| {
+                let is_lost = HOME.copier_hosts().contains(&client)
+                    && has_key(request, ApiKey::DescribeConfigs)
+                    && String::from_utf8_lossy(request).contains(PASSING_PREFIX);
+                (!is_lost).then_some(response)
+            })));
+        let topic = sites.create_passing();
+        sites.run_for(seconds_in_ms(fastrand::i64(30..50)));
+        sites.hide(HOME, topic.name);
+        sites.run_for(seconds_in_ms(5));
+        sites.network.set_response_filter(None);
+        let is_lacking = |sites: &Sites| {
+            let last = sites.kept_times().pop().unwrap();
+            last.lacking_topics.iter().any(|it| it == topic.name)
+        };
+        for run in ["first", "second"] {
+            sites.run_for(seconds_in_ms(70));
+            assert!(is_lacking(&sites), "the {run} run has forgotten a hidden topic");
+            sites.end_program(HOME.copier_hosts()[0]);
+        }
+        sites.heal();
+        await_completion(&mut sites);
+        assert!(!is_lacking(&sites), "the topic is still left out");
+    });
+    run_seeds(1, |seed| simulation.expect_success(seed));
 }
 
 #[test]

@@ -27,6 +27,7 @@ pub struct Time {
     pub topics: BTreeMap<String, StoredTopic>,
     /// The topics in their first copy that may hold output from before the positions.
     pub old_first_copies: Vec<String>,
+    pub lacking_topics: Vec<String>,
 }
 
 pub struct StoredTopic {
@@ -158,6 +159,7 @@ impl Time {
         let old = topics
             .iter()
             .filter(|(name, it)| it.is_first_copy && !young.contains(&name.as_str().into()));
+        let lacking = catalog["lacks"]["topics"].as_object().into_iter();
         let time = |field: &str| Some(checkpoint[field].as_i64()? - WALL_CLOCK_START_MS);
         Self {
             number: index(&checkpoint["number"]),
@@ -166,6 +168,7 @@ impl Time {
             complete_ms: time("complete_ms"),
             keys: reader.keys,
             old_first_copies: old.map(|(name, _)| name.clone()).collect(),
+            lacking_topics: lacking.flat_map(|it| it.keys().cloned()).collect(),
             topics,
         }
     }
