@@ -61,6 +61,8 @@ struct LogState {
     latest_epoch: Option<i32>,
     start: i64,
     local_start: i64,
+    /// A closed segment can be committed and compacted in one turn, so its records must be read before.
+    active_segment_start: i64,
 }
 
 /// What a node looked like after its last turn.
@@ -220,6 +222,7 @@ impl Invariants {
                 latest_epoch: log.latest_epoch(),
                 start: log.log_start_offset(),
                 local_start: log.local_log_start_offset(),
+                active_segment_start: log.active_segment().base_offset(),
             };
             let last_seen = before.iter().find(|(seen_log, _)| Arc::ptr_eq(seen_log, &log));
             if is_due || last_seen.is_none_or(|(_, seen_state)| *seen_state != state) {
