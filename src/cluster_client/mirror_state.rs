@@ -169,9 +169,10 @@ pub struct MirrorEntry {
 pub struct OutputEntry {
     /// By the topic's name, the id of the copy that has got those records, if one has.
     pub copies: BTreeMap<String, Option<String>>,
-    /// Those of them that the source has hidden before their copies began.
+    /// Those of them whose copies have yet to begin. The copier asks for them by name, because the source may
+    /// hide them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub hidden: BTreeSet<String>,
+    pub expected: BTreeSet<String>,
 }
 
 impl OutputEntry {

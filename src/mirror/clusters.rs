@@ -191,8 +191,11 @@ impl Mirror {
             let parts = entry.id.iter().flat_map(|id| removal_of_parts(state, id));
             // A forced promotion must still know that positions rest on this copy.
             let mut outputs = Outputs::of(state, &entry.mirror);
-            if entry.id.is_some() {
+            // Only with `had_caught_up` is it known that the source has deleted the topic, and not hidden it.
+            if entry.had_caught_up {
                 outputs.note_uncovered(name);
+            } else if entry.id.is_some() {
+                outputs.note_expected(name);
             }
             Ok(parts
                 .chain(outputs.changes())

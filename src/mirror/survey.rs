@@ -175,14 +175,14 @@ impl Mirror {
         Ok(judgement)
     }
 
-    /// The topics that the mirror's file or its state names. It can ask for these even if the source hides them.
+    /// The topics that the mirror's file or its state names. It can ask for these even if they are hidden.
     pub(crate) fn known_names(&self) -> BTreeSet<String> {
         let (state, settings) = (self.state(), &self.settings);
         let exact = settings.selection.topic_patterns().exact_names();
         let mut names = BTreeSet::from_iter(exact.map(str::to_owned));
         names.extend(state.topics_of(&settings.name).map(|(name, _)| name.clone()));
         if let Some(outputs) = state.outputs.get(&settings.name) {
-            names.extend(outputs.hidden.iter().cloned());
+            names.extend(outputs.expected.iter().cloned());
         }
         names
     }

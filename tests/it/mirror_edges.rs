@@ -119,7 +119,7 @@ fn left_out_topic_that_is_then_hidden_still_fails_verify() {
     crate::mirror::produce(&node, "payments", "a").unwrap();
     let mut mirror = MirrorFile::new(&source, &node, "acls=none");
     mirror.start("run");
-    crate::mirror::wait_for(&node, "status", "payments");
+    Operator::at(&node).sees("mirror_topic_left_out", "payments");
     mirror.kill();
 
     change(&source, "add", "topic", "app@payments");

@@ -101,6 +101,9 @@ pub struct Peak {
     pub offsets: i64,
 }
 
+/// The ids of topics, by their names. An old broker gives no ids.
+pub type SourceIds = BTreeMap<String, Option<String>>;
+
 /// What the backup could not get, in sentences for the user.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -109,6 +112,9 @@ pub struct Lacks {
     /// The new topics that had no records at the complete time, so that no position can run ahead of them.
     #[serde(skip_serializing_if = "is_default")]
     pub young_topics: BTreeSet<String>,
+    /// The ids of the topics that the source has listed, and whose backup has not begun.
+    #[serde(skip_serializing_if = "is_default")]
+    pub expected_topics: SourceIds,
     pub records: Option<String>,
     pub groups: Option<String>,
     /// The groups of which `groups` speaks.

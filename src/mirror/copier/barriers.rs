@@ -137,18 +137,18 @@ impl Copier<'_> {
         self.note_uncovered(&old).await
     }
 
-    /// A topic that vanishes before its copy begins leaves the barrier. If it is merely hidden, this stores its
-    /// name, which no list of the source has any more.
+    /// A topic that vanishes before its copy begins leaves the barrier. If it is merely hidden, this stores
+    /// its name, which no list of the source has any more.
     pub(super) async fn note_hidden_topics(&self, mut vanished: Vec<&str>) -> MirrorResult {
         let mirror = self.mirror;
-        vanished.retain(|name| !mirror.state().topics.contains_key(*name));
+        vanished.retain(|name| !self.has_claimed(name));
         let hidden = mirror.source.hidden_among(&vanished).await.at_source()?;
         if hidden.is_empty() {
             return Ok(());
         }
         let note = |state: &State| {
             let mut outputs = Outputs::of(state, &mirror.settings.name);
-            hidden.iter().for_each(|topic| outputs.note_hidden(topic));
+            hidden.iter().for_each(|topic| outputs.note_expected(topic));
             Ok(outputs.changes())
         };
         mirror.store.update(&note).await
@@ -201,7 +201,7 @@ impl Copier<'_> {
                 .ends
                 .insert(TopicPartition::new(name.topic, 0), LogEnd::UNREACHABLE);
         }
-        // After a start or a failed request, `left_out` lacks the hidden topics, which would seem deleted.
+        // After a failed request, `left_out` lacks the hidden topics, which would seem deleted.
         let mut left_out = self.left_out.borrow().clone();
         Box::pin(self.find_hidden(&source, &mut left_out)).await?;
         let mut listed = BTreeSet::from_iter(left_out.into_keys());

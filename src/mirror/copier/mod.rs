@@ -87,7 +87,7 @@ impl Mirror {
                 expected_copies: Cell::new(expected_copies),
                 jobs: Jobs::new("mirror", self.settings.second, &self.print),
                 findings: RefCell::default(),
-                left_out: RefCell::default(),
+                left_out: RefCell::new(self.reported_left_out()),
                 foreign_topics: RefCell::default(),
             };
             Err(copier.run().await)

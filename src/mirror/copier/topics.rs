@@ -33,6 +33,8 @@ pub(super) struct TopicMemory {
     /// When all configs were last copied.
     last_full_pass: Option<Instant>,
     has_switched_retention_off: bool,
+    /// The left-out topics that this process has printed, with their reasons.
+    told: LeftOut,
 }
 
 pub(super) type LeftOut = BTreeMap<String, String>;
@@ -105,7 +107,7 @@ impl Copier<'_> {
         }
         result = result.and(self.note_left_out_records(&left_out, &source).await);
         self.count_copies(&known, &copy, &new);
-        self.note_left_out(left_out);
+        self.note_left_out(left_out, &mut memory.told);
         // Reading all configs is most of what an idle copier does, so many topics make it rarer.
         let period = mirror.seconds(25 + known.len() as u32 / 100);
         let is_full = memory.last_full_pass.is_none_or(|last| last.elapsed() > period);
@@ -117,11 +119,18 @@ impl Copier<'_> {
         result
     }
 
+    pub(super) fn has_claimed(&self, topic: &str) -> bool {
+        let state = self.mirror.state();
+        state
+            .topics
+            .get(topic)
+            .is_some_and(|it| it.mirror == self.mirror.settings.name)
+    }
+
     /// The source does not list a topic that the user may not describe, but says so if it is asked by name.
     pub(super) async fn find_hidden(&self, source: &Metadata, left_out: &mut LeftOut) -> MirrorResult {
         let (mirror, settings) = (self.mirror, &self.mirror.settings);
-        let (known, mut vanished) = (mirror.known_names(), mirror.reported_left_out());
-        vanished.extend(self.left_out.borrow().clone());
+        let (known, mut vanished) = (mirror.known_names(), self.left_out.borrow().clone());
         vanished.retain(|name, _| source.topic(name).is_err() && !known.contains(name));
         let noted = self
             .note_hidden_topics(vanished.keys().map(String::as_str).collect())
@@ -131,9 +140,7 @@ impl Copier<'_> {
         let known = mirror.known_names();
         let mut names = Vec::from_iter(known.iter().map(String::as_str));
         names.retain(|name| {
-            settings.has_topic(name)
-                && source.topic(name).is_err()
-                && !mirror.state().topics.contains_key(*name)
+            settings.has_topic(name) && source.topic(name).is_err() && !self.has_claimed(name)
         });
         for name in mirror.source.hidden_among(&names).await.at_source()? {
             let reason = "The mirror's user may not describe it at the source. If it was deleted with its \
@@ -202,13 +209,14 @@ impl Copier<'_> {
         self.expected_copies.set(old.count() + begun.count());
     }
 
-    fn note_left_out(&self, left_out: LeftOut) {
+    fn note_left_out(&self, left_out: LeftOut, told: &mut LeftOut) {
         for (name, reason) in left_out
             .iter()
-            .filter(|(name, _)| !self.left_out.borrow().contains_key(*name))
+            .filter(|(name, reason)| told.get(*name) != Some(reason))
         {
             self.mirror.say(format!("{name} is left out. {reason}"));
         }
+        told.clone_from(&left_out);
         self.left_out.replace(left_out);
     }
 

@@ -24,7 +24,7 @@ impl<'a> Outputs<'a> {
                 .filter(|(_, it)| it.id.is_some() && !matches!(it.phase, Phase::Promoted { .. }));
             OutputEntry {
                 copies: copied.map(|(name, it)| (name.clone(), it.id.clone())).collect(),
-                hidden: BTreeSet::new(),
+                expected: BTreeSet::new(),
             }
         });
         Self { state, mirror, entry }
@@ -56,9 +56,9 @@ impl<'a> Outputs<'a> {
         self.entry.copies.insert(topic.to_owned(), None);
     }
 
-    pub fn note_hidden(&mut self, topic: &str) {
+    pub fn note_expected(&mut self, topic: &str) {
         self.note_uncovered(topic);
-        self.entry.hidden.insert(topic.to_owned());
+        self.entry.expected.insert(topic.to_owned());
     }
 
     /// Notes that the copies `passed` have passed `barrier`. The source had the topics `listed` at its time.
@@ -90,7 +90,7 @@ impl<'a> Outputs<'a> {
             };
             copies.insert(name.clone(), id);
         }
-        self.entry.hidden.retain(|name| copies.get(name) == Some(&None));
+        self.entry.expected.retain(|name| copies.get(name) == Some(&None));
     }
 
     pub fn changes(&self) -> Vec<Change> {

@@ -12,7 +12,6 @@ use tokio::time::{Instant, sleep};
 
 use super::Recorder;
 use super::completion::{LOOK_AGAIN_SECONDS, Reading};
-use crate::backup::format::Lacks;
 use crate::check::some_of;
 use crate::error::{At, refuse};
 use crate::positions::{Barrier, LogEnd};
@@ -43,38 +42,21 @@ enum LedgerMatch {
 impl Recorder<'_> {
     /// Adds to `reading` the topics that it lacks, because any of them may hold the output of a group.
     pub(super) async fn read_barrier(&self, reading: &mut Reading) -> MirrorResult<Barrier> {
+        let mut expected = self.ledger.borrow().expected_topics.clone();
         let metadata = self.confirmed_metadata().await?;
+        expected.extend(self.expect_topics(&metadata));
         let listing = self.listing(&metadata).await?;
         let barrier = Box::pin(self.decided_ends(&listing)).await?;
         Box::pin(self.await_ledger(&listing, &barrier, reading)).await?;
-        self.check_vanished(reading).await?;
-        Ok(barrier)
-    }
-
-    /// Fails if a topic that has vanished before its backup began is merely hidden.
-    async fn check_vanished(&self, reading: &Reading) -> MirrorResult {
-        let expected = self.expected_topics.borrow().clone();
-        let mut vanished = Vec::from_iter(expected.iter().map(String::as_str));
-        vanished.retain(|name| !reading.has_topic(name));
-        let hidden = self.brief.hidden_among(&vanished).await.at_source()?;
-        self.hidden_topics.borrow_mut().extend(hidden.iter().cloned());
-        self.expected_topics.replace(hidden.iter().cloned().collect());
-        if !hidden.is_empty() {
-            refuse!("The cluster no longer shows {}.", some_of(hidden));
+        expected.retain(|name, _| {
+            let ledger = &mut *self.ledger.borrow_mut();
+            reading.topic_in(ledger, name).is_none() && !ledger.skips_until_restored(name)
+        });
+        self.forget_deleted(&mut expected).await?;
+        if !expected.is_empty() {
+            refuse!("The cluster no longer shows {}.", some_of(expected.into_keys()));
         }
-        Ok(())
-    }
-
-    /// Takes over the topics that an earlier run has seen, but could not back up. One that is chosen by its
-    /// exact name may never have been seen, and `look_for_hidden_parts` finds it anyway.
-    pub(super) fn expect_lacking_topics(&self, lacks: &Lacks) {
-        let selection = &self.settings.selection;
-        let exact = BTreeSet::from_iter(selection.topic_patterns().exact_names());
-        let names = lacks
-            .topics
-            .keys()
-            .filter(|name| selection.has_topic(name) && !exact.contains(name.as_str()));
-        self.expected_topics.replace(names.cloned().collect());
+        Ok(barrier)
     }
 
     /// It leaves out a recreated topic, whose ends say nothing about the one that is being copied.
@@ -100,12 +82,6 @@ impl Recorder<'_> {
     async fn listing<'m>(&self, metadata: &'m Metadata) -> MirrorResult<Listing<'m>> {
         let mut listing = Listing::from_iter(self.chosen(metadata));
         listing.retain(|name, _| !self.ledger.borrow().skips_until_restored(name));
-        let new = listing
-            .keys()
-            .filter(|name| !self.ledger.borrow().topics.contains_key(**name));
-        self.expected_topics
-            .borrow_mut()
-            .extend(new.map(ToString::to_string));
         self.check_permitted(&listing)?;
         self.check_still_restored().await?;
         Ok(listing)

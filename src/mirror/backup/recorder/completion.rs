@@ -58,10 +58,6 @@ impl Reading {
         self.topics.keys().map(String::as_str)
     }
 
-    pub(super) fn has_topic(&self, name: &str) -> bool {
-        self.topics.contains_key(name)
-    }
-
     /// Any positions under that name belong to an earlier topic.
     pub(super) fn add_late_topic(&mut self, name: &str, generation: u64) {
         self.has_late_topics = true;
@@ -187,9 +183,9 @@ impl Recorder<'_> {
 
     async fn look_for_hidden_parts(&self) -> MirrorResult {
         let selection = &self.settings.selection;
-        let known = self.hidden_topics.borrow().clone();
+        let expected = self.ledger.borrow().expected_topics.clone();
         let mut names = BTreeSet::from_iter(selection.topic_patterns().exact_names());
-        names.extend(known.iter().map(String::as_str));
+        names.extend(expected.keys().map(String::as_str));
         names.retain(|name| selection.has_topic(name) && !self.ledger.borrow().topics.contains_key(*name));
         let hidden = self
             .brief

@@ -4,12 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::backup::format::{Ending, Manifest, Partition, generation_folder};
+use crate::backup::format::{Ending, Manifest, Partition, SourceIds, generation_folder};
 use crate::backup::runs::{Draft, Run};
 use crate::configs::Retention;
 use crate::error::refuse;
 use crate::following::Route;
-use crate::reading::Place;
+use crate::reading::{Place, id_of, may_be};
 use crate::{MirrorError, MirrorResult};
 use kavka_concepts::TopicPartition;
 use kavka_io::switches::{Rule, is_off};
@@ -29,6 +29,8 @@ pub(super) struct Ledger {
     pub knows_groups: bool,
     /// See `Lacks::young_topics`.
     pub young_topics: BTreeSet<String>,
+    /// See `Lacks::expected_topics`. Each stays until its backup begins or it is known to be deleted.
+    pub expected_topics: SourceIds,
     pub being_restored: BTreeSet<String>,
     /// It rises when a partition gets another leader or generation.
     pub version: u64,
@@ -196,6 +198,19 @@ impl Topic {
 }
 
 impl Ledger {
+    /// Notes a topic that the source has listed. Returns false if there is no backup of it to wait for.
+    pub fn expect_topic(&mut self, name: &str, listed: &kavka_cluster_client::Topic) -> bool {
+        let has_begun = self
+            .topics
+            .get(name)
+            .is_some_and(|it| may_be(listed, &it.manifest.id));
+        let is_expected = !has_begun && !self.being_restored.contains(name);
+        if is_expected {
+            self.expected_topics.insert(name.to_owned(), id_of(listed));
+        }
+        is_expected
+    }
+
     pub fn new(object_bytes: usize, draft_bytes: usize) -> Self {
         Self {
             object_bytes,
@@ -209,12 +224,13 @@ impl Ledger {
         self.being_restored.contains(name) && !self.topics.contains_key(name)
     }
 
-    /// Forgets the topics that have vanished before their backup began.
+    /// Forgets the topics that were deleted before their backup began.
     pub fn forget_unlisted(&mut self, is_listed: impl Fn(&str) -> bool) {
-        self.left_out.retain(|name, _| is_listed(name));
-        self.being_restored.retain(|name| is_listed(name));
+        let may_exist = |name: &str| is_listed(name) || self.expected_topics.contains_key(name);
+        self.left_out.retain(|name, _| may_exist(name));
+        self.being_restored.retain(|name| may_exist(name));
         self.young_topics
-            .retain(|name| is_listed(name) || self.topics.contains_key(name));
+            .retain(|name| may_exist(name) || self.topics.contains_key(name));
     }
 
     pub fn is_full(&self) -> bool {

@@ -110,8 +110,6 @@ struct Recorder<'a> {
     hidden_groups: RefCell<Vec<String>>,
     /// The chosen topics whose names the backup knows, and that the user may not describe.
     hidden_topics: RefCell<BTreeSet<String>>,
-    /// The new topics that the source has listed. Each stays until a barrier finds it begun or deleted.
-    expected_topics: RefCell<BTreeSet<String>>,
     has_drafts: Notify,
     has_room: Notify,
 }
@@ -147,7 +145,6 @@ impl Backup {
                 last_progress: Cell::new(Instant::now()),
                 hidden_groups: RefCell::default(),
                 hidden_topics: RefCell::default(),
-                expected_topics: RefCell::default(),
                 has_drafts: Notify::new(),
                 has_room: Notify::new(),
             };

@@ -6,11 +6,12 @@ use tokio::time::Instant;
 
 use super::ledger::{Cause, Topic};
 use super::{CHOOSING, Recorder};
+use crate::backup::format::SourceIds;
 use crate::clusters::{cluster_id, read_upstream};
 use crate::configs::{self, COPIED_KEYS, Retention, TOPICS_AT_ONCE, TopicConfigs, Values};
 use crate::error::{At, refuse};
 use crate::fitness::MIN_ISR;
-use crate::reading::{Place, about, id_of, may_be};
+use crate::reading::{Place, about, id_of, is_deleted, may_be};
 use crate::settings::is_reserved;
 use crate::{MirrorError, MirrorResult, retention};
 use kavka_cluster_client::Metadata;
@@ -66,6 +67,10 @@ impl Recorder<'_> {
         let is_empty = names.is_empty() && !self.settings.selection.begins_with_all();
         let error = is_empty.then(|| MirrorError::Refused("--topics matches nothing.".to_owned()));
         self.jobs.note(CHOOSING, error.map_or(Ok(()), Err));
+        self.expect_topics(&metadata);
+        let mut vanished = self.ledger.borrow().expected_topics.clone();
+        vanished.retain(|name, _| metadata.topic(name).is_err());
+        result = result.and(self.forget_deleted(&mut vanished).await);
         self.ledger
             .borrow_mut()
             .forget_unlisted(|name| metadata.topic(name).is_ok());
@@ -83,6 +88,34 @@ impl Recorder<'_> {
         }
         memory.last_survey = result.is_ok().then(Instant::now);
         result
+    }
+
+    /// Notes and returns the chosen topics whose backup has yet to begin.
+    pub(super) fn expect_topics(&self, metadata: &Metadata) -> SourceIds {
+        let new = self
+            .chosen(metadata)
+            .filter(|(name, it)| self.ledger.borrow_mut().expect_topic(name, it));
+        new.map(|(name, it)| (name.to_owned(), id_of(it))).collect()
+    }
+
+    /// An expected topic that has vanished may merely be hidden, or be shown again by now. This asks for each
+    /// by name, and takes only the deleted ones out of `vanished` and of the ledger.
+    pub(super) async fn forget_deleted(&self, vanished: &mut SourceIds) -> MirrorResult {
+        if vanished.is_empty() {
+            return Ok(());
+        }
+        let names = Vec::from_iter(vanished.keys().map(String::as_str));
+        let named = self.brief.metadata(Some(&names)).await.at_source()?;
+        let expected = &mut self.ledger.borrow_mut().expected_topics;
+        expected.retain(|name, id| vanished.get(name) != Some(id) || !is_deleted(&named, name, id));
+        vanished.retain(|name, id| !is_deleted(&named, name, id));
+        let hidden = vanished.keys().filter(|name| {
+            named
+                .topic(name)
+                .is_err_and(|it| it.code() == ErrorCode::TopicAuthorizationFailed)
+        });
+        self.hidden_topics.borrow_mut().extend(hidden.cloned());
+        Ok(())
     }
 
     fn tell_of_choice(&self, chosen: &[&str], metadata: &Metadata) {
@@ -257,7 +290,7 @@ impl Recorder<'_> {
         min_isr: Option<i64>,
         state: &State,
     ) {
-        let mut ledger = self.ledger.borrow_mut();
+        let ledger = &mut *self.ledger.borrow_mut();
         let restore = state
             .restores
             .get(&name)
@@ -265,6 +298,7 @@ impl Recorder<'_> {
         let is_mirrored = state.topics.get(&name).is_some_and(|it| it.id == id_of(found));
         let was_left_out = ledger.left_out.remove(&name).is_some();
         if restore.is_some() && !is_mirrored && values.as_ref().is_ok_and(configs::is_marked) {
+            ledger.expected_topics.remove(&name);
             ledger.being_restored.insert(name);
             return;
         }
@@ -287,6 +321,7 @@ impl Recorder<'_> {
                     Topic::new(name, id_of(found), fastrand::u64(..), self.now_ms())
                 });
                 if topic.end.is_none() && may_be(found, &topic.manifest.id) {
+                    ledger.expected_topics.remove(&topic.manifest.topic);
                     topic.manifest.min_isr = min_isr;
                     // Until it has caught up, its gaps may be from the time of the former configs.
                     let former = topic.retention.unwrap_or(Retention::of(&topic.manifest.configs));

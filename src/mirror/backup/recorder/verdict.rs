@@ -64,6 +64,7 @@ impl Recorder<'_> {
             groups: self.failure_in(READING_GROUPS),
             knows_groups: ledger.knows_groups && checkpoint.complete_ms.is_none(),
             young_topics: ledger.young_topics.clone(),
+            expected_topics: ledger.expected_topics.clone(),
             unread_groups: ledger.unread_groups.clone(),
             hidden_groups: self.hidden_groups.borrow().first().cloned(),
             ..Lacks::default()

@@ -104,7 +104,9 @@ impl<'a> Writer<'a> {
         recorder.ledger.borrow_mut().complete_ms = newest.complete_ms;
         recorder.ledger.borrow_mut().positions_ms = newest.complete_ms;
         recorder.ledger.borrow_mut().end_again(&catalog.endings);
-        recorder.expect_lacking_topics(&catalog.lacks);
+        let mut expected = catalog.lacks.expected_topics.clone();
+        expected.retain(|name, _| recorder.settings.selection.has_topic(name));
+        recorder.ledger.borrow_mut().expected_topics = expected;
         recorder.oldest.set(newest.oldest);
         recorder.newest.replace(Some(newest));
         recorder.last_progress.set(Instant::now());

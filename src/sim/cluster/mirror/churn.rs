@@ -243,6 +243,24 @@ fn topic_that_is_hidden_before_its_copy_begins_is_not_taken_for_deleted() {
     run_seeds(2, |seed| simulation.expect_success(seed));
 }
 
+#[test]
+fn topic_that_is_hidden_when_its_copy_is_deleted_stays_uncovered() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, topics) = begin(1, vec![Fault::Denial]);
+        let topic = topics[0];
+        sites.hide(FORTH, topic.name);
+        sites.run_until("the topic is stopped", |sites| {
+            sites.judge.is_stopped(1, topic.name)
+        });
+        sites.complete(1, "a copy is deleted", async move |mut admin| {
+            delete(&mut admin, topic).await
+        });
+        sites.run_for(seconds_in_ms(60));
+        assert!(sites.has_uncovered_topic(), "the hidden topic is forgotten");
+    });
+    run_seeds(1, |seed| simulation.expect_success(seed));
+}
+
 /// The copier dies between the creation of a copy and its confirmation. `change` runs before the next starts.
 fn interrupt_creation(sites: &mut Sites, change: fn(&mut Sites, Topic)) -> Topic {
     let topic = sites.create_passing();
