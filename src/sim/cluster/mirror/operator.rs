@@ -45,13 +45,29 @@ impl Sites {
         }
         // A topic that could not be taken back is no copy, so nothing can be demanded of its promotion.
         while self.has_stopped_topic(link) && (link.goes_back() || fastrand::bool()) {
+            let mut hidden = Vec::from_iter(TOPICS.iter().map(|it| it.name));
+            hidden.retain(|name| {
+                matches!(
+                    self.judge.phase(link.to, name),
+                    Some(Phase::Stopped {
+                        is_source_gone: true,
+                        ..
+                    })
+                )
+            });
             let output = self.command(link, "recopy", async |mirror| {
                 mirror.recopy(&all_topics(), true).await
             });
-            // A topic that was merely hidden goes on by itself.
+            // A topic that was merely hidden goes on by itself, before the command or during it.
             let was_needless =
                 output.ends_with_error("None of these topics is stopped") && !self.has_stopped_topic(link);
-            assert!(output.is_success() || was_needless, "recopy fails: {output:?}");
+            let has_resumed = hidden
+                .iter()
+                .any(|name| output.ends_with_error(&format!("Another process has changed {name} ")));
+            assert!(
+                output.is_success() || was_needless || has_resumed,
+                "recopy fails: {output:?}"
+            );
             self.await_whole_copy(link);
         }
     }
