@@ -206,28 +206,26 @@ impl Copier<'_> {
                 .await
                 .at_source()?;
         }
-        let given_up = memory.pending.take_if(|it| {
-            self.holdup(&it.barrier)
-                .is_some_and(|it| it.wait == Wait::Unreachable)
-        });
-        match &mut memory.pending {
-            None => {
-                let (barrier, listed) = match positions.is_empty() && self.uncovered().is_empty() {
-                    true => Default::default(),
-                    false => self.read_barrier(&memory.caught_up).await?,
-                };
-                memory.pending = Some(Pending {
-                    at_ms,
-                    topics,
-                    positions,
-                    barrier,
-                    listed,
-                    since: given_up.map_or_else(Instant::now, |it| it.since),
-                    starts,
-                    unread,
-                });
-            }
+        let is_outdated = match &mut memory.pending {
             Some(pending) => self.lower_barrier(pending, &memory.caught_up).await?,
+            None => false,
+        };
+        let given_up = memory.pending.take_if(|_| is_outdated);
+        if memory.pending.is_none() {
+            let (barrier, listed) = match positions.is_empty() && self.uncovered().is_empty() {
+                true => Default::default(),
+                false => self.read_barrier(&memory.caught_up).await?,
+            };
+            memory.pending = Some(Pending {
+                at_ms,
+                topics,
+                positions,
+                barrier,
+                listed,
+                since: given_up.map_or_else(Instant::now, |it| it.since),
+                starts,
+                unread,
+            });
         }
         if let Some(pending) = memory.pending.as_mut().filter(|it| self.is_overdue(it)) {
             pending.since = Instant::now();
@@ -242,25 +240,30 @@ impl Copier<'_> {
     }
 
     /// Ends the wait for what the source has deleted or lost since the barrier was read.
-    async fn lower_barrier(&self, pending: &mut Pending, caught_up: &CaughtUp) -> MirrorResult {
+    ///
+    /// Returns true if it waits for a topic that only a new barrier can reach, because the source shows it
+    /// again. For a deleted topic the wait goes on until that is stopped, as a new barrier may meet another.
+    async fn lower_barrier(&self, pending: &mut Pending, caught_up: &CaughtUp) -> MirrorResult<bool> {
         let may_be_deleted = self
             .holdup(&pending.barrier)
             .is_some_and(|it| it.wait >= Wait::Unmatched);
-        if may_be_deleted || self.is_overdue(pending) {
-            let (later, listed) = match self.read_barrier(caught_up).await {
-                // A partition that is offline for a moment is no failure of this job.
-                Err(_) if !self.is_overdue(pending) => return Ok(()),
-                read => read?,
-            };
-            let names = pending.listed.iter().map(String::as_str);
-            let vanished = names.filter(|name| pending.barrier.has_topic(name) && !later.has_topic(name));
-            Box::pin(self.note_hidden_topics(vanished.collect())).await?;
-            // Otherwise the publication would take a newer, hidden topic for deleted.
-            pending.listed.extend(listed);
-            pending.barrier.forget_vanished(&later);
-            pending.barrier.lower_to(&later);
+        if !may_be_deleted && !self.is_overdue(pending) {
+            return Ok(false);
         }
-        Ok(())
+        let (later, listed) = match self.read_barrier(caught_up).await {
+            // A partition that is offline for a moment is no failure of this job.
+            Err(_) if !self.is_overdue(pending) => return Ok(false),
+            read => read?,
+        };
+        let names = pending.listed.iter().map(String::as_str);
+        let vanished = names.filter(|name| pending.barrier.has_topic(name) && !later.has_topic(name));
+        Box::pin(self.note_hidden_topics(vanished.collect())).await?;
+        // Otherwise the publication would take a newer, hidden topic for deleted.
+        pending.listed.extend(listed);
+        pending.barrier.forget_vanished(&later);
+        pending.barrier.lower_to(&later);
+        let holdup = self.holdup(&pending.barrier);
+        Ok(holdup.is_some_and(|it| it.wait == Wait::Unreachable && !later.is_unreachable(&it.name.topic)))
     }
 
     async fn read_positions(&self, topics: &TopicIds) -> MirrorResult<PositionsRead> {

@@ -179,6 +179,32 @@ fn safe_positions_advance_while_copied_topics_are_deleted() {
     run_seeds(1, |seed| simulation.expect_success(seed));
 }
 
+/// At any moment, some topic is deleted whose copy has not caught up, and is not yet stopped.
+#[test]
+fn committed_offsets_follow_while_half_copied_topics_are_deleted() {
+    let simulation = Isolated::new(|_| {
+        let ((mut sites, _), mut offsets) = (begin(0, Vec::new()), Vec::new());
+        for _ in 0..10 {
+            let topic = sites.create_passing();
+            sites.run_until("a copy is begun", |sites| sites.is_copying(1, topic.name));
+            sites.delete_at_source(topic);
+            let key = format!(
+                "{}/{GROUP}",
+                sites.state().topics[INPUT.name].id.as_ref().unwrap()
+            );
+            offsets.push(
+                sites
+                    .state()
+                    .positions
+                    .get(&key)
+                    .and_then(|it| it.partitions[&0].offset),
+            );
+        }
+        assert_ne!(offsets[4], offsets[9], "the committed offsets stand still");
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
 #[test]
 fn safe_positions_wait_for_new_topics_under_faults() {
     let simulation = Isolated::new(|_| {
