@@ -150,7 +150,8 @@ fn stopped(mirror: &MirrorSummary<'_>, topic: &str, reason: &str, is_source_gone
     if is_source_gone {
         finding = finding.step(
             "If the mirror has only lost its permissions on the source's topic, grant them again. If the \
-             source has topic ids, the copy then continues.",
+             source has topic ids, the copy then continues. If you can do without the topic, add it to \
+             topics.exclude, restart the mirror, and delete the copy.",
         );
     }
     finding

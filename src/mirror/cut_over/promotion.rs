@@ -67,7 +67,8 @@ pub(super) fn advance(
             ..
         }) => {
             refuse!(
-                "{name} is stopped. {reason} Copy it again with recopy, or promote it as it is with --force."
+                "{name} is stopped. {reason} Copy it again with recopy, or promote it as it is with --force. \
+                 If you can do without it, name it in topics.exclude and delete its copy."
             )
         }
         _ => refuse!("Another process is changing {name}. Try again."),
