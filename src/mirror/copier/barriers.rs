@@ -9,7 +9,7 @@ use super::topics::copied_ends;
 use crate::MirrorResult;
 use crate::error::At;
 use crate::positions::{Age, Barrier, Holdup, LogEnd, Outputs, Reached, TopicIds, ages_at};
-use crate::reading::confirmation::confirmed_metadata;
+use crate::reading::confirmation::{confirmed_metadata, newest_epoch};
 use crate::reading::{answer_for, is_deleted, is_still_shown, may_be, partitions_of, some_offsets};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::{Phase, State, TopicEntry};
@@ -280,7 +280,7 @@ impl Copier<'_> {
                 written.extend((is_other_topic && end != Ok(0)).then_some(name.topic));
             } else if is_still_shown(&after, &name.topic, listed) {
                 let offset = end.at_source()?;
-                let epoch = after.partition(&name).at_source()?.leader_epoch;
+                let epoch = newest_epoch(&name, listed, &after).at_source()?;
                 barrier.ends.insert(name, LogEnd { offset, epoch });
             }
         }

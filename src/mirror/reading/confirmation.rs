@@ -6,11 +6,13 @@
 //! The witnesses are asked first. So a topic that is created meanwhile is no disagreement, and for one that
 //! is deleted meanwhile, a second question to the witness settles it.
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
+use tokio::time::timeout;
 
 use super::{id_of, is_deleted, is_still_shown};
 use crate::settings::Selection;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Node, Partition, Topic};
+use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 
@@ -27,7 +29,20 @@ pub(crate) async fn confirmed_metadata(cluster: &Cluster, selection: &Selection)
             .map(async |it| client_of(it).metadata(None).await),
     )
     .await?;
+    let unlisted = match witnesses.len() < WITNESSES && views.iter().any(lacks_brokers) {
+        true => Box::pin(ask_unlisted_brokers(cluster, &witnesses)).await,
+        false => Vec::new(),
+    };
     let metadata = cluster.metadata(None).await?;
+    for (address, view) in unlisted {
+        if let Some((name, _)) = view
+            .known_topics()
+            .find(|(name, seen)| has_missed_election(&metadata, name, seen))
+        {
+            let text = format!("The broker at {address} knows of a newer leader of {name} than the others.");
+            return Err(ClusterError::api(ErrorCode::LeaderNotAvailable, text));
+        }
+    }
     let is_compared = |name: &str| name == GROUP_METADATA_TOPIC || selection.has_topic(name);
     let checks = witnesses.iter().zip(&views).map(async |(broker, view)| {
         let compared = view.known_topics().filter(|(name, _)| is_compared(name));
@@ -52,6 +67,45 @@ pub(crate) async fn confirmed_metadata(cluster: &Cluster, selection: &Selection)
     });
     try_join_all(checks).await?;
     Ok(metadata)
+}
+
+fn lacks_brokers(metadata: &Metadata) -> bool {
+    let partitions = metadata.known_topics().flat_map(|(_, it)| &it.partitions);
+    partitions
+        .flat_map(|it| &it.replicas)
+        .any(|id| metadata.brokers.iter().all(|it| it.id != *id))
+}
+
+/// A broker that was cut off while the others were down lists only itself, and would be its own witness. So
+/// this asks the other bootstrap servers. They may still be down or lag, so only a later election counts.
+async fn ask_unlisted_brokers(cluster: &Cluster, listed: &[Node]) -> Vec<(String, Metadata)> {
+    let settings = cluster.settings();
+    let unlisted = settings
+        .bootstrap
+        .iter()
+        .filter(|address| listed.iter().all(|it| it.address != **address));
+    let views = unlisted.map(async |address| {
+        let client = cluster.only_at(address.clone()).without_delay_reports();
+        let view = timeout(settings.request_timeout / 10, client.metadata(None)).await;
+        Some((address.to_string(), view.ok()?.ok()?))
+    });
+    join_all(views).await.into_iter().flatten().collect()
+}
+
+fn has_missed_election(metadata: &Metadata, name: &str, seen: &Topic) -> bool {
+    metadata.topic(name).is_ok_and(|topic| {
+        let mut pairs = topic.partitions.iter().zip(&seen.partitions);
+        topic.id == seen.id && pairs.any(|(known, seen)| known.leader_epoch < seen.leader_epoch)
+    })
+}
+
+/// The `later` metadata comes from one broker, which may have missed an election that `confirmed` shows.
+pub(crate) fn newest_epoch(name: &TopicPartition, confirmed: &Topic, later: &Metadata) -> ClusterResult<i32> {
+    let known = confirmed
+        .partitions
+        .get(name.partition as usize)
+        .map_or(-1, |it| it.leader_epoch);
+    Ok(later.partition(name)?.leader_epoch.max(known))
 }
 
 /// True if `metadata` has each partition that a witness has `seen`, under the same leader.
@@ -101,12 +155,41 @@ mod confirmation_test {
             brokers: Vec::new(),
             topics: [("orders".to_owned(), Ok(topic(7, 2, 1)))].into(),
         };
+        assert!(lacks_brokers(&metadata));
+        assert!(has_missed_election(&metadata, "orders", &topic(7, 2, 2)));
+        assert!(
+            !has_missed_election(&metadata, "orders", &topic(7, 2, 0)),
+            "it lags"
+        );
+        assert!(
+            !has_missed_election(&metadata, "orders", &topic(8, 2, 2)),
+            "another topic"
+        );
         assert!(covers(&metadata, "orders", &topic(7, 2, 1)));
         assert!(covers(&metadata, "orders", &topic(7, 1, 1)));
         assert!(!covers(&metadata, "orders", &topic(7, 3, 1)), "more partitions");
         assert!(!covers(&metadata, "orders", &topic(7, 2, 2)), "an election");
         assert!(!covers(&metadata, "orders", &topic(8, 2, 1)), "recreated");
         assert!(!covers(&metadata, "payments", &topic(8, 2, 1)), "new");
+    }
+
+    #[test]
+    fn lagging_broker_cannot_lower_a_confirmed_epoch() {
+        let topic = |epoch| Topic {
+            id: uuid::Uuid::nil(),
+            is_internal: false,
+            partitions: vec![view(Some(1), epoch, &[1])],
+        };
+        for (confirmed, later) in [(2, 1), (1, 2)] {
+            let later = Metadata {
+                brokers: Vec::new(),
+                topics: [("orders".to_owned(), Ok(topic(later)))].into(),
+            };
+            assert_eq!(
+                newest_epoch(&TopicPartition::new("orders", 0), &topic(confirmed), &later),
+                Ok(2)
+            );
+        }
     }
 
     #[test]

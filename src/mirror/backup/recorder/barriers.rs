@@ -15,7 +15,7 @@ use super::completion::{LOOK_AGAIN_SECONDS, Reading};
 use crate::check::some_of;
 use crate::error::{At, refuse};
 use crate::positions::{Barrier, LogEnd};
-use crate::reading::confirmation::confirmed_metadata;
+use crate::reading::confirmation::{confirmed_metadata, newest_epoch};
 use crate::reading::{answer_for, is_still_shown, may_be, partitions_of, some_offsets};
 use crate::{MirrorResult, configs};
 use kavka_cluster_client::admin::offsets::IsolationLevel;
@@ -148,7 +148,7 @@ impl Recorder<'_> {
         let is_there = |name: &TopicPartition| is_still_shown(&after, &name.topic, listing[&*name.topic]);
         for name in names.into_iter().filter(is_there) {
             let offset = answer_for(&ends, &name).at_source()?;
-            let epoch = after.partition(&name).at_source()?.leader_epoch;
+            let epoch = newest_epoch(&name, listing[&*name.topic], &after).at_source()?;
             barrier.ends.insert(name, LogEnd { offset, epoch });
         }
         Ok(barrier)

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
 use super::ledger::{Cause, Topic};
@@ -98,21 +99,25 @@ impl Recorder<'_> {
         new.map(|(name, it)| (name.to_owned(), id_of(it))).collect()
     }
 
-    /// An expected topic that has vanished may merely be hidden, or be shown again by now. This asks for each
-    /// by name, and takes only the deleted ones out of `vanished` and of the ledger.
+    /// An expected topic that has vanished may merely be hidden, or be shown again by now. This asks every
+    /// broker by name, and takes only the deleted ones out of `vanished` and of the ledger.
     pub(super) async fn forget_deleted(&self, vanished: &mut SourceIds) -> MirrorResult {
         if vanished.is_empty() {
             return Ok(());
         }
         let names = Vec::from_iter(vanished.keys().map(String::as_str));
-        let named = self.brief.metadata(Some(&names)).await.at_source()?;
+        let brokers = self.brief.nodes().await.at_source()?.into_iter();
+        let views = brokers.map(async |it| self.brief.only_at(it.address).metadata(Some(&names)).await);
+        let views = try_join_all(views).await.at_source()?;
+        let may_exist = |name: &str, id: &Option<String>| {
+            views.is_empty() || views.iter().any(|it| !is_deleted(it, name, id))
+        };
         let expected = &mut self.ledger.borrow_mut().expected_topics;
-        expected.retain(|name, id| vanished.get(name) != Some(id) || !is_deleted(&named, name, id));
-        vanished.retain(|name, id| !is_deleted(&named, name, id));
+        expected.retain(|name, id| vanished.get(name) != Some(id) || may_exist(name, id));
+        vanished.retain(|name, id| may_exist(name, id));
         let hidden = vanished.keys().filter(|name| {
-            named
-                .topic(name)
-                .is_err_and(|it| it.code() == ErrorCode::TopicAuthorizationFailed)
+            let mut errors = views.iter().filter_map(|it| it.topic(name).err());
+            errors.any(|it| it.code() == ErrorCode::TopicAuthorizationFailed)
         });
         self.hidden_topics.borrow_mut().extend(hidden.cloned());
         Ok(())
