@@ -152,7 +152,7 @@ fn topic_comes_back_as_of_a_time_and_overwrites_nothing() {
     commit(&node, "shop", 1);
     let records = backup.add(&node, "c d");
     let [first, _] = backup.times().try_into().unwrap();
-    backup.expect(None, "backup verify", 0, &["2 checkpoints"]);
+    backup.expect(None, "backup verify", 0, &["2 times"]);
     backup.expect(&node, "restore", 1, &["a topic that exists: orders, other"]);
     backup.expect(&node, "restore --at 2020-01-01", 1, &["nothing as old as"]);
 

@@ -97,7 +97,7 @@ impl Backup {
                 } else {
                     "undamaged, but not complete"
                 },
-                counted(count, "checkpoint"),
+                counted(count, "time"),
                 bytes(run.bytes.get())
             ));
             judgement.conclude(on_loss, &self.print_remark)?;
