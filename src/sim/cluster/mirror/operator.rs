@@ -61,9 +61,10 @@ impl Sites {
             // A topic that was merely hidden goes on by itself, before the command or during it.
             let was_needless =
                 output.ends_with_error("None of these topics is stopped") && !self.has_stopped_topic(link);
-            let has_resumed = hidden
-                .iter()
-                .any(|name| output.ends_with_error(&format!("Another process has changed {name} ")));
+            let has_resumed = hidden.iter().any(|name| {
+                output.ends_with_error(&format!("Another process has changed {name} "))
+                    && !self.judge.is_stopped(link.to, name)
+            });
             assert!(
                 output.is_success() || was_needless || has_resumed,
                 "recopy fails: {output:?}"
