@@ -169,8 +169,8 @@ pub struct MirrorEntry {
 pub struct OutputEntry {
     /// By the topic's name, the id of the copy that has got those records, if one has.
     pub copies: BTreeMap<String, Option<String>>,
-    /// Those of them whose copies have yet to begin. The copier asks for them by name, because the source may
-    /// hide them.
+    /// The topics in `copies` that have no copy yet, and that the source's lists may hide. The copier asks
+    /// for them by name.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub expected: BTreeSet<String>,
 }

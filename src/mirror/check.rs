@@ -11,11 +11,13 @@ use tokio::time::{Instant, sleep};
 use crate::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate};
 use crate::configs::{COPIED_KEYS, TOPICS_AT_ONCE, TopicConfigs, Values, is_refusal};
 use crate::cut_over::reversal::{Relation, relation};
+use crate::destination::Failures;
 use crate::error::{At, refuse};
 use crate::fitness::sizes_on_disk;
 use crate::positions::{self, Group, TopicIds};
 use crate::reading::confirmation::confirmed_metadata;
 use crate::reading::session::fetch_alone;
+use crate::reading::vanished::Vanished;
 use crate::reading::{Place, answer_for, partitions_of};
 use crate::survey::{Survey, spans};
 use crate::{Mirror, MirrorError, MirrorResult, SIDE_BY_SIDE};
@@ -314,7 +316,7 @@ impl Mirror {
             Ok(count) => format!("New topics get {}.", counted(count, "replica")),
             Err(_) => "New topics get the destination's default.replication.factor.".to_owned(),
         });
-        let (mut sizes, mut ignored_keys) = (BTreeMap::new(), BTreeSet::new());
+        let (mut sizes, mut failures, mut ignored_keys) = (BTreeMap::new(), Failures::new(), BTreeSet::new());
         for names in names.chunks(TOPICS_AT_ONCE) {
             let partitions = names
                 .iter()
@@ -338,15 +340,12 @@ impl Mirror {
                             .iter()
                             .for_each(|it| remarks.judgement.add(Kind::Replaced, Part::Configs, it));
                     }
-                    Err(error) => {
-                        remarks
-                            .judgement
-                            .add(Kind::Obstacle, Part::Topics, format!("{name}: {error}"))
-                    }
+                    Err(error) => drop(failures.insert(name, error)),
                 }
             }
             ignored_keys.extend(self.keys_set_on(names).await?);
         }
+        Box::pin(self.judge_failures(&failures, &mut remarks.judgement)).await;
         ignored_keys.retain(|key| {
             !COPIED_KEYS.contains(&key.as_str()) && !self.settings.topic_configs.contains_key(key)
         });
@@ -357,6 +356,23 @@ impl Mirror {
             )
         }));
         Ok(sizes)
+    }
+
+    /// A topic that was deleted during the check stands in nobody's way, unless it leaves a stopped copy.
+    async fn judge_failures(&self, failures: &Failures, judgement: &mut Judgement) {
+        let mut uncopied = Vec::from_iter(failures.keys().map(String::as_str));
+        uncopied.retain(|name| !self.state().topics.contains_key(*name));
+        let answers = Vanished::ask_witnesses(&self.source, &uncopied)
+            .await
+            .unwrap_or_default();
+        for (name, error) in failures {
+            if uncopied.contains(&name.as_str()) && answers.is_deleted(name, &None) {
+                let text = format!("{name} was deleted during the check.");
+                judgement.add(Kind::DeletedAtSource, Part::Topics, text);
+            } else {
+                judgement.add(Kind::Obstacle, Part::Topics, format!("{name}: {error}"));
+            }
+        }
     }
 
     async fn keys_set_on(&self, topics: &[&str]) -> MirrorResult<BTreeSet<String>> {

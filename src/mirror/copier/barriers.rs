@@ -7,12 +7,13 @@ use tokio::time::Instant;
 use super::Copier;
 use super::topics::copied_ends;
 use crate::MirrorResult;
-use crate::error::At;
+use crate::error::{At, refuse};
 use crate::positions::{Age, Barrier, Holdup, LogEnd, Outputs, Reached, TopicIds, ages_at};
 use crate::reading::confirmation::{confirmed_metadata, newest_epoch};
-use crate::reading::{answer_for, is_deleted, is_still_shown, may_be, partitions_of, some_offsets};
-use kavka_cluster_client::Metadata;
+use crate::reading::vanished::Vanished;
+use crate::reading::{answer_for, id_of, is_deleted, is_still_shown, may_be, partitions_of, some_offsets};
 use kavka_cluster_client::mirror_state::{Phase, State, TopicEntry};
+use kavka_cluster_client::{Metadata, Topic};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::special_timestamps::LATEST;
 
@@ -21,6 +22,9 @@ const CAUGHT_UP_SECONDS: u32 = 45;
 
 /// The topics whose copies had all that their sources were known to have, and when that was last seen.
 pub(super) type CaughtUp = BTreeMap<String, Instant>;
+
+/// Topics that a list of the source lacks, each with the id that it had, if that is known.
+pub(super) type Unlisted<'t> = Vec<(&'t str, Option<String>)>;
 
 fn is_source_gone(entry: &TopicEntry) -> bool {
     matches!(
@@ -93,6 +97,8 @@ impl Copier<'_> {
             return Ok(());
         }
         let names = Vec::from_iter(changes.iter().map(|it| it.0.as_str()));
+        // `caught_up` expires while a witness cannot be reached. One broker will do here, because each
+        // barrier asks the witnesses again.
         let named = mirror.source.metadata(Some(&names)).await.at_source()?;
         changes.retain(|(name, _, entry)| is_deleted(&named, name, &entry.source_id));
         mirror.replace_topics(&changes).await
@@ -137,12 +143,33 @@ impl Copier<'_> {
         self.note_uncovered(&old).await
     }
 
+    pub(super) async fn ask_about(&self, unlisted: &[&str]) -> MirrorResult<Vanished> {
+        let source = self.mirror.brief(&self.mirror.source);
+        Box::pin(Vanished::ask_witnesses(&source, unlisted))
+            .await
+            .at_source()
+    }
+
+    /// Returns the unclaimed topics that the source hides. Fails unless the other unclaimed ones are deleted.
+    pub(super) async fn hidden_among<'t>(&self, mut unlisted: Unlisted<'t>) -> MirrorResult<Vec<&'t str>> {
+        unlisted.retain(|(name, _)| !self.has_claimed(name));
+        let mut names = Vec::from_iter(unlisted.iter().map(|(name, _)| *name));
+        let answers = self.ask_about(&names).await?;
+        for (name, id) in unlisted {
+            if !answers.is_hidden(name) && !answers.is_deleted(name, &id) {
+                refuse!(
+                    "The source's list of topics lacks {name}, but not all brokers say that it is deleted."
+                );
+            }
+        }
+        names.retain(|name| answers.is_hidden(name));
+        Ok(names)
+    }
+
     /// A topic that vanishes before its copy begins leaves the barrier. If it is merely hidden, this stores
     /// its name, which no list of the source has any more.
-    pub(super) async fn note_hidden_topics(&self, mut vanished: Vec<&str>) -> MirrorResult {
-        let mirror = self.mirror;
-        vanished.retain(|name| !self.has_claimed(name));
-        let hidden = mirror.source.hidden_among(&vanished).await.at_source()?;
+    pub(super) async fn note_hidden_topics(&self, vanished: Unlisted<'_>) -> MirrorResult {
+        let (mirror, hidden) = (self.mirror, self.hidden_among(vanished).await?);
         if hidden.is_empty() {
             return Ok(());
         }
@@ -193,8 +220,10 @@ impl Copier<'_> {
     ) -> MirrorResult<(Barrier, BTreeSet<String>)> {
         let source = self.confirmed_metadata().await?;
         let mut barrier = self.read_ends(&source, caught_up).await?;
-        let names = source.known_topics().map(|(name, _)| name);
-        let vanished = names.filter(|name| self.is_chosen(name) && !barrier.has_topic(name));
+        let vanished = self
+            .chosen(&source)
+            .filter(|(name, _)| !barrier.has_topic(name))
+            .map(|(name, it)| (name, id_of(it)));
         Box::pin(self.note_hidden_topics(vanished.collect())).await?;
         for name in self.outgrown_copies(&source).await? {
             barrier
@@ -209,7 +238,7 @@ impl Copier<'_> {
         Ok((barrier, listed))
     }
 
-    pub(super) async fn confirmed_metadata(&self) -> MirrorResult<Metadata> {
+    async fn confirmed_metadata(&self) -> MirrorResult<Metadata> {
         Box::pin(confirmed_metadata(
             &self.mirror.source,
             &self.mirror.settings.selection,
@@ -238,7 +267,7 @@ impl Copier<'_> {
     }
 
     /// True if this mirror is to copy the topic, whether or not it has begun.
-    fn is_chosen(&self, name: &str) -> bool {
+    pub(super) fn is_chosen(&self, name: &str) -> bool {
         let mirror = self.mirror;
         mirror.settings.has_topic(name)
             && match mirror.state().topics.get(name) {
@@ -249,13 +278,15 @@ impl Copier<'_> {
             }
     }
 
+    fn chosen<'m>(&self, source: &'m Metadata) -> impl Iterator<Item = (&'m str, &'m Topic)> {
+        let topics = source.known_topics();
+        topics.filter(|(name, it)| self.is_chosen(name) && !it.is_internal && !it.partitions.is_empty())
+    }
+
     /// Topics that the mirror has yet to begin count too, and so do those that the source no longer lists.
     async fn read_ends(&self, before: &Metadata, caught_up: &CaughtUp) -> MirrorResult<Barrier> {
         let mirror = self.mirror;
-        let chosen = before
-            .known_topics()
-            .filter(|(name, it)| self.is_chosen(name) && !it.is_internal);
-        let chosen = BTreeMap::from_iter(chosen);
+        let chosen = BTreeMap::from_iter(self.chosen(before));
         let names = Vec::from_iter(chosen.iter().flat_map(|(name, it)| partitions_of(name, it)));
         let ends = some_offsets(&mirror.brief(&mirror.source), &names, LATEST)
             .await
@@ -288,7 +319,7 @@ impl Copier<'_> {
             return Ok(barrier);
         }
         let names = Vec::from_iter(lost.keys().map(String::as_str));
-        let named = mirror.source.metadata(Some(&names)).await.at_source()?;
+        let answers = self.ask_about(&names).await?;
         for (name, entry) in &lost {
             // Say that `scratch` was deleted before its copy began, or after that had caught up. It holds
             // nothing back until somebody creates it again and writes to it.
@@ -296,7 +327,7 @@ impl Copier<'_> {
                 caught_up.contains_key(name) && (entry.phase == Phase::Copying || is_source_gone(entry));
             let is_half_copied = entry.id.is_some() && !entry.had_caught_up && !has_caught_up;
             if is_half_copied
-                || !is_deleted(&named, name, &entry.source_id)
+                || !answers.is_deleted(name, &entry.source_id)
                 || written.contains(name.as_str())
             {
                 barrier

@@ -241,8 +241,9 @@ impl Copier<'_> {
 
     /// Ends the wait for what the source has deleted or lost since the barrier was read.
     ///
-    /// Returns true if it waits for a topic that only a new barrier can reach, because the source shows it
-    /// again. For a deleted topic the wait goes on until that is stopped, as a new barrier may meet another.
+    /// Returns true if the barrier must be replaced, because a topic that it holds to be unreachable is shown
+    /// again. A deleted topic is no reason for that. Its wait ends when it is stopped, and a new barrier
+    /// might only wait for the next deleted topic.
     async fn lower_barrier(&self, pending: &mut Pending, caught_up: &CaughtUp) -> MirrorResult<bool> {
         let may_be_deleted = self
             .holdup(&pending.barrier)
@@ -256,8 +257,9 @@ impl Copier<'_> {
             read => read?,
         };
         let names = pending.listed.iter().map(String::as_str);
-        let vanished = names.filter(|name| pending.barrier.has_topic(name) && !later.has_topic(name));
-        Box::pin(self.note_hidden_topics(vanished.collect())).await?;
+        let vanished = names
+            .filter(|name| pending.barrier.has_topic(name) && !later.has_topic(name) && self.is_chosen(name));
+        Box::pin(self.note_hidden_topics(vanished.map(|name| (name, None)).collect())).await?;
         // Otherwise the publication would take a newer, hidden topic for deleted.
         pending.listed.extend(listed);
         pending.barrier.forget_vanished(&later);

@@ -133,19 +133,22 @@ impl Copier<'_> {
         let (known, mut vanished) = (mirror.known_names(), self.left_out.borrow().clone());
         vanished.retain(|name, _| source.topic(name).is_err() && !known.contains(name));
         let noted = self
-            .note_hidden_topics(vanished.keys().map(String::as_str).collect())
+            .note_hidden_topics(vanished.keys().map(|name| (name.as_str(), None)).collect())
             .await;
         // They stay left out until the source has said whether they are deleted.
         noted.inspect_err(|_| left_out.extend(vanished))?;
+        // The state now names the hidden ones among them too.
         let known = mirror.known_names();
-        let mut names = Vec::from_iter(known.iter().map(String::as_str));
-        names.retain(|name| {
-            settings.has_topic(name) && source.topic(name).is_err() && !self.has_claimed(name)
-        });
-        for name in mirror.source.hidden_among(&names).await.at_source()? {
+        let unlisted = known
+            .iter()
+            .filter(|name| settings.has_topic(name) && source.topic(name).is_err());
+        for name in self
+            .hidden_among(unlisted.map(|name| (name.as_str(), None)).collect())
+            .await?
+        {
             let reason = "The mirror's user may not describe it at the source. If it was deleted with its \
                           ACLs, name it in topics.exclude.";
-            left_out.insert(name, reason.to_owned());
+            left_out.insert(name.to_owned(), reason.to_owned());
         }
         Ok(())
     }
@@ -300,13 +303,8 @@ impl Copier<'_> {
     /// The source may delete a topic between the creation of its copy and the start of copying.
     async fn give_up_claims(&self, mut claims: Vec<(&str, &TopicEntry)>) -> MirrorResult {
         let names = Vec::from_iter(claims.iter().map(|(name, _)| *name));
-        let hidden = self.mirror.source.hidden_among(&names).await.at_source()?;
-        claims.retain(|(name, _)| !hidden.iter().any(|it| it == name));
-        if claims.is_empty() {
-            return Ok(());
-        }
-        let source = self.confirmed_metadata().await?;
-        claims.retain(|(name, _)| source.topic(name).is_err());
+        let answers = self.ask_about(&names).await?;
+        claims.retain(|(name, _)| answers.is_deleted(name, &None));
         for (name, claim) in claims {
             self.mirror.forget(name, claim).await?;
             self.mirror.say(format!(

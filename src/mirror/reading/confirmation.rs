@@ -21,7 +21,7 @@ const WITNESSES: usize = 3;
 
 /// A disagreement on the chosen topics or on the coordinators is the error `LeaderNotAvailable`.
 pub(crate) async fn confirmed_metadata(cluster: &Cluster, selection: &Selection) -> ClusterResult<Metadata> {
-    let witnesses = fastrand::choose_multiple(cluster.nodes().await?, WITNESSES);
+    let witnesses = choose_witnesses(cluster).await?;
     let client_of = |broker: &Node| cluster.only_at(broker.address.clone());
     let views = try_join_all(
         witnesses
@@ -34,15 +34,7 @@ pub(crate) async fn confirmed_metadata(cluster: &Cluster, selection: &Selection)
         false => Vec::new(),
     };
     let metadata = cluster.metadata(None).await?;
-    for (address, view) in unlisted {
-        if let Some((name, _)) = view
-            .known_topics()
-            .find(|(name, seen)| has_missed_election(&metadata, name, seen))
-        {
-            let text = format!("The broker at {address} knows of a newer leader of {name} than the others.");
-            return Err(ClusterError::api(ErrorCode::LeaderNotAvailable, text));
-        }
-    }
+    check_elections(&metadata, &unlisted)?;
     let is_compared = |name: &str| name == GROUP_METADATA_TOPIC || selection.has_topic(name);
     let checks = witnesses.iter().zip(&views).map(async |(broker, view)| {
         let compared = view.known_topics().filter(|(name, _)| is_compared(name));
@@ -67,6 +59,35 @@ pub(crate) async fn confirmed_metadata(cluster: &Cluster, selection: &Selection)
     });
     try_join_all(checks).await?;
     Ok(metadata)
+}
+
+pub(super) async fn choose_witnesses(cluster: &Cluster) -> ClusterResult<Vec<Node>> {
+    Ok(fastrand::choose_multiple(cluster.nodes().await?, WITNESSES))
+}
+
+/// Fails if the `listed` brokers are so few that they may all be cut off, and another broker shows that.
+pub(super) async fn check_not_cut_off(cluster: &Cluster, listed: &[Node]) -> ClusterResult<()> {
+    let Some(broker) = listed.first().filter(|_| listed.len() < WITNESSES) else {
+        return Ok(());
+    };
+    let metadata = cluster.only_at(broker.address.clone()).metadata(None).await?;
+    if !lacks_brokers(&metadata) {
+        return Ok(());
+    }
+    check_elections(&metadata, &ask_unlisted_brokers(cluster, listed).await)
+}
+
+fn check_elections(metadata: &Metadata, unlisted: &[(String, Metadata)]) -> ClusterResult<()> {
+    for (address, view) in unlisted {
+        if let Some((name, _)) = view
+            .known_topics()
+            .find(|(name, seen)| has_missed_election(metadata, name, seen))
+        {
+            let text = format!("The broker at {address} knows of a newer leader of {name} than the others.");
+            return Err(ClusterError::api(ErrorCode::LeaderNotAvailable, text));
+        }
+    }
+    Ok(())
 }
 
 fn lacks_brokers(metadata: &Metadata) -> bool {

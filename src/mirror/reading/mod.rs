@@ -11,6 +11,7 @@ pub(crate) mod confirmation;
 pub(crate) mod pace;
 pub(crate) mod records;
 pub(crate) mod session;
+pub(crate) mod vanished;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -92,7 +93,11 @@ pub(crate) fn is_still_shown(later: &Metadata, name: &str, listed: &Topic) -> bo
 pub(crate) fn is_deleted(named: &Metadata, name: &str, id: &Option<String>) -> bool {
     match named.topic(name) {
         Ok(found) => !may_be(found, id),
-        Err(error) => error.code() == ErrorCode::UnknownTopicOrPartition,
+        // The user may have chosen a name that no topic can have.
+        Err(error) => matches!(
+            error.code(),
+            ErrorCode::UnknownTopicOrPartition | ErrorCode::InvalidTopicException
+        ),
     }
 }
 

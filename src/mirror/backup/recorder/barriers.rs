@@ -112,6 +112,7 @@ impl Recorder<'_> {
         for (name, values) in described.at_source()? {
             if !values.as_ref().is_ok_and(configs::is_marked) {
                 self.needs_survey.set(true);
+                values.at_source()?;
                 refuse!("{name} was restored, and its backup has not begun yet.");
             }
         }

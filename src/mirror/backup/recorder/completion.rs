@@ -26,6 +26,8 @@ pub(super) const LOOK_AGAIN_SECONDS: u32 = 10;
 #[derive(Default)]
 pub(super) struct Reading {
     at_ms: i64,
+    /// The ledger's count at that time.
+    renewals: u64,
     /// The generation of each topic, and the source's log starts before the positions were read.
     topics: BTreeMap<String, (u64, Vec<i64>)>,
     /// True if some of those topics were begun only after the positions were read.
@@ -209,12 +211,16 @@ impl Recorder<'_> {
             memory.next_rights_check = Some(Instant::now() + self.backup.seconds(HIDDEN_GROUPS_SECONDS));
         }
         self.ledger.borrow_mut().holdup = None;
-        let (at_ms, renewals) = (self.now_ms(), self.ledger.borrow().renewals);
         let (mut reading, mut barrier) = Box::pin(self.read_with_barrier()).await?;
+        let (mut at_ms, mut renewals) = (reading.at_ms, reading.renewals);
         // A late topic may have had positions at `at_ms`. One that is late for the second reading too did
         // not exist then, so no third is needed.
         if reading.has_late_topics {
             (reading, barrier) = Box::pin(self.read_with_barrier()).await?;
+            // A reading without late topics does not depend on the first, nor on what was renewed since that.
+            if !reading.has_late_topics {
+                (at_ms, renewals) = (reading.at_ms, reading.renewals);
+            }
         }
         let latest = Box::pin(self.await_barrier(&reading, &mut barrier)).await;
         let (ledger, published) = (&mut *self.ledger.borrow_mut(), &mut memory.published);
@@ -331,7 +337,7 @@ impl Recorder<'_> {
 
     async fn read_positions(&self) -> MirrorResult<Reading> {
         let (mut reading, mut known, mut names) = (Reading::default(), BTreeSet::new(), TopicIds::new());
-        reading.at_ms = self.now_ms();
+        (reading.at_ms, reading.renewals) = (self.now_ms(), self.ledger.borrow().renewals);
         for (name, topic) in &self.ledger.borrow().topics {
             reading.topics.insert(
                 name.clone(),

@@ -198,24 +198,33 @@ impl Topic {
 }
 
 impl Ledger {
-    /// Notes a topic that the source has listed. Returns false if there is no backup of it to wait for.
-    pub fn expect_topic(&mut self, name: &str, listed: &kavka_cluster_client::Topic) -> bool {
-        let has_begun = self
-            .topics
-            .get(name)
-            .is_some_and(|it| may_be(listed, &it.manifest.id));
-        let is_expected = !has_begun && !self.being_restored.contains(name);
-        if is_expected {
-            self.expected_topics.insert(name.to_owned(), id_of(listed));
-        }
-        is_expected
-    }
-
     pub fn new(object_bytes: usize, draft_bytes: usize) -> Self {
         Self {
             object_bytes,
             draft_bytes,
             ..Self::default()
+        }
+    }
+
+    /// Notes a topic that the source has listed. Returns false if its backup has begun already.
+    pub fn expect_topic(&mut self, name: &str, listed: &kavka_cluster_client::Topic) -> bool {
+        let has_begun = self
+            .topics
+            .get(name)
+            .is_some_and(|it| may_be(listed, &it.manifest.id));
+        if !has_begun {
+            self.expected_topics.insert(name.to_owned(), id_of(listed));
+        }
+        !has_begun
+    }
+
+    /// Leaves out the named topics that have not begun, and that may hold output from before the positions.
+    pub fn leave_out_old_topics(&mut self, names: &[&str], reason: &str) {
+        for &name in names {
+            let is_excused = self.young_topics.contains(name) || self.being_restored.contains(name);
+            if !is_excused && !self.topics.contains_key(name) {
+                self.left_out.insert(name.to_owned(), reason.to_owned());
+            }
         }
     }
 

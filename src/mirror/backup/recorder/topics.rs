@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
 use super::ledger::{Cause, Topic};
@@ -12,7 +11,8 @@ use crate::clusters::{cluster_id, read_upstream};
 use crate::configs::{self, COPIED_KEYS, Retention, TOPICS_AT_ONCE, TopicConfigs, Values};
 use crate::error::{At, refuse};
 use crate::fitness::MIN_ISR;
-use crate::reading::{Place, about, id_of, is_deleted, may_be};
+use crate::reading::vanished::Vanished;
+use crate::reading::{Place, about, id_of, may_be};
 use crate::settings::is_reserved;
 use crate::{MirrorError, MirrorResult, retention};
 use kavka_cluster_client::Metadata;
@@ -85,7 +85,16 @@ impl Recorder<'_> {
             });
         }
         for names in names.chunks(TOPICS_AT_ONCE) {
-            result = result.and(Box::pin(self.read_configs(names, &metadata, &mut memory.state)).await);
+            let read = Box::pin(self.read_configs(names, &metadata, &mut memory.state)).await;
+            // The user may have chosen more topics for this run than for the one that was last complete.
+            if let Err(error) = &read
+                && !self.has_completed.get()
+            {
+                self.ledger
+                    .borrow_mut()
+                    .leave_out_old_topics(names, &error.to_string());
+            }
+            result = result.and(read);
         }
         memory.last_survey = result.is_ok().then(Instant::now);
         result
@@ -99,26 +108,18 @@ impl Recorder<'_> {
         new.map(|(name, it)| (name.to_owned(), id_of(it))).collect()
     }
 
-    /// An expected topic that has vanished may merely be hidden, or be shown again by now. This asks every
-    /// broker by name, and takes only the deleted ones out of `vanished` and of the ledger.
+    /// Takes the expected topics that every broker knows to be deleted out of `vanished` and of the ledger.
     pub(super) async fn forget_deleted(&self, vanished: &mut SourceIds) -> MirrorResult {
         if vanished.is_empty() {
             return Ok(());
         }
         let names = Vec::from_iter(vanished.keys().map(String::as_str));
-        let brokers = self.brief.nodes().await.at_source()?.into_iter();
-        let views = brokers.map(async |it| self.brief.only_at(it.address).metadata(Some(&names)).await);
-        let views = try_join_all(views).await.at_source()?;
-        let may_exist = |name: &str, id: &Option<String>| {
-            views.is_empty() || views.iter().any(|it| !is_deleted(it, name, id))
-        };
+        let brokers = self.brief.nodes().await.at_source()?;
+        let answers = Vanished::ask(&self.brief, &brokers, &names).await.at_source()?;
         let expected = &mut self.ledger.borrow_mut().expected_topics;
-        expected.retain(|name, id| vanished.get(name) != Some(id) || may_exist(name, id));
-        vanished.retain(|name, id| may_exist(name, id));
-        let hidden = vanished.keys().filter(|name| {
-            let mut errors = views.iter().filter_map(|it| it.topic(name).err());
-            errors.any(|it| it.code() == ErrorCode::TopicAuthorizationFailed)
-        });
+        expected.retain(|name, id| vanished.get(name) != Some(id) || !answers.is_deleted(name, id));
+        vanished.retain(|name, id| !answers.is_deleted(name, id));
+        let hidden = vanished.keys().filter(|name| answers.is_hidden(name));
         self.hidden_topics.borrow_mut().extend(hidden.cloned());
         Ok(())
     }
@@ -204,20 +205,12 @@ impl Recorder<'_> {
         }
         ends.into_iter()
             .for_each(|(name, cause, reason)| self.ledger.borrow_mut().end(&name, cause, reason));
-        // One broker may lag. And only a request by name tells a deleted topic from one that is now
-        // forbidden.
+        let names = Vec::from_iter(missing.iter().map(String::as_str));
+        let answers = Vanished::ask(&self.brief, &metadata.brokers, &names)
+            .await
+            .at_source()?;
         let mut result = Ok(());
-        for broker in &metadata.brokers {
-            let names = Vec::from_iter(missing.iter().map(String::as_str));
-            if names.is_empty() {
-                break;
-            }
-            let view = self
-                .brief
-                .only_at(broker.address.clone())
-                .metadata(Some(&names))
-                .await
-                .at_source()?;
+        for view in answers.views {
             missing.retain(|name| match view.topic(name) {
                 Err(error) if error.code() != ErrorCode::UnknownTopicOrPartition => {
                     if let Some(topic) = self.ledger.borrow_mut().topics.get_mut(name) {
@@ -303,7 +296,6 @@ impl Recorder<'_> {
         let is_mirrored = state.topics.get(&name).is_some_and(|it| it.id == id_of(found));
         let was_left_out = ledger.left_out.remove(&name).is_some();
         if restore.is_some() && !is_mirrored && values.as_ref().is_ok_and(configs::is_marked) {
-            ledger.expected_topics.remove(&name);
             ledger.being_restored.insert(name);
             return;
         }

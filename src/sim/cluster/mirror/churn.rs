@@ -99,6 +99,25 @@ impl Sites {
             })));
     }
 
+    /// The copier sees the topic at the source only if it asks for it by name.
+    fn leave_out_of_lists(&mut self, topic: Topic) {
+        let sources = self.worlds[0].setup.brokers.clone();
+        self.network
+            .set_response_filter(Some(Box::new(move |client, request, response| {
+                let is_list = has_key(request, ApiKey::Metadata)
+                    && !String::from_utf8_lossy(request).contains(topic.name);
+                if !is_list || !FORTH.copier_hosts().contains(&client) {
+                    return Some(response);
+                }
+                Some(rewrite_response::<MetadataRequest>(request, &response, |list| {
+                    if list.brokers.iter().any(|it| sources.contains(&it.node_id.0)) {
+                        list.topics
+                            .retain(|it| it.name.as_ref().is_none_or(|name| name.as_str() != topic.name));
+                    }
+                }))
+            })));
+    }
+
     fn state(&self) -> &State {
         &self.judge.sites[FORTH.to].state
     }
@@ -177,6 +196,24 @@ fn safe_positions_advance_while_copied_topics_are_deleted() {
         sites.await_safe_positions(55);
     });
     run_seeds(1, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn topic_that_is_deleted_while_a_broker_is_unreachable_holds_up_nothing_afterwards() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, topics) = begin(1, Vec::new());
+        let [_, broker] = sites.worlds[0].setup.brokers[..] else {
+            return;
+        };
+        let links = FORTH.copier_hosts().map(|it| (it, broker));
+        sites.disturb(seconds_in_ms(70));
+        sites.network.cut(&links);
+        sites.delete_at_source(topics[0]);
+        sites.run_for(seconds_in_ms(70));
+        sites.network.mend(&links);
+        sites.await_safe_positions(55);
+    });
+    run_seeds(3, |seed| simulation.expect_success(seed));
 }
 
 /// At any moment, some topic is deleted whose copy has not caught up, and is not yet stopped.
@@ -265,6 +302,41 @@ fn topic_that_is_hidden_before_its_copy_begins_is_not_taken_for_deleted() {
             sites.is_copying(1, topic.name) && !sites.has_uncovered_topic()
         });
         sites.await_safe_positions(55);
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+/// The copier gets such answers if a permission returns between two of its requests.
+#[test]
+fn unlisted_topic_that_is_shown_by_name_is_not_taken_for_deleted() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, _) = begin(0, Vec::new());
+        let topic = create_between_looks(&mut sites);
+        sites.leave_out_of_lists(topic);
+        for _ in 0..30 {
+            sites.run_for(seconds_in_ms(1));
+            sites.check_safe_position();
+        }
+        sites.network.set_response_filter(None);
+        sites.await_safe_positions(55);
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn topic_that_is_deleted_during_a_check_is_no_problem() {
+    let simulation = Isolated::new(|_| {
+        let mut sites = Sites::start(2, Vec::new());
+        let topics = Vec::from_iter((0..20).map(|_| sites.create_passing()));
+        let end = sites.worlds[0].spawn(async move |mut admin| {
+            for topic in topics {
+                delete(&mut admin, topic).await;
+            }
+        });
+        while end.borrow().is_none() {
+            let output = sites.command(FORTH, "check", async |mirror| mirror.check().await);
+            assert!(output.is_success(), "{output:?}");
+        }
     });
     run_seeds(2, |seed| simulation.expect_success(seed));
 }

@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::super::applications::{CHANGING, PASSING_PREFIX};
 use super::super::faults::{Fault, choose_kinds};
 use super::super::sites::{Sites, seconds_in_ms};
-use super::{HOME, Recorders, begin, settle};
+use super::{COMPACTED, HOME, INPUT, Recorders, Wish, begin, settle};
 use crate::cluster::bucket::Mood;
 use crate::cluster::faults::has_key;
 use crate::isolation::{Isolated, note, now_ms};
+use kavka_metadata::ConfigResource;
 use kavka_protocol::ApiKey;
 use kavka_test_support::seeds::run_seeds;
 
@@ -30,12 +31,29 @@ fn await_completion(sites: &mut Sites) -> i64 {
 }
 
 /// Returns when a continuous backup has become complete.
-fn begin_without_faults() -> Sites {
+fn begin_continuous(faults: Vec<Fault>) -> Sites {
     let recorders = Recorders::random();
     recorders.single_percent.set(0);
-    let mut sites = begin(1, Vec::new(), recorders);
+    let mut sites = begin(1, faults, recorders);
     await_completion(&mut sites);
     sites
+}
+
+fn is_lacking(sites: &Sites, topic: &str) -> bool {
+    let last = sites.kept_times().pop().unwrap();
+    last.lacking_topics.iter().any(|it| it == topic)
+}
+
+/// The recorder gets no answer to these requests if they name a passing topic.
+fn lose_answers(sites: &mut Sites, keys: &'static [ApiKey]) {
+    sites
+        .network
+        .set_response_filter(Some(Box::new(move |client, request, response| {
+            let is_lost = HOME.copier_hosts().contains(&client)
+                && keys.iter().any(|key| has_key(request, *key))
+                && String::from_utf8_lossy(request).contains(PASSING_PREFIX);
+            (!is_lost).then_some(response)
+        })));
 }
 
 /// The backup must keep becoming complete while there are no faults, and each time must be true under them.
@@ -60,7 +78,15 @@ fn backup_becomes_complete_while_topics_are_created_and_deleted() {
 #[test]
 fn backup_becomes_complete_during_a_long_series_of_deletions() {
     let simulation = Isolated::new(|_| {
-        let (mut sites, replaces) = (begin_without_faults(), false);
+        let (mut sites, replaces) = (begin_continuous(Vec::new()), false);
+        // The backup would also wait, and rightly, whenever it copies a compacted topic again.
+        sites.complete(0, "compaction is off", async |mut admin| {
+            let topic = ConfigResource::topic(COMPACTED.name);
+            admin
+                .alter_configs(&topic, &[("cleanup.policy", "delete")])
+                .await
+                .unwrap();
+        });
         let topics = Vec::from_iter((0..120).map(|_| sites.create_passing()));
         await_completion(&mut sites);
         let slow = Mood {
@@ -83,7 +109,7 @@ fn backup_becomes_complete_during_a_long_series_of_deletions() {
 #[test]
 fn deletion_while_the_store_is_down_adds_no_load_on_the_source() {
     let simulation = Isolated::new(|_| {
-        let (mut sites, count) = (begin_without_faults(), Arc::new(AtomicUsize::new(0)));
+        let (mut sites, count) = (begin_continuous(Vec::new()), Arc::new(AtomicUsize::new(0)));
         let down = Mood {
             failure_percent: 200,
             ..Mood::default()
@@ -120,7 +146,7 @@ fn deletion_while_the_store_is_down_adds_no_load_on_the_source() {
 #[test]
 fn lagging_broker_makes_no_new_topic_seem_old() {
     let simulation = Isolated::new(|_| {
-        let mut sites = begin_without_faults();
+        let mut sites = begin_continuous(Vec::new());
         sites.answer_like_a_lagging_broker();
         sites.create_passing();
         sites.run_for(seconds_in_ms(35));
@@ -140,44 +166,100 @@ fn lagging_broker_makes_no_new_topic_seem_old() {
 #[test]
 fn topic_that_is_hidden_before_its_backup_begins_is_named() {
     let simulation = Isolated::new(|_| {
-        let recorders = Recorders::random();
-        recorders.single_percent.set(0);
-        let mut sites = begin(1, vec![Fault::Denial], recorders);
-        await_completion(&mut sites);
+        let mut sites = begin_continuous(vec![Fault::Denial]);
         // Without its configs, the backup of the new topic cannot begin.
-        sites
-            .network
-            .set_response_filter(Some(Box::new(|client, request, response| {
-                let is_lost = HOME.copier_hosts().contains(&client)
-                    && has_key(request, ApiKey::DescribeConfigs)
-                    && String::from_utf8_lossy(request).contains(PASSING_PREFIX);
-                (!is_lost).then_some(response)
-            })));
+        lose_answers(&mut sites, &[ApiKey::DescribeConfigs]);
         let topic = sites.create_passing();
         sites.run_for(seconds_in_ms(fastrand::i64(30..50)));
         sites.hide(HOME, topic.name);
         sites.run_for(seconds_in_ms(5));
         sites.network.set_response_filter(None);
-        let is_lacking = |sites: &Sites| {
-            let last = sites.kept_times().pop().unwrap();
-            last.lacking_topics.iter().any(|it| it == topic.name)
-        };
         for run in ["first", "second"] {
             sites.run_for(seconds_in_ms(70));
-            assert!(is_lacking(&sites), "the {run} run has forgotten a hidden topic");
+            assert!(
+                is_lacking(&sites, topic.name),
+                "the {run} run has forgotten a hidden topic"
+            );
             sites.end_program(HOME.copier_hosts()[0]);
         }
         sites.heal();
         await_completion(&mut sites);
-        assert!(!is_lacking(&sites), "the topic is still left out");
+        assert!(!is_lacking(&sites, topic.name), "the topic is still left out");
     });
     run_seeds(1, |seed| simulation.expect_success(seed));
 }
 
 #[test]
+fn topic_that_is_hidden_while_it_is_restored_is_named() {
+    let simulation = Isolated::new(|_| {
+        let mut sites = begin_continuous(vec![Fault::Denial]);
+        // The next recorder lets no time expire, so the restore finds its own.
+        sites.recorders().store.0.lock().keep_ms = None;
+        sites.end_program(HOME.copier_hosts()[0]);
+        await_completion(&mut sites);
+        let time = sites.kept_times().pop().unwrap();
+        let wish = Wish::new(time, 0, "late-", |name| name == INPUT.name);
+        sites.abandon_restore(&wish);
+        sites.run_until("the backup has noticed the restore", |sites| {
+            let output = sites.programs[&HOME.copier_hosts()[0]].1.borrow();
+            output.says("Until their restore ends")
+        });
+        let topic = &wish.names[INPUT.name];
+        sites.hide(HOME, topic);
+        sites.run_for(seconds_in_ms(40));
+        assert!(is_lacking(&sites, topic), "the hidden topic is forgotten");
+    });
+    run_seeds(1, |seed| simulation.expect_success(seed));
+}
+
+/// To a recorder that has just started, any topic may be an old one that the user has newly chosen.
+#[test]
+fn topic_that_a_new_recorder_cannot_read_is_named() {
+    let simulation = Isolated::new(|_| {
+        let mut sites = begin_continuous(Vec::new());
+        lose_answers(&mut sites, &[ApiKey::DescribeConfigs, ApiKey::ListOffsets]);
+        let topic = sites.create_passing();
+        sites.end_program(HOME.copier_hosts()[0]);
+        sites.run_until("the topic is named", |sites| is_lacking(sites, topic.name));
+        sites.network.set_response_filter(None);
+        await_completion(&mut sites);
+        assert!(!is_lacking(&sites, topic.name), "the topic is still left out");
+    });
+    run_seeds(1, |seed| simulation.expect_success(seed));
+}
+
+/// A broker that is cut off while the other is down lists only itself, and hears of no new topic.
+#[test]
+fn topic_that_a_cut_off_broker_lacks_is_not_taken_for_deleted() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, recorder) = (begin_continuous(Vec::new()), HOME.copier_hosts()[0]);
+        let [first, second] = sites.worlds[0].setup.brokers[..] else {
+            return;
+        };
+        let controller = sites.worlds[0].setup.voters[0];
+        sites.disturb(seconds_in_ms(1000));
+        sites.worlds[0].kill(second);
+        sites.run_for(2000);
+        let links = [controller, second, recorder].map(|it| (first, it));
+        sites.network.cut(&links);
+        sites.worlds[0].restart_after(second, 10);
+        sites.run_for(2000);
+        let topic = sites.create_passing();
+        let has_topic = |sites: &Sites| sites.kept_times().pop().unwrap().topics.contains_key(topic.name);
+        sites.run_until("the backup has the topic", has_topic);
+        // A new recorder stays with the first bootstrap server that answers.
+        sites.end_program(recorder);
+        sites.network.mend(&[(first, recorder)]);
+        sites.run_for(seconds_in_ms(60));
+        assert!(has_topic(&sites), "the backup has dropped a topic that exists");
+    });
+    run_seeds(4, |seed| simulation.expect_success(seed));
+}
+
+#[test]
 fn recreated_topic_is_not_said_to_have_lost_records() {
     let simulation = Isolated::new(|_| {
-        let mut sites = begin_without_faults();
+        let mut sites = begin_continuous(Vec::new());
         sites.recreate_unnoticed(CHANGING);
         await_completion(&mut sites);
         let output = sites.end_program(HOME.copier_hosts()[0]);

@@ -12,6 +12,7 @@ use crate::cluster::setup::pick;
 use crate::cluster::workloads::transactions::INPUT;
 use crate::isolation::{note, now_ms};
 use kavka_cluster_client::Cluster;
+use kavka_io::sim_network::HostId;
 use kavka_mirror::backup::Backup;
 use kavka_mirror::restore::Restoration;
 use kavka_mirror::{MirrorError, MirrorResult, OnLoss};
@@ -111,6 +112,22 @@ impl Sites {
     }
 
     fn attempt_restore(&mut self, wish: &Wish) -> Output {
+        let host = self.start_restore(wish);
+        self.await_command(host)
+    }
+
+    /// Kills the command as soon as it has created the topics.
+    pub fn abandon_restore(&mut self, wish: &Wish) {
+        self.note_restore(wish, i64::MAX);
+        let host = self.start_restore(wish);
+        self.run_until("the restore has begun", |sites| {
+            let mut names = wish.names.values();
+            names.all(|it| sites.topic_id(wish.site, it).is_some())
+        });
+        self.end_program(host);
+    }
+
+    fn start_restore(&mut self, wish: &Wish) -> HostId {
         let Wish {
             time,
             site,
@@ -127,7 +144,8 @@ impl Sites {
         // A site's invariants go by its own setup, but a topic would bring along that of its source.
         let is_unclean = self.worlds[site].setup.has_unclean_elections.to_string();
         let on_loss = self.on_loss();
-        self.run_on_backup(site, async move |backup, destination| {
+        let host = Link { from: 0, to: site }.command_host();
+        self.start_on_backup(host, site, async move |backup, destination| {
             let restoration = Restoration {
                 destination,
                 registry: None,
@@ -147,7 +165,8 @@ impl Sites {
             let taken = backup.restore(&restoration).await?;
             assert_eq!(taken.at_ms, time.wall_ms(), "another time is restored");
             Ok(())
-        })
+        });
+        host
     }
 
     fn note_restore(&self, wish: &Wish, end_ms: i64) {
