@@ -1,11 +1,9 @@
 //! `kavka status` sees what fails without any error, and claims no more than it knows.
 
-use std::net::TcpStream;
-
 use kavka::protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use kavka::protocol::messages::{ConsumerGroupHeartbeatRequest, OffsetCommitRequest};
+use kavka::protocol::messages::{ApiVersionsRequest, ConsumerGroupHeartbeatRequest, OffsetCommitRequest};
 use kavka::record::BatchBuilder;
 
 use crate::copy_append::MARKED;
@@ -214,15 +212,22 @@ fn partitions_of_a_broker_that_only_turns_the_tool_away_are_not_offline() {
     let mut cluster = cluster.started();
     cluster.create_topic("orders", &[&[2]], &[]);
     cluster.produce("orders", 0, "first");
-    let mut producer = cluster.client(2);
-    let leaked = [(); 20].map(|()| TcpStream::connect(cluster.node(2).address()).unwrap());
+    // The broker may still count a connection that has just ended, so only an answer proves a place taken.
+    let mut leaked = Vec::new();
+    wait_until("ten connections are served", || {
+        let mut client = cluster.client(2);
+        if client.try_call(0, &ApiVersionsRequest::default()).is_some() {
+            leaked.push(client);
+        }
+        leaked.len() == 10
+    });
     let operator = Operator::at(cluster.node(1)).with_flags("--timeout 1");
     operator.waits_for("a silent broker alone", |_, document| {
         assert!(!document.to_string().contains("Nobody can"), "{document:#}");
         let kinds = kinds(document);
         (kinds.contains(&"broker_silent") && !kinds.contains(&"offline")).then_some(())
     });
-    produce_at(&mut producer, "orders", topic::now_ms(), 1);
+    produce_at(&mut leaked[0], "orders", topic::now_ms(), 1);
     drop(leaked);
     operator.sees("failed_connections", "Close unused connections of that host");
 }
