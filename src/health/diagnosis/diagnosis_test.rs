@@ -8,7 +8,7 @@ use super::wording::flag;
 use super::*;
 use crate::backlogs::{Backlog, by_urgency};
 use crate::overview::{
-    Broker, BrokerState, OpenTransaction, Partitions, Retention, TransactionOwner, Trouble, Voter,
+    Broker, BrokerState, OpenTransaction, Part, Partitions, Retention, TransactionOwner, Trouble, Voter,
 };
 use kavka_client::Address;
 use kavka_cluster_client::admin::lag::{GroupLag, Position};
@@ -146,12 +146,24 @@ fn broker_without_a_report_is_not_taken_for_well() {
     );
     let apache = Broker {
         report: None,
+        gives_no_report: true,
         ..broker(Vec::new())
     };
     assert_eq!(
         worst_level(&diagnosis_of(&cluster_of([apache]))),
         Some(Level::Unseen)
     );
+}
+
+#[test]
+fn broker_whose_report_has_failed_is_not_taken_for_an_older_one() {
+    let mut overview = cluster_of([Broker {
+        report: None,
+        ..broker(Vec::new())
+    }]);
+    let failure = "Cannot read the report of broker 1.".to_owned();
+    overview.unread.push((Part::Brokers, failure));
+    assert_eq!(kinds_of(&overview), [Kind::Unread]);
 }
 
 #[test]

@@ -94,11 +94,7 @@ fn unseen(case: &Case<'_>) -> Option<Finding> {
     // A kavka broker sends a report of its troubles to each user who may describe its disks. So a broker that
     // describes its disks but sends no report is Apache Kafka, or an older kavka.
     let brokers = case.overview.brokers.iter();
-    let mute = Vec::from_iter(
-        brokers
-            .filter(|(_, broker)| broker.log_dirs.is_some() && broker.report.is_none())
-            .map(|(id, _)| id),
-    );
+    let mute = Vec::from_iter(brokers.filter(|(_, it)| it.gives_no_report).map(|(id, _)| id));
     let first = mute.first()?;
     let title = format!("Some troubles cannot be seen on {}.", named("broker", &mute));
     let effect = "Apache Kafka and older versions of kavka do not report stalled disks, damaged records, \
