@@ -92,6 +92,11 @@ impl Cluster {
         }
     }
 
+    /// Makes the node at `address` the one that is asked about the cluster, for as long as it answers.
+    pub fn prefer(&self, address: Address) {
+        self.nodes.lock().prefer(address);
+    }
+
     /// The same client, with the caller's own words for requests that get no response.
     pub fn with_wording(mut self, wording: Wording) -> Self {
         self.wording = Some(wording);

@@ -64,6 +64,12 @@ impl Nodes {
         }
     }
 
+    /// The coordinators go too, because they are the word of the node that was preferred so far.
+    pub(super) fn prefer(&mut self, address: Address) {
+        self.preferred = Some(address);
+        self.coordinators.clear();
+    }
+
     /// Makes the next request to this node begin with a look at the cluster, since the node may have moved.
     pub(super) fn forget(&mut self, address: &Address) {
         self.addresses.retain(|_, each| each != address);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::completeness::{Judgement, Kind, OnLoss, Part, Stage, TopicFate};
 use crate::configs::{COPIED_KEYS, TOPICS_AT_ONCE, TopicConfigs, Values, is_refusal};
@@ -15,7 +15,6 @@ use crate::destination::Failures;
 use crate::error::{At, refuse};
 use crate::fitness::sizes_on_disk;
 use crate::positions::{self, Group, TopicIds};
-use crate::reading::confirmation::confirmed_metadata;
 use crate::reading::session::fetch_alone;
 use crate::reading::vanished::Vanished;
 use crate::reading::{Place, answer_for, partitions_of};
@@ -34,8 +33,6 @@ const SET_ON_TOPIC: i8 = 1;
 /// The bit of Alter among a user's authorized operations.
 const MAY_ALTER: i32 = 1 << 7;
 const SAMPLE_BYTES: i32 = 1 << 20;
-/// Brokers that disagree on the leaders for so many seconds are not merely learning of an election.
-const DISAGREEMENT_SECONDS: u32 = 5;
 
 #[derive(Default)]
 pub(crate) struct Remarks {
@@ -77,6 +74,7 @@ impl Mirror {
     pub fn check(&self) -> LocalBoxFuture<'_, MirrorResult> {
         Box::pin(async move {
             let source_id = self.check_clusters().await?;
+            let confirmed = self.confirm_leaders().await;
             let survey = self.survey().await?;
             self.check_source_id(&self.state(), &source_id)?;
             let (Survey { source, copy, .. }, mut remarks) = (&survey, Remarks::default());
@@ -88,7 +86,7 @@ impl Mirror {
             self.check_rights(&mut remarks).await?;
             remarks
                 .judgement
-                .obstacles(Part::Groups, self.unconfirmed_leaders().await);
+                .obstacles(Part::Groups, confirmed.err().map(|it| it.to_string()));
             remarks
                 .judgement
                 .merge(Box::pin(self.judge_copy_so_far(&survey)).await?);
@@ -203,24 +201,6 @@ impl Mirror {
             }
         }
         Ok(judgement)
-    }
-
-    /// Says why, if the source's brokers keep disagreeing on the leaders, or if one of them does not answer.
-    async fn unconfirmed_leaders(&self) -> Option<String> {
-        let mut first_failure = None;
-        loop {
-            let error = confirmed_metadata(&self.source, &self.settings.selection)
-                .await
-                .err()?;
-            // An attempt may wait long for a dead broker, which the next one no longer asks.
-            if first_failure.get_or_insert_with(Instant::now).elapsed() >= self.seconds(DISAGREEMENT_SECONDS)
-            {
-                return Some(format!(
-                    "At the source: {error} While that lasts, no group offsets are copied, and only --force promotes."
-                ));
-            }
-            sleep(self.settings.second).await;
-        }
     }
 
     async fn check_rights(&self, remarks: &mut Remarks) -> MirrorResult {
@@ -360,13 +340,12 @@ impl Mirror {
 
     /// A topic that was deleted during the check stands in nobody's way, unless it leaves a stopped copy.
     async fn judge_failures(&self, failures: &Failures, judgement: &mut Judgement) {
-        let mut uncopied = Vec::from_iter(failures.keys().map(String::as_str));
-        uncopied.retain(|name| !self.state().topics.contains_key(*name));
-        let answers = Vanished::ask_witnesses(&self.source, &uncopied)
+        let names = Vec::from_iter(failures.keys().map(String::as_str));
+        let answers = Vanished::ask_witnesses(&self.source, &names)
             .await
             .unwrap_or_default();
         for (name, error) in failures {
-            if uncopied.contains(&name.as_str()) && answers.is_deleted(name, &None) {
+            if !self.state().topics.contains_key(name) && answers.is_deleted(name, &None) {
                 let text = format!("{name} was deleted during the check.");
                 judgement.add(Kind::DeletedAtSource, Part::Topics, text);
             } else {

@@ -36,6 +36,11 @@ impl MirrorError {
         matches!(self, Self::Source(it) | Self::Destination(it) if codes.contains(&it.code()))
     }
 
+    /// True if the source's brokers disagree, as `reading::confirmation` reports it.
+    pub(crate) fn is_disagreement(&self) -> bool {
+        matches!(self, Self::Source(it) if it.code() == ErrorCode::LeaderNotAvailable)
+    }
+
     /// True if the topic was deleted at the source, or is so new that the broker has not heard of it.
     pub(crate) fn is_unknown_topic(&self) -> bool {
         let codes = [

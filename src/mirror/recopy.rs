@@ -5,6 +5,7 @@ use futures_util::future::LocalBoxFuture;
 use crate::comparison::Extent;
 use crate::completeness::Kind;
 use crate::error::{At, refuse};
+use crate::reading::vanished::Vanished;
 use crate::reading::{Offsets, id_of, offsets, partitions_of};
 use crate::survey::Survey;
 use crate::{Mirror, MirrorResult, Patterns};
@@ -19,6 +20,7 @@ impl Mirror {
         Box::pin(async move {
             let (chosen, mut topics) = (self.chosen_topics(patterns).await?, Vec::new());
             self.check_is_own_source().await?;
+            self.confirm_leaders().await?;
             let survey = self.survey().await?;
             for (name, entry) in chosen {
                 let is_wanted = match entry.phase {
@@ -36,14 +38,15 @@ impl Mirror {
                      only if --topics has its exact name."
                 );
             }
-            let Survey {
-                source,
-                copy,
-                upstream,
-            } = survey;
+            let Survey { copy, upstream, .. } = survey;
+            // A broker that is cut off still shows a topic that was deleted since.
+            let names = Vec::from_iter(topics.iter().map(|(name, _)| name.as_str()));
+            let answers = Box::pin(Vanished::ask_witnesses(&self.source, &names))
+                .await
+                .at_source()?;
             let listed_ends = Box::pin(self.writable_ends(&topics, &copy)).await?;
             for (name, entry) in &topics {
-                if source.topic(name).is_err() || !self.settings.has_topic(name) {
+                if !answers.is_shown_by_all(name) || !self.settings.has_topic(name) {
                     refuse!(
                         "The source has no {name} that this mirror would copy, so this may be the only copy. Promote it with --force, or delete it with `kavka topics`."
                     );

@@ -3,12 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use tokio::time::{Instant, sleep};
+
 use crate::check::some_of;
 use crate::clusters::read_upstream;
 use crate::completeness::{Cure, Judgement, Kind, OnLoss, Part, Stage, TopicFate, lacking_beginning};
 use crate::cut_over::reversal::{Relation, relation};
-use crate::error::At;
+use crate::error::{At, refuse};
 use crate::fitness::sizes_on_disk;
+use crate::reading::confirmation::confirmed_metadata;
 use crate::reading::{Offsets, answer_for, may_be, partitions_of, some_offsets};
 use crate::retention::{self, BY_SIZE, BY_TIME};
 use crate::settings::is_reserved;
@@ -19,6 +22,9 @@ use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
+
+/// Brokers that disagree on the leaders for so many seconds are not merely learning of an election.
+const DISAGREEMENT_SECONDS: u32 = 5;
 
 /// The two clusters as one look has found them.
 pub(crate) struct Survey {
@@ -47,6 +53,23 @@ impl Mirror {
             Some(report) if report.failures.contains_key(job) => Kind::Missing,
             _ => Kind::Lag,
         }
+    }
+
+    /// Fails if the source's brokers keep disagreeing on the leaders, or if one of them does not answer. A
+    /// survey asks one broker, so only after this can it be sure that the source has nothing more.
+    pub(crate) async fn confirm_leaders(&self) -> MirrorResult {
+        let mut first_failure = None;
+        while let Err(error) = Box::pin(confirmed_metadata(&self.source, &self.settings.selection)).await {
+            // An attempt may wait long for a dead broker, which the next one no longer asks.
+            if first_failure.get_or_insert_with(Instant::now).elapsed() >= self.seconds(DISAGREEMENT_SECONDS)
+            {
+                refuse!(
+                    "At the source: {error} While that lasts, no group offsets are copied, and only --force promotes."
+                );
+            }
+            sleep(self.settings.second).await;
+        }
+        Ok(())
     }
 
     pub(crate) async fn survey(&self) -> MirrorResult<Survey> {

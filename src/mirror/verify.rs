@@ -20,6 +20,7 @@ impl Mirror {
         Box::pin(async move {
             self.chosen_topics(patterns).await?;
             self.check_is_own_source().await?;
+            let confirmed = self.confirm_leaders().await;
             let survey = self.await_new_topics(patterns).await?;
             let topics = self.chosen_topics(patterns).await?;
             self.remark(format!(
@@ -27,6 +28,7 @@ impl Mirror {
                 some_of(topics.keys().cloned())
             ));
             let mut judgement = Box::pin(self.judge(&survey, patterns)).await?;
+            judgement.seen(Part::Records, "The newest topics and records", confirmed);
             self.judge_unfinished_promotions(patterns, &mut judgement);
             let unmarked = self.unmarked_copies(&survey.copy).await?;
             let mut tell = |name: &str, compared: MirrorResult<Comparisons>| {

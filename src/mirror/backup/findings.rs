@@ -51,6 +51,11 @@ impl Judgement {
         for (name, reason) in lacks.topics.iter().filter(|(name, _)| (wanted.topics)(name)) {
             judgement.topic(name, &TopicFate::LeftOut(reason.clone()), Stage::Final);
         }
+        for name in lacks.expected_topics.keys().filter(|name| (wanted.topics)(name)) {
+            if !catalog.topics.contains_key(name) && !lacks.topics.contains_key(name) {
+                judgement.topic(name, &TopicFate::NotBegun, Stage::Growing);
+            }
+        }
         let lacks_group = wanted
             .groups
             .is_some_and(|is_wanted| lacks.unread_groups.iter().any(|id| is_wanted(id)));
@@ -162,6 +167,19 @@ mod findings_test {
         manifest.groups.entry("billing".to_owned()).or_default();
         judgement.manifest(&checkpoint, &catalog, &manifest, Stage::Final);
         assert!(judgement.is_complete() && judgement.notes().concat().contains("billing"));
+    }
+
+    #[test]
+    fn topic_whose_backup_has_not_begun_is_named_as_lag() {
+        let checkpoint = Checkpoint {
+            complete_ms: Some(1),
+            ..Checkpoint::default()
+        };
+        let mut catalog = Catalog::default();
+        catalog.lacks.expected_topics.insert("orders".to_owned(), None);
+        let judgement = Judgement::of_checkpoint(&checkpoint, &catalog, &Wanted::ALL);
+        assert!(judgement.is_complete());
+        assert_eq!(judgement.notes(), ["orders is not copied yet."]);
     }
 
     #[test]

@@ -192,7 +192,7 @@ impl Copier<'_> {
     }
 
     /// Stores which copies have passed `barrier`. Nothing may be awaited between `holdup` and this.
-    pub(super) async fn note_passed(&self, barrier: &Barrier, listed: &BTreeSet<String>) -> MirrorResult {
+    pub(super) async fn note_passed(&self, barrier: &Barrier, gone: &BTreeSet<String>) -> MirrorResult {
         let settings = &self.mirror.settings;
         let mut passed: TopicIds = self.mirror.copied_topics(&self.mirror.state());
         for (topic, id) in &mut passed {
@@ -207,7 +207,7 @@ impl Copier<'_> {
         }
         let note = |state: &State| {
             let mut outputs = Outputs::of(state, &settings.name);
-            outputs.note_passed(barrier, listed, &passed, |topic| settings.has_topic(topic));
+            outputs.note_passed(barrier, gone, &passed, |topic| settings.has_topic(topic));
             Ok(outputs.changes())
         };
         self.mirror.store.update(&note).await

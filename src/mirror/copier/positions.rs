@@ -76,6 +76,8 @@ struct Pending {
     barrier: Barrier,
     /// The topics that the source had when the barrier was read.
     listed: BTreeSet<String>,
+    /// The topics that `Outputs` had before that. One that was noted later may have been hidden until then.
+    noted: BTreeSet<String>,
     /// When the wait began, or when its cause was last reported.
     since: Instant,
     /// The source's log starts that had risen before the positions were read.
@@ -212,6 +214,7 @@ impl Copier<'_> {
         };
         let given_up = memory.pending.take_if(|_| is_outdated);
         if memory.pending.is_none() {
+            let noted = Outputs::of(&mirror.state(), &mirror.settings.name).names();
             let (barrier, listed) = match positions.is_empty() && self.uncovered().is_empty() {
                 true => Default::default(),
                 false => self.read_barrier(&memory.caught_up).await?,
@@ -222,6 +225,7 @@ impl Copier<'_> {
                 positions,
                 barrier,
                 listed,
+                noted,
                 since: given_up.map_or_else(Instant::now, |it| it.since),
                 starts,
                 unread,
@@ -342,7 +346,8 @@ impl Copier<'_> {
         let (grade, mut undone) = self.grade(&passed);
         // While nothing changes, no barrier is read.
         if !passed.listed.is_empty() {
-            self.note_passed(&passed.barrier, &passed.listed).await?;
+            let gone = &passed.noted - &passed.listed;
+            self.note_passed(&passed.barrier, &gone).await?;
         }
         passed.barrier.limit(&mut passed.positions);
         positions::lift(

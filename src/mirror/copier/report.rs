@@ -48,6 +48,8 @@ impl Copier<'_> {
     /// Finds what no append would notice: a copy that has lost its beginning, and the records and groups that
     /// the source has beyond a promoted topic.
     pub(super) async fn compare_logs(&self) -> MirrorResult {
+        // While no group commits, nothing else notices that the copier follows a broker which is cut off.
+        let confirmed = self.mirror.confirm_leaders().await;
         let (mirror, copied) = (self.mirror, self.mirror.copied_topics(&self.mirror.state()));
         let mut topics = copied.clone();
         for (name, entry) in mirror.state().topics_of(&mirror.settings.name) {
@@ -81,7 +83,7 @@ impl Copier<'_> {
         if has_seen_all || !judgement.is_complete() {
             self.note_findings(Part::Records, judgement);
         }
-        Ok(())
+        confirmed
     }
 
     /// All that the jobs have found, and what they cannot copy or compare.

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::Copier;
 use crate::MirrorResult;
@@ -12,6 +12,7 @@ use crate::completeness::{Judgement, Part};
 use crate::configs::TOPICS_AT_ONCE;
 use crate::cut_over::reversal::{Relation, relation};
 use crate::error::At;
+use crate::reading::vanished::Vanished;
 use crate::reading::{Offsets, about, answer_for, id_of, may_be, partitions_of, some_offsets};
 use crate::survey::{is_reversed, is_taken_back};
 use kavka_cluster_client::admin::topics::NewPartitions;
@@ -24,6 +25,8 @@ use kavka_shell::units::counted;
 
 /// A loss after a promotion is reported again this often while it grows, so that it stays in `kavka status`.
 const LOSS_RENEWAL_MS: i64 = 3_600_000;
+/// A stop waits only so long for the witnesses, because the proof that a copy had caught up expires.
+const WITNESS_SECONDS: u32 = 5;
 
 #[derive(Default)]
 pub(super) struct TopicMemory {
@@ -233,7 +236,7 @@ impl Copier<'_> {
     ) -> MirrorResult {
         let (mirror, was_missing) = (self.mirror, std::mem::take(missing));
         let (mut changes, mut growth, mut result) = (Vec::new(), BTreeMap::new(), Ok(()));
-        let mut claims = Vec::new();
+        let mut lost = Vec::new();
         for (name, entry) in known
             .iter()
             .filter(|(_, it)| matches!(it.phase, Phase::Copying | Phase::Stopped { .. }))
@@ -262,10 +265,7 @@ impl Copier<'_> {
                         growth.insert(name.as_str(), NewPartitions { count, assignment });
                     }
                 }
-                (Phase::Copying, None) if was_missing.contains(name) && entry.id.is_some() => {
-                    new.phase = source_gone(source.topic(name).is_ok())
-                }
-                (Phase::Copying, None) if was_missing.contains(name) => claims.push((name.as_str(), entry)),
+                (Phase::Copying, None) if was_missing.contains(name) => lost.push((name.as_str(), entry)),
                 (Phase::Copying, None) => drop(missing.insert(name.clone())),
                 (
                     Phase::Stopped {
@@ -280,7 +280,7 @@ impl Copier<'_> {
             changes.extend((new != *entry).then(|| (name.clone(), Some(entry.clone()), new)));
         }
         mirror.replace_topics(&changes).await?;
-        result = result.and(self.give_up_claims(claims).await);
+        result = result.and(self.give_up(&lost, source).await);
         self.grow(&growth).await.and(result)
     }
 
@@ -300,11 +300,26 @@ impl Copier<'_> {
         Ok(())
     }
 
-    /// The source may delete a topic between the creation of its copy and the start of copying.
-    async fn give_up_claims(&self, mut claims: Vec<(&str, &TopicEntry)>) -> MirrorResult {
-        let names = Vec::from_iter(claims.iter().map(|(name, _)| *name));
-        let answers = self.ask_about(&names).await?;
-        claims.retain(|(name, _)| answers.is_deleted(name, &None));
+    /// Stops the topics that `source` lacks, unless another broker has them. A claim is only forgotten: the
+    /// source may delete a topic between the creation of its copy and the start of copying.
+    async fn give_up(&self, lost: &[(&str, &TopicEntry)], source: &Metadata) -> MirrorResult {
+        let names = Vec::from_iter(lost.iter().map(|(name, _)| *name));
+        let answers = match timeout(self.mirror.seconds(WITNESS_SECONDS), self.ask_about(&names)).await {
+            Ok(Err(error)) if error.is_disagreement() => return Err(error),
+            Ok(Ok(answers)) => answers,
+            _ => Vanished::default(),
+        };
+        let (mut claims, mut stops) = (Vec::new(), Vec::new());
+        for &(name, entry) in lost {
+            if entry.id.is_none() {
+                claims.extend(answers.is_deleted(name, &None).then_some((name, entry)));
+            } else if !answers.is_shown_by_any(name, &entry.source_id) {
+                let mut stopped = entry.clone();
+                stopped.phase = source_gone(source.topic(name).is_ok());
+                stops.push((name.to_owned(), Some(entry.clone()), stopped));
+            }
+        }
+        self.mirror.replace_topics(&stops).await?;
         for (name, claim) in claims {
             self.mirror.forget(name, claim).await?;
             self.mirror.say(format!(

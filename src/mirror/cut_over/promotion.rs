@@ -414,11 +414,14 @@ impl Mirror {
     ) -> MirrorResult {
         let judge = async || {
             self.check_is_own_source().await?;
+            let confirmed = self.confirm_leaders().await;
             let survey = self.survey().await?;
             let groups = self
                 .judge_promoted_groups(&survey.upstream, &|name| opened.contains_key(name))
                 .await?;
-            Ok((self.judge(&survey, patterns).await?, groups, survey.copy))
+            let mut judgement = self.judge(&survey, patterns).await?;
+            judgement.seen(Part::Records, "The newest topics and records", confirmed);
+            Ok((judgement, groups, survey.copy))
         };
         let (judgement, groups, copy) = self.destination.persist(judge).await.or_else(|error| {
             refuse!("The topics are promoted, but the source could not be checked for late records. {error}")

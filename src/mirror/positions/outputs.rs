@@ -52,6 +52,10 @@ impl<'a> Outputs<'a> {
             .collect()
     }
 
+    pub fn names(&self) -> BTreeSet<String> {
+        self.entry.copies.keys().cloned().collect()
+    }
+
     pub fn note_uncovered(&mut self, topic: &str) {
         self.entry.copies.insert(topic.to_owned(), None);
     }
@@ -61,17 +65,17 @@ impl<'a> Outputs<'a> {
         self.entry.expected.insert(topic.to_owned());
     }
 
-    /// Notes that the copies `passed` have passed `barrier`. The source had the topics `listed` at its time.
+    /// Notes that the copies `passed` have passed `barrier`. The topics `gone` were noted here before the
+    /// barrier was read, and the source did not have them at its time.
     pub fn note_passed(
         &mut self,
         barrier: &Barrier,
-        listed: &BTreeSet<String>,
+        gone: &BTreeSet<String>,
         passed: &TopicIds,
         is_chosen: impl Fn(&str) -> bool,
     ) {
         let copies = &mut self.entry.copies;
-        copies
-            .retain(|name, _| listed.contains(name) || barrier.has_topic(name) || passed.contains_key(name));
+        copies.retain(|name, _| !gone.contains(name) || barrier.has_topic(name) || passed.contains_key(name));
         for (name, entry) in self.state.topics_of(self.mirror) {
             let is_promoted = matches!(entry.phase, Phase::Promoted { .. });
             let id = match passed.get(name) {

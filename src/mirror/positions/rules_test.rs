@@ -248,24 +248,23 @@ fn topic_is_uncovered_until_its_present_copy_has_passed_a_barrier() {
         topics: [("orders".into(), entry)].into(),
         ..State::default()
     };
-    let (listed, passed) = (
-        ["orders".to_owned()].into(),
-        [("orders".to_owned(), "second".to_owned())].into(),
-    );
+    let (none, passed) = ([].into(), [("orders".to_owned(), "second".to_owned())].into());
     let is_covered = |outputs: &Outputs<'_>| {
         [None, Some("first"), Some("second")].map(|id| outputs.uncovered(|_| id.map(String::from)).is_empty())
     };
     let mut outputs = Outputs::of(&state, "old");
     assert_eq!(is_covered(&outputs), [false, true, false], "as 0.2.0 has left it");
-    outputs.note_passed(&barrier(&[5], 0), &listed, &TopicIds::new(), |_| true);
+    outputs.note_passed(&barrier(&[5], 0), &none, &TopicIds::new(), |_| true);
     assert_eq!(is_covered(&outputs), [false, true, false], "not awaited");
-    outputs.note_passed(&barrier(&[5], 0), &listed, &passed, |_| true);
+    outputs.note_passed(&barrier(&[5], 0), &none, &passed, |_| true);
     assert_eq!(is_covered(&outputs), [false, false, true], "copied anew");
-    outputs.note_passed(&Barrier::default(), &listed, &passed, |_| false);
+    outputs.note_passed(&Barrier::default(), &none, &passed, |_| false);
     assert_eq!(is_covered(&outputs), [false; 3], "excluded for a while");
-    outputs.note_passed(&barrier(&[0], 0), &listed, &passed, |_| true);
+    outputs.note_passed(&barrier(&[0], 0), &none, &passed, |_| true);
     assert_eq!(is_covered(&outputs), [true; 3], "empty");
     outputs.note_uncovered("orders");
-    outputs.note_passed(&Barrier::default(), &[].into(), &TopicIds::new(), |_| true);
+    outputs.note_passed(&Barrier::default(), &none, &TopicIds::new(), |_| true);
+    assert_eq!(is_covered(&outputs), [false; 3], "noted after the barrier");
+    outputs.note_passed(&Barrier::default(), &outputs.names(), &TopicIds::new(), |_| true);
     assert_eq!(is_covered(&outputs), [true; 3], "deleted at the source");
 }

@@ -5,12 +5,16 @@
 //!
 //! The witnesses are asked first. So a topic that is created meanwhile is no disagreement, and for one that
 //! is deleted meanwhile, a second question to the witness settles it.
+//!
+//! A client stays with one broker, and would stay with one that is cut off. So after a disagreement it turns
+//! to the other broker, unless that is the one which has missed an election.
 
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::timeout;
 
 use super::{id_of, is_deleted, is_still_shown};
 use crate::settings::Selection;
+use kavka_client::Address;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Node, Partition, Topic};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
@@ -23,18 +27,13 @@ const WITNESSES: usize = 3;
 pub(crate) async fn confirmed_metadata(cluster: &Cluster, selection: &Selection) -> ClusterResult<Metadata> {
     let witnesses = choose_witnesses(cluster).await?;
     let client_of = |broker: &Node| cluster.only_at(broker.address.clone());
-    let views = try_join_all(
-        witnesses
-            .iter()
-            .map(async |it| client_of(it).metadata(None).await),
-    )
-    .await?;
+    let views = Box::pin(ask_for_all_topics(cluster, &witnesses)).await?;
     let unlisted = match witnesses.len() < WITNESSES && views.iter().any(lacks_brokers) {
         true => Box::pin(ask_unlisted_brokers(cluster, &witnesses)).await,
         false => Vec::new(),
     };
     let metadata = cluster.metadata(None).await?;
-    check_elections(&metadata, &unlisted)?;
+    check_elections(cluster, &metadata, unlisted)?;
     let is_compared = |name: &str| name == GROUP_METADATA_TOPIC || selection.has_topic(name);
     let checks = witnesses.iter().zip(&views).map(async |(broker, view)| {
         let compared = view.known_topics().filter(|(name, _)| is_compared(name));
@@ -49,6 +48,9 @@ pub(crate) async fn confirmed_metadata(cluster: &Cluster, selection: &Selection)
         match disputed.into_iter().find(|(name, topic)| exists(name, topic)) {
             None => Ok(()),
             Some((name, _)) => {
+                if missed_election(view, &metadata).is_none() {
+                    cluster.prefer(broker.address.clone());
+                }
                 let text = format!(
                     "Broker {} and another disagree on the partitions or leaders of {name}.",
                     broker.id
@@ -59,6 +61,24 @@ pub(crate) async fn confirmed_metadata(cluster: &Cluster, selection: &Selection)
     });
     try_join_all(checks).await?;
     Ok(metadata)
+}
+
+/// A cut-off broker keeps listing one that has died, so the client must turn from it even if this fails.
+async fn ask_for_all_topics(cluster: &Cluster, brokers: &[Node]) -> ClusterResult<Vec<Metadata>> {
+    let ask = async |it: &Node| cluster.only_at(it.address.clone()).metadata(None).await;
+    let views = join_all(brokers.iter().map(ask)).await;
+    let is_ahead = |view| {
+        views
+            .iter()
+            .flatten()
+            .any(|other| missed_election(other, view).is_some())
+    };
+    if views.iter().any(Result::is_err)
+        && let Some(index) = views.iter().position(|it| it.as_ref().is_ok_and(is_ahead))
+    {
+        cluster.prefer(brokers[index].address.clone());
+    }
+    views.into_iter().collect()
 }
 
 pub(super) async fn choose_witnesses(cluster: &Cluster) -> ClusterResult<Vec<Node>> {
@@ -74,16 +94,18 @@ pub(super) async fn check_not_cut_off(cluster: &Cluster, listed: &[Node]) -> Clu
     if !lacks_brokers(&metadata) {
         return Ok(());
     }
-    check_elections(&metadata, &ask_unlisted_brokers(cluster, listed).await)
+    check_elections(cluster, &metadata, ask_unlisted_brokers(cluster, listed).await)
 }
 
-fn check_elections(metadata: &Metadata, unlisted: &[(String, Metadata)]) -> ClusterResult<()> {
+fn check_elections(
+    cluster: &Cluster,
+    metadata: &Metadata,
+    unlisted: Vec<(Address, Metadata)>,
+) -> ClusterResult<()> {
     for (address, view) in unlisted {
-        if let Some((name, _)) = view
-            .known_topics()
-            .find(|(name, seen)| has_missed_election(metadata, name, seen))
-        {
+        if let Some(name) = missed_election(metadata, &view) {
             let text = format!("The broker at {address} knows of a newer leader of {name} than the others.");
+            cluster.prefer(address);
             return Err(ClusterError::api(ErrorCode::LeaderNotAvailable, text));
         }
     }
@@ -99,7 +121,7 @@ fn lacks_brokers(metadata: &Metadata) -> bool {
 
 /// A broker that was cut off while the others were down lists only itself, and would be its own witness. So
 /// this asks the other bootstrap servers. They may still be down or lag, so only a later election counts.
-async fn ask_unlisted_brokers(cluster: &Cluster, listed: &[Node]) -> Vec<(String, Metadata)> {
+async fn ask_unlisted_brokers(cluster: &Cluster, listed: &[Node]) -> Vec<(Address, Metadata)> {
     let settings = cluster.settings();
     let unlisted = settings
         .bootstrap
@@ -108,9 +130,15 @@ async fn ask_unlisted_brokers(cluster: &Cluster, listed: &[Node]) -> Vec<(String
     let views = unlisted.map(async |address| {
         let client = cluster.only_at(address.clone()).without_delay_reports();
         let view = timeout(settings.request_timeout / 10, client.metadata(None)).await;
-        Some((address.to_string(), view.ok()?.ok()?))
+        Some((address.clone(), view.ok()?.ok()?))
     });
     join_all(views).await.into_iter().flatten().collect()
+}
+
+/// Names a topic of which `other` shows a later election than `metadata` does.
+fn missed_election<'m>(metadata: &Metadata, other: &'m Metadata) -> Option<&'m str> {
+    let mut topics = other.known_topics();
+    topics.find_map(|(name, seen)| has_missed_election(metadata, name, seen).then_some(name))
 }
 
 fn has_missed_election(metadata: &Metadata, name: &str, seen: &Topic) -> bool {

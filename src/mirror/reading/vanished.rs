@@ -6,7 +6,7 @@
 use futures_util::future::try_join_all;
 
 use super::confirmation::{check_not_cut_off, choose_witnesses};
-use super::is_deleted;
+use super::{is_deleted, may_be};
 use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Node};
 use kavka_protocol::ErrorCode;
 
@@ -37,6 +37,15 @@ impl Vanished {
 
     pub fn is_deleted(&self, name: &str, id: &Option<String>) -> bool {
         !self.views.is_empty() && self.views.iter().all(|it| is_deleted(it, name, id))
+    }
+
+    pub fn is_shown_by_any(&self, name: &str, id: &Option<String>) -> bool {
+        let mut topics = self.views.iter().filter_map(|it| it.topic(name).ok());
+        topics.any(|it| may_be(it, id))
+    }
+
+    pub fn is_shown_by_all(&self, name: &str) -> bool {
+        self.views.iter().all(|it| it.topic(name).is_ok())
     }
 
     /// Kafka answers alike for a topic that was deleted together with its ACLs.

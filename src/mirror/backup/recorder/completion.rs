@@ -26,7 +26,7 @@ pub(super) const LOOK_AGAIN_SECONDS: u32 = 10;
 #[derive(Default)]
 pub(super) struct Reading {
     at_ms: i64,
-    /// The ledger's count at that time.
+    /// `Ledger::renewals` at that time. If it has risen since, these positions may refer to an ended generation.
     renewals: u64,
     /// The generation of each topic, and the source's log starts before the positions were read.
     topics: BTreeMap<String, (u64, Vec<i64>)>,
@@ -152,8 +152,13 @@ impl Recorder<'_> {
     }
 
     /// Notes which topics in their first copy cannot hold output from before the stored positions. An error
-    /// changes no earlier verdict. Returns `names` without those that are left to the next survey.
-    pub(super) async fn note_young_topics<'n>(&self, names: &[&'n str], metadata: &Metadata) -> Vec<&'n str> {
+    /// changes no earlier verdict. Returns `names` without those that are left to the next survey, and the
+    /// ones that are known to be old.
+    pub(super) async fn note_young_topics<'n>(
+        &self,
+        names: &[&'n str],
+        metadata: &Metadata,
+    ) -> (Vec<&'n str>, Vec<&'n str>) {
         let is_new = |name: &&str| {
             self.ledger
                 .borrow()
@@ -163,14 +168,17 @@ impl Recorder<'_> {
         };
         let new = Vec::from_iter(names.iter().copied().filter(is_new));
         let Some(positions_ms) = self.ledger.borrow().positions_ms.filter(|_| !new.is_empty()) else {
-            return names.to_vec();
+            return (names.to_vec(), Vec::new());
         };
         let ages = ages_at(&self.brief, metadata, &new, positions_ms).await;
-        let (ledger, mut judged) = (&mut *self.ledger.borrow_mut(), Vec::new());
+        let (ledger, mut judged, mut old) = (&mut *self.ledger.borrow_mut(), Vec::new(), Vec::new());
         for &name in names {
             match ages.get(name) {
                 Some(Age::Young) => _ = ledger.young_topics.insert(name.to_owned()),
-                Some(Age::Old) => _ = ledger.young_topics.remove(name),
+                Some(Age::Old) => {
+                    ledger.young_topics.remove(name);
+                    old.push(name);
+                }
                 // Once this process has been complete, such a topic cannot be an old, newly chosen one.
                 Some(Age::Absent) if self.has_completed.get() => {
                     self.needs_survey.set(true);
@@ -180,7 +188,7 @@ impl Recorder<'_> {
             }
             judged.push(name);
         }
-        judged
+        (judged, old)
     }
 
     async fn look_for_hidden_parts(&self) -> MirrorResult {
@@ -217,7 +225,8 @@ impl Recorder<'_> {
         // not exist then, so no third is needed.
         if reading.has_late_topics {
             (reading, barrier) = Box::pin(self.read_with_barrier()).await?;
-            // A reading without late topics does not depend on the first, nor on what was renewed since that.
+            // If no topic is late for the second reading, it stands on its own. The backup is then complete
+            // up to its time, and a renewal before that time does not matter.
             if !reading.has_late_topics {
                 (at_ms, renewals) = (reading.at_ms, reading.renewals);
             }

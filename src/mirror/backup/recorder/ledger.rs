@@ -218,11 +218,15 @@ impl Ledger {
         !has_begun
     }
 
-    /// Leaves out the named topics that have not begun, and that may hold output from before the positions.
+    /// True if the topic has not begun, and may hold output from before the positions.
+    pub fn may_lack_old_records(&self, name: &str) -> bool {
+        let is_excused = self.young_topics.contains(name) || self.being_restored.contains(name);
+        !is_excused && !self.topics.contains_key(name)
+    }
+
     pub fn leave_out_old_topics(&mut self, names: &[&str], reason: &str) {
         for &name in names {
-            let is_excused = self.young_topics.contains(name) || self.being_restored.contains(name);
-            if !is_excused && !self.topics.contains_key(name) {
+            if self.may_lack_old_records(name) {
                 self.left_out.insert(name.to_owned(), reason.to_owned());
             }
         }

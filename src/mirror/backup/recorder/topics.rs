@@ -85,14 +85,14 @@ impl Recorder<'_> {
             });
         }
         for names in names.chunks(TOPICS_AT_ONCE) {
-            let read = Box::pin(self.read_configs(names, &metadata, &mut memory.state)).await;
-            // The user may have chosen more topics for this run than for the one that was last complete.
-            if let Err(error) = &read
-                && !self.has_completed.get()
-            {
+            let (names, old) = Box::pin(self.note_young_topics(names, &metadata)).await;
+            let read = Box::pin(self.read_configs(&names, &metadata, &mut memory.state)).await;
+            if let Err(error) = &read {
+                // The user may have chosen more topics for this run than for the one that was last complete.
+                let maybe_old = if self.has_completed.get() { old } else { names };
                 self.ledger
                     .borrow_mut()
-                    .leave_out_old_topics(names, &error.to_string());
+                    .leave_out_old_topics(&maybe_old, &error.to_string());
             }
             result = result.and(read);
         }
@@ -235,7 +235,6 @@ impl Recorder<'_> {
 
     /// Begins the topics that are new.
     async fn read_configs(&self, names: &[&str], before: &Metadata, state: &mut State) -> MirrorResult {
-        let names = &self.note_young_topics(names, before).await;
         let resources = Vec::from_iter(names.iter().copied().map(ConfigResource::topic));
         let described = self.brief.describe_configs(&resources, None).await.at_source()?;
         let mut min_isrs = BTreeMap::new();

@@ -16,6 +16,7 @@ pub(super) const READING_SCHEMAS: &str = "reading the schemas";
 pub(super) const READING_SUBJECTS: &str = "reading all subjects";
 /// Why a read was given up for the last checkpoint.
 pub(super) const STOPPED: &str = "The backup was stopped before it got an answer.";
+const NOT_BEGUN: &str = "Its backup has not begun yet.";
 
 fn describe_failure(job: &str, cause: &str) -> String {
     match cause {
@@ -71,7 +72,21 @@ impl Recorder<'_> {
         };
         // A process that has just started may not have met these obstacles yet.
         if !self.has_completed.get() {
-            lacks.topics.extend(before.topics);
+            // The complete time is that of an earlier run, for which the user may have chosen fewer topics.
+            // A topic that such a run has merely expected is newer than that time.
+            for name in ledger.expected_topics.keys() {
+                let is_newer = before.expected_topics.contains_key(name) && !before.topics.contains_key(name);
+                if checkpoint.complete_ms.is_some() && !is_newer && ledger.may_lack_old_records(name) {
+                    let reason = || NOT_BEGUN.to_owned();
+                    lacks.topics.entry(name.clone()).or_insert_with(reason);
+                }
+            }
+            lacks.topics.extend(
+                before
+                    .topics
+                    .into_iter()
+                    .filter(|(_, reason)| reason != NOT_BEGUN),
+            );
             lacks.groups = lacks.groups.or(before.groups);
             lacks.young_topics.extend(before.young_topics);
             lacks.unread_groups.extend(before.unread_groups);

@@ -51,7 +51,7 @@ pub const PASSING_PREFIX: &str = "passing-";
 pub const GROUPS: [&str; 2] = [GROUP, PROCESSOR];
 pub const SEGMENT_BYTES: &str = "600";
 const RETENTION_BYTES: [&str; 3] = ["-1", "300", "1500"];
-const NO_PRODUCER: Sequence = Sequence {
+pub const NO_PRODUCER: Sequence = Sequence {
     producer_id: -1,
     epoch: -1,
     next: -1,

@@ -4,21 +4,23 @@ use std::ops::Range;
 
 use super::super::faults::{has_key, rewrite_response};
 use super::super::process::WALL_CLOCK_START_MS;
+use super::super::setup::pick;
 use super::super::workloads::admin::Topic;
 use super::super::workloads::client::pause;
 use super::super::workloads::offsets::GROUP;
-use super::super::workloads::producers::COMPACTED;
-use super::super::workloads::transactions::{INPUT, STATE};
-use super::applications::{CHANGING, PASSING_PREFIX, create, create_passing, delete};
+use super::super::workloads::producers::{COMPACTED, produce_request};
+use super::super::workloads::transactions::{INPUT, Instance, STATE};
+use super::applications::{CHANGING, NO_PRODUCER, PASSING_PREFIX, create, create_passing, delete};
 use super::faults::{Fault, choose_kinds};
 use super::judge::AHEAD_OF_OUTPUT;
-use super::sites::{Sites, seconds_in_ms};
+use super::sites::{Sites, seconds_in_ms, two_brokers};
 use super::{FORTH, strike_for};
 use crate::isolation::{Isolated, note, now_ms};
 use kavka_cluster_client::mirror_state::{Phase, State};
 use kavka_metadata::ConfigResource;
 use kavka_protocol::messages::MetadataRequest;
 use kavka_protocol::{ApiKey, ErrorCode};
+use kavka_record::BatchBuilder;
 use kavka_test_support::seeds::run_seeds;
 
 impl Sites {
@@ -26,6 +28,27 @@ impl Sites {
         self.complete(0, "a topic is created", async |mut admin| {
             create_passing(&mut admin).await
         })
+    }
+
+    /// A topic's age is told by its first timestamp, so this one is like an old topic that was hidden so far.
+    pub fn create_seemingly_old(&mut self) -> Topic {
+        let name = format!("{PASSING_PREFIX}old").leak();
+        let topic = Topic { name, ..INPUT };
+        self.complete(0, "a topic is created", async move |mut admin| {
+            create(&mut admin, topic).await;
+            let mut batch = BatchBuilder::new(Default::default());
+            batch.append(WALL_CLOCK_START_MS, None, None, &[]);
+            let mut request = produce_request(&topic.partition(0), None, &NO_PRODUCER, &[(None, None)]);
+            request.topic_data[0].partition_data[0].records = Some(batch.build().unwrap());
+            while !admin
+                .send_to(pick(&admin.setup.brokers), 11, request.clone())
+                .await
+                .is_ok_and(|it| it.responses[0].partition_responses[0].error_code == 0)
+            {
+                pause(1..5).await;
+            }
+        });
+        topic
     }
 
     pub fn delete_at_source(&mut self, topic: Topic) {
@@ -99,6 +122,18 @@ impl Sites {
             })));
     }
 
+    /// The copier or the recorder gets no answer to these requests if they name a passing topic.
+    pub fn lose_answers(&mut self, keys: &'static [ApiKey]) {
+        let hosts = self.links[0].copier_hosts();
+        self.network
+            .set_response_filter(Some(Box::new(move |client, request, response| {
+                let is_lost = hosts.contains(&client)
+                    && keys.iter().any(|key| has_key(request, *key))
+                    && String::from_utf8_lossy(request).contains(PASSING_PREFIX);
+                (!is_lost).then_some(response)
+            })));
+    }
+
     /// The copier sees the topic at the source only if it asks for it by name.
     fn leave_out_of_lists(&mut self, topic: Topic) {
         let sources = self.worlds[0].setup.brokers.clone();
@@ -150,7 +185,7 @@ impl Sites {
     }
 
     /// Runs until positions that are read from now on are safe.
-    fn await_safe_positions(&mut self, seconds_max: i64) {
+    pub fn await_safe_positions(&mut self, seconds_max: i64) {
         let began_ms = now_ms();
         self.run_until("new positions are safe", |sites| {
             sites.check_safe_position();
@@ -168,9 +203,12 @@ impl Sites {
     }
 }
 
-/// Returns when so many passing topics are copied, and the first positions are safe.
 fn begin(count: usize, faults: Vec<Fault>) -> (Sites, Vec<Topic>) {
-    let mut sites = Sites::start(2, faults);
+    begin_on(Sites::start(2, faults), count)
+}
+
+/// Returns when so many passing topics are copied, and the first positions are safe.
+pub fn begin_on(mut sites: Sites, count: usize) -> (Sites, Vec<Topic>) {
     sites.judge.has_rate_limit = false;
     // A topic that stops for a late gap would hold back the safe positions for good.
     sites.complete(0, "tombstones are kept", async |mut admin| {
@@ -201,10 +239,8 @@ fn safe_positions_advance_while_copied_topics_are_deleted() {
 #[test]
 fn topic_that_is_deleted_while_a_broker_is_unreachable_holds_up_nothing_afterwards() {
     let simulation = Isolated::new(|_| {
-        let (mut sites, topics) = begin(1, Vec::new());
-        let [_, broker] = sites.worlds[0].setup.brokers[..] else {
-            return;
-        };
+        let (mut sites, topics) = begin_on(Sites::start_with(2, Vec::new(), two_brokers), 1);
+        let broker = sites.worlds[0].setup.brokers[1];
         let links = FORTH.copier_hosts().map(|it| (it, broker));
         sites.disturb(seconds_in_ms(70));
         sites.network.cut(&links);
@@ -213,7 +249,7 @@ fn topic_that_is_deleted_while_a_broker_is_unreachable_holds_up_nothing_afterwar
         sites.network.mend(&links);
         sites.await_safe_positions(55);
     });
-    run_seeds(3, |seed| simulation.expect_success(seed));
+    run_seeds(2, |seed| simulation.expect_success(seed));
 }
 
 /// At any moment, some topic is deleted whose copy has not caught up, and is not yet stopped.
@@ -306,6 +342,30 @@ fn topic_that_is_hidden_before_its_copy_begins_is_not_taken_for_deleted() {
     run_seeds(2, |seed| simulation.expect_success(seed));
 }
 
+#[test]
+fn old_topic_that_appears_while_positions_wait_stays_uncovered() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, _) = begin(0, Vec::new());
+        // Without its configs, the copy of the new topic cannot begin.
+        sites.lose_answers(&[ApiKey::DescribeConfigs]);
+        let end = sites.worlds[0].spawn(async |mut client| {
+            let mut instance = Instance::start(&mut client, "slow").await?;
+            instance.produce(&INPUT.partition(0), (None, None)).await?;
+            pause(1800..1801).await;
+            instance.end(true).await
+        });
+        sites.run_for(seconds_in_ms(7));
+        sites.create_seemingly_old();
+        sites.run_until("the topic is noticed", Sites::has_uncovered_topic);
+        sites.run_until("the transaction has ended", |_| end.borrow().is_some());
+        for _ in 0..seconds_in_ms(20) {
+            sites.run_for(1);
+            assert!(sites.has_uncovered_topic(), "the topic is forgotten");
+        }
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
 /// The copier gets such answers if a permission returns between two of its requests.
 #[test]
 fn unlisted_topic_that_is_shown_by_name_is_not_taken_for_deleted() {
@@ -319,6 +379,25 @@ fn unlisted_topic_that_is_shown_by_name_is_not_taken_for_deleted() {
         }
         sites.network.set_response_filter(None);
         sites.await_safe_positions(55);
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+/// The copier gets such lists from a broker that was cut off before the topic was created.
+#[test]
+fn copied_topic_is_not_stopped_while_a_broker_shows_it() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, topics) = begin(1, Vec::new());
+        let is_stopped = |sites: &Sites| sites.state().topics[topics[0].name].phase != Phase::Copying;
+        sites.disturb(seconds_in_ms(60));
+        sites.leave_out_of_lists(topics[0]);
+        for _ in 0..60 {
+            sites.run_for(seconds_in_ms(1));
+            assert!(!is_stopped(&sites), "a topic that exists was stopped");
+        }
+        sites.network.set_response_filter(None);
+        sites.delete_at_source(topics[0]);
+        sites.run_until("the deleted topic is stopped", is_stopped);
     });
     run_seeds(2, |seed| simulation.expect_success(seed));
 }

@@ -14,6 +14,7 @@
 //! verdicts       judges a copy when the faults are over
 //! successes      judges whether a success of `verify` or `promote` was true
 //! churn          runs of their own, in which the source creates and deletes topics
+//! cut_off        runs of their own, in which a source broker is cut off from its cluster
 //! backup/        runs of their own, with `kavka backup` and `kavka restore` in the place of the mirror
 //! ```
 //!
@@ -24,6 +25,7 @@
 mod applications;
 mod backup;
 mod churn;
+mod cut_off;
 mod faults;
 mod judge;
 mod ledger;

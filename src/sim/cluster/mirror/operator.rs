@@ -12,7 +12,7 @@ use kavka_cluster_client::{ClientSettings, Cluster};
 use kavka_concepts::copy_append::PRODUCER_ID_SHIFT;
 use kavka_mirror::{Patterns, Promotion};
 
-fn all_topics() -> Patterns {
+pub fn all_topics() -> Patterns {
     Patterns::new("topics", ".*").unwrap()
 }
 

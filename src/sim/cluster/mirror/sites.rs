@@ -143,7 +143,18 @@ pub struct Sites {
 
 /// One node, or two brokers with a controller that no fault strikes.
 fn random_setup(site: SiteId) -> Setup {
-    let (count, voter) = pick(&[(1, 1), (2, 5)]);
+    pick(&[one_node, two_brokers])(site)
+}
+
+fn one_node(site: SiteId) -> Setup {
+    setup_with(site, 1, 1)
+}
+
+pub fn two_brokers(site: SiteId) -> Setup {
+    setup_with(site, 2, 5)
+}
+
+fn setup_with(site: SiteId, count: i32, voter: i32) -> Setup {
     Setup {
         brokers: (1..=count).map(|number| host(site, number)).collect(),
         voters: vec![host(site, voter)],
@@ -176,8 +187,12 @@ pub fn add_client_settings(properties: &mut Properties, prefix: &str, setup: &Se
 }
 
 impl Sites {
-    /// Returns when site 0 has its topics.
     pub fn start(count: usize, faults: Vec<Fault>) -> Self {
+        Self::start_with(count, faults, random_setup)
+    }
+
+    /// Returns when site 0 has its topics.
+    pub fn start_with(count: usize, faults: Vec<Fault>, setup_of: fn(SiteId) -> Setup) -> Self {
         let (mut sites, mut settings) = (Self::default(), NODE_SETTINGS.to_vec());
         if faults.contains(&Fault::Denial) {
             settings.extend(AUTHORIZER_SETTINGS);
@@ -185,7 +200,7 @@ impl Sites {
         sites.faults.kinds = faults;
         sites.judge.has_rate_limit = fastrand::u8(..4) == 0;
         for site in 0..count {
-            let mut world = World::formatted(random_setup(site), sites.network.clone(), host(site, 0));
+            let mut world = World::formatted(setup_of(site), sites.network.clone(), host(site, 0));
             for (id, machine) in &mut world.machines {
                 machine.config = Arc::new(world.setup.config_with(*id, *id, &settings));
             }

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::super::applications::{CHANGING, PASSING_PREFIX};
 use super::super::faults::{Fault, choose_kinds};
-use super::super::sites::{Sites, seconds_in_ms};
-use super::{COMPACTED, HOME, INPUT, Recorders, Wish, begin, settle};
+use super::super::sites::{Sites, seconds_in_ms, two_brokers};
+use super::{COMPACTED, HOME, INPUT, Recorders, Wish, begin, begin_on, settle};
 use crate::cluster::bucket::Mood;
 use crate::cluster::faults::has_key;
 use crate::isolation::{Isolated, note, now_ms};
@@ -30,11 +30,15 @@ fn await_completion(sites: &mut Sites) -> i64 {
     now_ms() - began_ms
 }
 
-/// Returns when a continuous backup has become complete.
-fn begin_continuous(faults: Vec<Fault>) -> Sites {
+fn continuous_recorders() -> Recorders {
     let recorders = Recorders::random();
     recorders.single_percent.set(0);
-    let mut sites = begin(1, faults, recorders);
+    recorders
+}
+
+/// Returns when a continuous backup has become complete.
+fn begin_continuous(faults: Vec<Fault>) -> Sites {
+    let mut sites = begin(1, faults, continuous_recorders());
     await_completion(&mut sites);
     sites
 }
@@ -42,18 +46,6 @@ fn begin_continuous(faults: Vec<Fault>) -> Sites {
 fn is_lacking(sites: &Sites, topic: &str) -> bool {
     let last = sites.kept_times().pop().unwrap();
     last.lacking_topics.iter().any(|it| it == topic)
-}
-
-/// The recorder gets no answer to these requests if they name a passing topic.
-fn lose_answers(sites: &mut Sites, keys: &'static [ApiKey]) {
-    sites
-        .network
-        .set_response_filter(Some(Box::new(move |client, request, response| {
-            let is_lost = HOME.copier_hosts().contains(&client)
-                && keys.iter().any(|key| has_key(request, *key))
-                && String::from_utf8_lossy(request).contains(PASSING_PREFIX);
-            (!is_lost).then_some(response)
-        })));
 }
 
 /// The backup must keep becoming complete while there are no faults, and each time must be true under them.
@@ -168,7 +160,7 @@ fn topic_that_is_hidden_before_its_backup_begins_is_named() {
     let simulation = Isolated::new(|_| {
         let mut sites = begin_continuous(vec![Fault::Denial]);
         // Without its configs, the backup of the new topic cannot begin.
-        lose_answers(&mut sites, &[ApiKey::DescribeConfigs]);
+        sites.lose_answers(&[ApiKey::DescribeConfigs]);
         let topic = sites.create_passing();
         sites.run_for(seconds_in_ms(fastrand::i64(30..50)));
         sites.hide(HOME, topic.name);
@@ -217,9 +209,27 @@ fn topic_that_is_hidden_while_it_is_restored_is_named() {
 fn topic_that_a_new_recorder_cannot_read_is_named() {
     let simulation = Isolated::new(|_| {
         let mut sites = begin_continuous(Vec::new());
-        lose_answers(&mut sites, &[ApiKey::DescribeConfigs, ApiKey::ListOffsets]);
+        sites.lose_answers(&[ApiKey::DescribeConfigs, ApiKey::ListOffsets]);
         let topic = sites.create_passing();
         sites.end_program(HOME.copier_hosts()[0]);
+        sites.run_for(seconds_in_ms(3));
+        let count = |sites: &Sites| sites.recorders().store.0.lock().times.len();
+        let earlier = count(&sites);
+        sites.run_until("a checkpoint is written", |sites| count(sites) > earlier);
+        assert!(is_lacking(&sites, topic.name), "the topic is not named");
+        sites.network.set_response_filter(None);
+        await_completion(&mut sites);
+        assert!(!is_lacking(&sites, topic.name), "the topic is still left out");
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn old_topic_that_appears_without_its_configs_is_named() {
+    let simulation = Isolated::new(|_| {
+        let mut sites = begin_continuous(Vec::new());
+        sites.lose_answers(&[ApiKey::DescribeConfigs]);
+        let topic = sites.create_seemingly_old();
         sites.run_until("the topic is named", |sites| is_lacking(sites, topic.name));
         sites.network.set_response_filter(None);
         await_completion(&mut sites);
@@ -232,11 +242,13 @@ fn topic_that_a_new_recorder_cannot_read_is_named() {
 #[test]
 fn topic_that_a_cut_off_broker_lacks_is_not_taken_for_deleted() {
     let simulation = Isolated::new(|_| {
-        let (mut sites, recorder) = (begin_continuous(Vec::new()), HOME.copier_hosts()[0]);
-        let [first, second] = sites.worlds[0].setup.brokers[..] else {
-            return;
-        };
-        let controller = sites.worlds[0].setup.voters[0];
+        let mut sites = begin_on(
+            Sites::start_with(1, Vec::new(), two_brokers),
+            continuous_recorders(),
+        );
+        await_completion(&mut sites);
+        let (setup, recorder) = (&sites.worlds[0].setup, HOME.copier_hosts()[0]);
+        let (first, second, controller) = (setup.brokers[0], setup.brokers[1], setup.voters[0]);
         sites.disturb(seconds_in_ms(1000));
         sites.worlds[0].kill(second);
         sites.run_for(2000);
@@ -253,7 +265,7 @@ fn topic_that_a_cut_off_broker_lacks_is_not_taken_for_deleted() {
         sites.run_for(seconds_in_ms(60));
         assert!(has_topic(&sites), "the backup has dropped a topic that exists");
     });
-    run_seeds(4, |seed| simulation.expect_success(seed));
+    run_seeds(2, |seed| simulation.expect_success(seed));
 }
 
 #[test]

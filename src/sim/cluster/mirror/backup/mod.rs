@@ -40,8 +40,11 @@ use operator::Wish;
 /// The recorders run on the machines of this link's copiers, where the mirror's faults find them.
 const HOME: Link = Link { from: 0, to: 0 };
 
-fn begin(site_count: usize, faults: Vec<Fault>, mut recorders: Recorders) -> Sites {
-    let mut sites = Sites::start(site_count, faults);
+fn begin(site_count: usize, faults: Vec<Fault>, recorders: Recorders) -> Sites {
+    begin_on(Sites::start(site_count, faults), recorders)
+}
+
+fn begin_on(mut sites: Sites, mut recorders: Recorders) -> Sites {
     sites.start_applications(0);
     sites.run_for(pick(&[0, 200, 1500]));
     recorders.began_ms = now_ms();

@@ -1,0 +1,85 @@
+//! Runs in which a source broker is cut off from its cluster for good, while the mirror still reaches it.
+
+use super::FORTH;
+use super::churn::begin_on;
+use super::operator::all_topics;
+use super::sites::{Sites, seconds_in_ms, two_brokers};
+use crate::isolation::Isolated;
+use kavka_test_support::seeds::run_seeds;
+
+fn begin() -> Sites {
+    begin_on(Sites::start_with(2, Vec::new(), two_brokers), 0).0
+}
+
+/// A program stays with the first bootstrap server while that answers. Returns when the broker is deposed.
+fn cut_off_first_broker(sites: &mut Sites) {
+    let setup = &sites.worlds[0].setup;
+    let links = [setup.voters[0], setup.brokers[1]].map(|it| (setup.brokers[0], it));
+    sites.disturb(seconds_in_ms(1000));
+    sites.network.cut(&links);
+    sites.run_for(2000);
+}
+
+#[test]
+fn copier_leaves_a_broker_that_is_cut_off() {
+    let simulation = Isolated::new(|_| {
+        let mut sites = begin();
+        cut_off_first_broker(&mut sites);
+        sites.await_safe_positions(100);
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+/// While no group commits, the copier reads no barrier.
+#[test]
+fn idle_copier_finds_the_topic_that_a_cut_off_broker_lacks() {
+    let simulation = Isolated::new(|_| {
+        let mut sites = begin();
+        sites.stop_applications();
+        sites.await_whole_copy(FORTH);
+        sites.run_for(seconds_in_ms(15));
+        cut_off_first_broker(&mut sites);
+        let topic = sites.create_passing();
+        sites.run_until("the topic is copied", |sites| sites.is_copying(1, topic.name));
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn recopy_keeps_the_last_copy_of_a_topic_that_only_a_cut_off_broker_shows() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, topics) = begin_on(Sites::start_with(2, Vec::new(), two_brokers), 1);
+        let (topic, executes) = (topics[0], true);
+        cut_off_first_broker(&mut sites);
+        sites.delete_at_source(topic);
+        sites.run_until("the topic is stopped", |sites| !sites.is_copying(1, topic.name));
+        let output = sites.command(FORTH, "recopy", async move |mirror| {
+            mirror.recopy(&all_topics(), executes).await
+        });
+        assert!(output.ends_with_error("this may be the only copy"), "{output:?}");
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn verify_and_promote_find_the_topic_that_a_cut_off_broker_lacks() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, is_forced) = (begin(), false);
+        sites.promote(FORTH, is_forced);
+        sites.heal();
+        sites.links.clear();
+        for host in FORTH.copier_hosts() {
+            sites.end_program(host);
+        }
+        cut_off_first_broker(&mut sites);
+        let topic = sites.create_passing();
+        sites.accepts_loss = false;
+        for output in [
+            sites.attempt_promotion(FORTH, ".*", is_forced),
+            sites.command(FORTH, "verify", async |mirror| mirror.verify(&all_topics()).await),
+        ] {
+            assert!(!output.is_success() && output.says(topic.name), "{output:?}");
+        }
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
