@@ -375,6 +375,67 @@ fn commit_marker_is_durable_before_its_transaction_replaces_a_value() {
     assert_eq!(fixture.log.recovery_point(), 3);
 }
 
+/// Returns a log in which the next cleaning removes the marker of a transaction that spans two segments.
+fn with_expired_marker() -> Fixture {
+    use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
+    let settings = [("internal.segment.bytes", "1000"), ("delete.retention.ms", "1")];
+    let (fixture, large) = (fixture_at(NOW, &settings), "x".repeat(500));
+    let transactional = |producer_epoch, base_sequence| BatchOptions {
+        producer_id: 7,
+        producer_epoch,
+        base_sequence,
+        is_transactional: true,
+        ..BatchOptions::default()
+    };
+    // The large values keep the first two segments apart. The snapshot between them has the transaction open.
+    fixture.append(&[("first", Some(&large))]);
+    let data = batch_of(transactional(0, 0), NOW, &[("a", Some("1"))]);
+    fixture.append_batch(&data, AppendOrigin::Client);
+    fixture.log.roll().unwrap();
+    fixture.log.flush().unwrap();
+    fixture.manager.checkpoint_recovery_points().unwrap();
+    let marker = EndTransactionMarker {
+        control_type: ControlRecordType::Commit,
+        coordinator_epoch: 0,
+    };
+    let commit = control_batch(transactional(1, -1), marker.control_type, &marker.value(), NOW).unwrap();
+    fixture.append_batch(&commit, AppendOrigin::Coordinator);
+    fixture.append(&[("second", Some(&large))]);
+    // One cleaning removes the data, and the next gives the marker a horizon.
+    for round in 0..3 {
+        assert!(round == 0 || fixture.clean() == 1);
+        fixture.append(&[("a", Some("2"))]);
+        fixture.log.roll().unwrap();
+        fixture.clock.advance(10);
+    }
+    fixture
+}
+
+#[test]
+fn transaction_whose_marker_is_removed_stays_ended_whenever_the_power_fails() {
+    for n in 0.. {
+        let fixture = with_expired_marker();
+        let before = fixture.disk.changes();
+        fixture
+            .disk
+            .fail_nth(SimOperation::AnyChange, n, io::ErrorKind::Other);
+        fixture.manager.clean_all(&LogCleanerConfig::default());
+        let is_past_the_end = fixture.disk.changes() - before <= n;
+        fixture.disk.heal();
+        fixture.disk.lose_power(n as u64);
+        let manager = open_manager(fixture.disk, fixture.clock, &[PathBuf::from("/d")]);
+        manager.load_logs(&|_| compacted(&[]), &|_| false).unwrap();
+        let log = manager.get(&tp()).unwrap();
+        log.update_high_watermark(log.log_end_offset());
+        assert_eq!(log.last_stable_offset(), log.log_end_offset(), "call {n}");
+        if is_past_the_end {
+            let offsets = Vec::from_iter(records(&log).into_iter().map(|(offset, ..)| offset));
+            assert_eq!(offsets, [0, 3, 6]);
+            break;
+        }
+    }
+}
+
 #[test]
 fn producer_keeps_its_sequence_when_its_uncommitted_batches_are_truncated_after_a_cleaning() {
     // The log remembers five batches, so with five uncommitted ones the cleaner must search for the sixth.

@@ -156,7 +156,15 @@ impl<'a> CleanerPass<'a> {
         let count = target
             .segments
             .partition_point(|segment| segment.base_offset() < end_offset);
-        for group in self.group_segments(count)? {
+        let groups = self.group_segments(count)?;
+        // A recovery replays the log from the producer snapshot before the checkpointed recovery point. A
+        // snapshot between two groups may show a transaction as open whose marker the cleaner has removed.
+        // So the replay must begin after the last group.
+        if groups.len() > 1 {
+            let written = target.log.checkpoint_recovery_point();
+            written.map_err(|error| self.log_failed(error))?;
+        }
+        for group in groups {
             // Segments that have expired meanwhile are not merged with others, which would keep them on disk.
             let first_served = floor_segment(&target.segments, target.log.log_start_offset()).unwrap_or(0);
             let split = first_served.clamp(group.start, group.end);

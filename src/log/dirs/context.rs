@@ -20,9 +20,14 @@ use kavka_protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
 /// How many different configurations are remembered for sharing.
 const RECENT_CONFIGS_MAX: usize = 32;
 
-/// Rewrites a directory's checkpoint files that have too high an offset for a log. Only the log manager can,
-/// because it knows the directory's other logs.
-pub(crate) type Checkpointer = Box<dyn Fn(&LogDir, &TopicPartition) -> Result<(), LogError> + Send + Sync>;
+/// Which of a directory's checkpoint files a log wants written.
+pub enum Checkpoints<'a> {
+    TooHighFor(&'a TopicPartition),
+    RecoveryPoints,
+}
+
+/// Writes a directory's checkpoint files. Only the log manager can, because it knows the other logs there.
+pub(crate) type Checkpointer = Box<dyn Fn(&LogDir, Checkpoints<'_>) -> Result<(), LogError> + Send + Sync>;
 
 /// Says how the topic of this name is tiered now, if it is.
 pub type TierPolicies = Box<dyn Fn(&str) -> Option<TierPolicy> + Send + Sync>;
@@ -126,7 +131,11 @@ impl LogContext {
     /// A log calls this after its offsets went down. With the old, higher recovery point, the next start
     /// would take newly appended records for durable.
     pub fn rewrite_checkpoints(&self, log_dir: &LogDir, partition: &TopicPartition) -> Result<(), LogError> {
-        (self.checkpointer)(log_dir, partition)
+        (self.checkpointer)(log_dir, Checkpoints::TooHighFor(partition))
+    }
+
+    pub(crate) fn checkpoint_recovery_points(&self, log_dir: &LogDir) -> Result<(), LogError> {
+        (self.checkpointer)(log_dir, Checkpoints::RecoveryPoints)
     }
 
     /// Returns `now_ms` without any jump ahead that the wall clock has made since the start, so that a wrong

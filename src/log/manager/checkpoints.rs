@@ -17,7 +17,7 @@ use super::{Logs, ManagedDir};
 use crate::checkpoint::{
     HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT, PartitionOffsets, RECOVERY_POINT_CHECKPOINT,
 };
-use crate::dirs::context::Checkpointer;
+use crate::dirs::context::{Checkpointer, Checkpoints};
 use crate::dirs::{LogDir, SMALL_CHECKPOINT_ENTRIES, is_worth_rewriting};
 use crate::error::unless_disk_full;
 use crate::{LogError, LogManager, TopicPartition, UnifiedLog};
@@ -295,15 +295,18 @@ impl LogManager {
     }
 }
 
-/// Returns the callback by which a log has its checkpoints lowered. It holds only weak references, because a
+/// Returns the callback by which a log has its checkpoints written. It holds only weak references, because a
 /// log may outlive its manager, and must not keep the directories locked.
 pub(super) fn new_checkpointer(logs: &Arc<ArcSwap<Logs>>, dirs: &[Arc<ManagedDir>]) -> Checkpointer {
     let dirs: Vec<_> = dirs.iter().map(Arc::downgrade).collect();
     let logs = Arc::downgrade(logs);
-    Box::new(move |log_dir: &LogDir, partition: &TopicPartition| {
+    Box::new(move |log_dir: &LogDir, wanted: Checkpoints<'_>| {
         let mut dirs = dirs.iter().filter_map(Weak::upgrade);
         match (logs.upgrade(), dirs.find(|dir| dir.dir.path() == log_dir.path())) {
-            (Some(logs), Some(dir)) => dir.lower_checkpoints(partition, &logs),
+            (Some(logs), Some(dir)) => match wanted {
+                Checkpoints::TooHighFor(partition) => dir.lower_checkpoints(partition, &logs),
+                Checkpoints::RecoveryPoints => dir.write_checkpoint(RECOVERY_POINT_CHECKPOINT, &logs),
+            },
             _ => Ok(()),
         }
     })
