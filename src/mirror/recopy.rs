@@ -10,7 +10,7 @@ use crate::reading::{Offsets, id_of, offsets, partitions_of};
 use crate::survey::Survey;
 use crate::{Mirror, MirrorResult, Patterns};
 use kavka_cluster_client::Metadata;
-use kavka_cluster_client::mirror_state::{Phase, State, TopicEntry};
+use kavka_cluster_client::mirror_state::{Change, Phase, State, TopicEntry};
 use kavka_protocol::special_timestamps::LATEST;
 
 impl Mirror {
@@ -101,10 +101,12 @@ impl Mirror {
         copy: &Metadata,
         listed_ends: &Offsets,
     ) -> MirrorResult {
-        self.store.refresh().await?;
-        if self.state().topics.get(topic).map(|it| &it.phase) != Some(&entry.phase) {
-            refuse!("Another process has changed {topic} meanwhile, so it was not deleted.");
-        }
+        // A broker that is cut off would still show the old state, but it cannot take a write.
+        let write_again = |state: &State| match state.topics.get(topic) {
+            Some(found) if found.phase == entry.phase => Ok(vec![Change::put(topic, found)]),
+            _ => refuse!("Another process has changed {topic} meanwhile, so it was not deleted."),
+        };
+        self.store.update(&write_again).await?;
         let names = Vec::from_iter(listed_ends.keys().filter(|it| *it.topic == *topic).cloned());
         let ends = offsets(&self.destination, &names, LATEST)
             .await

@@ -9,6 +9,7 @@ use crate::check::some_of;
 use crate::clusters::read_upstream;
 use crate::completeness::{Cure, Judgement, Kind, OnLoss, Part, Stage, TopicFate, lacking_beginning};
 use crate::cut_over::reversal::{Relation, relation};
+use crate::destination::FAIL_OVER_SECONDS;
 use crate::error::{At, refuse};
 use crate::fitness::sizes_on_disk;
 use crate::reading::confirmation::confirmed_metadata;
@@ -22,9 +23,6 @@ use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::{MARK, MARK_KEY};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::special_timestamps::{EARLIEST, LATEST};
-
-/// Brokers that disagree on the leaders for so many seconds are not merely learning of an election.
-const DISAGREEMENT_SECONDS: u32 = 5;
 
 /// The two clusters as one look has found them.
 pub(crate) struct Survey {
@@ -60,9 +58,8 @@ impl Mirror {
     pub(crate) async fn confirm_leaders(&self) -> MirrorResult {
         let mut first_failure = None;
         while let Err(error) = Box::pin(confirmed_metadata(&self.source, &self.settings.selection)).await {
-            // An attempt may wait long for a dead broker, which the next one no longer asks.
-            if first_failure.get_or_insert_with(Instant::now).elapsed() >= self.seconds(DISAGREEMENT_SECONDS)
-            {
+            // A dead broker stays listed until it is fenced, and the first attempt may wait long for it.
+            if first_failure.get_or_insert_with(Instant::now).elapsed() >= self.seconds(FAIL_OVER_SECONDS) {
                 refuse!(
                     "At the source: {error} While that lasts, no group offsets are copied, and only --force promotes."
                 );

@@ -6,8 +6,8 @@
 //! The witnesses are asked first. So a topic that is created meanwhile is no disagreement, and for one that
 //! is deleted meanwhile, a second question to the witness settles it.
 //!
-//! A client stays with one broker, and would stay with one that is cut off. So after a disagreement it turns
-//! to the other broker, unless that is the one which has missed an election.
+//! A client stays with one broker, and would stay with one that is cut off. So it turns to a witness that
+//! knows more, or that disagrees with it, unless that witness is fenced or has missed an election.
 
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::timeout;
@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use super::{id_of, is_deleted, is_still_shown};
 use crate::settings::Selection;
 use kavka_client::Address;
+use kavka_cluster_client::mirror_state::STATE_TOPIC;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Node, Partition, Topic};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::ErrorCode;
@@ -23,18 +24,30 @@ use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 /// Asking all would cost a large cluster its whole metadata for each broker, every few seconds.
 const WITNESSES: usize = 3;
 
-/// A disagreement on the chosen topics or on the coordinators is the error `LeaderNotAvailable`.
+/// A disagreement on the chosen topics, the coordinators or the state is the error `LeaderNotAvailable`.
 pub(crate) async fn confirmed_metadata(cluster: &Cluster, selection: &Selection) -> ClusterResult<Metadata> {
-    let witnesses = choose_witnesses(cluster).await?;
+    let listed = cluster.nodes().await?;
+    let witnesses = choose_witnesses(&listed);
     let client_of = |broker: &Node| cluster.only_at(broker.address.clone());
-    let views = Box::pin(ask_for_all_topics(cluster, &witnesses)).await?;
+    let answers = join_all(
+        witnesses
+            .iter()
+            .map(async |it| client_of(it).metadata(None).await),
+    )
+    .await;
+    // A cut-off broker keeps listing one that has died, so this comes before any error.
+    if let Some(index) = best_informed(&listed, &answers) {
+        cluster.prefer(witnesses[index].address.clone());
+    }
+    let views = answers.into_iter().collect::<ClusterResult<Vec<_>>>()?;
     let unlisted = match witnesses.len() < WITNESSES && views.iter().any(lacks_brokers) {
         true => Box::pin(ask_unlisted_brokers(cluster, &witnesses)).await,
         false => Vec::new(),
     };
     let metadata = cluster.metadata(None).await?;
     check_elections(cluster, &metadata, unlisted)?;
-    let is_compared = |name: &str| name == GROUP_METADATA_TOPIC || selection.has_topic(name);
+    let is_compared =
+        |name: &str| [GROUP_METADATA_TOPIC, STATE_TOPIC].contains(&name) || selection.has_topic(name);
     let checks = witnesses.iter().zip(&views).map(async |(broker, view)| {
         let compared = view.known_topics().filter(|(name, _)| is_compared(name));
         let disputed = Vec::from_iter(compared.filter(|(name, topic)| !covers(&metadata, name, topic)));
@@ -48,7 +61,8 @@ pub(crate) async fn confirmed_metadata(cluster: &Cluster, selection: &Selection)
         match disputed.into_iter().find(|(name, topic)| exists(name, topic)) {
             None => Ok(()),
             Some((name, _)) => {
-                if missed_election(view, &metadata).is_none() {
+                let is_listed = metadata.brokers.iter().any(|it| it.id == broker.id);
+                if is_listed && missed_election(view, &metadata).is_none() {
                     cluster.prefer(broker.address.clone());
                 }
                 let text = format!(
@@ -63,26 +77,23 @@ pub(crate) async fn confirmed_metadata(cluster: &Cluster, selection: &Selection)
     Ok(metadata)
 }
 
-/// A cut-off broker keeps listing one that has died, so the client must turn from it even if this fails.
-async fn ask_for_all_topics(cluster: &Cluster, brokers: &[Node]) -> ClusterResult<Vec<Metadata>> {
-    let ask = async |it: &Node| cluster.only_at(it.address.clone()).metadata(None).await;
-    let views = join_all(brokers.iter().map(ask)).await;
-    let is_ahead = |view| {
-        views
+/// Finds a witness that knows more than a cut-off broker would: a later election, or that one of the `listed`
+/// brokers is fenced. The answer of one that has missed an election never counts.
+fn best_informed(listed: &[Node], answers: &[ClusterResult<Metadata>]) -> Option<usize> {
+    let views = || answers.iter().flatten();
+    let knows_more = |view: &Metadata| {
+        let is_ahead = views().any(|other| missed_election(other, view).is_some());
+        let is_behind = views().any(|other| missed_election(view, other).is_some());
+        let lacks_broker = listed
             .iter()
-            .flatten()
-            .any(|other| missed_election(other, view).is_some())
+            .any(|it| view.brokers.iter().all(|other| other.id != it.id));
+        !is_behind && (is_ahead || lacks_broker)
     };
-    if views.iter().any(Result::is_err)
-        && let Some(index) = views.iter().position(|it| it.as_ref().is_ok_and(is_ahead))
-    {
-        cluster.prefer(brokers[index].address.clone());
-    }
-    views.into_iter().collect()
+    answers.iter().position(|it| it.as_ref().is_ok_and(knows_more))
 }
 
-pub(super) async fn choose_witnesses(cluster: &Cluster) -> ClusterResult<Vec<Node>> {
-    Ok(fastrand::choose_multiple(cluster.nodes().await?, WITNESSES))
+pub(super) fn choose_witnesses(listed: &[Node]) -> Vec<Node> {
+    fastrand::choose_multiple(listed.iter().cloned(), WITNESSES)
 }
 
 /// Fails if the `listed` brokers are so few that they may all be cut off, and another broker shows that.
@@ -220,6 +231,40 @@ mod confirmation_test {
         assert!(!covers(&metadata, "orders", &topic(7, 2, 2)), "an election");
         assert!(!covers(&metadata, "orders", &topic(8, 2, 1)), "recreated");
         assert!(!covers(&metadata, "payments", &topic(8, 2, 1)), "new");
+    }
+
+    #[test]
+    fn client_turns_to_the_witness_that_knows_of_an_election_or_a_fenced_broker() {
+        let node = |id: &i32| Node {
+            id: *id,
+            address: Address::new("host", 9092),
+            rack: None,
+        };
+        let nodes = |ids: &[i32]| Vec::from_iter(ids.iter().map(node));
+        let answer = |brokers, epoch| {
+            let topic = Topic {
+                id: uuid::Uuid::nil(),
+                is_internal: false,
+                partitions: vec![view(Some(1), epoch, &[1])],
+            };
+            Ok(Metadata {
+                brokers: nodes(brokers),
+                topics: [("orders".to_owned(), Ok(topic))].into(),
+            })
+        };
+        let (all, fewer, silent) = (
+            &[1, 2, 3][..],
+            &[2, 3][..],
+            Err(ErrorCode::RequestTimedOut.into()),
+        );
+        for (answers, expected) in [
+            (vec![answer(all, 0), answer(all, 0)], None),
+            (vec![answer(all, 0), silent, answer(all, 1)], Some(2)),
+            (vec![answer(all, 0), answer(fewer, 0)], Some(1)),
+            (vec![answer(fewer, 0), answer(all, 1)], Some(1)),
+        ] {
+            assert_eq!(best_informed(&nodes(all), &answers), expected);
+        }
     }
 
     #[test]

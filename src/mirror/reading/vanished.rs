@@ -32,7 +32,7 @@ impl Vanished {
         if names.is_empty() {
             return Ok(Self::default());
         }
-        Self::ask(cluster, &choose_witnesses(cluster).await?, names).await
+        Self::ask(cluster, &choose_witnesses(&cluster.nodes().await?), names).await
     }
 
     pub fn is_deleted(&self, name: &str, id: &Option<String>) -> bool {

@@ -26,7 +26,7 @@ pub(super) const LOOK_AGAIN_SECONDS: u32 = 10;
 #[derive(Default)]
 pub(super) struct Reading {
     at_ms: i64,
-    /// `Ledger::renewals` at that time. If it has risen since, these positions may refer to an ended generation.
+    /// `Ledger::renewals` at that time. If it has risen since, a position may refer to an ended generation.
     renewals: u64,
     /// The generation of each topic, and the source's log starts before the positions were read.
     topics: BTreeMap<String, (u64, Vec<i64>)>,

@@ -45,6 +45,27 @@ fn idle_copier_finds_the_topic_that_a_cut_off_broker_lacks() {
     run_seeds(2, |seed| simulation.expect_success(seed));
 }
 
+/// No election shows that such a broker is behind.
+#[test]
+fn copier_leaves_a_cut_off_broker_that_has_led_nothing() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, topics) = begin_on(Sites::start_with(2, Vec::new(), two_brokers), 1);
+        let first = sites.worlds[0].setup.brokers[0];
+        sites.disturb(seconds_in_ms(1000));
+        sites.worlds[0].stop(first);
+        sites.worlds[0].restart_after(first, 1000);
+        sites.run_for(1500);
+        sites.await_recovery();
+        cut_off_first_broker(&mut sites);
+        sites.end_program(FORTH.copier_hosts()[0]);
+        sites.delete_at_source(topics[0]);
+        sites.run_until("the topic is stopped", |sites| {
+            !sites.is_copying(1, topics[0].name)
+        });
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
 #[test]
 fn recopy_keeps_the_last_copy_of_a_topic_that_only_a_cut_off_broker_shows() {
     let simulation = Isolated::new(|_| {
