@@ -422,7 +422,7 @@ fn transaction_whose_marker_is_removed_stays_ended_whenever_the_power_fails() {
         fixture.manager.clean_all(&LogCleanerConfig::default());
         let is_past_the_end = fixture.disk.changes() - before <= n;
         fixture.disk.heal();
-        fixture.disk.lose_power(n as u64);
+        fixture.disk.lose_power(n);
         let manager = open_manager(fixture.disk, fixture.clock, &[PathBuf::from("/d")]);
         manager.load_logs(&|_| compacted(&[]), &|_| false).unwrap();
         let log = manager.get(&tp()).unwrap();
