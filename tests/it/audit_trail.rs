@@ -628,7 +628,9 @@ fn broker_and_controller_both_record_a_forwarded_change_and_it_is_shown_once() {
         );
         let user = "User:ANONYMOUS".to_owned();
         ask(&mut client, 1, ActivityQuestion::Close { user }).unwrap();
-        told(&recent(&mut client, 1).changes).contains("unknown: delete topic late")
+        // The made-up names soon push this line out of the recent changes, but the log keeps it.
+        let log = cluster.node(1).output();
+        log.contains(r#"audit: delete topic topic="late" outcome=unknown"#)
     });
     wait_until("made-up names hide no topic", || {
         told(&recent(&mut client, 1).changes).contains("unknown: delete topic on-first-use")
