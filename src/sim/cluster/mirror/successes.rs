@@ -4,6 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use uuid::Uuid;
+
 use super::super::workloads::producers::COMPACTED;
 use super::super::workloads::transactions::INPUT;
 use super::applications::{GROUPS, TOPICS, TRIMMED};
@@ -18,7 +20,8 @@ pub const FALSE_SUCCESS: &str = "a success is false";
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Lack {
-    Topic,
+    /// It has the id at the source, because a topic that is recreated during a command is another one.
+    Topic(Option<Uuid>),
     Record {
         partition: i32,
         offset: i64,
@@ -48,11 +51,12 @@ impl Sites {
     pub fn take_inventory(&self, link: Link) -> Inventory {
         let mut lacks = BTreeSet::new();
         for name in self.partitions(link.from) {
+            let id = self.topic_id(link.from, &name.topic);
             let has_copy = self.topic_id(link.to, &name.topic).is_some()
-                && self.judge.source_id(link.to, &name.topic) == self.topic_id(link.from, &name.topic);
+                && self.judge.source_id(link.to, &name.topic) == id;
             let found = match has_copy {
                 true => self.lacks_in(link, &name).unwrap_or_default(),
-                false => vec![Lack::Topic],
+                false => vec![Lack::Topic(id)],
             };
             lacks.extend(found.into_iter().map(|it| (name.topic.to_string(), it)));
         }
