@@ -161,7 +161,14 @@ impl Partition {
         if let Some(read) = self.fetch_damaged(log, params, offset, &found, limits, mode.waker()) {
             return Ok(Some(read));
         }
-        Ok(Some(PartitionRead::of(log, data, found?, isolation, limits)))
+        let found = found?;
+        // The records may have been committed since the offsets were taken, and the consumer's lag would then
+        // be negative. An empty answer keeps the earlier offsets, which promise no records that it lacks.
+        if !found.slices.is_empty() {
+            data.last_stable_offset = log.last_stable_offset();
+            data.high_watermark = log.high_watermark();
+        }
+        Ok(Some(PartitionRead::of(log, data, found, isolation, limits)))
     }
 
     fn preferred_read_replica(
@@ -486,5 +493,39 @@ impl PartitionRead {
             is_at_end,
             is_downloading: false,
         }
+    }
+}
+
+#[cfg(test)]
+mod read_test {
+    use super::*;
+    use crate::test_brokers::Brokers;
+    use crate::test_support::{consumer, fetch_from};
+
+    #[test]
+    fn consumer_gets_no_record_beyond_the_offsets_of_its_answer() {
+        const RECORDS: i64 = 3000;
+        let brokers = Brokers::with_isr(&[1]);
+        let (node, partition) = (brokers.node(1), brokers.partition(1));
+        let limits = ReadLimits {
+            max_bytes: 1,
+            min_one_batch: true,
+        };
+        std::thread::scope(|scope| {
+            let producer = scope.spawn(|| {
+                for _ in 0..RECORDS {
+                    node.fill("t", b"value");
+                }
+            });
+            let (params, mut request) = (consumer(0, 1), fetch_from("t", 0).1);
+            while !producer.is_finished() {
+                let data = partition
+                    .fetch_records(&params, &request, limits, true)
+                    .unwrap()
+                    .data;
+                request.fetch_offset += data.records.len() as i64;
+                assert!(request.fetch_offset <= data.high_watermark.min(data.last_stable_offset));
+            }
+        });
     }
 }
