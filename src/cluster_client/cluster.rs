@@ -97,6 +97,22 @@ impl Cluster {
         self.nodes.lock().prefer(address);
     }
 
+    /// The addresses of the listed nodes, of some that were listed earlier, and of the bootstrap servers.
+    pub fn known_addresses(&self) -> Vec<Address> {
+        self.nodes.lock().known_addresses(&self.settings.bootstrap)
+    }
+
+    /// Stops falling back on the bootstrap servers, which may lead to a broker that is fenced and answers with
+    /// stale metadata.
+    pub fn keep_to_listed_nodes(&self) {
+        self.nodes.lock().keep_to_listed();
+    }
+
+    /// Undoes [`Self::keep_to_listed_nodes`]. Call it when no node answers, since all may have new addresses.
+    pub fn allow_bootstrap_servers(&self) {
+        self.nodes.lock().keeps_to_listed = false;
+    }
+
     /// The same client, with the caller's own words for requests that get no response.
     pub fn with_wording(mut self, wording: Wording) -> Self {
         self.wording = Some(wording);

@@ -37,8 +37,8 @@ pub mod producer;
 mod retry;
 mod settings;
 mod settle;
-#[cfg(test)]
-mod test_support;
+#[cfg(any(test, feature = "testing"))]
+pub mod test_support;
 
 pub use cluster::{Cluster, CoordinatorKind, Route};
 pub use coordinators::{ByGroup, take_group};

@@ -1,6 +1,6 @@
 //! What a client knows about the nodes of its cluster, and its idle connections to them.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::{CoordinatorKind, Node};
 use kavka_client::{Address, Peer, Pipeline};
@@ -13,10 +13,17 @@ const IDLE_PEERS_OF_A_NODE_MAX: usize = 64;
 const IDLE_PEERS_AFTER_BURST_MAX: usize = 2;
 /// When this many coordinators are cached, all are forgotten, which bounds the memory of the cache.
 const COORDINATORS_MAX: usize = 100_000;
+const FORMER_NODES_MAX: usize = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct Nodes {
     addresses: BTreeMap<i32, Address>,
+    /// The latest list of nodes. Unlike `addresses`, it keeps those that have failed.
+    listed: Vec<Node>,
+    /// The nodes that only earlier lists had, the latest one first.
+    former: Vec<Node>,
+    /// See `Cluster::keep_to_listed_nodes`.
+    pub(super) keeps_to_listed: bool,
     /// Known only to a client that was given `bootstrap.controllers`.
     pub(super) active_controller: Option<i32>,
     /// A client stays with one node while it answers, so that it does not see metadata go back in time.
@@ -34,6 +41,23 @@ impl Nodes {
     pub(super) fn replace(&mut self, nodes: &[Node]) {
         self.addresses = nodes.iter().map(|node| (node.id, node.address.clone())).collect();
         self.demoted.clear();
+        let earlier = std::mem::replace(&mut self.listed, nodes.to_vec());
+        self.former.splice(..0, earlier);
+        self.former.retain(|node| !self.addresses.contains_key(&node.id));
+        self.former.truncate(FORMER_NODES_MAX);
+    }
+
+    pub(super) fn known_addresses(&self, bootstrap: &[Address]) -> Vec<Address> {
+        let advertised = self.listed.iter().chain(&self.former).map(|node| &node.address);
+        distinct(advertised.chain(bootstrap))
+    }
+
+    pub(super) fn keep_to_listed(&mut self) {
+        self.keeps_to_listed = true;
+        let is_unlisted = |address: &mut Address| self.listed.iter().all(|node| node.address != *address);
+        if self.preferred.take_if(is_unlisted).is_some() {
+            self.coordinators.clear();
+        }
     }
 
     pub(super) fn address_of(&self, id: i32) -> Option<Address> {
@@ -42,15 +66,16 @@ impl Nodes {
 
     /// The addresses to ask about the cluster, the most promising first.
     pub(super) fn candidates(&self, bootstrap: &[Address]) -> Vec<Address> {
-        let mut candidates = Vec::new();
-        if let Some(preferred) = &self.preferred {
-            candidates.push(preferred.clone());
-        }
-        for address in self.addresses.values().chain(bootstrap) {
-            if !candidates.contains(address) {
-                candidates.push(address.clone());
-            }
-        }
+        let reserve = match self.keeps_to_listed {
+            true => Vec::from_iter(self.listed.iter().map(|node| &node.address)),
+            false => Vec::from_iter(bootstrap),
+        };
+        let mut candidates = distinct(
+            self.preferred
+                .iter()
+                .chain(self.addresses.values())
+                .chain(reserve),
+        );
         // `None` sorts first, so the demoted nodes move to the end.
         candidates.stable_sort_by_key(|address| self.demoted.iter().position(|each| each == address));
         candidates
@@ -114,6 +139,11 @@ impl Nodes {
             .values_mut()
             .for_each(|idle| idle.truncate(IDLE_PEERS_AFTER_BURST_MAX));
     }
+}
+
+fn distinct<'a>(addresses: impl Iterator<Item = &'a Address>) -> Vec<Address> {
+    let mut seen = HashSet::new();
+    addresses.filter(|each| seen.insert(*each)).cloned().collect()
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! A node on the loopback interface that answers as a test tells it to.
 
+#![allow(clippy::unwrap_used)] // Only tests run this.
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -13,24 +15,24 @@ use kavka_protocol::{ApiKey, Decodable, Encodable, ErrorCode, HeaderVersion};
 const VERSION: i16 = 8;
 
 /// A request that waits for its response.
-pub(super) struct Asked {
-    pub(super) key: ApiKey,
-    pub(super) request: Vec<u8>,
+pub struct Asked {
+    pub key: ApiKey,
+    pub request: Vec<u8>,
     /// The port of the fake node.
-    pub(super) port: u16,
+    pub port: u16,
     /// How many requests came before it on its connection, apart from ApiVersions.
-    pub(super) number: usize,
+    pub number: usize,
     version: i16,
 }
 
 impl Asked {
-    pub(super) fn decode<R: Decodable + HeaderVersion>(&self) -> R {
+    pub fn decode<R: Decodable + HeaderVersion>(&self) -> R {
         let mut bytes = Bytes::from(self.request.clone());
         RequestHeader::decode(&mut bytes, R::header_version(self.version)).unwrap();
         R::decode(&mut bytes, self.version).unwrap()
     }
 
-    pub(super) fn answer<R: Encodable + HeaderVersion>(&self, response: R) -> Option<BytesMut> {
+    pub fn answer<R: Encodable + HeaderVersion>(&self, response: R) -> Option<BytesMut> {
         let mut bytes = BytesMut::new();
         if R::header_version(self.version) > 0 {
             // The header has no tagged fields.
@@ -43,7 +45,7 @@ impl Asked {
 
 /// Starts a node that answers ApiVersions by itself. For each other request, `answer` gets the request's
 /// number on its connection, and returns the response, or `None` to close the connection.
-pub(super) async fn fake_node<R>(answer: fn(usize) -> Option<R>) -> Address
+pub async fn fake_node<R>(answer: fn(usize) -> Option<R>) -> Address
 where
     R: Encodable + HeaderVersion + Send + 'static,
 {
@@ -51,14 +53,14 @@ where
 }
 
 /// Like [`fake_node`], for a test that needs responses of several types.
-pub(super) async fn fake_node_of_many_apis(
+pub async fn fake_node_of_many_apis(
     answer: impl Fn(&Asked) -> Option<BytesMut> + Clone + Send + 'static,
 ) -> Address {
     fake_node_serving(SERVED.map(|key| (key, VERSION)).to_vec(), answer).await
 }
 
 /// `served` has the requests that the node knows, each with its highest version.
-pub(super) async fn fake_node_serving(
+pub async fn fake_node_serving(
     served: Vec<(ApiKey, i16)>,
     answer: impl Fn(&Asked) -> Option<BytesMut> + Clone + Send + 'static,
 ) -> Address {

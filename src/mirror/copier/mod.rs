@@ -222,7 +222,8 @@ impl Copier<'_> {
                 self.report(&mut report).await
             }),
             jobs.repeat(REACHING_THE_SOURCE, 5, async || {
-                mirror.brief(&mirror.source).nodes().await.map(drop).at_source()
+                let reached = mirror.brief(&mirror.source).nodes().await.map(drop).at_source();
+                reached.inspect_err(|_| mirror.source.allow_bootstrap_servers())
             }),
             Box::pin(self.keep_routing()),
             Box::pin(async { match self.following.run(self).await {} }),

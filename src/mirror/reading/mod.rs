@@ -5,13 +5,20 @@
 //! pace           limits what all sessions fetch
 //! records        walks over the records of one partition
 //! confirmation   checks the metadata of one broker against that of others
+//! vanished       tells a deleted topic from a hidden one
+//! witnesses      chooses the brokers that those two ask
 //! ```
+//!
+//! A *witness* is a broker whose metadata is compared with that of the broker which the client asks.
 
 pub(crate) mod confirmation;
 pub(crate) mod pace;
 pub(crate) mod records;
 pub(crate) mod session;
 pub(crate) mod vanished;
+mod witnesses;
+#[cfg(test)]
+mod witnesses_test;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

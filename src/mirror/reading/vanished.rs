@@ -5,8 +5,8 @@
 
 use futures_util::future::try_join_all;
 
-use super::confirmation::{check_not_cut_off, choose_witnesses};
-use super::{is_deleted, may_be};
+use super::{is_deleted, may_be, witnesses};
+use kavka_client::Address;
 use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Node};
 use kavka_protocol::ErrorCode;
 
@@ -21,10 +21,8 @@ impl Vanished {
         if names.is_empty() {
             return Ok(Self::default());
         }
-        Box::pin(check_not_cut_off(cluster, brokers)).await?;
-        let ask = async |it: &Node| cluster.only_at(it.address.clone()).metadata(Some(names)).await;
-        let views = try_join_all(brokers.iter().map(ask)).await?;
-        Ok(Self { views })
+        let addresses = brokers.iter().map(|it| it.address.clone()).collect();
+        Box::pin(Self::ask_at(cluster, brokers, addresses, names)).await
     }
 
     /// This is for questions that come up every few seconds, so it asks only a few brokers.
@@ -32,7 +30,37 @@ impl Vanished {
         if names.is_empty() {
             return Ok(Self::default());
         }
-        Self::ask(cluster, &choose_witnesses(&cluster.nodes().await?), names).await
+        let listed = cluster.nodes().await?;
+        Box::pin(Self::ask_at(
+            cluster,
+            &listed,
+            witnesses::choose_some(&listed),
+            names,
+        ))
+        .await
+    }
+
+    /// The brokers at `addresses` may all be cut off, so this also asks those that list other brokers.
+    async fn ask_at(
+        cluster: &Cluster,
+        listed: &[Node],
+        mut addresses: Vec<Address>,
+        names: &[&str],
+    ) -> ClusterResult<Self> {
+        let others = witnesses::with_other_lists(cluster, listed, &addresses).await?;
+        if !others.is_empty() {
+            let (_, witnesses) =
+                witnesses::ask(cluster, [&witnesses::choose_some(listed)[..], &others].concat()).await?;
+            addresses.extend(
+                witnesses
+                    .into_iter()
+                    .map(|it| it.address)
+                    .filter(|it| others.contains(it)),
+            );
+        }
+        let ask = async |address| cluster.only_at(address).metadata(Some(names)).await;
+        let views = try_join_all(addresses.into_iter().map(ask)).await?;
+        Ok(Self { views })
     }
 
     pub fn is_deleted(&self, name: &str, id: &Option<String>) -> bool {

@@ -52,7 +52,8 @@ impl Recorder<'_> {
             return Ok(());
         }
         memory.last_survey = None;
-        let metadata = self.brief.metadata(None).await.at_source()?;
+        let answer = self.brief.metadata(None).await.at_source();
+        let metadata = answer.inspect_err(|_| self.brief.allow_bootstrap_servers())?;
         if cluster_id(&self.brief).await.at_source()? != self.cluster_id {
             self.is_source_replaced.set(true);
             self.is_stopping.set(true);

@@ -1,9 +1,13 @@
 //! Runs in which a source broker is cut off from its cluster for good, while the mirror still reaches it.
 
+use super::super::setup::Setup;
+use super::super::workloads::admin::Topic;
+use super::super::workloads::transactions::INPUT;
 use super::FORTH;
+use super::applications::create;
 use super::churn::begin_on;
 use super::operator::all_topics;
-use super::sites::{Sites, seconds_in_ms, two_brokers};
+use super::sites::{Output, Sites, seconds_in_ms, two_brokers};
 use crate::isolation::Isolated;
 use kavka_test_support::seeds::run_seeds;
 
@@ -11,13 +15,32 @@ fn begin() -> Sites {
     begin_on(Sites::start_with(2, Vec::new(), two_brokers), 0).0
 }
 
-/// A program stays with the first bootstrap server while that answers. Returns when the broker is deposed.
-fn cut_off_first_broker(sites: &mut Sites) {
+fn cut_off(sites: &mut Sites, index: usize) {
     let setup = &sites.worlds[0].setup;
-    let links = [setup.voters[0], setup.brokers[1]].map(|it| (setup.brokers[0], it));
+    let links = [setup.voters[0], setup.brokers[1 - index]].map(|it| (setup.brokers[index], it));
     sites.disturb(seconds_in_ms(1000));
     sites.network.cut(&links);
+}
+
+/// A program stays with the first bootstrap server while that answers. Returns when the broker is deposed.
+fn cut_off_first_broker(sites: &mut Sites) {
+    cut_off(sites, 0);
     sites.run_for(2000);
+}
+
+fn promote_and_end_copiers(sites: &mut Sites) {
+    let is_forced = false;
+    sites.promote(FORTH, is_forced);
+    sites.heal();
+    sites.links.clear();
+    for host in FORTH.copier_hosts() {
+        sites.end_program(host);
+    }
+    sites.accepts_loss = false;
+}
+
+fn verify(sites: &mut Sites) -> Output {
+    sites.command(FORTH, "verify", async |mirror| mirror.verify(&all_topics()).await)
 }
 
 #[test]
@@ -86,21 +109,50 @@ fn recopy_keeps_the_last_copy_of_a_topic_that_only_a_cut_off_broker_shows() {
 fn verify_and_promote_find_the_topic_that_a_cut_off_broker_lacks() {
     let simulation = Isolated::new(|_| {
         let (mut sites, is_forced) = (begin(), false);
-        sites.promote(FORTH, is_forced);
-        sites.heal();
-        sites.links.clear();
-        for host in FORTH.copier_hosts() {
-            sites.end_program(host);
-        }
+        promote_and_end_copiers(&mut sites);
         cut_off_first_broker(&mut sites);
         let topic = sites.create_passing();
-        sites.accepts_loss = false;
         for output in [
             sites.attempt_promotion(FORTH, ".*", is_forced),
-            sites.command(FORTH, "verify", async |mirror| mirror.verify(&all_topics()).await),
+            verify(&mut sites),
         ] {
             assert!(!output.is_success() && output.says(topic.name), "{output:?}");
         }
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+/// Such a broker lists only itself, just as if it knew that the other one is fenced.
+#[test]
+fn verify_distrusts_a_broker_that_was_cut_off_before_the_other_one_returned() {
+    let simulation = Isolated::new(|_| {
+        let with_late_fencing = |site| Setup {
+            session_ms: 9000,
+            ..two_brokers(site)
+        };
+        let mut sites = begin_on(Sites::start_with(2, Vec::new(), with_late_fencing), 0).0;
+        promote_and_end_copiers(&mut sites);
+        let first = sites.worlds[0].setup.brokers[0];
+        sites.disturb(seconds_in_ms(1000));
+        sites.worlds[0].stop(first);
+        sites.run_for(1500);
+        cut_off(&mut sites, 1);
+        sites.worlds[0].restart_after(first, 0);
+        sites.run_until("the broker has returned", |sites| {
+            sites.worlds[0].are_all_unfenced()
+        });
+        sites.complete(0, "a topic is created", async |mut admin| {
+            create(
+                &mut admin,
+                Topic {
+                    name: "newcomer",
+                    ..INPUT
+                },
+            )
+            .await
+        });
+        let output = verify(&mut sites);
+        assert!(!output.is_success() && output.says("newcomer"), "{output:?}");
     });
     run_seeds(2, |seed| simulation.expect_success(seed));
 }

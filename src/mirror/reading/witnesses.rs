@@ -1,0 +1,169 @@
+//! Finds the brokers whose metadata counts, and moves the client away from one that is behind.
+//!
+//! A broker that is cut off from its controller still answers. It then lacks the new topics, and names itself
+//! as a leader after it was deposed, with log ends that are too low.
+//!
+//! Once it is fenced, its list of brokers differs from that of the others. That list is cheap to read, so all
+//! known addresses are asked for it, and a broker with another list than the client's becomes a witness.
+//!
+//! The lists do not tell who is behind. If broker 1 lists 1 and 2, and broker 2 lists only itself, then 1 may
+//! have missed its own fencing, or 2 may have missed the return of 1. So the client may turn to a broker on a
+//! guess, but it ignores a witness only on proof.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+use crate::clusters::cluster_id;
+use kavka_client::Address;
+use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Node, Partition};
+use kavka_protocol::ErrorCode;
+
+/// Asking all would cost a large cluster its whole metadata for each broker, every few seconds.
+const WITNESSES: usize = 3;
+
+pub(super) struct Witness {
+    pub address: Address,
+    pub view: Metadata,
+}
+
+impl Witness {
+    pub fn is_listed_in(&self, metadata: &Metadata) -> bool {
+        metadata.brokers.iter().any(|it| it.address == self.address)
+    }
+
+    pub fn is_behind_any(&self, others: &[Self]) -> bool {
+        others.iter().any(|it| it.is_ahead_of(&self.view))
+    }
+
+    /// True if this broker provably knows of an election or a fencing that `other` has missed.
+    fn is_ahead_of(&self, other: &Metadata) -> bool {
+        self.view.known_topics().any(|(name, ours)| {
+            other.topic(name).is_ok_and(|theirs| {
+                let mut pairs = ours.partitions.iter().zip(&theirs.partitions);
+                ours.id == theirs.id && pairs.any(|(ours, theirs)| self.is_newer(ours, theirs))
+            })
+        })
+    }
+
+    /// Only a leader adds brokers to an ISR, and only those that it lists. So if this broker leads, and does
+    /// not list broker 2, then an ISR with broker 2 is from before that was fenced.
+    fn is_newer(&self, ours: &Partition, theirs: &Partition) -> bool {
+        if (ours.leader_epoch, ours.leader) != (theirs.leader_epoch, theirs.leader) {
+            return ours.leader_epoch > theirs.leader_epoch;
+        }
+        let broker = |id: i32| self.view.brokers.iter().find(|it| it.id == id);
+        let was_fenced = |id: &i32| !ours.isr.contains(id) && broker(*id).is_none();
+        theirs.isr.iter().any(was_fenced)
+            && ours
+                .leader
+                .and_then(broker)
+                .is_some_and(|it| it.address == self.address)
+    }
+}
+
+pub(super) fn disagreement(text: String) -> ClusterError {
+    ClusterError::api(ErrorCode::LeaderNotAvailable, text)
+}
+
+fn ids_of(brokers: &[Node]) -> BTreeSet<i32> {
+    brokers.iter().map(|it| it.id).collect()
+}
+
+pub(super) fn choose_some(listed: &[Node]) -> Vec<Address> {
+    fastrand::choose_multiple(listed.iter().map(|it| it.address.clone()), WITNESSES)
+}
+
+/// Finds one address for each list of brokers that differs from `listed`. An address that does not answer
+/// soon is passed over, because its broker may be gone for good.
+pub(super) async fn with_other_lists(
+    cluster: &Cluster,
+    listed: &[Node],
+    skipped: &[Address],
+) -> ClusterResult<Vec<Address>> {
+    let own_ids = ids_of(listed);
+    let ask = async |address: Address| {
+        let client = cluster.only_at(address.clone()).without_delay_reports();
+        let answer = timeout(
+            cluster.settings().request_timeout / 10,
+            client.metadata(Some(&[])),
+        )
+        .await;
+        let ids = ids_of(&answer.ok()?.ok()?.brokers);
+        if ids.is_empty() || ids == own_ids {
+            return None;
+        }
+        Some((address, ids, cluster_id(&client).await.ok()?))
+    };
+    let addresses = cluster
+        .known_addresses()
+        .into_iter()
+        .filter(|it| !skipped.contains(it));
+    let others = Vec::from_iter(join_all(addresses.map(ask)).await.into_iter().flatten());
+    if others.is_empty() {
+        return Ok(Vec::new());
+    }
+    // The address of a former broker may lead to another cluster by now.
+    let (own_cluster, mut by_list) = (cluster_id(cluster).await?, BTreeMap::new());
+    for (address, ids, _) in others.into_iter().filter(|(.., id)| *id == own_cluster) {
+        by_list.entry(ids).or_insert(address);
+    }
+    Ok(by_list.into_values().collect())
+}
+
+/// Asks the witnesses at `addresses` for their metadata, and then the client's own broker. Returns the answer
+/// of that broker, and the witnesses except those that are unlisted and provably behind.
+pub(super) async fn ask(
+    cluster: &Cluster,
+    addresses: Vec<Address>,
+) -> ClusterResult<(Metadata, Vec<Witness>)> {
+    let answers = join_all(addresses.into_iter().map(async |address| {
+        let view = cluster.only_at(address.clone()).metadata(None).await?;
+        ClusterResult::Ok(Witness { address, view })
+    }))
+    .await;
+    let failure = answers.iter().find_map(|it| it.as_ref().err()).cloned();
+    if failure.is_none() {
+        cluster.keep_to_listed_nodes();
+    }
+    let mut witnesses = Vec::from_iter(answers.into_iter().flatten());
+    // A cut-off broker keeps listing one that has died, so the client must leave it despite a failure.
+    let metadata = best_metadata(cluster, &witnesses).await?;
+    failure.map_or(Ok(()), Err)?;
+    // Without topic ids, a recreated topic can make two brokers seem ahead of each other.
+    let is_ignored = |it: &&Witness| {
+        !it.is_listed_in(&metadata) && it.is_behind_any(&witnesses) && !it.is_ahead_of(&metadata)
+    };
+    let ignored = Vec::from_iter(witnesses.iter().filter(is_ignored).map(|it| it.address.clone()));
+    witnesses.retain(|it| !ignored.contains(&it.address));
+    Ok((metadata, witnesses))
+}
+
+/// Reads the metadata of the client's broker, and turns to a witness if that seems to know more.
+async fn best_metadata(cluster: &Cluster, witnesses: &[Witness]) -> ClusterResult<Metadata> {
+    let metadata = cluster.metadata(None).await?;
+    let find = |knows_more: &dyn Fn(&Witness) -> bool| {
+        let witness = witnesses
+            .iter()
+            .find(|it| knows_more(it) && !it.is_behind_any(witnesses))?;
+        Some(&witness.address)
+    };
+    if let Some(address) = find(&|it| it.is_ahead_of(&metadata)) {
+        cluster.prefer(address.clone());
+        // It may list brokers that were not asked, so the caller must begin again.
+        return Err(disagreement(format!(
+            "The broker at {address} has newer metadata than another one."
+        )));
+    }
+    // A missed fencing is the likelier cause. A broker that has missed a return is soon fenced itself, and is
+    // then no longer listed.
+    let listed = ids_of(&metadata.brokers);
+    match find(&|it| it.is_listed_in(&metadata) && !ids_of(&it.view.brokers).is_superset(&listed)) {
+        Some(address) => {
+            cluster.prefer(address.clone());
+            cluster.metadata(None).await
+        }
+        None => Ok(metadata),
+    }
+}
