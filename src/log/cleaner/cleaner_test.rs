@@ -437,6 +437,29 @@ fn transaction_whose_marker_is_removed_stays_ended_whenever_the_power_fails() {
 }
 
 #[test]
+fn marker_stays_while_a_full_disk_holds_the_recovery_point_back() {
+    let mut held_back = 0;
+    for n in 0..20 {
+        let fixture = with_expired_marker();
+        // The flush must write this new epoch to a file.
+        let batch = batch_of(BatchOptions::default(), NOW, &[("b", Some("1"))]);
+        let log = &fixture.log;
+        log.append_as_leader(&batch, 9, AppendOrigin::Client, NOW)
+            .unwrap();
+        let (before, end) = (records(log), log.active_segment().base_offset());
+        fixture
+            .disk
+            .fail_nth(SimOperation::AnyChange, n, io::ErrorKind::StorageFull);
+        fixture.manager.clean_all(&LogCleanerConfig::default());
+        if log.log_dir().check_online().is_ok() && log.recovery_point() < end {
+            held_back += 1;
+            assert_eq!(records(log), before, "call {n}");
+        }
+    }
+    assert!(held_back > 0);
+}
+
+#[test]
 fn producer_keeps_its_sequence_when_its_uncommitted_batches_are_truncated_after_a_cleaning() {
     // The log remembers five batches, so with five uncommitted ones the cleaner must search for the sixth.
     for uncommitted in [1, 5] {

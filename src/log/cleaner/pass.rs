@@ -161,6 +161,14 @@ impl<'a> CleanerPass<'a> {
         // snapshot between two groups may show a transaction as open whose marker the cleaner has removed.
         // So the replay must begin after the last group.
         if groups.len() > 1 {
+            // A flush on a full disk succeeds without raising the recovery point.
+            let groups_end = target
+                .segments
+                .get(count)
+                .map_or(end_offset, |it| it.base_offset());
+            if target.log.recovery_point() < groups_end && !target.is_outdated() {
+                return Err(CleanError::NoSpace(io::ErrorKind::StorageFull.into()));
+            }
             let written = target.log.checkpoint_recovery_point();
             written.map_err(|error| self.log_failed(error))?;
         }
