@@ -97,20 +97,25 @@ impl Cluster {
         self.nodes.lock().prefer(address);
     }
 
-    /// The addresses of the listed nodes, of some that were listed earlier, and of the bootstrap servers.
+    /// What [`Self::nodes`] would return by the latest metadata. This sends no request.
+    pub fn last_listed_nodes(&self) -> Vec<Node> {
+        self.nodes.lock().listed.clone()
+    }
+
+    /// The addresses of the listed nodes, of those that were listed recently, and of the bootstrap servers.
     pub fn known_addresses(&self) -> Vec<Address> {
         self.nodes.lock().known_addresses(&self.settings.bootstrap)
     }
 
-    /// Stops falling back on the bootstrap servers, which may lead to a broker that is fenced and answers with
-    /// stale metadata.
-    pub fn keep_to_listed_nodes(&self) {
-        self.nodes.lock().keep_to_listed();
+    /// Keeps a node that is no longer listed among the known addresses, because it has just answered.
+    pub fn keep_known(&self, address: &Address) {
+        self.nodes.lock().keep_known(address);
     }
 
-    /// Undoes [`Self::keep_to_listed_nodes`]. Call it when no node answers, since all may have new addresses.
-    pub fn allow_bootstrap_servers(&self) {
-        self.nodes.lock().keeps_to_listed = false;
+    /// Stops using the bootstrap servers, which may lead to a broker that is fenced and has stale metadata.
+    /// If the client is at an address that is not listed, it moves to a listed node.
+    pub fn keep_to_listed_nodes(&self) {
+        self.nodes.lock().keep_to_listed();
     }
 
     /// The same client, with the caller's own words for requests that get no response.

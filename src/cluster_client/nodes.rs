@@ -1,6 +1,9 @@
 //! What a client knows about the nodes of its cluster, and its idle connections to them.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::{CoordinatorKind, Node};
 use kavka_client::{Address, Peer, Pipeline};
@@ -14,16 +17,18 @@ const IDLE_PEERS_AFTER_BURST_MAX: usize = 2;
 /// When this many coordinators are cached, all are forgotten, which bounds the memory of the cache.
 const COORDINATORS_MAX: usize = 100_000;
 const FORMER_NODES_MAX: usize = 16;
+/// The address of a node that is gone may pass to a stranger, to whom the client must not keep logging in.
+const FORMER_NODE_MEMORY: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
 pub(super) struct Nodes {
     addresses: BTreeMap<i32, Address>,
     /// The latest list of nodes. Unlike `addresses`, it keeps those that have failed.
-    listed: Vec<Node>,
-    /// The nodes that only earlier lists had, the latest one first.
-    former: Vec<Node>,
+    pub(super) listed: Vec<Node>,
+    /// The nodes that only earlier lists had, the latest one first, and when each was last known to exist.
+    former: Vec<(Node, Instant)>,
     /// See `Cluster::keep_to_listed_nodes`.
-    pub(super) keeps_to_listed: bool,
+    keeps_to_listed: bool,
     /// Known only to a client that was given `bootstrap.controllers`.
     pub(super) active_controller: Option<i32>,
     /// A client stays with one node while it answers, so that it does not see metadata go back in time.
@@ -42,14 +47,30 @@ impl Nodes {
         self.addresses = nodes.iter().map(|node| (node.id, node.address.clone())).collect();
         self.demoted.clear();
         let earlier = std::mem::replace(&mut self.listed, nodes.to_vec());
-        self.former.splice(..0, earlier);
-        self.former.retain(|node| !self.addresses.contains_key(&node.id));
+        self.former
+            .splice(..0, earlier.into_iter().map(|node| (node, Instant::now())));
+        self.former
+            .retain(|(node, _)| !self.addresses.contains_key(&node.id));
         self.former.truncate(FORMER_NODES_MAX);
     }
 
     pub(super) fn known_addresses(&self, bootstrap: &[Address]) -> Vec<Address> {
-        let advertised = self.listed.iter().chain(&self.former).map(|node| &node.address);
-        distinct(advertised.chain(bootstrap))
+        let recent = self
+            .former
+            .iter()
+            .filter(|(_, seen)| seen.elapsed() < FORMER_NODE_MEMORY);
+        let nodes = self.listed.iter().chain(recent.map(|(node, _)| node));
+        distinct(nodes.map(|node| &node.address).chain(bootstrap))
+    }
+
+    pub(super) fn keep_known(&mut self, address: &Address) {
+        for (_, seen) in self
+            .former
+            .iter_mut()
+            .filter(|(node, _)| node.address == *address)
+        {
+            *seen = Instant::now();
+        }
     }
 
     pub(super) fn keep_to_listed(&mut self) {
@@ -148,10 +169,32 @@ fn distinct<'a>(addresses: impl Iterator<Item = &'a Address>) -> Vec<Address> {
 
 #[cfg(test)]
 mod nodes_test {
+    use super::*;
     use crate::test_support::fake_node;
     use crate::{ClientSettings, Cluster, Properties, text};
     use kavka_protocol::messages::MetadataResponse;
     use kavka_protocol::messages::metadata_response::MetadataResponseBroker;
+
+    #[tokio::test(start_paused = true)]
+    async fn former_node_is_forgotten_unless_it_shows_life() {
+        let address = |id| Address::new("host", id as u16);
+        let all = [1, 2, 3].map(|id| Node {
+            id,
+            address: address(id),
+            rack: None,
+        });
+        let mut nodes = Nodes::default();
+        nodes.replace(&all);
+        nodes.replace(&all[..1]);
+        for known in [&[1, 2, 3][..], &[1, 3]] {
+            tokio::time::sleep(FORMER_NODE_MEMORY / 2).await;
+            nodes.keep_known(&address(3));
+            assert_eq!(
+                nodes.known_addresses(&[]),
+                Vec::from_iter(known.iter().copied().map(address))
+            );
+        }
+    }
 
     #[tokio::test]
     async fn a_node_that_knows_no_brokers_gives_way_to_the_next_address() {

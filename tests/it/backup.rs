@@ -76,8 +76,8 @@ impl Folder {
     }
 
     /// Starts the process, and returns what it prints from then on.
-    fn run_until_complete(&mut self, node: &Node) -> impl Iterator<Item = String> + use<> {
-        let mut process = self.command(Some(node), "backup run").spawn().unwrap();
+    pub fn run_until_complete(&mut self, node: &Node, line: &str) -> impl Iterator<Item = String> + use<> {
+        let mut process = self.command(Some(node), line).spawn().unwrap();
         let mut lines = BufReader::new(process.stdout.take().unwrap())
             .lines()
             .map(Result::unwrap);
@@ -328,7 +328,7 @@ fn expiry_leaves_what_is_needed_and_what_is_foreign() {
 #[test]
 fn restore_right_after_a_deletion_takes_the_last_checkpoint() {
     let (node, mut backup) = node_with_orders(&[]);
-    let mut lines = backup.run_until_complete(&node);
+    let mut lines = backup.run_until_complete(&node, "backup run");
     run(&node, "topics --delete --topic orders");
     let printed = backup.expect(&node, "restore --topics orders", 0, &["Restored 1 topic"]);
     let taken = printed.split_once("takes the backup of ").unwrap().1;
@@ -339,7 +339,7 @@ fn restore_right_after_a_deletion_takes_the_last_checkpoint() {
 #[test]
 fn of_two_processes_one_ends() {
     let (node, mut backup) = node_with_orders(&[]);
-    let _lines = backup.run_until_complete(&node);
+    let _lines = backup.run_until_complete(&node, "backup run");
     backup.add(&node, "a");
     let times = backup.times();
     // A deletion makes the first process write its next checkpoint at once.

@@ -2,7 +2,9 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use bytes::Bytes;
 use serde_json::Value;
 
 use crate::backup::Folder;
@@ -12,8 +14,9 @@ use crate::mirror_acls::{SECURED, change, create_topics, wait_for_acls};
 use crate::mirror_schemas::{ask, register, wait_until_equal};
 use crate::schema_registry::node_with_registry;
 use crate::support::client::Client;
+use crate::support::front::node_behind_proxy;
 use crate::support::mirror::MirrorFile;
-use crate::support::node::{Node, wait_until};
+use crate::support::node::{Node, PATIENCE, wait_until, wait_up_to};
 use crate::support::topic;
 
 const OPEN_WITHOUT_ACLS: [(&str, &str); 2] = [SECURED[0], ("allow.everyone.if.no.acl.found", "true")];
@@ -290,4 +293,39 @@ fn each_command_names_input_that_it_takes_otherwise() {
         0,
         &["write 'a.*'"],
     );
+}
+
+#[test]
+fn copier_and_backup_find_a_source_whose_brokers_all_have_new_addresses() {
+    static HAS_MOVED: AtomicBool = AtomicBool::new(false);
+    let (mut source, _) = node_behind_proxy(&[], |_, response| match HAS_MOVED.load(Ordering::Relaxed) {
+        true => Bytes::new(),
+        false => response,
+    });
+    let (node, mut backup) = (Node::start(&[]), Folder::new());
+    create_topics(&source, "early late");
+    crate::mirror::produce(&source, "early", "a").unwrap();
+    let mut mirror = MirrorFile::new(&source, &node, "");
+    mirror.start("run");
+    wait_until("early is copied", || has_records(&node, "early"));
+    let _printed = backup.run_until_complete(&source, "backup run --interval 1s");
+
+    source.terminate();
+    HAS_MOVED.store(true, Ordering::Relaxed);
+    source.configure(&[(
+        "advertised.listeners",
+        &format!("PLAINTEXT://{}", source.address()),
+    )]);
+    source.start_again();
+    crate::mirror::produce(&source, "late", "a").unwrap();
+    // Both give the old address ten seconds before they ask the bootstrap server.
+    wait_up_to(2 * PATIENCE, "late is copied", || has_records(&node, "late"));
+    wait_until("late is backed up", || {
+        let files = backup.files();
+        files
+            .iter()
+            .filter(|it| it.extension() == Some("records".as_ref()))
+            .count()
+            == 2
+    });
 }

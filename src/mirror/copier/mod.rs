@@ -37,6 +37,7 @@ use crate::following::Following;
 use crate::jobs::Jobs;
 use crate::positions::{COPYING_POSITIONS, TopicIds};
 use crate::reading::Place;
+use crate::reading::witnesses::{choose_first_broker, look_for_new_brokers};
 use crate::schemas::COPYING_SCHEMAS;
 use crate::{Mirror, MirrorError, MirrorResult};
 use kavka_cluster_client::mirror_state::{
@@ -66,6 +67,7 @@ impl Mirror {
     pub fn run(&self) -> LocalBoxFuture<'_, MirrorResult<Infallible>> {
         Box::pin(async move {
             self.take_over().await?;
+            Box::pin(choose_first_broker(&self.brief(&self.source))).await;
             self.warn_of_own_retention();
             let (positions_ms, expected_copies) = self
                 .state()
@@ -223,7 +225,10 @@ impl Copier<'_> {
             }),
             jobs.repeat(REACHING_THE_SOURCE, 5, async || {
                 let reached = mirror.brief(&mirror.source).nodes().await.map(drop).at_source();
-                reached.inspect_err(|_| mirror.source.allow_bootstrap_servers())
+                if reached.is_err() {
+                    look_for_new_brokers(&mirror.source).await;
+                }
+                reached
             }),
             Box::pin(self.keep_routing()),
             Box::pin(async { match self.following.run(self).await {} }),

@@ -16,7 +16,7 @@ pub(crate) mod pace;
 pub(crate) mod records;
 pub(crate) mod session;
 pub(crate) mod vanished;
-mod witnesses;
+pub(crate) mod witnesses;
 #[cfg(test)]
 mod witnesses_test;
 

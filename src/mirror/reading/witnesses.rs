@@ -11,6 +11,7 @@
 //! guess, but it ignores a witness only on proof.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::timeout;
@@ -22,6 +23,8 @@ use kavka_protocol::ErrorCode;
 
 /// Asking all would cost a large cluster its whole metadata for each broker, every few seconds.
 const WITNESSES: usize = 3;
+/// An address that stays silent so long is passed over, because its broker may be gone for good.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 pub(super) struct Witness {
     pub address: Address,
@@ -37,7 +40,7 @@ impl Witness {
         others.iter().any(|it| it.is_ahead_of(&self.view))
     }
 
-    /// True if this broker provably knows of an election or a fencing that `other` has missed.
+    /// True if this broker shows an election or a fencing that `other` has missed.
     fn is_ahead_of(&self, other: &Metadata) -> bool {
         self.view.known_topics().any(|(name, ours)| {
             other.topic(name).is_ok_and(|theirs| {
@@ -48,7 +51,7 @@ impl Witness {
     }
 
     /// Only a leader adds brokers to an ISR, and only those that it lists. So if this broker leads, and does
-    /// not list broker 2, then an ISR with broker 2 is from before that was fenced.
+    /// not list broker 2, then an ISR with broker 2 is from before broker 2 was fenced.
     fn is_newer(&self, ours: &Partition, theirs: &Partition) -> bool {
         if (ours.leader_epoch, ours.leader) != (theirs.leader_epoch, theirs.leader) {
             return ours.leader_epoch > theirs.leader_epoch;
@@ -75,8 +78,55 @@ pub(super) fn choose_some(listed: &[Node]) -> Vec<Address> {
     fastrand::choose_multiple(listed.iter().map(|it| it.address.clone()), WITNESSES)
 }
 
-/// Finds one address for each list of brokers that differs from `listed`. An address that does not answer
-/// soon is passed over, because its broker may be gone for good.
+/// The brokers that the one at `address` lists, unless it is silent or lists none.
+async fn listed_at(cluster: &Cluster, address: &Address) -> Option<Vec<Node>> {
+    let client = cluster.only_at(address.clone()).without_delay_reports();
+    let patience = SILENCE_MAX.min(cluster.settings().request_timeout / 2);
+    let metadata = timeout(patience, client.metadata(Some(&[]))).await.ok()?.ok()?;
+    Some(metadata.brokers).filter(|it| !it.is_empty())
+}
+
+/// A process calls this before its jobs read configs, ACLs or positions, which nothing compares between
+/// brokers. Unlike a confirmation, it waits for no broker that is down, and it leaves errors to the jobs.
+pub(crate) async fn choose_first_broker(cluster: &Cluster) {
+    let attempt = async || {
+        cluster.nodes().await?;
+        cluster.keep_to_listed_nodes();
+        // That may have moved the client to a broker with another list.
+        let listed = cluster.nodes().await?;
+        let others = with_other_lists(cluster, &listed, &[]).await?;
+        match others.is_empty() {
+            true => Ok(()),
+            false => ask(cluster, others).await.map(drop),
+        }
+    };
+    // An attempt that moves the client fails, and the new broker may list more.
+    for _ in 0..WITNESSES {
+        if !attempt()
+            .await
+            .is_err_and(|it| it.code() == ErrorCode::LeaderNotAvailable)
+        {
+            break;
+        }
+    }
+}
+
+/// When no listed broker answers, this asks the bootstrap servers whether the cluster has new brokers or
+/// new addresses. One that still lists a silent broker may be cut off, so the client does not turn to it.
+pub(crate) async fn look_for_new_brokers(cluster: &Cluster) {
+    let silent = cluster.last_listed_nodes();
+    let is_new = |address: &Address| silent.iter().all(|it| it.address != *address);
+    let others = cluster.settings().bootstrap.iter().filter(|it| is_new(it));
+    let mut lists = join_all(others.map(|it| listed_at(cluster, it)))
+        .await
+        .into_iter()
+        .flatten();
+    if let Some(brokers) = lists.find(|brokers| brokers.iter().all(|it| is_new(&it.address))) {
+        cluster.prefer(brokers[fastrand::usize(..brokers.len())].address.clone());
+    }
+}
+
+/// Finds one address for each list of brokers that differs from `listed`.
 pub(super) async fn with_other_lists(
     cluster: &Cluster,
     listed: &[Node],
@@ -84,17 +134,12 @@ pub(super) async fn with_other_lists(
 ) -> ClusterResult<Vec<Address>> {
     let own_ids = ids_of(listed);
     let ask = async |address: Address| {
-        let client = cluster.only_at(address.clone()).without_delay_reports();
-        let answer = timeout(
-            cluster.settings().request_timeout / 10,
-            client.metadata(Some(&[])),
-        )
-        .await;
-        let ids = ids_of(&answer.ok()?.ok()?.brokers);
-        if ids.is_empty() || ids == own_ids {
+        let ids = ids_of(&listed_at(cluster, &address).await?);
+        if ids == own_ids {
             return None;
         }
-        Some((address, ids, cluster_id(&client).await.ok()?))
+        let id = cluster_id(&cluster.only_at(address.clone())).await.ok()?;
+        Some((address, ids, id))
     };
     let addresses = cluster
         .known_addresses()
@@ -107,13 +152,15 @@ pub(super) async fn with_other_lists(
     // The address of a former broker may lead to another cluster by now.
     let (own_cluster, mut by_list) = (cluster_id(cluster).await?, BTreeMap::new());
     for (address, ids, _) in others.into_iter().filter(|(.., id)| *id == own_cluster) {
+        cluster.keep_known(&address);
         by_list.entry(ids).or_insert(address);
     }
     Ok(by_list.into_values().collect())
 }
 
 /// Asks the witnesses at `addresses` for their metadata, and then the client's own broker. Returns the answer
-/// of that broker, and the witnesses except those that are unlisted and provably behind.
+/// of that broker, and the witnesses except those that are unlisted and provably behind. It may move the
+/// client to another broker.
 pub(super) async fn ask(
     cluster: &Cluster,
     addresses: Vec<Address>,
@@ -128,7 +175,7 @@ pub(super) async fn ask(
         cluster.keep_to_listed_nodes();
     }
     let mut witnesses = Vec::from_iter(answers.into_iter().flatten());
-    // A cut-off broker keeps listing one that has died, so the client must leave it despite a failure.
+    // The failure waits until the client has moved, because a cut-off broker lists a dead one for ever.
     let metadata = best_metadata(cluster, &witnesses).await?;
     failure.map_or(Ok(()), Err)?;
     // Without topic ids, a recreated topic can make two brokers seem ahead of each other.
@@ -156,8 +203,8 @@ async fn best_metadata(cluster: &Cluster, witnesses: &[Witness]) -> ClusterResul
             "The broker at {address} has newer metadata than another one."
         )));
     }
-    // A missed fencing is the likelier cause. A broker that has missed a return is soon fenced itself, and is
-    // then no longer listed.
+    // If a witness lists fewer brokers, the client's broker has probably missed a fencing. If instead the
+    // witness is cut off, it is soon fenced itself, and the client's former broker stays a witness.
     let listed = ids_of(&metadata.brokers);
     match find(&|it| it.is_listed_in(&metadata) && !ids_of(&it.view.brokers).is_superset(&listed)) {
         Some(address) => {

@@ -163,7 +163,7 @@ impl Partition {
         }
         let found = found?;
         // The records may have been committed since the offsets were taken, and the consumer's lag would then
-        // be negative. An empty answer keeps the earlier offsets, which promise no records that it lacks.
+        // be negative. An empty answer keeps the earlier offsets, or it would look like a gap in the log.
         if !found.slices.is_empty() {
             data.last_stable_offset = log.last_stable_offset();
             data.high_watermark = log.high_watermark();

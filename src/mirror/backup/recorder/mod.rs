@@ -41,6 +41,7 @@ use crate::error::{At, refuse};
 use crate::following::Following;
 use crate::jobs::Jobs;
 use crate::reading::may_be;
+use crate::reading::witnesses::choose_first_broker;
 use crate::{MirrorError, MirrorResult, Patterns, Selection};
 use kavka_buckets::StoreError;
 use kavka_cluster_client::Cluster;
@@ -171,6 +172,7 @@ impl Backup {
 impl Recorder<'_> {
     async fn run(&self) -> MirrorResult {
         self.check_label().await?;
+        Box::pin(choose_first_broker(&self.brief)).await;
         let mut writer = Box::pin(Writer::resume(self)).await?;
         self.backup
             .say(format!("The backup to {} has started.", self.backup.url));

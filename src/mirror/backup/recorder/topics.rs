@@ -12,6 +12,7 @@ use crate::configs::{self, COPIED_KEYS, Retention, TOPICS_AT_ONCE, TopicConfigs,
 use crate::error::{At, refuse};
 use crate::fitness::MIN_ISR;
 use crate::reading::vanished::Vanished;
+use crate::reading::witnesses::look_for_new_brokers;
 use crate::reading::{Place, about, id_of, may_be};
 use crate::settings::is_reserved;
 use crate::{MirrorError, MirrorResult, retention};
@@ -53,7 +54,10 @@ impl Recorder<'_> {
         }
         memory.last_survey = None;
         let answer = self.brief.metadata(None).await.at_source();
-        let metadata = answer.inspect_err(|_| self.brief.allow_bootstrap_servers())?;
+        if answer.is_err() {
+            look_for_new_brokers(&self.brief).await;
+        }
+        let metadata = answer?;
         if cluster_id(&self.brief).await.at_source()? != self.cluster_id {
             self.is_source_replaced.set(true);
             self.is_stopping.set(true);

@@ -9,7 +9,10 @@ use super::churn::begin_on;
 use super::operator::all_topics;
 use super::sites::{Output, Sites, seconds_in_ms, two_brokers};
 use crate::isolation::Isolated;
+use kavka_metadata::ConfigResource;
 use kavka_test_support::seeds::run_seeds;
+
+pub const NEW_CONFIG: (&str, &str) = ("min.compaction.lag.ms", "4711");
 
 fn begin() -> Sites {
     begin_on(Sites::start_with(2, Vec::new(), two_brokers), 0).0
@@ -26,6 +29,15 @@ fn cut_off(sites: &mut Sites, index: usize) {
 fn cut_off_first_broker(sites: &mut Sites) {
     cut_off(sites, 0);
     sites.run_for(2000);
+}
+
+pub fn change_config_behind_first_broker(sites: &mut Sites) {
+    cut_off_first_broker(sites);
+    sites.complete(0, "the config is changed", async |mut admin| {
+        let topic = ConfigResource::topic(INPUT.name);
+        admin.alter_configs_until_set(&topic, &[NEW_CONFIG]).await
+    });
+    sites.run_for(seconds_in_ms(5));
 }
 
 fn promote_and_end_copiers(sites: &mut Sites) {
@@ -153,6 +165,30 @@ fn verify_distrusts_a_broker_that_was_cut_off_before_the_other_one_returned() {
         });
         let output = verify(&mut sites);
         assert!(!output.is_success() && output.says("newcomer"), "{output:?}");
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+/// The same would bring back a revoked ACL.
+#[test]
+fn copier_takes_no_old_config_from_a_cut_off_broker_after_a_restart_or_in_an_outage() {
+    let simulation = Isolated::new(|seed| {
+        let (mut sites, copier) = (begin(), FORTH.copier_hosts()[0]);
+        sites.stop_applications();
+        change_config_behind_first_broker(&mut sites);
+        let has_config = |sites: &Sites| {
+            let configs = sites.worlds[1].metadata().configs.topic_overrides(INPUT.name);
+            configs.get(NEW_CONFIG.0).is_some_and(|it| it == NEW_CONFIG.1)
+        };
+        sites.run_until("the config is copied", has_config);
+        match seed % 2 {
+            0 => drop(sites.end_program(copier)),
+            _ => sites.network.cut(&[(copier, sites.worlds[0].setup.brokers[1])]),
+        }
+        for _ in 0..120 {
+            sites.run_for(seconds_in_ms(1));
+            assert!(has_config(&sites), "the old config is back");
+        }
     });
     run_seeds(2, |seed| simulation.expect_success(seed));
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::super::applications::{CHANGING, PASSING_PREFIX};
+use super::super::cut_off::{NEW_CONFIG, change_config_behind_first_broker};
 use super::super::faults::{Fault, choose_kinds};
 use super::super::sites::{Sites, seconds_in_ms, two_brokers};
 use super::{COMPACTED, HOME, INPUT, Recorders, Wish, begin, begin_on, settle};
@@ -264,6 +265,22 @@ fn topic_that_a_cut_off_broker_lacks_is_not_taken_for_deleted() {
         sites.network.mend(&[(first, recorder)]);
         sites.run_for(seconds_in_ms(60));
         assert!(has_topic(&sites), "the backup has dropped a topic that exists");
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn backup_that_begins_at_a_cut_off_broker_stores_no_old_config() {
+    let simulation = Isolated::new(|_| {
+        let recorders = Recorders::random();
+        recorders.are_wanted.set(false);
+        let mut sites = begin_on(Sites::start_with(1, Vec::new(), two_brokers), recorders);
+        sites.stop_applications();
+        change_config_behind_first_broker(&mut sites);
+        sites.recorders().are_wanted.set(true);
+        await_completion(&mut sites);
+        let time = sites.kept_times().pop().unwrap();
+        assert_eq!(time.topics[INPUT.name].configs[NEW_CONFIG.0], NEW_CONFIG.1);
     });
     run_seeds(2, |seed| simulation.expect_success(seed));
 }

@@ -33,6 +33,7 @@ pub struct Time {
 pub struct StoredTopic {
     pub id: String,
     pub manifest_key: String,
+    pub configs: Value,
     is_first_copy: bool,
     pub warning: Option<String>,
     pub logs: Vec<StoredLog>,
@@ -92,6 +93,7 @@ impl Reader<'_> {
         let mut topic = StoredTopic {
             id: manifest["id"].as_str().unwrap().to_owned(),
             manifest_key: key_of(object),
+            configs: manifest["configs"].clone(),
             is_first_copy: manifest["first_bytes"].is_null(),
             warning: manifest["warning"].as_str().map(str::to_owned),
             positions: groups.map(|(id, it)| (id.clone(), position(it))).collect(),
