@@ -112,7 +112,7 @@ impl Cluster {
         self.nodes.lock().keep_known(address);
     }
 
-    /// Stops using the bootstrap servers, which may lead to a broker that is fenced and has stale metadata.
+    /// Routes no more requests to the bootstrap servers, which may lead to a fenced broker with old metadata.
     /// If the client is at an address that is not listed, it moves to a listed node.
     pub fn keep_to_listed_nodes(&self) {
         self.nodes.lock().keep_to_listed();

@@ -7,6 +7,7 @@ use futures_util::future::{LocalBoxFuture, join, join_all};
 use crate::destination::{Failures, first_of};
 use crate::error::{At, refuse};
 use crate::positions::Outputs;
+use crate::reading::witnesses::confirmed_cluster_id;
 use crate::{Mirror, MirrorError, MirrorResult, Patterns};
 use kavka_cluster_client::admin::copies::CopySupport;
 use kavka_cluster_client::mirror_state::{
@@ -98,7 +99,7 @@ impl Mirror {
                 both.address
             );
         }
-        cluster_id(&self.source).await.at_source()
+        Box::pin(confirmed_cluster_id(&self.source)).await
     }
 
     /// After a move, the source's address may lead to another cluster, or to the destination.

@@ -329,3 +329,23 @@ fn copier_and_backup_find_a_source_whose_brokers_all_have_new_addresses() {
             == 2
     });
 }
+
+#[test]
+fn source_that_advertises_the_address_of_another_cluster_is_refused() {
+    let (stranger, node) = (Node::start(&[]), Node::start(&[]));
+    let source = Node::start(&[(
+        "advertised.listeners",
+        &format!("PLAINTEXT://{}", stranger.address()),
+    )]);
+    create_topics(&stranger, "orders");
+    let mirror = MirrorFile::new(&source, &node, "");
+    for command in ["check", "run"] {
+        mirror.expect(command, 1, &["Correct its advertised.listeners"]);
+    }
+    Folder::new().expect(
+        &source,
+        "backup run --once",
+        1,
+        &["Correct its advertised.listeners"],
+    );
+}

@@ -16,7 +16,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
+use crate::MirrorResult;
 use crate::clusters::cluster_id;
+use crate::error::{At, refuse};
 use kavka_client::Address;
 use kavka_cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Node, Partition};
 use kavka_protocol::ErrorCode;
@@ -70,24 +72,57 @@ pub(super) fn disagreement(text: String) -> ClusterError {
     ClusterError::api(ErrorCode::LeaderNotAvailable, text)
 }
 
-fn ids_of(brokers: &[Node]) -> BTreeSet<i32> {
-    brokers.iter().map(|it| it.id).collect()
+/// The address counts too, because an operator may give the id of a cut-off broker to a new one.
+fn list_of(brokers: &[Node]) -> BTreeSet<(i32, Address)> {
+    brokers.iter().map(|it| (it.id, it.address.clone())).collect()
 }
 
 pub(super) fn choose_some(listed: &[Node]) -> Vec<Address> {
     fastrand::choose_multiple(listed.iter().map(|it| it.address.clone()), WITNESSES)
 }
 
-/// The brokers that the one at `address` lists, unless it is silent or lists none.
-async fn listed_at(cluster: &Cluster, address: &Address) -> Option<Vec<Node>> {
+/// Returns `None` if the broker at `address` fails or does not answer soon.
+async fn ask_briefly<T>(
+    cluster: &Cluster,
+    address: &Address,
+    question: impl AsyncFnOnce(&Cluster) -> ClusterResult<T>,
+) -> Option<T> {
     let client = cluster.only_at(address.clone()).without_delay_reports();
     let patience = SILENCE_MAX.min(cluster.settings().request_timeout / 2);
-    let metadata = timeout(patience, client.metadata(Some(&[]))).await.ok()?.ok()?;
+    timeout(patience, question(&client)).await.ok()?.ok()
+}
+
+/// The brokers that the one at `address` lists, unless it is silent or lists none.
+async fn listed_at(cluster: &Cluster, address: &Address) -> Option<Vec<Node>> {
+    let metadata = ask_briefly(cluster, address, async |it| it.metadata(Some(&[])).await).await?;
     Some(metadata.brokers).filter(|it| !it.is_empty())
 }
 
+/// Returns the source's cluster id. The client is going to move to the listed addresses, so this fails if one
+/// of them, such as `localhost:9092`, leads to another cluster.
+pub(crate) async fn confirmed_cluster_id(cluster: &Cluster) -> MirrorResult<String> {
+    let (id, listed) = (
+        cluster_id(cluster).await.at_source()?,
+        cluster.last_listed_nodes(),
+    );
+    let answers = join_all(
+        listed
+            .iter()
+            .map(|it| ask_briefly(cluster, &it.address, cluster_id)),
+    )
+    .await;
+    for (Node { address, .. }, answer) in listed.iter().zip(answers) {
+        if let Some(other) = answer.filter(|it| *it != id && !it.is_empty()) {
+            refuse!(
+                "The source {id} advertises {address}, but the cluster {other} answers there. Correct its advertised.listeners."
+            );
+        }
+    }
+    Ok(id)
+}
+
 /// A process calls this before its jobs read configs, ACLs or positions, which nothing compares between
-/// brokers. Unlike a confirmation, it waits for no broker that is down, and it leaves errors to the jobs.
+/// brokers. Unlike a confirmation, it needs no answer from any witness, and it leaves errors to the jobs.
 pub(crate) async fn choose_first_broker(cluster: &Cluster) {
     let attempt = async || {
         cluster.nodes().await?;
@@ -100,7 +135,7 @@ pub(crate) async fn choose_first_broker(cluster: &Cluster) {
             false => ask(cluster, others).await.map(drop),
         }
     };
-    // An attempt that moves the client fails, and the new broker may list more.
+    // After a disagreement the client is at another broker, which may list more.
     for _ in 0..WITNESSES {
         if !attempt()
             .await
@@ -132,14 +167,14 @@ pub(super) async fn with_other_lists(
     listed: &[Node],
     skipped: &[Address],
 ) -> ClusterResult<Vec<Address>> {
-    let own_ids = ids_of(listed);
+    let own_list = list_of(listed);
     let ask = async |address: Address| {
-        let ids = ids_of(&listed_at(cluster, &address).await?);
-        if ids == own_ids {
+        let list = list_of(&listed_at(cluster, &address).await?);
+        if list == own_list {
             return None;
         }
-        let id = cluster_id(&cluster.only_at(address.clone())).await.ok()?;
-        Some((address, ids, id))
+        let id = ask_briefly(cluster, &address, cluster_id).await?;
+        Some((address, list, id))
     };
     let addresses = cluster
         .known_addresses()
@@ -151,9 +186,9 @@ pub(super) async fn with_other_lists(
     }
     // The address of a former broker may lead to another cluster by now.
     let (own_cluster, mut by_list) = (cluster_id(cluster).await?, BTreeMap::new());
-    for (address, ids, _) in others.into_iter().filter(|(.., id)| *id == own_cluster) {
+    for (address, list, _) in others.into_iter().filter(|(.., id)| *id == own_cluster) {
         cluster.keep_known(&address);
-        by_list.entry(ids).or_insert(address);
+        by_list.entry(list).or_insert(address);
     }
     Ok(by_list.into_values().collect())
 }
@@ -193,7 +228,8 @@ async fn best_metadata(cluster: &Cluster, witnesses: &[Witness]) -> ClusterResul
     let find = |knows_more: &dyn Fn(&Witness) -> bool| {
         let witness = witnesses
             .iter()
-            .find(|it| knows_more(it) && !it.is_behind_any(witnesses))?;
+            .filter(|it| knows_more(it) && !it.is_behind_any(witnesses))
+            .min_by_key(|it| it.view.brokers.len())?;
         Some(&witness.address)
     };
     if let Some(address) = find(&|it| it.is_ahead_of(&metadata)) {
@@ -205,8 +241,8 @@ async fn best_metadata(cluster: &Cluster, witnesses: &[Witness]) -> ClusterResul
     }
     // If a witness lists fewer brokers, the client's broker has probably missed a fencing. If instead the
     // witness is cut off, it is soon fenced itself, and the client's former broker stays a witness.
-    let listed = ids_of(&metadata.brokers);
-    match find(&|it| it.is_listed_in(&metadata) && !ids_of(&it.view.brokers).is_superset(&listed)) {
+    let listed = list_of(&metadata.brokers);
+    match find(&|it| it.is_listed_in(&metadata) && !list_of(&it.view.brokers).is_superset(&listed)) {
         Some(address) => {
             cluster.prefer(address.clone());
             cluster.metadata(None).await

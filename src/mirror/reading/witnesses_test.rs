@@ -158,12 +158,13 @@ async fn fenced_broker_that_shows_a_deleted_topic_is_ignored_only_if_it_is_prova
     }
 }
 
-/// Its ACLs and configs may be stale, although its topics are not.
+/// Their ACLs and configs may be stale, although their topics are not.
 #[tokio::test]
-async fn client_leaves_a_fenced_broker_that_has_no_replica_in_sync() {
+async fn client_leaves_fenced_brokers_that_have_no_replica_in_sync() {
     let brokers = Brokers::start().await;
-    brokers.set(&[0], view(&[0, 1], &[1], 0, OLD));
-    brokers.set(&[1], view(&[1], &[1], 0, OLD));
+    brokers.set(&[0], view(&[0, 1, 2], &[2], 0, OLD));
+    brokers.set(&[1], view(&[1, 2], &[2], 0, OLD));
+    brokers.set(&[2], view(&[2], &[2], 0, OLD));
     let cluster = brokers.client(&[0]);
     confirmed_topics(&cluster).await.unwrap();
     assert_eq!(cluster.nodes().await.unwrap().len(), 1);
@@ -209,4 +210,17 @@ async fn other_cluster_at_the_address_of_a_former_broker_is_no_witness() {
         },
     );
     assert_eq!(confirmed_topics(&cluster).await.unwrap(), OLD);
+}
+
+#[tokio::test]
+async fn client_leaves_a_broker_whose_id_has_passed_to_another_address() {
+    let brokers = Brokers::start().await;
+    brokers.set(&[0], view(&[0, 1], &[0, 1], -1, OLD));
+    brokers.set(&[1, 2], view(&[2, 1], &[0, 1], -1, OLD));
+    for response in brokers.responses.lock().unwrap().values_mut() {
+        response.brokers[0].node_id = BrokerId(0);
+    }
+    let cluster = brokers.client(&[0]);
+    confirmed_topics(&cluster).await.unwrap();
+    assert_eq!(cluster.nodes().await.unwrap()[0].address, brokers.addresses[2]);
 }

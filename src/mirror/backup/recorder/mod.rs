@@ -35,13 +35,12 @@ use tokio::time::{Instant, sleep};
 use super::Backup;
 use super::format::{self, Checkpoint, LABEL_KEY, Label};
 use super::keeping::Keeping;
-use crate::clusters::cluster_id;
 use crate::completeness::OnLoss;
 use crate::error::{At, refuse};
 use crate::following::Following;
 use crate::jobs::Jobs;
 use crate::reading::may_be;
-use crate::reading::witnesses::choose_first_broker;
+use crate::reading::witnesses::{choose_first_broker, confirmed_cluster_id};
 use crate::{MirrorError, MirrorResult, Patterns, Selection};
 use kavka_buckets::StoreError;
 use kavka_cluster_client::Cluster;
@@ -129,7 +128,7 @@ impl Backup {
                 backup: self,
                 settings,
                 brief: brief.clone(),
-                cluster_id: cluster_id(source).await.at_source()?,
+                cluster_id: Box::pin(confirmed_cluster_id(source)).await?,
                 jobs: Jobs::new("backup", self.second, &self.print),
                 following: Following::new(brief, self.clock.clone(), self.second, settings.bytes_per_second),
                 ledger: RefCell::new(Ledger::new(settings.object_bytes, settings.draft_bytes)),
