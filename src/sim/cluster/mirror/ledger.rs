@@ -2,7 +2,7 @@
 //!
 //! Each leader epoch continues an earlier one, so the epochs form a tree with branches.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::super::log_files::StoredBatch;
@@ -154,6 +154,8 @@ pub struct Ledger {
     replicas: BTreeMap<i32, Outline>,
     /// The highest log start that any replica has had.
     pub deleted_below: i64,
+    /// Each log start that any replica has had.
+    pub starts: BTreeSet<i64>,
     /// The highest last stable offset that any replica has had.
     pub decided_to: i64,
     /// When committed records were last left out of the newest branch.
@@ -191,6 +193,7 @@ impl Ledger {
             is_marked: now.is_marked && before.is_none_or(|it| it.is_marked),
         };
         self.deleted_below = self.deleted_below.max(now.start);
+        self.starts.insert(now.start);
         self.decided_to = self.decided_to.max(now.stable_end);
         if let Some(number) = now.epoch.map(|it| self.number_of(it)) {
             let offsets = &mut self.epoch(log, number, now.end).offsets;

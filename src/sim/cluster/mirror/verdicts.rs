@@ -34,8 +34,13 @@ impl Sites {
     /// A loss of records can take a marker with it, in Apache Kafka too.
     pub fn has_open_transaction(&self, site: SiteId) -> bool {
         let is_open = |name| {
-            self.outline(site, name)
-                .is_ok_and(|it| it.stable_end < it.committed_end)
+            self.outline(site, name).is_ok_and(|it| {
+                it.stable_end < it.committed_end
+                    || self
+                        .stable_ends_after_cut(site, name)
+                        .iter()
+                        .any(|end| *end < it.committed_end)
+            })
         };
         self.partitions(site).iter().any(is_open)
     }
@@ -75,7 +80,11 @@ impl Sites {
                 ));
             }
             // A transaction that hangs at the source too holds each log's stable end at that log's own start.
-            if copy.stable_end.max(source.start) < source.stable_end {
+            if copy.stable_end.max(source.start) < source.stable_end
+                && !self
+                    .stable_ends_after_cut(link.from, name)
+                    .contains(&copy.stable_end)
+            {
                 return Err(format!(
                     "{HANGS} in {name} of {link:?}, with {copy:?} of {source:?}"
                 ));
@@ -113,15 +122,24 @@ impl Sites {
         name.topic.ends_with(COMPACTED.name) && self.judge.ledger(site, name).lost_ms.is_some()
     }
 
+    /// The last stable offsets of the replicas of such a partition, which may differ for good.
+    fn stable_ends_after_cut(&self, site: SiteId, name: &TopicPartition) -> Vec<i64> {
+        if !self.was_cut_after_cleaning(site, name) {
+            return Vec::new();
+        }
+        let world = &self.worlds[site];
+        let log_at = |id: &i32| world.invariants.borrow().partitions[name].log(*id);
+        let replicas = world.setup.brokers.iter().filter_map(log_at);
+        let caught_up = replicas.filter(|it| {
+            self.outline(site, name)
+                .is_ok_and(|leader| it.high_watermark() == leader.committed_end)
+        });
+        caught_up.map(|it| it.last_stable_offset()).collect()
+    }
+
     pub fn check_decided(&self, site: SiteId, name: &TopicPartition) -> Result<(), String> {
-        let (log, world) = (self.outline(site, name)?, &self.worlds[site]);
-        let mut replicas = world
-            .setup
-            .brokers
-            .iter()
-            .filter_map(|id| world.invariants.borrow().partitions[name].log(*id));
-        let is_hidden =
-            self.was_cut_after_cleaning(site, name) && replicas.any(|it| it.last_stable_offset() == log.end);
+        let log = self.outline(site, name)?;
+        let is_hidden = self.stable_ends_after_cut(site, name).contains(&log.end);
         match log.stable_end == log.end || is_hidden {
             true => Ok(()),
             false => Err(format!("{HANGS} in the opened {name}: {log:?}")),

@@ -48,6 +48,9 @@ fn branch_of<'a>(source: &'a Ledger, entries: &[Entry], start: i64) -> Result<Ve
         let follows = |previous| match source.before(entry).find(|it| it.offset() < from) {
             // Nothing shows a rollback once the source has deleted all that the backup could compare.
             Some(original) if original.epoch >= REPEATED_EPOCHS && from <= source.deleted_below => true,
+            // A log that starts just where the backup ends has no record to compare, and says of every older
+            // epoch that it ends there. So it answers alike with and without a loss.
+            Some(_) if source.starts.contains(&from) => true,
             Some(original) => original.is_like(previous),
             None => from <= source.deleted_below,
         };

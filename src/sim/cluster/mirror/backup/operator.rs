@@ -261,8 +261,16 @@ impl Sites {
             (ids, ends, GROUPS.map(|group| sites.judge.positions(0, group)))
         };
         let (before, output) = (look(self), self.attempt_restore(wish));
+        let names_abandoned_restore = self
+            .recorders()
+            .restored_ms
+            .borrow()
+            .iter()
+            .any(|(name, end_ms)| {
+                *end_ms == i64::MAX && output.fails_with(&format!("{name} is half restored"))
+            });
         assert!(
-            output.fails_with("a topic that exists"),
+            output.fails_with("a topic that exists") || names_abandoned_restore,
             "a restore is not refused: {output:?}"
         );
         assert_eq!(before, look(self), "a refused restore has changed something");
