@@ -9,8 +9,7 @@ use super::{READING_GROUPS, Recorder};
 use crate::check::some_of;
 use crate::error::At;
 use crate::positions::{
-    Age, Barrier, Group, HIDDEN_GROUPS_SECONDS, Holdup, Positions, Reached, TopicIds, Wait, ages_at,
-    hidden_groups,
+    Age, Barrier, Group, Holdup, Positions, Reached, TopicIds, Wait, ages_at, hidden_groups,
 };
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Metadata;
@@ -19,6 +18,7 @@ use kavka_protocol::ErrorCode;
 
 /// A reading waits so long for partitions that are just being admitted.
 const START_SECONDS: u32 = 5;
+const HIDDEN_TOPICS_SECONDS: u32 = 30;
 /// During a long wait, the groups and the log ends are read again so often.
 pub(super) const LOOK_AGAIN_SECONDS: u32 = 10;
 
@@ -35,6 +35,8 @@ pub(super) struct Reading {
     positions: Positions,
     /// The groups that could not be read. They keep their older positions.
     unread: BTreeSet<String>,
+    /// True if the list of groups may have lacked some that the user may not see.
+    may_lack_groups: bool,
     /// All groups that it has asked for. It says nothing about those that a later look finds.
     asked: BTreeSet<String>,
     /// A failure that may pass. The other groups get their positions, but the backup is not complete.
@@ -191,7 +193,7 @@ impl Recorder<'_> {
         (judged, old)
     }
 
-    async fn look_for_hidden_parts(&self) -> MirrorResult {
+    async fn look_for_hidden_topics(&self) -> MirrorResult {
         let selection = &self.settings.selection;
         let expected = self.ledger.borrow().expected_topics.clone();
         let mut names = BTreeSet::from_iter(selection.topic_patterns().exact_names());
@@ -203,20 +205,25 @@ impl Recorder<'_> {
             .await
             .at_source()?;
         self.hidden_topics.replace(BTreeSet::from_iter(hidden));
+        Ok(())
+    }
+
+    /// Returns true if groups may be hidden now. The note on that stays until a reading has seen all groups.
+    async fn look_for_hidden_groups(&self) -> MirrorResult<bool> {
         let notes = hidden_groups(&self.brief).await.at_source()?.notes();
-        if self.hidden_groups.replace(notes.clone()) != notes {
+        if !notes.is_empty() && self.hidden_groups.replace(notes.clone()) != notes {
             notes
                 .iter()
                 .for_each(|note| self.backup.remark(format!("Note: {note}")));
         }
-        Ok(())
+        Ok(!notes.is_empty())
     }
 
     pub(super) async fn complete(&self, memory: &mut CompletionMemory) -> MirrorResult {
         self.await_survey().await;
         if memory.next_rights_check <= Some(Instant::now()) {
-            self.look_for_hidden_parts().await?;
-            memory.next_rights_check = Some(Instant::now() + self.backup.seconds(HIDDEN_GROUPS_SECONDS));
+            self.look_for_hidden_topics().await?;
+            memory.next_rights_check = Some(Instant::now() + self.backup.seconds(HIDDEN_TOPICS_SECONDS));
         }
         self.ledger.borrow_mut().holdup = None;
         let (mut reading, mut barrier) = Box::pin(self.read_with_barrier()).await?;
@@ -267,6 +274,9 @@ impl Recorder<'_> {
                 ledger.young_topics.remove(name);
             }
         }
+        if !published.may_lack_groups {
+            self.hidden_groups.take();
+        }
         ledger.unread_groups.clone_from(&published.unread);
         ledger.positions_ms = Some(published.at_ms);
         (ledger.complete_ms, ledger.holdup) = (Some(at_ms), None);
@@ -275,7 +285,10 @@ impl Recorder<'_> {
     }
 
     async fn read_with_barrier(&self) -> MirrorResult<(Reading, Barrier)> {
+        // The user may lose a permission during the reading, or get it back.
+        let were_hidden = self.look_for_hidden_groups().await?;
         let mut reading = self.read_positions().await?;
+        reading.may_lack_groups = were_hidden || self.look_for_hidden_groups().await?;
         // The topics that begin during the first wait must be judged before the backup is complete.
         if self.ledger.borrow().complete_ms.is_none() {
             self.ledger.borrow_mut().positions_ms = Some(reading.at_ms);

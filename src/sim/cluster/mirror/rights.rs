@@ -60,6 +60,15 @@ fn denial(link: Link, kind: ResourceType, name: &str, operation: i8) -> Vec<AclC
     acls
 }
 
+fn denial_of_list(link: Link) -> Vec<AclCreation> {
+    denial(
+        link,
+        ResourceType::Cluster,
+        CLUSTER_NAME,
+        AclOperation::Describe as i8,
+    )
+}
+
 impl Sites {
     /// No client can learn of a topic that it was never allowed to describe.
     fn has_seen(&self, link: Link, topic: &str) -> bool {
@@ -74,8 +83,19 @@ impl Sites {
 
     /// The source hides the topic from the programs of `link` until the faults are healed.
     pub fn hide(&mut self, link: Link, topic: &str) {
-        let acls = denial(link, ResourceType::Topic, topic, codes::ALL_OPERATIONS);
-        self.complete(link.from, "a topic is hidden", async move |mut admin| {
+        self.create_acls(
+            link.from,
+            denial(link, ResourceType::Topic, topic, codes::ALL_OPERATIONS),
+        );
+    }
+
+    /// Likewise, the source lists only the groups that those programs may describe.
+    pub fn restrict_list_of_groups(&mut self, link: Link) {
+        self.create_acls(link.from, denial_of_list(link));
+    }
+
+    fn create_acls(&mut self, site: SiteId, acls: Vec<AclCreation>) {
+        self.complete(site, "the ACLs are created", async move |mut admin| {
             let request = CreateAclsRequest::default().with_creations(acls);
             let _ = admin.send_to(pick(&admin.setup.brokers), 3, request).await;
         });
@@ -88,18 +108,10 @@ impl Sites {
         let on_group = denial(link, ResourceType::Group, group, codes::ALL_OPERATIONS);
         let (what, acls) = match fastrand::u8(..5) {
             0 => (format!("the group {group}"), on_group),
-            1 => {
-                let on_list = denial(
-                    link,
-                    ResourceType::Cluster,
-                    CLUSTER_NAME,
-                    AclOperation::Describe as i8,
-                );
-                (
-                    format!("the group {group}, which it hides"),
-                    [on_group, on_list].concat(),
-                )
-            }
+            1 => (
+                format!("the group {group}, which it hides"),
+                [on_group, denial_of_list(link)].concat(),
+            ),
             2 | 3 if self.has_seen(link, topic) => (
                 format!("{topic}, which it hides"),
                 on_topic(codes::ALL_OPERATIONS),

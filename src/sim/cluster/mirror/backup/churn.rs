@@ -299,3 +299,21 @@ fn recreated_topic_is_not_said_to_have_lost_records() {
     });
     run_seeds(2, |seed| simulation.expect_success(seed));
 }
+
+#[test]
+fn time_says_so_if_groups_may_have_been_hidden_from_its_reading() {
+    let simulation = Isolated::new(|_| {
+        let mut sites = begin_continuous(vec![Fault::Denial]);
+        let warns = |sites: &mut Sites| {
+            // The change of the ACLs must reach all brokers.
+            sites.run_for(seconds_in_ms(1));
+            await_completion(sites);
+            sites.kept_times().pop().unwrap().warns_of_hidden_groups
+        };
+        sites.restrict_list_of_groups(HOME);
+        assert!(warns(&mut sites));
+        sites.heal();
+        assert!(!warns(&mut sites));
+    });
+    run_seeds(1, |seed| simulation.expect_success(seed));
+}

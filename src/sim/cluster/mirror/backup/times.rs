@@ -28,6 +28,7 @@ pub struct Time {
     /// The topics in their first copy that may hold output from before the positions.
     pub old_first_copies: Vec<String>,
     pub lacking_topics: Vec<String>,
+    pub warns_of_hidden_groups: bool,
 }
 
 pub struct StoredTopic {
@@ -171,6 +172,7 @@ impl Time {
             keys: reader.keys,
             old_first_copies: old.map(|(name, _)| name.clone()).collect(),
             lacking_topics: lacking.flat_map(|it| it.keys().cloned()).collect(),
+            warns_of_hidden_groups: !catalog["lacks"]["hidden_groups"].is_null(),
             topics,
         }
     }
