@@ -146,6 +146,17 @@ impl CommittedRecords {
         );
     }
 
+    /// True if the batch at `offset` has lost its first record to a later one with this key. A broker can
+    /// append, roll and compact in one turn, and that record is then never seen.
+    pub fn was_compacted_at_once(&self, offset: i64, key: &[u8]) -> bool {
+        let batches = self.batches.range(offset..).map(|(_, it)| &it.batch);
+        let mut records = batches.flat_map(|it| records_of(&it.bytes).unwrap().map(Result::unwrap));
+        self.batches.contains_key(&offset)
+            && records
+                .find(|it| it.offset == offset || it.key.as_deref() == Some(key))
+                .is_some_and(|it| it.offset > offset)
+    }
+
     /// `value` is that of the batch's first record.
     pub fn check_acknowledgement(&self, offset: i64, value: Option<&[u8]>) {
         let first_value = |committed: &CommittedBatch| {

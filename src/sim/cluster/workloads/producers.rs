@@ -140,9 +140,11 @@ impl Client {
         let may_reuse_epoch = transactional_id.is_some() && invariants.has_lost(TRANSACTION_STATE_TOPIC);
         // The invariants know only the newest topic of a name, and the broker may still have a former one.
         if !may_reuse_epoch && *partition.topic != *RECREATED.name {
-            let (_, first_value) = records[0];
+            let (first_key, first_value) = records[0];
             let committed = &invariants.partition(partition).committed;
-            committed.check_acknowledgement(offset, bytes_of(first_value).as_deref());
+            if !first_key.is_some_and(|key| committed.was_compacted_at_once(offset, &[key])) {
+                committed.check_acknowledgement(offset, bytes_of(first_value).as_deref());
+            }
         }
         sequence.next += records.len() as i32;
         Ok(offset)
