@@ -219,12 +219,18 @@ impl Copier<'_> {
         caught_up: &CaughtUp,
     ) -> MirrorResult<(Barrier, BTreeSet<String>)> {
         let source = self.confirmed_metadata().await?;
-        let mut barrier = self.read_ends(&source, caught_up).await?;
-        let vanished = self
+        let shown = self
             .chosen(&source)
-            .filter(|(name, _)| !barrier.has_topic(name))
-            .map(|(name, it)| (name, id_of(it)));
+            .map(|(name, it)| (name.to_owned(), id_of(it)));
+        self.shown_topics.borrow_mut().extend(shown);
+        let mut barrier = self.read_ends(&source, caught_up).await?;
+        let mut vanished = self.shown_topics.borrow().clone();
+        vanished.retain(|name, _| !barrier.has_topic(name) && self.is_chosen(name));
+        let vanished = vanished.iter().map(|(name, id)| (name.as_str(), id.clone()));
         Box::pin(self.note_hidden_topics(vanished.collect())).await?;
+        self.shown_topics
+            .borrow_mut()
+            .retain(|name, _| barrier.has_topic(name));
         for name in self.outgrown_copies(&source).await? {
             barrier
                 .ends

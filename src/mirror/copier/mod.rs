@@ -60,6 +60,9 @@ struct Copier<'a> {
     left_out: RefCell<BTreeMap<String, String>>,
     /// The source's topics that are copies of the destination's own.
     foreign_topics: RefCell<BTreeSet<String>>,
+    /// The chosen topics that the source has shown for a barrier, with their ids. One that vanishes stays
+    /// here until it is known to be deleted or hidden.
+    shown_topics: RefCell<BTreeMap<String, Option<String>>>,
 }
 
 impl Mirror {
@@ -91,6 +94,7 @@ impl Mirror {
                 findings: RefCell::default(),
                 left_out: RefCell::new(self.reported_left_out()),
                 foreign_topics: RefCell::default(),
+                shown_topics: RefCell::default(),
             };
             Err(copier.run().await)
         })

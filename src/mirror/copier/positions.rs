@@ -260,10 +260,6 @@ impl Copier<'_> {
             Err(_) if !self.is_overdue(pending) => return Ok(false),
             read => read?,
         };
-        let names = pending.listed.iter().map(String::as_str);
-        let vanished = names
-            .filter(|name| pending.barrier.has_topic(name) && !later.has_topic(name) && self.is_chosen(name));
-        Box::pin(self.note_hidden_topics(vanished.map(|name| (name, None)).collect())).await?;
         // Otherwise the publication would take a newer, hidden topic for deleted.
         pending.listed.extend(listed);
         pending.barrier.forget_vanished(&later);

@@ -366,6 +366,30 @@ fn old_topic_that_appears_while_positions_wait_stays_uncovered() {
     run_seeds(2, |seed| simulation.expect_success(seed));
 }
 
+#[test]
+fn hidden_topic_is_not_forgotten_if_only_a_failed_barrier_has_seen_it() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, _) = begin(0, vec![Fault::Denial]);
+        // Neither can the new topic's end be read, nor can its copy begin.
+        sites.lose_answers(&[ApiKey::ListOffsets, ApiKey::DescribeConfigs]);
+        let topic = sites.create_passing();
+        sites.run_for(seconds_in_ms(40));
+        sites.hide(FORTH, topic.name);
+        // The requests that are under way must fail before one gets the denial.
+        sites.lose_answers(&[ApiKey::Metadata, ApiKey::ListOffsets, ApiKey::DescribeConfigs]);
+        sites.run_for(seconds_in_ms(40));
+        sites.network.set_response_filter(None);
+        sites.run_until("the topic is known by name", |sites| {
+            sites
+                .state()
+                .outputs
+                .values()
+                .any(|it| it.expected.contains(topic.name))
+        });
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
 /// The copier gets such answers if a permission returns between two of its requests.
 #[test]
 fn unlisted_topic_that_is_shown_by_name_is_not_taken_for_deleted() {
