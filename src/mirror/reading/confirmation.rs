@@ -102,6 +102,19 @@ mod confirmation_test {
             brokers: Vec::new(),
             topics: [("orders".to_owned(), Ok(topic(7, 2, 1)))].into(),
         };
+        let has_missed_election = |seen| {
+            let witness = witnesses::Witness {
+                address: kavka_client::Address::new("host", 9092),
+                view: Metadata {
+                    brokers: Vec::new(),
+                    topics: [("orders".to_owned(), Ok(seen))].into(),
+                },
+            };
+            witness.is_ahead_of(&metadata)
+        };
+        assert!(has_missed_election(topic(7, 2, 2)));
+        assert!(!has_missed_election(topic(7, 2, 0)), "it lags");
+        assert!(!has_missed_election(topic(8, 2, 2)), "another topic");
         assert!(covers(&metadata, "orders", &topic(7, 2, 1)));
         assert!(covers(&metadata, "orders", &topic(7, 1, 1)));
         assert!(!covers(&metadata, "orders", &topic(7, 3, 1)), "more partitions");

@@ -25,6 +25,8 @@ use kavka_protocol::ErrorCode;
 
 /// Asking all would cost a large cluster its whole metadata for each broker, every few seconds.
 const WITNESSES: usize = 3;
+/// After so many moves, a process begins its jobs although the brokers still disagree.
+const FIRST_BROKER_ATTEMPTS: usize = 3;
 /// An address that stays silent so long is passed over, because its broker may be gone for good.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
@@ -43,7 +45,7 @@ impl Witness {
     }
 
     /// True if this broker shows an election or a fencing that `other` has missed.
-    fn is_ahead_of(&self, other: &Metadata) -> bool {
+    pub fn is_ahead_of(&self, other: &Metadata) -> bool {
         self.view.known_topics().any(|(name, ours)| {
             other.topic(name).is_ok_and(|theirs| {
                 let mut pairs = ours.partitions.iter().zip(&theirs.partitions);
@@ -136,7 +138,7 @@ pub(crate) async fn choose_first_broker(cluster: &Cluster) {
         }
     };
     // After a disagreement the client is at another broker, which may list more.
-    for _ in 0..WITNESSES {
+    for _ in 0..FIRST_BROKER_ATTEMPTS {
         if !attempt()
             .await
             .is_err_and(|it| it.code() == ErrorCode::LeaderNotAvailable)
@@ -206,6 +208,7 @@ pub(super) async fn ask(
     }))
     .await;
     let failure = answers.iter().find_map(|it| it.as_ref().err()).cloned();
+    // If the listed addresses cannot be reached, a command still needs its bootstrap server for its report.
     if failure.is_none() {
         cluster.keep_to_listed_nodes();
     }
@@ -213,7 +216,9 @@ pub(super) async fn ask(
     // The failure waits until the client has moved, because a cut-off broker lists a dead one for ever.
     let metadata = best_metadata(cluster, &witnesses).await?;
     failure.map_or(Ok(()), Err)?;
-    // Without topic ids, a recreated topic can make two brokers seem ahead of each other.
+    // Say that broker 3 is fenced, and shows epoch 4 of a partition where another witness shows 5. It is
+    // ignored, unless it seems ahead on another partition. Without topic ids, a recreated topic can cause
+    // that, and it is then unknown who is behind.
     let is_ignored = |it: &&Witness| {
         !it.is_listed_in(&metadata) && it.is_behind_any(&witnesses) && !it.is_ahead_of(&metadata)
     };

@@ -18,6 +18,7 @@ use kavka_protocol::ErrorCode;
 
 /// A reading waits so long for partitions that are just being admitted.
 const START_SECONDS: u32 = 5;
+/// The backup asks so often whether a topic that it knows by name is hidden.
 const HIDDEN_TOPICS_SECONDS: u32 = 30;
 /// During a long wait, the groups and the log ends are read again so often.
 pub(super) const LOOK_AGAIN_SECONDS: u32 = 10;
