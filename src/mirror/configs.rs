@@ -180,6 +180,11 @@ impl Destination {
 }
 
 impl Retention {
+    /// If it is unknown which of two retentions applies, a gap is judged by the shorter life of tombstones.
+    pub fn allow_for(&mut self, other: &Self) {
+        self.tombstones_ms = self.tombstones_ms.into_iter().chain(other.tombstones_ms).min();
+    }
+
     pub fn of(values: &Values) -> Self {
         let has_policy = |policy| {
             values

@@ -72,7 +72,7 @@ enum Epochs {
     Differ,
 }
 
-type Verdicts = BTreeMap<TopicPartition, MirrorResult>;
+pub(crate) type Verdicts = BTreeMap<TopicPartition, MirrorResult>;
 type Batch = (BatchHeader, Bytes);
 
 pub(crate) fn end_of(answer: &CopyAnswer) -> CopyEnd {

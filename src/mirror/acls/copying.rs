@@ -13,6 +13,7 @@ use crate::check::some_of;
 use crate::completeness::Judgement;
 use crate::destination::{FAIL_OVER_SECONDS, may_pass};
 use crate::positions::TopicIds;
+use crate::reading::trust::Trust;
 use crate::settings::AclChoice;
 use crate::{Mirror, MirrorError, MirrorResult};
 use kavka_cluster_client::mirror_state::{AclEntry, Change, State, of_topic};
@@ -66,6 +67,7 @@ impl Mirror {
     pub(crate) async fn follow_acls(
         &self,
         memory: &mut AclMemory,
+        trust: &Trust<'_>,
         gate: &AclGate,
         needs_routes: &Cell<bool>,
         note: &dyn Fn(Judgement),
@@ -80,7 +82,7 @@ impl Mirror {
         // The topics are taken first, so that the ACLs are newer than each of them.
         let mut topics = self.copied_topics(&self.state());
         memory.topics_version = self.state().topics_version;
-        let looked = Box::pin(self.look_at_acls(memory)).await;
+        let looked = Box::pin(self.look_at_acls(memory, trust)).await;
         let pause = *looked.as_ref().unwrap_or(&LOOK_SECONDS);
         memory.next_look = Some(Instant::now() + self.seconds(pause));
         memory.failing_since = looked
@@ -98,6 +100,7 @@ impl Mirror {
                 }
                 pass.omission.clone().or(pass.lockout.clone())
             }
+            Err(AclError::Unconfirmed(error)) => return Err(self.with_waiting_topics(error, gate)),
             Err(error) => {
                 let has_lost_authorizer = matches!(error, AclError::NoAuthorizer) && self.has_made_acls();
                 let error = MirrorError::from(error);
@@ -140,15 +143,18 @@ impl Mirror {
     }
 
     /// Returns the seconds until the next look.
-    async fn look_at_acls(&self, memory: &mut AclMemory) -> Result<u32, AclError> {
+    async fn look_at_acls(&self, memory: &mut AclMemory, trust: &Trust<'_>) -> Result<u32, AclError> {
+        let term = trust.term();
         let Some(source) = self.source_acls().await? else {
             (memory.last_pass, memory.next_pass) = (Pass::default(), None);
             return Ok(IDLE_SECONDS);
         };
+        trust.check(term).map_err(AclError::Unconfirmed)?;
         let pause = ((source.len() / ACLS_READ_A_SECOND) as u32).clamp(LOOK_SECONDS, IDLE_SECONDS);
         let seen = (source, memory.topics_version, self.state().positions.len());
         if seen != memory.seen || memory.next_pass <= Some(Instant::now()) {
             memory.next_pass = None;
+            trust.check_cluster_id().await.map_err(AclError::Unconfirmed)?;
             memory.last_pass = Box::pin(self.copy_acls(&seen.0, None)).await?;
             let rest = match (&memory.last_pass.omission, &memory.last_pass.lockout) {
                 (None, None) => IDLE_SECONDS,

@@ -54,6 +54,9 @@ enum AclError {
          yourself, or set acls=none."
     )]
     SuddenlyNone(String),
+    /// The ACLs may have come from a broker that is cut off, or from another cluster.
+    #[error(transparent)]
+    Unconfirmed(MirrorError),
     #[error(transparent)]
     Other(#[from] MirrorError),
 }

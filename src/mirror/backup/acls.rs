@@ -15,6 +15,7 @@ use crate::check::some_of;
 use crate::clusters::cluster_id;
 use crate::completeness::{Judgement, Kind, OnLoss, Part};
 use crate::error::{At, refuse};
+use crate::reading::trust::Trust;
 use crate::restore::{Restoration, Target};
 use crate::{MirrorResult, Selection};
 use kavka_cluster_client::Cluster;
@@ -91,9 +92,11 @@ impl Acl {
 /// Returns the encoded document. A user need not be allowed to read ACLs, unless they `were_read` before.
 pub(crate) async fn read_acls(
     cluster: &Cluster,
+    trust: &Trust<'_>,
     selection: &Selection,
     were_read: bool,
 ) -> MirrorResult<Option<String>> {
+    let term = trust.term();
     let described = cluster.describe_acls(ALL_ACLS).await;
     let has_all_topics = selection.begins_with_all();
     let none = |why: &str| Acls {
@@ -106,11 +109,15 @@ pub(crate) async fn read_acls(
             none("The cluster had no authorizer.")
         }
         Err(ErrorCode::ClusterAuthorizationFailed) if !were_read => return Ok(None),
-        _ => Acls {
-            unavailable: None,
-            has_all_topics,
-            acls: described.at_source()?.iter().map(Acl::new).collect(),
-        },
+        _ => {
+            let acls = described.at_source()?.iter().map(Acl::new).collect();
+            trust.check(term)?;
+            Acls {
+                unavailable: None,
+                has_all_topics,
+                acls,
+            }
+        }
     })?;
     if document.len() > DOCUMENT_BYTES_MAX {
         refuse!("The ACLs have over {} MiB.", DOCUMENT_BYTES_MAX >> 20);

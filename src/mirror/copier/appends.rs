@@ -8,6 +8,7 @@ use super::routes::{state_key, topic_in};
 use crate::batches::Copies;
 use crate::error::{At, stop};
 use crate::following::{Attempt, Copied, Failures, Member, News, Opened, Route, Sink};
+use crate::reading::trust::Trust;
 use crate::reading::{Place, accepted_gap, answer_for};
 use crate::{MirrorError, MirrorResult, history};
 use kavka_cluster_client::mirror_state::{Change, EpochStart, Phase, State, TopicEntry};
@@ -62,6 +63,10 @@ impl<'a> Sink for Copier<'a> {
     type Target = Place;
     type Log = Log;
     type Load = Load<'a>;
+
+    fn trust(&self) -> &Trust<'_> {
+        &self.trust
+    }
 
     async fn open(&self, attempts: &[Attempt<Place>]) -> MirrorResult<Vec<MirrorResult<Opened<'_, Self>>>> {
         let tickets = attempts

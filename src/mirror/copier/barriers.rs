@@ -9,7 +9,7 @@ use super::topics::copied_ends;
 use crate::MirrorResult;
 use crate::error::{At, refuse};
 use crate::positions::{Age, Barrier, Holdup, LogEnd, Outputs, Reached, TopicIds, ages_at};
-use crate::reading::confirmation::{confirmed_metadata, newest_epoch};
+use crate::reading::confirmation::newest_epoch;
 use crate::reading::vanished::Vanished;
 use crate::reading::{answer_for, id_of, is_deleted, is_still_shown, may_be, partitions_of, some_offsets};
 use kavka_cluster_client::mirror_state::{Phase, State, TopicEntry};
@@ -218,7 +218,7 @@ impl Copier<'_> {
         &self,
         caught_up: &CaughtUp,
     ) -> MirrorResult<(Barrier, BTreeSet<String>)> {
-        let source = self.confirmed_metadata().await?;
+        let source = self.trust.confirm().await?;
         let shown = self
             .chosen(&source)
             .map(|(name, it)| (name.to_owned(), id_of(it)));
@@ -242,15 +242,6 @@ impl Copier<'_> {
         let mut listed = BTreeSet::from_iter(left_out.into_keys());
         listed.extend(source.known_topics().map(|(name, _)| name.to_owned()));
         Ok((barrier, listed))
-    }
-
-    async fn confirmed_metadata(&self) -> MirrorResult<Metadata> {
-        Box::pin(confirmed_metadata(
-            &self.mirror.source,
-            &self.mirror.settings.selection,
-        ))
-        .await
-        .at_source()
     }
 
     /// The promoted partitions of which the source may have more than the copy, as during a drill.
@@ -300,7 +291,7 @@ impl Copier<'_> {
         let mut after = mirror.source.metadata(None).await.at_source()?;
         // A topic that has vanished leaves the barrier, so the word of one broker is not enough.
         if !chosen.iter().all(|(name, it)| is_still_shown(&after, name, it)) {
-            after = self.confirmed_metadata().await?;
+            after = self.trust.confirm().await?;
         }
         let mut lost = mirror.state().topics.clone();
         lost.retain(|name, entry| {

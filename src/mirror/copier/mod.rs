@@ -37,7 +37,8 @@ use crate::following::Following;
 use crate::jobs::Jobs;
 use crate::positions::{COPYING_POSITIONS, TopicIds};
 use crate::reading::Place;
-use crate::reading::witnesses::{choose_first_broker, look_for_new_brokers};
+use crate::reading::trust::Trust;
+use crate::reading::witnesses::look_for_new_brokers;
 use crate::schemas::COPYING_SCHEMAS;
 use crate::{Mirror, MirrorError, MirrorResult};
 use kavka_cluster_client::mirror_state::{
@@ -47,6 +48,7 @@ pub(crate) use routes::places;
 
 struct Copier<'a> {
     mirror: &'a Mirror,
+    trust: Trust<'a>,
     /// A topic is copied only once its configs have been read by this process.
     retentions: RefCell<BTreeMap<String, Retention>>,
     following: Following<Place>,
@@ -69,8 +71,14 @@ impl Mirror {
     /// Copies until another process takes over. Once it has begun, it outlasts any outage of the clusters.
     pub fn run(&self) -> LocalBoxFuture<'_, MirrorResult<Infallible>> {
         Box::pin(async move {
-            self.take_over().await?;
-            Box::pin(choose_first_broker(&self.brief(&self.source))).await;
+            let source_id = self.take_over().await?;
+            let trust = Trust::new(
+                self.source.clone(),
+                source_id,
+                &self.settings.selection,
+                self.settings.second,
+            );
+            trust.try_first_term().await;
             self.warn_of_own_retention();
             let (positions_ms, expected_copies) = self
                 .state()
@@ -79,6 +87,7 @@ impl Mirror {
                 .map_or((None, 0), |it| (it.checkpoint_ms, it.expected_copies));
             let copier = Copier {
                 mirror: self,
+                trust,
                 retentions: RefCell::default(),
                 acl_gate: AclGate::default(),
                 needs_routes: Cell::new(true),
@@ -138,7 +147,8 @@ impl Mirror {
         }
     }
 
-    async fn take_over(&self) -> MirrorResult {
+    /// Returns the source's cluster id.
+    async fn take_over(&self) -> MirrorResult<String> {
         let source_cluster_id = self.await_source().await?;
         self.store
             .create_if_absent(self.settings.replication_factor)
@@ -161,7 +171,7 @@ impl Mirror {
         self.store.update(&claim).await?;
         self.store.demand_owner(name, entry.owner);
         self.say(format!("The mirror {name} has started."));
-        Ok(())
+        Ok(entry.source_cluster_id)
     }
 
     /// The topics that this mirror copies now.
@@ -214,7 +224,7 @@ impl Copier<'_> {
             jobs.repeat(COPYING_ACLS, 0, async move || {
                 let note = |findings| self.note_findings(Part::Acls, findings);
                 mirror
-                    .follow_acls(&mut acls, &self.acl_gate, &self.needs_routes, &note)
+                    .follow_acls(&mut acls, &self.trust, &self.acl_gate, &self.needs_routes, &note)
                     .await
             }),
             jobs.repeat(COPYING_SCHEMAS, 5, async move || {
@@ -235,6 +245,7 @@ impl Copier<'_> {
                 reached
             }),
             Box::pin(self.keep_routing()),
+            Box::pin(async { match self.trust.keep_renewing().await {} }),
             Box::pin(async { match self.following.run(self).await {} }),
         ];
         select_all(jobs).await.0

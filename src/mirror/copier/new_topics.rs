@@ -29,6 +29,7 @@ impl Copier<'_> {
         left_out: &mut LeftOut,
     ) -> MirrorResult {
         let mirror = self.mirror;
+        self.trust.check_cluster_id().await?;
         let names = &self.note_older_records(names, source).await?;
         let (mut wanted, mut claims) = (Vec::new(), Vec::new());
         for (name, configs) in mirror.source_configs(names, upstream).await? {

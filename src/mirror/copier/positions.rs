@@ -187,7 +187,7 @@ impl Copier<'_> {
 
     async fn renew_pending(&self, memory: &mut PositionMemory, starts: Starts) -> MirrorResult {
         let (mirror, at_ms) = (self.mirror, self.mirror.clock.now_ms());
-        let topics = mirror.copied_topics(&mirror.state());
+        let (topics, term) = (mirror.copied_topics(&mirror.state()), self.trust.term());
         let read = self.read_positions(&topics).await?;
         let needs_renewal = memory.last_renewal.elapsed() > mirror.seconds(RENEWAL_SECONDS);
         if needs_renewal || topics != memory.topics {
@@ -219,6 +219,7 @@ impl Copier<'_> {
                 true => Default::default(),
                 false => self.read_barrier(&memory.caught_up).await?,
             };
+            self.trust.check(term)?;
             memory.pending = Some(Pending {
                 at_ms,
                 topics,

@@ -49,7 +49,10 @@ impl Copier<'_> {
     /// the source has beyond a promoted topic.
     pub(super) async fn compare_logs(&self) -> MirrorResult {
         // While no group commits, nothing else notices that the copier follows a broker which is cut off.
-        let confirmed = self.mirror.confirm_leaders().await;
+        let confirmed = match self.trust.confirm().await {
+            Ok(_) => Ok(()),
+            Err(_) => self.mirror.confirm_leaders().await,
+        };
         let (mirror, copied) = (self.mirror, self.mirror.copied_topics(&self.mirror.state()));
         let mut topics = copied.clone();
         for (name, entry) in mirror.state().topics_of(&mirror.settings.name) {

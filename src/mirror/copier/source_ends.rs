@@ -15,6 +15,10 @@ impl Copier<'_> {
     /// `not_due` has the time of each partition's next note, by its name in the state.
     pub(super) async fn note_source_ends(&self, not_due: &mut BTreeMap<String, i64>) -> MirrorResult {
         let (mirror, at_ms) = (self.mirror, self.mirror.clock.now_ms());
+        // The end of a deposed leader stands still, while the new leader's tombstones expire.
+        if !self.trust.is_beyond_doubt(self.trust.term()) {
+            return Ok(());
+        }
         not_due.retain(|_, next_ms| *next_ms > at_ms);
         let mut due = Vec::from_iter(self.following.followers().iter().filter_map(|(name, follower)| {
             let retention_ms = follower.matched_epoch().and(self.tombstones_ms(&name.topic))?;

@@ -53,7 +53,7 @@ impl Copier<'_> {
     }
 
     async fn look_at_topics(&self, memory: &mut TopicMemory) -> MirrorResult {
-        let mirror = self.mirror;
+        let (mirror, term) = (self.mirror, self.trust.term());
         // The state is taken first, so that the metadata is newer than what it is compared with.
         let known = Vec::from_iter(
             mirror
@@ -106,7 +106,11 @@ impl Copier<'_> {
             result = result.and(Box::pin(self.begin(names, [&source, &copy], upstream, &mut left_out)).await);
         }
         for names in returning.chunks(TOPICS_AT_ONCE) {
-            result = result.and(Box::pin(mirror.take_back(names, &source, &copy, upstream)).await);
+            // A deposed leader would seem to have lost records.
+            result = result.and(match self.trust.check(term) {
+                Ok(()) => Box::pin(mirror.take_back(names, &source, &copy, upstream)).await,
+                unconfirmed => unconfirmed,
+            });
         }
         result = result.and(self.note_left_out_records(&left_out, &source).await);
         self.count_copies(&known, &copy, &new);
@@ -304,10 +308,12 @@ impl Copier<'_> {
     /// source may delete a topic between the creation of its copy and the start of copying.
     async fn give_up(&self, lost: &[(&str, &TopicEntry)], source: &Metadata) -> MirrorResult {
         let names = Vec::from_iter(lost.iter().map(|(name, _)| *name));
+        let term = self.trust.term();
         let answers = match timeout(self.mirror.seconds(WITNESS_SECONDS), self.ask_about(&names)).await {
             Ok(Err(error)) if error.is_disagreement() => return Err(error),
             Ok(Ok(answers)) => answers,
-            _ => Vanished::default(),
+            // Outside a term, the client's broker may never have heard of these topics.
+            _ => self.trust.check(term).map(|()| Vanished::default())?,
         };
         let (mut claims, mut stops) = (Vec::new(), Vec::new());
         for &(name, entry) in lost {
@@ -349,7 +355,7 @@ impl Copier<'_> {
         names.retain(|name| {
             is_original(source, name) && (is_full || !self.retentions.borrow().contains_key(*name))
         });
-        let mut refusals = Judgement::default();
+        let (mut refusals, term) = (Judgement::default(), self.trust.term());
         for names in names.chunks(TOPICS_AT_ONCE) {
             let (described, mut wanted) = (mirror.source_configs(names, upstream).await?, BTreeMap::new());
             // The retention of a topic that was made anew must not delete the records of the old one.
@@ -367,19 +373,24 @@ impl Copier<'_> {
                     .topic(name)
                     .is_ok_and(|it| !it.id.is_nil() || self.is_matched(name, it))
             });
-            result = result.and(
-                mirror
-                    .apply_configs(wanted, &Phase::Copying)
-                    .await
-                    .map(|it| refusals.merge(it)),
-            );
-            for (name, retention) in retentions {
-                if self.retentions.borrow_mut().insert(name, retention).is_none() {
-                    self.needs_routes.set(true);
-                }
+            let trusted = self.trust.check(term);
+            if trusted.is_ok() {
+                let applied = mirror.apply_configs(wanted, &Phase::Copying).await;
+                result = result.and(applied.map(|it| refusals.merge(it)));
             }
+            // A topic needs a retention before its records are copied, even one that may be old.
+            let mut known = self.retentions.borrow_mut();
+            for (name, mut retention) in retentions {
+                match known.get(&name) {
+                    Some(former) if trusted.is_err() => retention.allow_for(former),
+                    Some(_) => {}
+                    None => self.needs_routes.set(true),
+                }
+                known.insert(name, retention);
+            }
+            result = result.and(trusted);
         }
-        if is_full {
+        if is_full && self.trust.check(term).is_ok() {
             self.note_findings(Part::Configs, refusals);
         }
         result

@@ -8,10 +8,10 @@ use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
 use super::{Attempt, Copied, Failures, Member, Opened, Sink, Track};
-use crate::error::At;
-use crate::matching::match_tails_within;
+use crate::error::{At, refuse};
+use crate::matching::{Tail, Verdicts, match_tails_within};
 use crate::reading::session::fetch_alone;
-use crate::reading::{answer_for, some_offsets};
+use crate::reading::{Place, answer_for, some_offsets};
 use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
 use kavka_protocol::special_timestamps::EARLIEST;
 
@@ -129,7 +129,8 @@ impl<S: Sink> Track<'_, S> {
         // All tracks match at the same time after a start, so they share the memory for it.
         let fetches_at_once = SIDE_BY_SIDE.div_ceil(self.following.pace.session_count.get());
         let patience = self.following.second * MATCHING_SECONDS;
-        let verdicts = match_tails_within(source, &tails, patience, fetches_at_once).await;
+        let mut verdicts = match_tails_within(source, &tails, patience, fetches_at_once).await;
+        Box::pin(self.confirm_losses(&tails, &mut verdicts)).await;
         let confirm = async |((member, offset), copied): &Matched<S>| {
             // This fails if the topic was recreated, because a fetch names it by its id.
             let fetch = async || {
@@ -159,5 +160,32 @@ impl<S: Sink> Track<'_, S> {
         }
         matched.retain(|((member, _), _)| self.following.is_current(&member.attempt));
         Ok(matched)
+    }
+
+    /// A deposed leader lacks what was copied from its successor, and that is no loss. So unless a leader's
+    /// epoch is at least that of the copy's last batch, it stops the copy only if a trusted broker names it.
+    async fn confirm_losses(&self, tails: &[Tail<'_>], verdicts: &mut Verdicts) {
+        let doubtful = Vec::from_iter(tails.iter().filter(|it| {
+            matches!(verdicts[&it.source.name], Err(MirrorError::Stop(_)))
+                && it.source_epoch.is_none_or(|epoch| epoch > it.source.epoch)
+        }));
+        if doubtful.is_empty() {
+            return;
+        }
+        let trust = self.sink.trust();
+        let term = trust.term();
+        let metadata = self.following.source.metadata(None).await.at_source();
+        let check = |place: &Place| {
+            trust.check(term)?;
+            if Place::of(metadata.as_ref().map_err(Clone::clone)?, &place.name).at_source()? != *place {
+                refuse!("{} has another leader at the source.", place.name);
+            }
+            Ok(())
+        };
+        for Tail { source, .. } in doubtful {
+            if let Err(error) = check(source) {
+                verdicts.insert(source.name.clone(), Err(error));
+            }
+        }
     }
 }

@@ -35,6 +35,7 @@ pub(crate) use follower::{Attempt, Copied, Follower, Goal, Route, TrackId};
 
 use crate::matching::Tail;
 use crate::reading::pace::Pace;
+use crate::reading::trust::Trust;
 use crate::{MirrorError, MirrorResult};
 use kavka_cluster_client::Cluster;
 use kavka_concepts::TopicPartition;
@@ -48,6 +49,8 @@ pub(crate) trait Sink: Sized {
     type Log;
     /// What was taken for one partition, and is still to be written.
     type Load;
+
+    fn trust(&self) -> &Trust<'_>;
 
     /// Finds the end of each copy, to which no earlier attempt may add afterwards.
     async fn open(

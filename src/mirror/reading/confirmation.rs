@@ -5,7 +5,7 @@
 
 use futures_util::future::try_join_all;
 
-use super::witnesses::{self, disagreement};
+use super::witnesses::{self, disagreement, list_of};
 use super::{id_of, is_deleted, is_still_shown};
 use crate::settings::Selection;
 use kavka_cluster_client::mirror_state::STATE_TOPIC;
@@ -13,12 +13,18 @@ use kavka_cluster_client::{Cluster, ClusterResult, Metadata, Partition, Topic};
 use kavka_concepts::TopicPartition;
 use kavka_protocol::internal_topics::GROUP_METADATA_TOPIC;
 
+/// It needs an answer from each listed broker, because a silent one may be the only one that is not cut off.
 /// A disagreement on the chosen topics, the coordinators or the state is the error `LeaderNotAvailable`.
 pub(crate) async fn confirmed_metadata(cluster: &Cluster, selection: &Selection) -> ClusterResult<Metadata> {
     let listed = cluster.nodes().await?;
     let mut addresses = witnesses::choose_some(&listed);
-    addresses.extend(Box::pin(witnesses::with_other_lists(cluster, &listed, &addresses)).await?);
+    addresses.extend(Box::pin(witnesses::find_further(cluster, &listed, &addresses)).await?);
     let (metadata, witnesses) = Box::pin(witnesses::ask(cluster, addresses)).await?;
+    if let Some((_, address)) = list_of(&metadata.brokers).difference(&list_of(&listed)).next() {
+        return Err(disagreement(format!(
+            "The broker at {address} has appeared while the others were compared."
+        )));
+    }
     let is_compared =
         |name: &str| [GROUP_METADATA_TOPIC, STATE_TOPIC].contains(&name) || selection.has_topic(name);
     let checks = witnesses.iter().map(async |witness| {
@@ -35,7 +41,7 @@ pub(crate) async fn confirmed_metadata(cluster: &Cluster, selection: &Selection)
             return Ok(());
         };
         if witness.is_listed_in(&metadata) && !witness.is_behind_any(&witnesses) {
-            cluster.prefer(address.clone());
+            witnesses::turn_to(cluster, address).await?;
         }
         Err(disagreement(format!(
             "The broker at {address} and another disagree on the partitions or leaders of {name}. One of them \

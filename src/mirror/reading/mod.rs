@@ -7,6 +7,7 @@
 //! confirmation   checks the metadata of one broker against that of others
 //! vanished       tells a deleted topic from a hidden one
 //! witnesses      chooses the brokers that those two ask
+//! trust          tells a running process whether it may believe one broker
 //! ```
 //!
 //! A *witness* is a broker whose metadata is compared with that of the broker which the client asks.
@@ -15,6 +16,7 @@ pub(crate) mod confirmation;
 pub(crate) mod pace;
 pub(crate) mod records;
 pub(crate) mod session;
+pub(crate) mod trust;
 pub(crate) mod vanished;
 pub(crate) mod witnesses;
 #[cfg(test)]

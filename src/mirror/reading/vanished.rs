@@ -40,14 +40,14 @@ impl Vanished {
         .await
     }
 
-    /// The brokers at `addresses` may all be cut off, so this also asks those that list other brokers.
+    /// The brokers at `addresses` may all be cut off, so this also asks those that may know more.
     async fn ask_at(
         cluster: &Cluster,
         listed: &[Node],
         mut addresses: Vec<Address>,
         names: &[&str],
     ) -> ClusterResult<Self> {
-        let others = witnesses::with_other_lists(cluster, listed, &addresses).await?;
+        let others = witnesses::find_further(cluster, listed, &addresses).await?;
         if !others.is_empty() {
             let (_, witnesses) =
                 witnesses::ask(cluster, [&witnesses::choose_some(listed)[..], &others].concat()).await?;

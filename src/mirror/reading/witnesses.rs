@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join};
 use tokio::time::timeout;
 
 use crate::MirrorResult;
@@ -25,9 +25,7 @@ use kavka_protocol::ErrorCode;
 
 /// Asking all would cost a large cluster its whole metadata for each broker, every few seconds.
 const WITNESSES: usize = 3;
-/// After so many moves, a process begins its jobs although the brokers still disagree.
-const FIRST_BROKER_ATTEMPTS: usize = 3;
-/// An address that stays silent so long is passed over, because its broker may be gone for good.
+/// An unlisted address that stays silent so long is passed over, because its broker may be gone for good.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 pub(super) struct Witness {
@@ -75,7 +73,9 @@ pub(super) fn disagreement(text: String) -> ClusterError {
 }
 
 /// The address counts too, because an operator may give the id of a cut-off broker to a new one.
-fn list_of(brokers: &[Node]) -> BTreeSet<(i32, Address)> {
+pub(super) type BrokerList = BTreeSet<(i32, Address)>;
+
+pub(super) fn list_of(brokers: &[Node]) -> BrokerList {
     brokers.iter().map(|it| (it.id, it.address.clone())).collect()
 }
 
@@ -114,38 +114,11 @@ pub(crate) async fn confirmed_cluster_id(cluster: &Cluster) -> MirrorResult<Stri
     )
     .await;
     for (Node { address, .. }, answer) in listed.iter().zip(answers) {
-        if let Some(other) = answer.filter(|it| *it != id && !it.is_empty()) {
-            refuse!(
-                "The source {id} advertises {address}, but the cluster {other} answers there. Correct its advertised.listeners."
-            );
+        if let Some(text) = answer.and_then(|other| stranger_at(address, &id, &other)) {
+            refuse!("{text}");
         }
     }
     Ok(id)
-}
-
-/// A process calls this before its jobs read configs, ACLs or positions, which nothing compares between
-/// brokers. Unlike a confirmation, it needs no answer from any witness, and it leaves errors to the jobs.
-pub(crate) async fn choose_first_broker(cluster: &Cluster) {
-    let attempt = async || {
-        cluster.nodes().await?;
-        cluster.keep_to_listed_nodes();
-        // That may have moved the client to a broker with another list.
-        let listed = cluster.nodes().await?;
-        let others = with_other_lists(cluster, &listed, &[]).await?;
-        match others.is_empty() {
-            true => Ok(()),
-            false => ask(cluster, others).await.map(drop),
-        }
-    };
-    // After a disagreement the client is at another broker, which may list more.
-    for _ in 0..FIRST_BROKER_ATTEMPTS {
-        if !attempt()
-            .await
-            .is_err_and(|it| it.code() == ErrorCode::LeaderNotAvailable)
-        {
-            break;
-        }
-    }
 }
 
 /// When no listed broker answers, this asks the bootstrap servers whether the cluster has new brokers or
@@ -163,36 +136,55 @@ pub(crate) async fn look_for_new_brokers(cluster: &Cluster) {
     }
 }
 
-/// Finds one address for each list of brokers that differs from `listed`.
-pub(super) async fn with_other_lists(
+/// Finds the brokers that may know more than those at `asked`: one for each list of brokers that differs from
+/// `listed`, and each listed broker that has not given its list in time.
+pub(super) async fn find_further(
     cluster: &Cluster,
     listed: &[Node],
-    skipped: &[Address],
+    asked: &[Address],
 ) -> ClusterResult<Vec<Address>> {
     let own_list = list_of(listed);
-    let ask = async |address: Address| {
-        let list = list_of(&listed_at(cluster, &address).await?);
-        if list == own_list {
-            return None;
+    let is_listed = |address: &Address| listed.iter().any(|it| it.address == *address);
+    // The client may have heard of another list since `listed` was read.
+    let mut addresses = cluster.known_addresses();
+    addresses.retain(|it| !is_listed(it));
+    addresses.splice(..0, listed.iter().map(|it| it.address.clone()));
+    addresses.retain(|it| !asked.contains(it));
+    let answers = join_all(addresses.iter().map(|it| listed_at(cluster, it))).await;
+    let (mut further, mut by_list) = (Vec::new(), BTreeMap::new());
+    for (address, answer) in addresses.into_iter().zip(answers) {
+        match answer.as_deref().map(list_of) {
+            None => further.extend(Some(address).filter(is_listed)),
+            Some(list) if list == own_list => {}
+            Some(list) => {
+                if is_listed(&address) || leads_to_own_cluster(cluster, &address).await? {
+                    cluster.keep_known(&address);
+                    by_list.entry(list).or_insert(address);
+                }
+            }
         }
-        let id = ask_briefly(cluster, &address, cluster_id).await?;
-        Some((address, list, id))
-    };
-    let addresses = cluster
-        .known_addresses()
-        .into_iter()
-        .filter(|it| !skipped.contains(it));
-    let others = Vec::from_iter(join_all(addresses.map(ask)).await.into_iter().flatten());
-    if others.is_empty() {
-        return Ok(Vec::new());
     }
-    // The address of a former broker may lead to another cluster by now.
-    let (own_cluster, mut by_list) = (cluster_id(cluster).await?, BTreeMap::new());
-    for (address, list, _) in others.into_iter().filter(|(.., id)| *id == own_cluster) {
-        cluster.keep_known(&address);
-        by_list.entry(list).or_insert(address);
-    }
-    Ok(by_list.into_values().collect())
+    further.extend(by_list.into_values());
+    Ok(further)
+}
+
+/// The address of a former broker may lead to another cluster by now.
+async fn leads_to_own_cluster(cluster: &Cluster, address: &Address) -> ClusterResult<bool> {
+    Ok(ask_briefly(cluster, address, cluster_id).await == Some(cluster_id(cluster).await?))
+}
+
+/// Moves the client to a witness. From another cluster, it would never find its way back.
+pub(super) async fn turn_to(cluster: &Cluster, address: &Address) -> ClusterResult<()> {
+    let (id, other) = try_join(cluster_id(cluster), cluster_id(&cluster.only_at(address.clone()))).await?;
+    stranger_at(address, &id, &other).map_or(Ok(()), |text| Err(disagreement(text)))?;
+    cluster.prefer(address.clone());
+    Ok(())
+}
+
+fn stranger_at(address: &Address, id: &str, other: &str) -> Option<String> {
+    (other != id && !other.is_empty()).then(|| format!(
+        "The source {id} advertises {address}, but the cluster {other} answers there. Correct its advertised.listeners."
+    ))
 }
 
 /// Asks the witnesses at `addresses` for their metadata, and then the client's own broker. Returns the answer
@@ -238,7 +230,7 @@ async fn best_metadata(cluster: &Cluster, witnesses: &[Witness]) -> ClusterResul
         Some(&witness.address)
     };
     if let Some(address) = find(&|it| it.is_ahead_of(&metadata)) {
-        cluster.prefer(address.clone());
+        turn_to(cluster, address).await?;
         // It may list brokers that were not asked, so the caller must begin again.
         return Err(disagreement(format!(
             "The broker at {address} has newer metadata than another one."
@@ -249,7 +241,7 @@ async fn best_metadata(cluster: &Cluster, witnesses: &[Witness]) -> ClusterResul
     let listed = list_of(&metadata.brokers);
     match find(&|it| it.is_listed_in(&metadata) && !list_of(&it.view.brokers).is_superset(&listed)) {
         Some(address) => {
-            cluster.prefer(address.clone());
+            turn_to(cluster, address).await?;
             cluster.metadata(None).await
         }
         None => Ok(metadata),

@@ -144,6 +144,27 @@ async fn brokers_that_are_cut_off_together_do_not_confirm_each_other() {
 }
 
 #[tokio::test]
+async fn brokers_that_are_cut_off_together_are_not_believed_while_the_healthy_one_is_silent() {
+    let brokers = Brokers::start().await;
+    brokers.set(&[0, 1, 2, 3, 4], view(&[0, 1, 2, 3, 4, 5], &[0], 0, OLD));
+    fastrand::seed(0);
+    let error = confirmed_topics(&brokers.client(&[0])).await.unwrap_err();
+    assert!(
+        error.to_string().contains(&brokers.addresses[5].to_string()),
+        "{error}"
+    );
+}
+
+#[tokio::test]
+async fn broker_that_only_a_witness_lists_is_asked_too() {
+    let brokers = Brokers::start().await;
+    brokers.set(&[0], view(&[0, 1], &[1], 0, OLD));
+    brokers.set(&[1], view(&[1, 2], &[1], 0, OLD));
+    brokers.set(&[2], view(&[2], &[2], 1, NEW));
+    assert_eq!(confirmed_topics(&brokers.client(&[0])).await.unwrap(), NEW);
+}
+
+#[tokio::test]
 async fn fenced_broker_that_shows_a_deleted_topic_is_ignored_only_if_it_is_provably_behind() {
     for (isr, epoch, is_ignored) in [(&[0][..], 0, true), (&[1, 0], 1, true), (&[1], 1, false)] {
         let brokers = Brokers::start().await;
@@ -223,4 +244,21 @@ async fn client_leaves_a_broker_whose_id_has_passed_to_another_address() {
     let cluster = brokers.client(&[0]);
     confirmed_topics(&cluster).await.unwrap();
     assert_eq!(cluster.nodes().await.unwrap()[0].address, brokers.addresses[2]);
+}
+
+#[tokio::test]
+async fn client_does_not_turn_to_another_cluster_at_a_listed_address() {
+    let brokers = Brokers::start().await;
+    brokers.set(&[0], view(&[0, 1], &[0], 0, OLD));
+    brokers.set(
+        &[1],
+        View {
+            cluster_id: "other",
+            ..view(&[1], &[1], 5, NEW)
+        },
+    );
+    let cluster = brokers.client(&[0]);
+    let error = confirmed_topics(&cluster).await.unwrap_err();
+    assert!(error.to_string().contains("advertised.listeners"), "{error}");
+    assert_eq!(cluster.nodes().await.unwrap().len(), 2);
 }

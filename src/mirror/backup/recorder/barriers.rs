@@ -15,7 +15,8 @@ use super::completion::{LOOK_AGAIN_SECONDS, Reading};
 use crate::check::some_of;
 use crate::error::{At, refuse};
 use crate::positions::{Barrier, LogEnd};
-use crate::reading::confirmation::{confirmed_metadata, newest_epoch};
+use crate::reading::confirmation::newest_epoch;
+use crate::reading::trust::Term;
 use crate::reading::{answer_for, is_still_shown, may_be, partitions_of, some_offsets};
 use crate::{MirrorResult, configs};
 use kavka_cluster_client::admin::offsets::IsolationLevel;
@@ -41,10 +42,16 @@ enum LedgerMatch {
 
 impl Recorder<'_> {
     /// Adds to `reading` the topics that it lacks, because any of them may hold the output of a group.
-    pub(super) async fn read_barrier(&self, reading: &mut Reading) -> MirrorResult<Barrier> {
+    /// `term` is from before the reading.
+    pub(super) async fn read_barrier(
+        &self,
+        reading: &mut Reading,
+        term: Option<Term>,
+    ) -> MirrorResult<Barrier> {
         let mut expected = self.ledger.borrow().expected_topics.clone();
-        let metadata = self.confirmed_metadata().await?;
+        let metadata = self.trust.confirm().await?;
         expected.extend(self.expect_topics(&metadata));
+        self.trust.check(term)?;
         let listing = self.listing(&metadata).await?;
         let barrier = Box::pin(self.decided_ends(&listing)).await?;
         Box::pin(self.await_ledger(&listing, &barrier, reading)).await?;
@@ -61,7 +68,7 @@ impl Recorder<'_> {
 
     /// It leaves out a recreated topic, whose ends say nothing about the one that is being copied.
     pub(super) async fn source_ends(&self) -> MirrorResult<Barrier> {
-        let metadata = self.confirmed_metadata().await?;
+        let metadata = self.trust.confirm().await?;
         let mut listing = self.listing(&metadata).await?;
         listing.retain(|name, listed| {
             let ledger = self.ledger.borrow();
@@ -71,12 +78,6 @@ impl Recorder<'_> {
                 .is_some_and(|it| may_be(listed, &it.manifest.id))
         });
         self.first_ends(&listing).await
-    }
-
-    async fn confirmed_metadata(&self) -> MirrorResult<Metadata> {
-        Box::pin(confirmed_metadata(&self.brief, &self.settings.selection))
-            .await
-            .at_source()
     }
 
     async fn listing<'m>(&self, metadata: &'m Metadata) -> MirrorResult<Listing<'m>> {
@@ -234,7 +235,7 @@ impl Recorder<'_> {
                 && topic.is_none_or(|it| it.end.is_none() && !may_be(listing[name], &it.manifest.id))
         };
         if listing.keys().any(is_lacking)
-            && let Ok(later) = self.confirmed_metadata().await
+            && let Ok(later) = self.trust.confirm().await
         {
             *deleted = listing.keys().copied().collect();
             deleted.retain(|name| !is_still_shown(&later, name, listing[name]));

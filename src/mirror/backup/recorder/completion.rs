@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
 use super::ledger::{Ledger, Topic};
-use super::{READING_GROUPS, Recorder};
+use super::{READING_GROUPS, Recorder, SURVEYING};
 use crate::check::some_of;
-use crate::error::At;
+use crate::error::{At, refuse};
 use crate::positions::{
     Age, Barrier, Group, Holdup, Positions, Reached, TopicIds, Wait, ages_at, hidden_groups,
 };
@@ -286,6 +286,7 @@ impl Recorder<'_> {
     }
 
     async fn read_with_barrier(&self) -> MirrorResult<(Reading, Barrier)> {
+        let term = self.trust.term();
         // The user may lose a permission during the reading, or get it back.
         let were_hidden = self.look_for_hidden_groups().await?;
         let mut reading = self.read_positions().await?;
@@ -294,8 +295,24 @@ impl Recorder<'_> {
         if self.ledger.borrow().complete_ms.is_none() {
             self.ledger.borrow_mut().positions_ms = Some(reading.at_ms);
         }
-        let barrier = Box::pin(self.read_barrier(&mut reading)).await?;
+        let barrier = Box::pin(self.read_barrier(&mut reading, term)).await?;
+        self.await_configs().await?;
         Ok((reading, barrier))
+    }
+
+    /// Waits until the survey has read all configs in the present term.
+    async fn await_configs(&self) -> MirrorResult {
+        loop {
+            let term = self.trust.await_term().await;
+            self.trust.check(term)?;
+            if self.configs_term.get() == term {
+                return Ok(());
+            }
+            if let Some(cause) = self.jobs.failures.borrow().get(SURVEYING) {
+                refuse!("The configs may be out of date. {cause}");
+            }
+            self.pause().await;
+        }
     }
 
     /// Returns the last reading that it has made meanwhile.

@@ -15,6 +15,7 @@ use crate::error::{refuse, stop};
 use crate::following::{Attempt, Copied, Failures, Follower, Goal, Member, News, Opened, Route, Sink};
 use crate::matching::{LastCopied, StoredLogs, Tail};
 use crate::reading::accepted_gap;
+use crate::reading::trust::Trust;
 use crate::{MirrorError, MirrorResult};
 use kavka_concepts::TopicPartition;
 
@@ -120,6 +121,10 @@ impl Sink for Recorder<'_> {
     /// The ledger takes batches at once, and the writer uploads them.
     type Load = std::convert::Infallible;
 
+    fn trust(&self) -> &Trust<'_> {
+        &self.trust
+    }
+
     async fn open(&self, attempts: &[Attempt<u64>]) -> MirrorResult<Vec<MirrorResult<Opened<'_, Self>>>> {
         let mut ledger = self.ledger.borrow_mut();
         let opened = attempts.iter().map(|attempt| {
@@ -194,7 +199,13 @@ impl Sink for Recorder<'_> {
                 self.last_progress.set(Instant::now());
             }
             if let Goal::Reached { seen_ms } = follower.advance_goal(asked_ms) {
-                topic.note_current(index, seen_ms);
+                // The end of a deposed leader stands still, while the new leader's tombstones expire.
+                let is_leader = self.trust.is_beyond_doubt(self.configs_term.get())
+                    && topic
+                        .places
+                        .get(index)
+                        .is_some_and(|it| it.as_ref() == Ok(&attempt.source));
+                topic.note_current(index, is_leader.then_some(seen_ms));
             }
         });
         Ok((run.end, None))

@@ -146,11 +146,11 @@ impl Topic {
         *self.cursors[index].first_source_end.get_or_insert(end)
     }
 
-    /// Notes that the partition has all that its source had at that time.
-    pub fn note_current(&mut self, index: usize, at_ms: i64) {
+    /// Notes that the partition has all that its source had at some time, which may be unknown.
+    pub fn note_current(&mut self, index: usize, at_ms: Option<i64>) {
         let partition = &mut self.manifest.partitions[index];
         partition.has_caught_up |= partition.end >= partition.needed_end;
-        self.cursors[index].current_ms = Some(at_ms);
+        self.cursors[index].current_ms = at_ms.or(self.cursors[index].current_ms);
     }
 
     /// Says why the generation cannot pass a gap.

@@ -40,7 +40,8 @@ use crate::error::{At, refuse};
 use crate::following::Following;
 use crate::jobs::Jobs;
 use crate::reading::may_be;
-use crate::reading::witnesses::{choose_first_broker, confirmed_cluster_id};
+use crate::reading::trust::{Term, Trust};
+use crate::reading::witnesses::confirmed_cluster_id;
 use crate::{MirrorError, MirrorResult, Patterns, Selection};
 use kavka_buckets::StoreError;
 use kavka_cluster_client::Cluster;
@@ -53,6 +54,7 @@ use writing::Writer;
 
 /// A single backup gives up after so long without progress.
 const PATIENCE_SECONDS: u32 = 120;
+const SURVEYING: &str = "looking for topics";
 const COMPLETING: &str = "becoming complete";
 const READING_GROUPS: &str = "reading all groups";
 const CHOOSING: &str = "choosing topics";
@@ -88,6 +90,9 @@ struct Recorder<'a> {
     /// The client for a call about many partitions or groups, which must not wait long for one of them.
     brief: Cluster,
     cluster_id: String,
+    trust: Trust<'a>,
+    /// The term in which all configs were last read. It is `None` while they are due again.
+    configs_term: Cell<Option<Term>>,
     jobs: Jobs<'a>,
     following: Following<u64>,
     reporter: report::Reporter,
@@ -124,11 +129,14 @@ impl Backup {
         Box::pin(async move {
             let source = &settings.source;
             let brief = source.with_timeouts(self.seconds(10), source.settings().request_timeout);
+            let cluster_id = Box::pin(confirmed_cluster_id(source)).await?;
             let recorder = Recorder {
                 backup: self,
                 settings,
                 brief: brief.clone(),
-                cluster_id: Box::pin(confirmed_cluster_id(source)).await?,
+                cluster_id: cluster_id.clone(),
+                trust: Trust::new(brief.clone(), cluster_id, &settings.selection, self.second),
+                configs_term: Cell::new(None),
                 jobs: Jobs::new("backup", self.second, &self.print),
                 following: Following::new(brief, self.clock.clone(), self.second, settings.bytes_per_second),
                 ledger: RefCell::new(Ledger::new(settings.object_bytes, settings.draft_bytes)),
@@ -171,18 +179,18 @@ impl Backup {
 impl Recorder<'_> {
     async fn run(&self) -> MirrorResult {
         self.check_label().await?;
-        Box::pin(choose_first_broker(&self.brief)).await;
+        self.trust.try_first_term().await;
         let mut writer = Box::pin(Writer::resume(self)).await?;
         self.backup
             .say(format!("The backup to {} has started.", self.backup.url));
         let (mut survey, mut positions, mut last_expiry) = Default::default();
         let mut jobs = vec![
-            self.jobs.repeat("looking for topics", 1, async move || {
-                self.survey(&mut survey).await
-            }),
+            self.jobs
+                .repeat(SURVEYING, 1, async move || self.survey(&mut survey).await),
             self.jobs
                 .repeat(COMPLETING, 5, async move || self.complete(&mut positions).await),
             Box::pin(self.keep_routing()),
+            Box::pin(async { match self.trust.keep_renewing().await {} }),
             Box::pin(async { match self.following.run(self).await {} }),
             Box::pin(self.keep_reporting()),
             Box::pin(self.tell_of_groups()),

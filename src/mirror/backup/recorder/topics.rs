@@ -32,6 +32,7 @@ pub(super) struct SurveyMemory {
     last_survey: Option<Instant>,
     /// When all configs were last read.
     last_full_pass: Option<Instant>,
+    has_told_of_choice: bool,
 }
 
 impl Recorder<'_> {
@@ -49,7 +50,16 @@ impl Recorder<'_> {
         let is_older = |time: Option<Instant>, seconds| {
             time.is_none_or(|it| it.elapsed() > self.backup.seconds(seconds))
         };
-        if !self.needs_survey.take() && !is_older(memory.last_survey, 10) {
+        let (term, period) = (
+            self.trust.term(),
+            25 + self.ledger.borrow().topics.len() as u32 / 100,
+        );
+        let is_full =
+            is_older(memory.last_full_pass, period) || (term.is_some() && term != self.configs_term.get());
+        if is_full {
+            self.configs_term.set(None);
+        }
+        if !self.needs_survey.take() && !is_full && !is_older(memory.last_survey, 10) {
             return Ok(());
         }
         memory.last_survey = None;
@@ -67,7 +77,7 @@ impl Recorder<'_> {
         // No step waits for the success of another.
         let mut result = Box::pin(self.end_generations(&metadata)).await;
         let mut names = Vec::from_iter(self.chosen(&metadata).map(|(name, _)| name));
-        if memory.last_full_pass.is_none() {
+        if !std::mem::replace(&mut memory.has_told_of_choice, true) {
             self.tell_of_choice(&names, &metadata);
         }
         let is_empty = names.is_empty() && !self.settings.selection.begins_with_all();
@@ -80,18 +90,19 @@ impl Recorder<'_> {
         self.ledger
             .borrow_mut()
             .forget_unlisted(|name| metadata.topic(name).is_ok());
-        if is_older(memory.last_full_pass, 25 + names.len() as u32 / 100) {
-            memory.last_full_pass = Some(Instant::now());
-        } else {
+        if !is_full {
             let ledger = self.ledger.borrow();
             names.retain(|name| {
                 ledger.left_out.contains_key(*name)
                     || ledger.topics.get(*name).is_none_or(|it| it.retention.is_none())
             });
         }
+        let mut has_read_all = is_full;
         for names in names.chunks(TOPICS_AT_ONCE) {
             let (names, old) = Box::pin(self.note_young_topics(names, &metadata)).await;
             let read = Box::pin(self.read_configs(&names, &metadata, &mut memory.state)).await;
+            has_read_all &= read.is_ok();
+            let read = read.and_then(|state_read| state_read);
             if let Err(error) = &read {
                 // The user may have chosen more topics for this run than for the one that was last complete.
                 let maybe_old = if self.has_completed.get() { old } else { names };
@@ -100,6 +111,10 @@ impl Recorder<'_> {
                     .leave_out_old_topics(&maybe_old, &error.to_string());
             }
             result = result.and(read);
+        }
+        if has_read_all {
+            self.configs_term.set(term);
+            memory.last_full_pass = Some(Instant::now());
         }
         memory.last_survey = result.is_ok().then(Instant::now);
         result
@@ -238,8 +253,15 @@ impl Recorder<'_> {
         result
     }
 
-    /// Begins the topics that are new.
-    async fn read_configs(&self, names: &[&str], before: &Metadata, state: &mut State) -> MirrorResult {
+    /// Begins the topics that are new. The inner error says that the source's own `state` could not be read,
+    /// in which case the last reading of it has served.
+    async fn read_configs(
+        &self,
+        names: &[&str],
+        before: &Metadata,
+        state: &mut State,
+    ) -> MirrorResult<MirrorResult> {
+        let term = self.trust.term();
         let resources = Vec::from_iter(names.iter().copied().map(ConfigResource::topic));
         let described = self.brief.describe_configs(&resources, None).await.at_source()?;
         let mut min_isrs = BTreeMap::new();
@@ -270,6 +292,7 @@ impl Recorder<'_> {
             false => Ok(()),
         };
         let after = self.brief.metadata(Some(names)).await.at_source()?;
+        let is_trusted = self.trust.check(term).is_ok();
         for (name, values) in all {
             // The configs of a topic that was made anew are not those of the old one.
             let found = after.topic(&name).ok().filter(|it| {
@@ -277,11 +300,11 @@ impl Recorder<'_> {
             });
             if let Some(found) = found {
                 let min_isr = min_isrs.remove(&name).flatten();
-                self.apply_configs(name, found, values, min_isr, state);
+                self.apply_configs(name, found, values, min_isr, state, is_trusted);
             }
         }
         self.follow_leaders(&after);
-        result
+        Ok(result)
     }
 
     fn apply_configs(
@@ -291,6 +314,7 @@ impl Recorder<'_> {
         mut values: MirrorResult<Values>,
         min_isr: Option<i64>,
         state: &State,
+        is_trusted: bool,
     ) {
         let ledger = &mut *self.ledger.borrow_mut();
         let restore = state
@@ -323,20 +347,19 @@ impl Recorder<'_> {
                 });
                 if topic.end.is_none() && may_be(found, &topic.manifest.id) {
                     ledger.expected_topics.remove(&topic.manifest.topic);
-                    topic.manifest.min_isr = min_isr;
                     // Until it has caught up, its gaps may be from the time of the former configs.
                     let former = topic.retention.unwrap_or(Retention::of(&topic.manifest.configs));
-                    if !self.has_completed.get() && topic.manifest.first_bytes.is_some() {
-                        configs.retention.tombstones_ms = former
-                            .tombstones_ms
-                            .into_iter()
-                            .chain(configs.retention.tombstones_ms)
-                            .min();
+                    if !is_trusted || (!self.has_completed.get() && topic.manifest.first_bytes.is_some()) {
+                        configs.retention.allow_for(&former);
                     }
                     configs
                         .values
                         .insert(MARK_KEY.to_owned(), configs.max_message_bytes);
-                    (topic.manifest.configs, topic.retention) = (configs.values, Some(configs.retention));
+                    topic.retention = Some(configs.retention);
+                    // Configs that may be old are better than none, but they replace no others.
+                    if is_trusted || topic.manifest.configs.is_empty() {
+                        (topic.manifest.configs, topic.manifest.min_isr) = (configs.values, min_isr);
+                    }
                 }
             }
         }

@@ -385,11 +385,19 @@ impl<'a> Writer<'a> {
         evidence: &Evidence,
     ) -> MirrorResult {
         let (recorder, schemas) = (self.recorder, self.read_schemas().await);
-        let acls = read_acls(
-            &recorder.brief,
-            &recorder.settings.selection,
-            checkpoint.acls.is_some(),
-        );
+        let acls = async {
+            // A single backup has no later checkpoint that could get the ACLs.
+            if recorder.settings.is_single && recorder.has_completed.get() {
+                recorder.trust.await_term().await;
+            }
+            read_acls(
+                &recorder.brief,
+                &recorder.trust,
+                &recorder.settings.selection,
+                checkpoint.acls.is_some(),
+            )
+            .await
+        };
         let acls = recorder.unless_stopping(Box::pin(acls)).await;
         let (acls, schemas) = recorder.unless_emptied(checkpoint, evidence, acls, schemas).await;
         if let Err(error) = &schemas {

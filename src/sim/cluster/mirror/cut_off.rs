@@ -1,14 +1,19 @@
 //! Runs in which a source broker is cut off from its cluster for good, while the mirror still reaches it.
 
+use super::super::invariants::registration;
 use super::super::setup::Setup;
 use super::super::workloads::admin::Topic;
+use super::super::workloads::producers::COMPACTED;
 use super::super::workloads::transactions::INPUT;
 use super::FORTH;
-use super::applications::create;
+use super::applications::{OUTPUT, create};
 use super::churn::begin_on;
+use super::faults::Fault;
 use super::operator::all_topics;
+use super::rights::{admits_leaver, revoke_leaver};
 use super::sites::{Output, Sites, seconds_in_ms, two_brokers};
 use crate::isolation::Isolated;
+use kavka_io::sim_network::HostId;
 use kavka_metadata::ConfigResource;
 use kavka_test_support::seeds::run_seeds;
 
@@ -169,26 +174,127 @@ fn verify_distrusts_a_broker_that_was_cut_off_before_the_other_one_returned() {
     run_seeds(2, |seed| simulation.expect_success(seed));
 }
 
-/// The same would bring back a revoked ACL.
+/// Restarts the copier, or parts it from the healthy broker for a while, or does both.
+fn expect_no_relapse(sites: &mut Sites, seed: u64, is_current: impl Fn(&Sites) -> bool) {
+    sites.run_until("the change is copied", |sites| is_current(sites));
+    let copier = FORTH.copier_hosts()[0];
+    let link = [(copier, sites.worlds[0].setup.brokers[1])];
+    let (restarts, has_outage) = [(true, false), (false, true), (true, true)][seed as usize % 3];
+    if restarts {
+        sites.end_program(copier);
+    }
+    if has_outage {
+        sites.network.cut(&link);
+    }
+    for second in 0..160 {
+        if second == 120 {
+            sites.network.mend(&link);
+        }
+        sites.run_for(seconds_in_ms(1));
+        assert!(is_current(sites), "the change is undone");
+    }
+}
+
 #[test]
 fn copier_takes_no_old_config_from_a_cut_off_broker_after_a_restart_or_in_an_outage() {
     let simulation = Isolated::new(|seed| {
-        let (mut sites, copier) = (begin(), FORTH.copier_hosts()[0]);
+        let mut sites = begin();
         sites.stop_applications();
         change_config_behind_first_broker(&mut sites);
-        let has_config = |sites: &Sites| {
+        expect_no_relapse(&mut sites, seed, |sites| {
             let configs = sites.worlds[1].metadata().configs.topic_overrides(INPUT.name);
             configs.get(NEW_CONFIG.0).is_some_and(|it| it == NEW_CONFIG.1)
-        };
-        sites.run_until("the config is copied", has_config);
-        match seed % 2 {
-            0 => drop(sites.end_program(copier)),
-            _ => sites.network.cut(&[(copier, sites.worlds[0].setup.brokers[1])]),
+        });
+    });
+    run_seeds(3, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn copier_takes_no_revoked_acl_from_a_cut_off_broker_after_a_restart_or_in_an_outage() {
+    let simulation = Isolated::new(|seed| {
+        let mut sites = Sites::start_with(2, vec![Fault::Denial], two_brokers);
+        sites.copies_acls = true;
+        sites.admit_leaver(0);
+        let mut sites = begin_on(sites, 0).0;
+        sites.stop_applications();
+        assert!(admits_leaver(&sites.worlds[1].metadata()));
+        cut_off_first_broker(&mut sites);
+        sites.complete(0, "the ACL is deleted", revoke_leaver);
+        expect_no_relapse(&mut sites, seed, |sites| {
+            !admits_leaver(&sites.worlds[1].metadata())
+        });
+    });
+    run_seeds(3, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn copier_that_cannot_reach_a_broker_after_a_restart_copies_the_records_of_the_other() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, copier) = (begin(), FORTH.copier_hosts()[0]);
+        sites.disturb(seconds_in_ms(1000));
+        sites.end_program(copier);
+        sites.network.cut(&[(copier, sites.worlds[0].setup.brokers[1])]);
+        // Each broker leads some of so many.
+        let names = Vec::from_iter((0..16).map(|_| sites.create_passing().partition(0)));
+        sites.run_until("a record is copied", |sites| {
+            names
+                .iter()
+                .any(|name| sites.outline(1, name).is_ok_and(|it| it.end > 0))
+        });
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+/// Only the deposed leader can be reached, and it lacks the last records that were copied.
+#[test]
+fn copier_that_restarts_at_a_deposed_leader_stops_no_topic() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, copier) = (begin(), FORTH.copier_hosts()[0]);
+        cut_off_first_broker(&mut sites);
+        let newer = sites.create_passing();
+        sites.await_safe_positions(100);
+        sites.end_program(copier);
+        sites.network.cut(&[(copier, sites.worlds[0].setup.brokers[1])]);
+        sites.run_for(seconds_in_ms(80));
+        for topic in [INPUT, OUTPUT, COMPACTED, newer] {
+            assert!(sites.is_copying(1, topic.name), "{} is stopped", topic.name);
         }
-        for _ in 0..120 {
-            sites.run_for(seconds_in_ms(1));
-            assert!(has_config(&sites), "the old config is back");
-        }
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+/// The program at `host` reaches only a deposed leader, for longer than the source keeps tombstones. A copy
+/// of that broker's logs seems up to date all the time.
+pub fn strand_with_deposed_leader(sites: &mut Sites, host: HostId) {
+    sites.complete(0, "the config is changed", async |mut admin| {
+        let topic = ConfigResource::topic(COMPACTED.name);
+        admin
+            .alter_configs_until_set(&topic, &[("delete.retention.ms", "8000")])
+            .await
+    });
+    // A program that starts anew learns of that at once.
+    sites.end_program(host);
+    sites.run_for(2000);
+    let leader = registration(&sites.worlds[0].metadata(), &COMPACTED.partition(0))
+        .unwrap()
+        .leader;
+    let brokers = &sites.worlds[0].setup.brokers;
+    let index = brokers.iter().position(|it| *it == leader).unwrap();
+    let link = [(host, brokers[1 - index])];
+    sites.network.cut(&link);
+    cut_off(sites, index);
+    sites.run_for(10_000);
+    sites.network.mend(&link);
+}
+
+#[test]
+fn copier_that_has_long_followed_a_deposed_leader_misses_no_tombstone() {
+    let simulation = Isolated::new(|_| {
+        let mut sites = begin();
+        strand_with_deposed_leader(&mut sites, FORTH.copier_hosts()[0]);
+        sites.run_until("the topic is stopped", |sites| {
+            !sites.is_copying(1, COMPACTED.name)
+        });
     });
     run_seeds(2, |seed| simulation.expect_success(seed));
 }

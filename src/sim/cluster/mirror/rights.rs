@@ -25,37 +25,59 @@ pub fn denied_in(image: &MetadataImage) -> Vec<String> {
     denials.map(|it| it.resource_name.to_string()).collect()
 }
 
-pub async fn lift_denials(mut admin: Client) {
+/// The user whose permission is revoked.
+pub const LEAVER: &str = "User:leaver";
+
+pub fn admits_leaver(image: &MetadataImage) -> bool {
+    image.acls.by_id.values().any(|it| &*it.principal == LEAVER)
+}
+
+pub async fn revoke_leaver(admin: Client) {
+    delete_while(admin, Some(LEAVER), codes::ALLOW, admits_leaver).await
+}
+
+pub async fn lift_denials(admin: Client) {
+    delete_while(admin, None, codes::DENY, |image| !denied_in(image).is_empty()).await
+}
+
+async fn delete_while(
+    mut admin: Client,
+    principal: Option<&str>,
+    permission: i8,
+    has_any: fn(&MetadataImage) -> bool,
+) {
     let filter = DeleteAclsFilter::default()
         .with_resource_type_filter(codes::ANY)
         .with_resource_name_filter(None)
         .with_pattern_type_filter(codes::ANY)
-        .with_principal_filter(None)
+        .with_principal_filter(principal.map(text))
         .with_host_filter(None)
         .with_operation(codes::ANY)
-        .with_permission_type(codes::DENY);
-    while !denied_in(&admin.invariants.borrow().metadata).is_empty() {
+        .with_permission_type(permission);
+    while has_any(&admin.invariants.borrow().metadata) {
         let request = DeleteAclsRequest::default().with_filters(vec![filter.clone()]);
         let _ = admin.send_to(pick(&admin.setup.brokers), 3, request).await;
         pause(20..50).await;
     }
 }
 
+fn allow_everybody(kind: ResourceType, name: &str) -> AclCreation {
+    AclCreation::default()
+        .with_resource_type(kind as i8)
+        .with_resource_name(text(name))
+        .with_resource_pattern_type(codes::LITERAL)
+        .with_principal(text("User:*"))
+        .with_host(text("*"))
+        .with_operation(codes::ALL_OPERATIONS)
+        .with_permission_type(codes::ALLOW)
+}
+
 /// A resource with any ACL is closed to all whom none allows, so an ALLOW for everybody comes first.
 fn denial(link: Link, kind: ResourceType, name: &str, operation: i8) -> Vec<AclCreation> {
-    let acl = |permission, host: &str, operation| {
-        AclCreation::default()
-            .with_resource_type(kind as i8)
-            .with_resource_name(text(name))
-            .with_resource_pattern_type(codes::LITERAL)
-            .with_principal(text("User:*"))
-            .with_host(text(host))
-            .with_operation(operation)
-            .with_permission_type(permission)
-    };
-    let mut acls = vec![acl(codes::ALLOW, "*", codes::ALL_OPERATIONS)];
+    let mut acls = vec![allow_everybody(kind, name)];
     for host in link.copier_hosts().into_iter().chain([link.command_host()]) {
-        acls.push(acl(codes::DENY, &SimHost::ip_of(host).to_string(), operation));
+        let acl = acls[0].clone().with_host(text(&SimHost::ip_of(host).to_string()));
+        acls.push(acl.with_operation(operation).with_permission_type(codes::DENY));
     }
     acls
 }
@@ -92,6 +114,11 @@ impl Sites {
     /// Likewise, the source lists only the groups that those programs may describe.
     pub fn restrict_list_of_groups(&mut self, link: Link) {
         self.create_acls(link.from, denial_of_list(link));
+    }
+
+    pub fn admit_leaver(&mut self, site: SiteId) {
+        let acl = allow_everybody(ResourceType::Topic, INPUT.name);
+        self.create_acls(site, vec![acl.clone(), acl.with_principal(text(LEAVER))]);
     }
 
     fn create_acls(&mut self, site: SiteId, acls: Vec<AclCreation>) {

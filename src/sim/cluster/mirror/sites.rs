@@ -132,6 +132,7 @@ pub struct Sites {
     pub active: SiteId,
     /// True while the operator gives the commands `--accept-loss`.
     pub accepts_loss: bool,
+    pub copies_acls: bool,
     /// True once the operator gives the commands `--accept-gaps`.
     pub accepts_gaps: bool,
     /// Each of these gets a new copier when it has none.
@@ -360,7 +361,9 @@ impl Sites {
         for (side, setup) in [("source", source), ("destination", destination)] {
             add_client_settings(&mut properties, &format!("{side}."), setup);
         }
-        properties.set("acls", "none");
+        if !self.copies_acls {
+            properties.set("acls", "none");
+        }
         properties.set("replication.factor", destination.replicas);
         properties.set("topic.config.internal.segment.bytes", SEGMENT_BYTES);
         properties.set(

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::super::applications::{CHANGING, PASSING_PREFIX};
-use super::super::cut_off::{NEW_CONFIG, change_config_behind_first_broker};
+use super::super::cut_off::{NEW_CONFIG, change_config_behind_first_broker, strand_with_deposed_leader};
 use super::super::faults::{Fault, choose_kinds};
+use super::super::rights::{LEAVER, revoke_leaver};
 use super::super::sites::{Sites, seconds_in_ms, two_brokers};
 use super::{COMPACTED, HOME, INPUT, Recorders, Wish, begin, begin_on, settle};
 use crate::cluster::bucket::Mood;
@@ -281,6 +282,99 @@ fn backup_that_begins_at_a_cut_off_broker_stores_no_old_config() {
         await_completion(&mut sites);
         let time = sites.kept_times().pop().unwrap();
         assert_eq!(time.topics[INPUT.name].configs[NEW_CONFIG.0], NEW_CONFIG.1);
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+/// Parts the recorder from the healthy broker, from before `event` until some time after it. No checkpoint
+/// that is complete beyond `changed_ms`, which `event` returns, may have the old config or the old ACL.
+fn expect_changes_after_outage(sites: &mut Sites, event: impl FnOnce(&mut Sites) -> i64) {
+    let link = [(HOME.copier_hosts()[0], sites.worlds[0].setup.brokers[1])];
+    sites.network.cut(&link);
+    let changed_ms = event(sites);
+    sites.recorders().are_wanted.set(true);
+    let check = |sites: &Sites| {
+        for time in sites
+            .kept_times()
+            .iter()
+            .filter(|it| it.complete_ms > Some(changed_ms))
+        {
+            assert_eq!(time.topics[INPUT.name].configs[NEW_CONFIG.0], NEW_CONFIG.1);
+            assert!(
+                time.acls.contains(INPUT.name) && !time.acls.contains(LEAVER),
+                "the ACLs are old"
+            );
+        }
+    };
+    sites.run_for(seconds_in_ms(fastrand::i64(10..60)));
+    check(sites);
+    sites.network.mend(&link);
+    await_completion(sites);
+    check(sites);
+}
+
+fn begin_with_leaver(recorders: Recorders) -> Sites {
+    let mut sites = Sites::start_with(1, vec![Fault::Denial], two_brokers);
+    sites.admit_leaver(0);
+    let mut sites = begin_on(sites, recorders);
+    sites.stop_applications();
+    sites
+}
+
+fn change_config_and_acl(sites: &mut Sites) -> i64 {
+    change_config_behind_first_broker(sites);
+    sites.complete(0, "the ACL is deleted", revoke_leaver);
+    now_ms()
+}
+
+#[test]
+fn backup_that_at_first_reaches_only_a_cut_off_broker_stores_nothing_old() {
+    let simulation = Isolated::new(|_| {
+        let recorders = Recorders::random();
+        recorders.are_wanted.set(false);
+        expect_changes_after_outage(&mut begin_with_leaver(recorders), change_config_and_acl);
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn backup_that_for_a_while_reaches_only_a_cut_off_broker_stores_nothing_old() {
+    let simulation = Isolated::new(|_| {
+        let mut sites = begin_with_leaver(continuous_recorders());
+        await_completion(&mut sites);
+        expect_changes_after_outage(&mut sites, change_config_and_acl);
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn backup_that_restarts_at_a_cut_off_broker_undoes_no_change() {
+    let simulation = Isolated::new(|_| {
+        let mut sites = begin_with_leaver(continuous_recorders());
+        change_config_and_acl(&mut sites);
+        let changed_ms = now_ms() + seconds_in_ms(40);
+        sites.run_for(seconds_in_ms(40));
+        await_completion(&mut sites);
+        expect_changes_after_outage(&mut sites, |sites| {
+            sites.end_program(HOME.copier_hosts()[0]);
+            changed_ms
+        });
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn backup_that_has_long_followed_a_deposed_leader_misses_no_tombstone() {
+    let simulation = Isolated::new(|_| {
+        let mut sites = begin_on(
+            Sites::start_with(1, Vec::new(), two_brokers),
+            continuous_recorders(),
+        );
+        await_completion(&mut sites);
+        strand_with_deposed_leader(&mut sites, HOME.copier_hosts()[0]);
+        await_completion(&mut sites);
+        let output = sites.end_program(HOME.copier_hosts()[0]);
+        assert!(output.says("may have dropped a tombstone"), "{output:?}");
     });
     run_seeds(2, |seed| simulation.expect_success(seed));
 }

@@ -29,6 +29,8 @@ pub struct Time {
     pub old_first_copies: Vec<String>,
     pub lacking_topics: Vec<String>,
     pub warns_of_hidden_groups: bool,
+    /// The text of the document with the ACLs.
+    pub acls: String,
 }
 
 pub struct StoredTopic {
@@ -145,9 +147,10 @@ impl Time {
         };
         reader.bytes(&format!("{PREFIX}kavka-backup.json"));
         let checkpoint = &reader.document(key)["content"];
-        if !checkpoint["acls"].is_null() {
-            reader.bytes(&key_of(&checkpoint["acls"]));
-        }
+        let acls = match &checkpoint["acls"] {
+            Value::Null => String::new(),
+            object => reader.document(&key_of(object)).to_string(),
+        };
         let (catalog, mut topics) = (reader.document(&key_of(&checkpoint["catalog"])), BTreeMap::new());
         for (name, entry) in catalog["topics"].as_object().unwrap() {
             topics.insert(name.clone(), reader.topic(&entry["manifest"]));
@@ -174,6 +177,7 @@ impl Time {
             lacking_topics: lacking.flat_map(|it| it.keys().cloned()).collect(),
             warns_of_hidden_groups: !catalog["lacks"]["hidden_groups"].is_null(),
             topics,
+            acls,
         }
     }
 
