@@ -83,16 +83,19 @@ impl GroupsHere {
     }
 }
 
-/// True if the topic is being copied back, and had reached this offset before that began.
+/// True if the topic is being copied back, and had reached this offset before that began. A reversal notes its
+/// first epoch at the last record, which lies one below the position of a group that has read all.
 fn precedes_reversal(state: &State, name: &TopicPartition, offset: i64) -> bool {
     let is_copied_back = state
         .topics
         .get(&*name.topic)
         .is_some_and(|it| it.reversals > 0 && matches!(it.phase, Phase::Copying | Phase::Sealing));
     is_copied_back
-        && state
-            .partition(name)
-            .is_some_and(|it| it.epochs.iter().all(|start| offset <= start.offset))
+        && state.partition(name).is_some_and(|it| {
+            it.epochs
+                .iter()
+                .all(|start| offset <= start.offset.saturating_add(1))
+        })
 }
 
 /// An old broker lists no states.
@@ -332,5 +335,41 @@ impl Mirror {
                 some_of(found.into_keys().map(|it| it.id))
             )
         }))
+    }
+}
+
+#[cfg(test)]
+mod reading_test {
+    use super::*;
+    use kavka_cluster_client::mirror_state::{EpochStart, PartitionEntry, TopicEntry};
+
+    #[test]
+    fn position_at_the_end_of_a_reversed_log_precedes_the_reversal() {
+        let topic = TopicEntry {
+            mirror: "move".to_owned(),
+            source_id: None,
+            id: Some("id".to_owned()),
+            max_message_bytes: String::new(),
+            reversals: 1,
+            phase: Phase::Copying,
+            loss: None,
+            had_caught_up: false,
+        };
+        let epochs = vec![EpochStart {
+            source_epoch: 0,
+            offset: 8,
+            leader_epoch: 0,
+        }];
+        let mut state = State::default();
+        state.topics.insert("orders".to_owned(), topic);
+        state.partitions.insert(
+            "id/0".to_owned(),
+            PartitionEntry {
+                epochs,
+                ..PartitionEntry::default()
+            },
+        );
+        let precedes = |offset| precedes_reversal(&state, &TopicPartition::new("orders", 0), offset);
+        assert_eq!([8, 9, 10].map(precedes), [true, true, false]);
     }
 }
