@@ -130,6 +130,12 @@ impl<'a> Copier<'a> {
         if ends_before_reversal && !answer.open_transactions.is_empty() {
             stop!("{name} lacks the end of a transaction that it had here before the reversal.");
         }
+        // If the source has lost such a transaction, no marker comes, and all positions would wait for ever.
+        if member.is_unproven && !answer.open_transactions.is_empty() {
+            stop!(
+                "The source has deleted all that was copied of {name}, and has had an election. Open transactions may have ended there without a marker."
+            );
+        }
         Ok(())
     }
 }

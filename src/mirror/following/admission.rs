@@ -114,6 +114,8 @@ impl<S: Sink> Track<'_, S> {
                         attempt,
                         log,
                         starts_earlier: start < copied.start,
+                        is_unproven: start == copied.end
+                            && tail.source_epoch.is_some_and(|it| it < tail.source.epoch),
                         is_compacted: tail.is_compacted,
                         accepts_gap: tail.accepts_gap,
                         matching_began,

@@ -96,6 +96,9 @@ pub(crate) struct Member<S: Sink> {
     pub log: S::Log,
     /// True if the source's log began before the copy's when they were matched.
     pub starts_earlier: bool,
+    /// True if the source has had an election since the copy's last batch, and has deleted all up to the
+    /// copy's end. Such a log answers alike whether or not it has lost that batch.
+    pub is_unproven: bool,
     is_compacted: bool,
     accepts_gap: bool,
     matching_began: Instant,

@@ -307,6 +307,13 @@ impl Judge {
                     || self.has_first_copy_from_two_leaders(link)
                     || (says("delete.retention.ms=800,") && self.has_first_copy_worked_for(link, 400))
                     || now_ms() < self.disturbed_until_ms + AFTERMATH_MS)
+        } else if says("has deleted all that was copied") {
+            let copies = ledgers(self.sites[link.to].topic_ids.get(topic).copied());
+            copies.zip(ledgers(source_id)).any(|(copy, source)| {
+                copy.newest()
+                    .next()
+                    .is_some_and(|last| source.starts.contains(&(last.offset() + 1)))
+            })
         } else if says("has deleted offsets") {
             ledgers(source_id).any(|it| it.deleted_below > 0)
         } else {
