@@ -85,9 +85,12 @@ impl Mirror {
         let looked = Box::pin(self.look_at_acls(memory, trust)).await;
         let pause = *looked.as_ref().unwrap_or(&LOOK_SECONDS);
         memory.next_look = Some(Instant::now() + self.seconds(pause));
-        memory.failing_since = looked
-            .is_err()
-            .then(|| memory.failing_since.unwrap_or_else(Instant::now));
+        // The wait for a term has no limit, so it must not use up the patience with other errors.
+        let is_failing = looked
+            .as_ref()
+            .is_err_and(|it| !matches!(it, AclError::Unconfirmed(_)));
+        memory.failing_since =
+            (is_failing && trust.term().is_some()).then(|| memory.failing_since.unwrap_or_else(Instant::now));
         let has_outlasted_fail_over = memory
             .failing_since
             .is_some_and(|it| it.elapsed() >= self.seconds(FAIL_OVER_SECONDS));
@@ -146,6 +149,7 @@ impl Mirror {
     async fn look_at_acls(&self, memory: &mut AclMemory, trust: &Trust<'_>) -> Result<u32, AclError> {
         let term = trust.term();
         let Some(source) = self.source_acls().await? else {
+            trust.check_cluster_id().await.map_err(AclError::Unconfirmed)?;
             (memory.last_pass, memory.next_pass) = (Pass::default(), None);
             return Ok(IDLE_SECONDS);
         };

@@ -209,7 +209,7 @@ impl AclPlan {
             Some(object) => backup.read_document::<Acls>(object).await,
             None if settings.has_acls => refuse!(
                 "The backup has no ACLs at that checkpoint. Its user may have lacked Describe on the \
-                 cluster. Leave out --acls."
+                 cluster, or a broker did not answer. Leave out --acls."
             ),
             None => return Ok(Self::default()),
         };

@@ -196,7 +196,10 @@ impl Copier<'_> {
         (memory.topics, memory.latest) = (topics.clone(), read.positions.clone());
         if needs_renewal {
             memory.last_renewal = Instant::now();
-            self.forget_expired(&topics, &read).await?;
+            if self.trust.is_beyond_doubt(term) {
+                self.trust.check_cluster_id().await?;
+                self.forget_expired(&topics, &read).await?;
+            }
         }
         let (unread, mut positions) = (read.check().at_source(), read.positions);
         positions.retain(|group, it| memory.published.get(group) != Some(it));

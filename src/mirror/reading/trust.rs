@@ -1,13 +1,12 @@
 //! Tells a running copier or backup whether it may believe what one broker says.
 //!
-//! Configs, ACLs and positions have no version, so nothing in them shows that their broker is cut off. They
-//! replace known ones only if they were read within one *term*. A term begins with a confirmation, and ends
-//! when the client hears of another list of brokers. Meanwhile the client asks only listed brokers, and none
-//! of those was fenced at the confirmation.
+//! Configs, ACLs and positions have no version, so nothing in them shows that their broker is cut off. So
+//! configs and ACLs replace known ones, and positions are published, only if they were read within one *term*.
+//! A term begins with a confirmation, and ends when the client hears of another list of brokers. Meanwhile the
+//! client asks only listed brokers, and none of those was fenced at the confirmation.
 //!
 //! A term outlasts a failed confirmation, so that an unreachable broker holds up no revocation. But it is then
-//! *in doubt*: its answers may have stood still, as those of a broker do that was cut off since. So the next
-//! success begins a new term.
+//! *in doubt*, because the client's broker may have been cut off since. So the next success begins a new term.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -68,7 +67,7 @@ impl<'a> Trust<'a> {
         match &*self.doubt.borrow() {
             _ if term.is_some() && term == self.term() => Ok(()),
             Some(cause) => refuse!("It waits until all of the source's brokers answer and agree. {cause}"),
-            None => refuse!("The source's brokers have changed, and are compared again."),
+            None => refuse!("The source's brokers are still being compared."),
         }
     }
 
@@ -95,6 +94,9 @@ impl<'a> Trust<'a> {
                 .at_source()?;
             if !self.is_beyond_doubt(self.term()) {
                 self.check_cluster_id().await?;
+            }
+            // Another job's confirmation may have begun a term during that request.
+            if !self.is_beyond_doubt(self.term()) {
                 self.brokers.replace(Some(list_of(&metadata.brokers)));
                 self.last_term.update(|Term(number)| Term(number + 1));
             }
@@ -117,7 +119,7 @@ impl<'a> Trust<'a> {
         let _ = timeout(self.second * START_SECONDS, attempts).await;
     }
 
-    /// This is a job of its own, so that the jobs which find topics and leaders wait for no silent broker.
+    /// This is a job of its own, because a confirmation waits long for a silent broker.
     pub async fn keep_renewing(&self) -> Infallible {
         loop {
             let has_failed = !self.is_beyond_doubt(self.term()) && self.confirm().await.is_err();

@@ -25,7 +25,7 @@ impl Vanished {
         Box::pin(Self::ask_at(cluster, brokers, addresses, names)).await
     }
 
-    /// This is for questions that come up every few seconds, so it asks only a few brokers.
+    /// This is for questions that come up every few seconds, so only a few brokers are asked by name.
     pub async fn ask_witnesses(cluster: &Cluster, names: &[&str]) -> ClusterResult<Self> {
         if names.is_empty() {
             return Ok(Self::default());

@@ -94,6 +94,9 @@ pub(super) struct Cursor {
     last_leader: Option<i32>,
     /// No tombstone or marker that it still needs began to expire before this.
     current_ms: Option<i64>,
+    /// True once it has caught up with a confirmed leader. Until then `current_ms` holds only for
+    /// `last_leader`, because each replica cleans by itself.
+    was_current: bool,
 }
 
 impl Topic {
@@ -115,10 +118,14 @@ impl Topic {
 
     pub fn resumed(manifest: Manifest, complete_ms: Option<i64>) -> Self {
         let current_ms = complete_ms.max(Some(manifest.begun_ms));
-        let cursor = |it: &Partition| Cursor {
-            current_ms: current_ms.filter(|_| it.has_caught_up),
-            stored_end: it.end,
-            ..Cursor::default()
+        let cursor = |it: &Partition| {
+            let was_current = it.has_caught_up && manifest.first_bytes.is_some();
+            Cursor {
+                current_ms: current_ms.filter(|_| was_current),
+                was_current,
+                stored_end: it.end,
+                ..Cursor::default()
+            }
         };
         Self {
             cursors: manifest.partitions.iter().map(cursor).collect(),
@@ -150,7 +157,9 @@ impl Topic {
     pub fn note_current(&mut self, index: usize, at_ms: Option<i64>) {
         let partition = &mut self.manifest.partitions[index];
         partition.has_caught_up |= partition.end >= partition.needed_end;
-        self.cursors[index].current_ms = at_ms.or(self.cursors[index].current_ms);
+        let cursor = &mut self.cursors[index];
+        cursor.current_ms = at_ms.or(cursor.current_ms);
+        cursor.was_current |= at_ms.is_some() && partition.has_caught_up;
     }
 
     /// Says why the generation cannot pass a gap.
@@ -299,7 +308,7 @@ impl Ledger {
         let has_other_leader = cursor.last_leader.replace(route.source.leader) != Some(route.source.leader);
         if !partition.has_caught_up && partition.start == partition.end {
             cursor.current_ms = Some(now_ms);
-        } else if !partition.has_caught_up && has_other_leader {
+        } else if !(partition.has_caught_up && cursor.was_current) && has_other_leader {
             cursor.current_ms = None;
         }
         if !is_loss {

@@ -351,6 +351,25 @@ impl<'a> Writer<'a> {
         schemas
     }
 
+    /// A single backup has no later checkpoint that could get the ACLs, so it waits for a term and tries again.
+    async fn read_acls(&self, were_read: bool) -> Document {
+        let Recorder {
+            brief,
+            trust,
+            settings,
+            has_completed,
+            ..
+        } = self.recorder;
+        let read = || read_acls(brief, trust, &settings.selection, were_read);
+        match read().await {
+            Err(_) if settings.is_single && has_completed.get() => {
+                trust.await_term().await;
+                read().await
+            }
+            document => document,
+        }
+    }
+
     /// What cannot be read now stays as it was.
     async fn write_beside(
         &self,
@@ -385,19 +404,7 @@ impl<'a> Writer<'a> {
         evidence: &Evidence,
     ) -> MirrorResult {
         let (recorder, schemas) = (self.recorder, self.read_schemas().await);
-        let acls = async {
-            // A single backup has no later checkpoint that could get the ACLs.
-            if recorder.settings.is_single && recorder.has_completed.get() {
-                recorder.trust.await_term().await;
-            }
-            read_acls(
-                &recorder.brief,
-                &recorder.trust,
-                &recorder.settings.selection,
-                checkpoint.acls.is_some(),
-            )
-            .await
-        };
+        let acls = self.read_acls(checkpoint.acls.is_some());
         let acls = recorder.unless_stopping(Box::pin(acls)).await;
         let (acls, schemas) = recorder.unless_emptied(checkpoint, evidence, acls, schemas).await;
         if let Err(error) = &schemas {

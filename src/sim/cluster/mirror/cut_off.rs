@@ -264,8 +264,8 @@ fn copier_that_restarts_at_a_deposed_leader_stops_no_topic() {
 }
 
 /// The program at `host` reaches only a deposed leader, for longer than the source keeps tombstones. A copy
-/// of that broker's logs seems up to date all the time.
-pub fn strand_with_deposed_leader(sites: &mut Sites, host: HostId) {
+/// of that broker's logs seems up to date all the time. Returns the link that is still cut.
+pub fn strand_with_deposed_leader(sites: &mut Sites, host: HostId) -> (HostId, HostId) {
     sites.complete(0, "the config is changed", async |mut admin| {
         let topic = ConfigResource::topic(COMPACTED.name);
         admin
@@ -280,18 +280,19 @@ pub fn strand_with_deposed_leader(sites: &mut Sites, host: HostId) {
         .leader;
     let brokers = &sites.worlds[0].setup.brokers;
     let index = brokers.iter().position(|it| *it == leader).unwrap();
-    let link = [(host, brokers[1 - index])];
-    sites.network.cut(&link);
+    let link = (host, brokers[1 - index]);
+    sites.network.cut(&[link]);
     cut_off(sites, index);
     sites.run_for(10_000);
-    sites.network.mend(&link);
+    link
 }
 
 #[test]
 fn copier_that_has_long_followed_a_deposed_leader_misses_no_tombstone() {
     let simulation = Isolated::new(|_| {
         let mut sites = begin();
-        strand_with_deposed_leader(&mut sites, FORTH.copier_hosts()[0]);
+        let link = strand_with_deposed_leader(&mut sites, FORTH.copier_hosts()[0]);
+        sites.network.mend(&[link]);
         sites.run_until("the topic is stopped", |sites| {
             !sites.is_copying(1, COMPACTED.name)
         });

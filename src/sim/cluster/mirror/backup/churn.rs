@@ -371,9 +371,38 @@ fn backup_that_has_long_followed_a_deposed_leader_misses_no_tombstone() {
             continuous_recorders(),
         );
         await_completion(&mut sites);
-        strand_with_deposed_leader(&mut sites, HOME.copier_hosts()[0]);
+        let link = strand_with_deposed_leader(&mut sites, HOME.copier_hosts()[0]);
+        sites.network.mend(&[link]);
         await_completion(&mut sites);
         let output = sites.end_program(HOME.copier_hosts()[0]);
+        assert!(output.says("may have dropped a tombstone"), "{output:?}");
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn backup_that_begins_at_a_deposed_leader_misses_no_tombstone() {
+    let simulation = Isolated::new(|seed| {
+        let (recorders, host) = (continuous_recorders(), HOME.copier_hosts()[0]);
+        recorders.are_wanted.set(false);
+        let mut sites = begin_on(Sites::start_with(1, Vec::new(), two_brokers), recorders);
+        let link = strand_with_deposed_leader(&mut sites, host);
+        sites.recorders().are_wanted.set(true);
+        sites.run_until("the topic is stored", |sites| {
+            let last = sites.kept_times().pop();
+            last.is_some_and(|it| {
+                it.topics
+                    .get(COMPACTED.name)
+                    .is_some_and(|it| it.logs[0].offsets.end > 0)
+            })
+        });
+        sites.run_for(1000);
+        if seed % 2 == 1 {
+            sites.end_program(host);
+        }
+        sites.network.mend(&[link]);
+        await_completion(&mut sites);
+        let output = sites.end_program(host);
         assert!(output.says("may have dropped a tombstone"), "{output:?}");
     });
     run_seeds(2, |seed| simulation.expect_success(seed));
