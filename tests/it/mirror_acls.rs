@@ -160,6 +160,62 @@ fn two_mirrors_share_an_acl_and_an_empty_answer_removes_none() {
 }
 
 #[test]
+fn revoked_grant_that_outlasts_a_promotion_is_named_and_keeps_its_deny() {
+    let (source, node) = (Node::start(&SECURED), Node::start(&SECURED));
+    create_topics(&source, "orders salaries");
+    change(&source, "add", "topic", "app@salaries eve@* !eve@salaries");
+    change(&source, "add", "cluster", "ops@");
+    let mut mirror = MirrorFile::new(&source, &node, "acls=all");
+    mirror.start("run");
+    wait_for_acls(&node, "app@salaries eve@* !eve@salaries ops@kafka-cluster");
+    mirror.kill();
+    mirror.expect("promote --topics orders", 0, &[]);
+
+    change(&source, "remove", "topic", "eve@* !eve@salaries");
+    change(&source, "remove", "cluster", "ops@");
+    change(&source, "add", "topic", "late@salaries");
+    mirror.start("run");
+    let lasting = "app@salaries late@salaries ops@kafka-cluster";
+    wait_for_acls(&node, &format!("{lasting} eve@* !eve@salaries"));
+    let notes = [
+        "nobody needs: User:eve on TOPIC *, User:ops on CLUSTER kafka-cluster.",
+        "that they limit: User:eve on TOPIC salaries.",
+    ];
+    mirror.wait_for(notes[0]);
+    mirror.expect("verify", 0, &notes);
+
+    mirror.kill();
+    change(&node, "remove", "topic", "eve@*");
+    mirror.expect(
+        "promote --topics salaries",
+        0,
+        &["nobody needs: User:ops on CLUSTER"],
+    );
+    wait_for_acls(&node, lasting);
+}
+
+#[test]
+fn second_mirror_leaves_the_acls_of_a_promoted_topic_alone() {
+    let (source, node) = (Node::start(&SECURED), Node::start(&SECURED));
+    create_topics(&source, "a b");
+    change(&source, "add", "topic", "app@a leaver@a app@b wide@*");
+    let mut first = MirrorFile::new(&source, &node, "name=first\ntopics=a\nacls=none");
+    let mut second = MirrorFile::new(&source, &node, "topics=b\nacls=all");
+    second.start("run");
+    wait_for_acls(&node, "app@a leaver@a app@b wide@*");
+    second.kill();
+    first.start("run");
+    first.wait_for("begins to copy a");
+    first.expect("promote --topics a", 0, &[]);
+
+    change(&node, "remove", "topic", "leaver@a wide@*");
+    change(&source, "remove", "topic", "app@a");
+    second.start("run");
+    wait_for_acls(&node, "app@a app@b wide@b");
+    second.expect("promote --topics b", 0, &["created now: User:wide on TOPIC *."]);
+}
+
+#[test]
 fn destination_without_an_authorizer_is_named() {
     let (source, node) = (Node::start(&SECURED), Node::start(&[]));
     create_topics(&source, "orders");

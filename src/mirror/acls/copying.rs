@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use tokio::time::{Instant, sleep};
 
-use super::guards::may_allow_everyone;
+use super::guards::{may_allow_everyone, naming};
 use super::order::{Uncreated, change_in_order};
 use super::rules::{self, Acls, Plan, allows};
-use super::{ACLS_AT_ONCE, AclError, key_of, resources_of};
+use super::{ACLS_AT_ONCE, AclError, key_of, resources_of, users_and_resources_of};
 use crate::check::some_of;
 use crate::completeness::Judgement;
 use crate::destination::{FAIL_OVER_SECONDS, may_pass};
@@ -48,7 +48,8 @@ pub(crate) struct AclMemory {
 #[derive(Default)]
 pub(super) struct Pass {
     lacking_topics: BTreeSet<String>,
-    withheld: Judgement,
+    /// It names the ACLs in which the destination differs on purpose.
+    notes: Judgement,
     /// Why some ACLs are not copied.
     pub omission: Option<MirrorError>,
     /// It names the topics from which the ACLs shut out the mirror.
@@ -97,7 +98,7 @@ impl Mirror {
         let failure = match looked {
             Ok(_) => {
                 let pass = &memory.last_pass;
-                note(pass.withheld.clone());
+                note(pass.notes.clone());
                 if !pass.lacking_topics.is_empty() && self.insists_on_acls().await {
                     topics.retain(|name, _| !pass.lacking_topics.contains(name));
                 }
@@ -176,23 +177,34 @@ impl Mirror {
             return Ok(Pass::default());
         }
         let mut survey = self.survey_acls(source, reach).await?;
-        let withheld = match sealed {
+        let mut notes = match sealed {
             Some(_) => Judgement::default(),
             None => survey.withhold()?,
         };
-        let plan = rules::plan(name, &survey.reach, &survey.wanted, &survey.here, &survey.owners);
+        let plan = survey.plan(name, source);
+        plan.name_outlasting(&mut notes);
         if source.is_empty() && plan.to_delete.iter().any(|acl| survey.here.contains(acl)) {
             return Err(AclError::SuddenlyNone(some_of(resources_of(
                 plan.to_delete.iter(),
             ))));
         }
         // An ACL is claimed only once, so one that keeps being refused does not repeat these.
-        for warning in self.acl_warnings(&survey, &plan.to_claim.iter().cloned().collect()) {
+        let mut warnings = self.acl_warnings(&survey, &plan.to_claim.iter().cloned().collect());
+        // Only a promotion creates such ALLOWs. The user may have deleted one here on purpose.
+        let lasting = plan
+            .to_create
+            .iter()
+            .filter(|acl| survey.reach.is_lasting_grant(acl));
+        warnings.extend(naming(
+            "These ALLOWs of the source may also apply to a promoted application, and are created now",
+            users_and_resources_of(lasting),
+        ));
+        for warning in warnings {
             self.remark(format!("Warning: {warning}"));
         }
         let uncreated = self.carry_out(&plan).await?;
         Ok(Pass {
-            withheld,
+            notes,
             lacking_topics: rules::topics_under(&uncreated.acls, &survey.reach.followed),
             lockout: self.check_own_access(&survey.reach.followed).await.err(),
             omission: uncreated.check().and(survey.cluster_verdict).err(),

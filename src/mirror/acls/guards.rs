@@ -122,12 +122,10 @@ impl Mirror {
     pub(super) async fn local_groups(&self, followed: &Resources) -> MirrorResult<BTreeSet<String>> {
         let is_mirrored = |name: &TopicPartition| {
             let state = self.state();
-            // Several mirrors may share the topics of one source.
-            let source_of = |mirror: &String| state.mirrors.get(mirror).map(|it| &it.source_cluster_id);
             state
                 .topics
                 .get(&*name.topic)
-                .is_some_and(|it| source_of(&it.mirror) == source_of(&self.settings.name))
+                .is_some_and(|it| self.shares_source_with(&it.mirror))
         };
         local_groups(&self.destination, followed, &is_mirrored).await
     }

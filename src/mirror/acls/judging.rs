@@ -101,16 +101,11 @@ impl Mirror {
 
     /// Names the ALLOWs that only the destination has.
     fn judge_extra_grants(&self, source: &Acls, survey: &Survey, shortfall: Kind, judgement: &mut Judgement) {
-        let Survey {
-            reach,
-            wanted,
-            here,
-            owners,
-            ..
-        } = survey;
-        let to_delete =
-            Acls::from_iter(rules::plan(&self.settings.name, reach, wanted, here, owners).to_delete);
-        let extra = here.difference(wanted).filter(|acl| allows(acl));
+        let plan = survey.plan(&self.settings.name, source);
+        plan.name_outlasting(judgement);
+        let to_delete = Acls::from_iter(plan.to_delete);
+        let extra = survey.here.difference(&survey.wanted);
+        let extra = extra.filter(|acl| allows(acl) && !plan.outlasting_grants.contains(*acl));
         let (revoked, mut staying): (Vec<_>, Vec<_>) = extra.partition(|acl| to_delete.contains(*acl));
         for resource in resources_of(revoked.into_iter()) {
             let text = format!(
@@ -121,7 +116,9 @@ impl Mirror {
         let own = self.own_principal();
         staying.retain(|acl| {
             let is_as_at_source = source.contains(*acl) && !survey.kept_off_state.contains(*acl);
-            !is_as_at_source && touches(acl, &reach.followed) && Some(&*acl.principal) != own.as_deref()
+            !is_as_at_source
+                && touches(acl, &survey.reach.followed)
+                && Some(&*acl.principal) != own.as_deref()
         });
         if let Some(text) = naming(
             "These ACLs of the destination may grant more than the source does, and the mirror does not delete them",

@@ -33,7 +33,7 @@ use kavka_cluster_client::mirror_state::{Phase, of_topic};
 use kavka_protocol::ErrorCode;
 use kavka_security::acl::{AccessControlEntry, codes};
 use kavka_shell::acl_names;
-use rules::{Acls, CLUSTER, GROUP, Owners, Reach, TOPIC, allows};
+use rules::{Acls, CLUSTER, GROUP, Owners, Plan, Reach, TOPIC, allows};
 
 pub(crate) const COPYING_ACLS: &str = "copying the ACLs";
 const ACLS_AT_ONCE: usize = 1000;
@@ -97,6 +97,35 @@ impl Survey {
         }
         Ok(judgement)
     }
+
+    fn plan(&self, mirror: &String, source: &Acls) -> Plan {
+        rules::plan(
+            mirror,
+            &self.reach,
+            source,
+            &self.wanted,
+            &self.here,
+            &self.owners,
+        )
+    }
+}
+
+impl Plan {
+    /// Names the ACLs that stay although the source has revoked them.
+    fn name_outlasting(&self, judgement: &mut Judgement) {
+        let grants = "These ALLOWs are revoked at the source, but stay because a promoted application may use \
+                      them. Delete those that nobody needs";
+        let denials = "These DENYs are revoked at the source, but stay until you delete the revoked ALLOWs \
+                       that they limit";
+        for (text, acls) in [
+            (grants, &self.outlasting_grants),
+            (denials, &self.outlasting_denials),
+        ] {
+            if let Some(text) = guards::naming(text, users_and_resources_of(acls.iter())) {
+                judgement.add(Kind::Excluded, Part::Acls, text);
+            }
+        }
+    }
 }
 
 fn key_of(acl: &AccessControlEntry) -> String {
@@ -123,20 +152,26 @@ fn acl_of(key: &str) -> Option<AccessControlEntry> {
     })
 }
 
-pub(crate) fn resources_of<'a>(acls: impl Iterator<Item = &'a AccessControlEntry>) -> BTreeSet<String> {
-    let text = |acl: &AccessControlEntry| {
-        let star = if acl.pattern_type == codes::PREFIXED {
-            "*"
-        } else {
-            ""
-        };
-        format!(
-            "{} {}{star}",
-            acl_names::resource_type_name(acl.resource_type),
-            acl.resource_name
-        )
+fn resource_of(acl: &AccessControlEntry) -> String {
+    let star = if acl.pattern_type == codes::PREFIXED {
+        "*"
+    } else {
+        ""
     };
-    acls.map(text).collect()
+    format!(
+        "{} {}{star}",
+        acl_names::resource_type_name(acl.resource_type),
+        acl.resource_name
+    )
+}
+
+pub(crate) fn resources_of<'a>(acls: impl Iterator<Item = &'a AccessControlEntry>) -> BTreeSet<String> {
+    acls.map(resource_of).collect()
+}
+
+fn users_and_resources_of<'a>(acls: impl Iterator<Item = &'a AccessControlEntry>) -> BTreeSet<String> {
+    acls.map(|acl| format!("{} on {}", acl.principal, resource_of(acl)))
+        .collect()
 }
 
 impl Mirror {
@@ -162,20 +197,35 @@ impl Mirror {
         Ok(Some(acls))
     }
 
-    /// A promotion follows its `sealed` topics, and the copier those that it copies.
+    /// Several mirrors may share the topics of one source.
+    fn shares_source_with(&self, mirror: &String) -> bool {
+        let state = self.state();
+        let source_of = |mirror: &String| state.mirrors.get(mirror).map(|it| &it.source_cluster_id);
+        source_of(mirror) == source_of(&self.settings.name)
+    }
+
+    /// A promotion follows its `sealed` topics, and the copier those that it copies. The source's ACLs also
+    /// cover the topics of its other mirrors, so those count too once they are promoted or stopped.
     fn reach(&self, sealed: Option<&TopicIds>) -> Reach {
         let (state, mut reach) = (self.state(), Reach::default());
-        for (name, topic) in state.topics_of(&self.settings.name) {
+        for (name, topic) in state
+            .topics
+            .iter()
+            .filter(|(_, it)| self.shares_source_with(&it.mirror))
+        {
             let Some(id) = &topic.id else { continue };
+            let is_own = topic.mirror == self.settings.name;
             let resources = match topic.phase {
                 Phase::Opening { .. } | Phase::Promoted { .. } => &mut reach.promoted,
+                Phase::Returning | Phase::Copying | Phase::Sealing if !is_own => continue,
                 _ if sealed.map_or(topic.phase == Phase::Copying, |it| it.contains_key(name)) => {
                     &mut reach.followed
                 }
                 _ => &mut reach.paused,
             };
             resources.insert((TOPIC, name.as_str().into()));
-            let groups = of_topic(&state.positions, id).filter(|(group, _)| self.settings.has_group(group));
+            let groups =
+                of_topic(&state.positions, id).filter(|(group, _)| !is_own || self.settings.has_group(group));
             resources.extend(groups.map(|(group, _)| (GROUP, Arc::from(group))));
         }
         reach

@@ -223,11 +223,19 @@ impl Reach {
         }
     }
 
+    pub(super) fn is_lasting_grant(&self, acl: &AccessControlEntry) -> bool {
+        allows(acl) && self.is_for_good(acl)
+    }
+
     /// What could never be taken back is granted only by a promotion. Until then, a wide ALLOW is narrowed to
     /// what is still mirrored. Returns the ALLOWs that it has taken out.
     pub(super) fn withhold(&self, wanted: &mut Acls, here: &Acls) -> MirrorResult<Acls> {
-        let is_lasting = |acl: &AccessControlEntry| allows(acl) && self.is_for_good(acl);
-        let withheld = Acls::from_iter(wanted.difference(here).filter(|acl| is_lasting(acl)).cloned());
+        let withheld = Acls::from_iter(
+            wanted
+                .difference(here)
+                .filter(|acl| self.is_lasting_grant(acl))
+                .cloned(),
+        );
         wanted.retain(|acl| !withheld.contains(acl));
         let rest = Self {
             followed: &self.followed - &self.promoted,
@@ -290,9 +298,21 @@ pub(super) struct Plan {
     pub to_delete: Vec<AccessControlEntry>,
     /// Another mirror still needs these.
     pub to_leave: Vec<AccessControlEntry>,
+    /// The source has revoked these ALLOWs, which stay although they reach beyond one promoted or paused name.
+    pub outlasting_grants: Acls,
+    /// The source has revoked these DENYs together with an ALLOW that stays. Without them, that ALLOW would
+    /// grant what neither cluster has ever granted.
+    pub outlasting_denials: Acls,
 }
 
-pub(super) fn plan(mirror: &String, reach: &Reach, wanted: &Acls, here: &Acls, owners: &Owners) -> Plan {
+pub(super) fn plan(
+    mirror: &String,
+    reach: &Reach,
+    source: &Acls,
+    wanted: &Acls,
+    here: &Acls,
+    owners: &Owners,
+) -> Plan {
     let mut plan = Plan {
         to_create: wanted.difference(here).cloned().collect(),
         ..Plan::default()
@@ -302,15 +322,24 @@ pub(super) fn plan(mirror: &String, reach: &Reach, wanted: &Acls, here: &Acls, o
         None => !here.contains(*acl),
     };
     plan.to_claim.extend(wanted.iter().filter(lacks_claim).cloned());
-    for (acl, mirrors) in owners.iter().filter(|(_, it)| it.contains(mirror)) {
+    // One that stays is still the mirror's, so that a revocation reaches it if its topic is mirrored again.
+    let (staying, going): (Vec<_>, Vec<_>) = owners
+        .iter()
+        .filter(|(acl, mirrors)| mirrors.contains(mirror) && !wanted.contains(*acl))
+        .partition(|(acl, _)| reach.is_for_good(acl) || reach.leaves_alone(acl));
+    let mut revoked = Acls::from_iter(staying.into_iter().map(|(acl, _)| acl.clone()));
+    revoked.retain(|acl| allows(acl) && here.contains(acl) && !source.contains(acl));
+    for (acl, mirrors) in going {
         match mirrors.len() {
-            // It stays the mirror's, so that a revocation reaches it if its topic is mirrored again.
-            _ if reach.is_for_good(acl) => {}
-            _ if wanted.contains(acl) || reach.leaves_alone(acl) => {}
+            _ if !allows(acl) && here.contains(acl) && revoked.iter().any(|it| limits(acl, it)) => {
+                plan.outlasting_denials.insert(acl.clone());
+            }
             1 => plan.to_delete.push(acl.clone()),
             _ => plan.to_leave.push(acl.clone()),
         }
     }
+    revoked.retain(|acl| !reach.leaves_alone(acl));
+    plan.outlasting_grants = revoked;
     plan
 }
 

@@ -79,16 +79,57 @@ fn only_what_this_mirror_alone_has_made_is_deleted() {
             owners.entry(acl).or_default().push(mirror.to_owned());
         }
     }
-    let wanted = reach.all_of(&acls("new old theirs lost !stopped !moved"));
+    let source = acls("new old theirs lost !stopped !moved");
+    let wanted = reach.all_of(&source);
     let here = acls("old !old theirs revoked both stopped moved mo+ forgotten");
     let expected = Plan {
         to_claim: acls("new theirs"),
         to_create: acls("lost new"),
         to_delete: acls("forgotten revoked"),
         to_leave: acls("both"),
+        outlasting_grants: acls("mo+"),
+        outlasting_denials: Acls::new(),
     };
-    assert_eq!(plan(&"m".to_owned(), &reach, &wanted, &here, &owners), expected);
+    assert_eq!(
+        plan(&"m".to_owned(), &reach, &source, &wanted, &here, &owners),
+        expected
+    );
     assert_eq!(reach.all_of(&acls("st+ !stopped !moved")), acls("st+ !stopped"));
+}
+
+#[test]
+fn deny_stays_while_a_revoked_allow_that_it_limits_does() {
+    let reach = Reach {
+        followed: groups("ab b"),
+        paused: groups("stopped"),
+        promoted: groups("aa"),
+    };
+    for (made, source, here, deleted) in [
+        ("a+ !ab !b", "", "a+ !ab !b", "!b"),
+        ("a+ !ab", "a+", "a+ !ab", "!ab"),
+        ("a+ !ab", "", "!ab", "!ab"),
+        ("b+ !b", "", "b+ !b", "b+ !b"),
+        ("stopped !st+", "", "stopped !st+", ""),
+        ("stopped !st+", "stopped", "stopped !st+", "!st+"),
+    ] {
+        let (mirror, source) = ("m".to_owned(), acls(source));
+        let owners = acls::<Acls>(made)
+            .into_iter()
+            .map(|acl| (acl, vec![mirror.clone()]));
+        let plan = plan(
+            &mirror,
+            &reach,
+            &source,
+            &reach.all_of(&source),
+            &acls(here),
+            &owners.collect(),
+        );
+        assert_eq!(
+            Acls::from_iter(plan.to_delete),
+            acls(deleted),
+            "{made}, {source:?}"
+        );
+    }
 }
 
 fn on_topics(principal: &str, words: &str) -> Acls {
