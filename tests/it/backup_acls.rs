@@ -131,7 +131,7 @@ fn backup_keeps_the_acls_that_it_may_no_longer_read() {
     backup.expect(&source, "backup run --once", 0, &[]);
     change(&source, "add", "operation ClusterAction --cluster", "ANONYMOUS@");
     backup.expect(&source, "backup run --once", 1, &["reading the ACLs"]);
-    backup.expect(&node, "restore --acls", 0, &[]);
+    backup.expect(&node, "restore --acls", 0, &["may be older than the checkpoint"]);
     wait_for_acls(&node, "!eve@other");
 }
 

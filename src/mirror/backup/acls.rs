@@ -89,15 +89,24 @@ impl Acl {
     }
 }
 
-/// Returns the encoded document. A user need not be allowed to read ACLs, unless they `were_read` before.
+#[derive(Default)]
+pub(crate) struct AclReading {
+    /// The encoded `Acls`.
+    pub document: Option<String>,
+    /// True if the broker that has listed them may have been cut off since its confirmation.
+    pub is_in_doubt: bool,
+}
+
+/// A user need not be allowed to read ACLs, unless they `were_read` before.
 pub(crate) async fn read_acls(
     cluster: &Cluster,
     trust: &Trust<'_>,
     selection: &Selection,
     were_read: bool,
-) -> MirrorResult<Option<String>> {
+) -> MirrorResult<AclReading> {
     let term = trust.term();
     let described = cluster.describe_acls(ALL_ACLS).await;
+    let is_in_doubt = described.is_ok() && !trust.is_beyond_doubt(term);
     let has_all_topics = selection.begins_with_all();
     let none = |why: &str| Acls {
         unavailable: Some(why.to_owned()),
@@ -108,7 +117,7 @@ pub(crate) async fn read_acls(
         Err(ErrorCode::SecurityDisabled | ErrorCode::UnsupportedVersion) => {
             none("The cluster had no authorizer.")
         }
-        Err(ErrorCode::ClusterAuthorizationFailed) if !were_read => return Ok(None),
+        Err(ErrorCode::ClusterAuthorizationFailed) if !were_read => return Ok(AclReading::default()),
         _ => {
             let acls = described.at_source()?.iter().map(Acl::new).collect();
             trust.check(term)?;
@@ -122,7 +131,10 @@ pub(crate) async fn read_acls(
     if document.len() > DOCUMENT_BYTES_MAX {
         refuse!("The ACLs have over {} MiB.", DOCUMENT_BYTES_MAX >> 20);
     }
-    Ok(Some(document))
+    Ok(AclReading {
+        document: Some(document),
+        is_in_doubt,
+    })
 }
 
 fn known_entries(acls: &[Acl], judgement: &mut Judgement) -> rules::Acls {
@@ -240,6 +252,9 @@ impl AclPlan {
             here => here.at_destination()?,
         };
         let catalog: Catalog = backup.read_document(&checkpoint.catalog).await?;
+        if catalog.lacks.newer_acls.is_some() {
+            backup.say("Warning: The ACLs may be older than the checkpoint, so some may have been revoked before it.");
+        }
         // Somebody who names the only topic of a backup has not asked for the ACLs of the whole cluster.
         let is_whole = has_all_topics
             && catalog

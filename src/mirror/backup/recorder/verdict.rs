@@ -16,6 +16,8 @@ pub(super) const READING_SCHEMAS: &str = "reading the schemas";
 pub(super) const READING_SUBJECTS: &str = "reading all subjects";
 /// Why a read was given up for the last checkpoint.
 pub(super) const STOPPED: &str = "The backup was stopped before it got an answer.";
+pub(super) const ACLS_IN_DOUBT: &str =
+    "The ACLs come from a broker that may be cut off from its cluster, so they may be out of date.";
 const NOT_BEGUN: &str = "Its backup has not begun yet.";
 
 fn describe_failure(job: &str, cause: &str) -> String {

@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::ledger::Topic;
 use super::losses::Losses;
 use super::survival::{Document, Evidence};
-use super::verdict::{READING_ACLS, READING_SCHEMAS, READING_SUBJECTS};
+use super::verdict::{ACLS_IN_DOUBT, READING_ACLS, READING_SCHEMAS, READING_SUBJECTS};
 use super::{COMPLETING, READING_GROUPS, Recorder};
-use crate::backup::acls::read_acls;
+use crate::backup::acls::{AclReading, read_acls};
 use crate::backup::format::{
     self, CLUSTER, Catalog, CatalogEntry, Checkpoint, Manifest, Object, PIECES_IN_A_LIST, Piece,
     checkpoint_key, encode, joined,
@@ -352,7 +352,7 @@ impl<'a> Writer<'a> {
     }
 
     /// A single backup has no later checkpoint that could get the ACLs, so it waits for a term and tries again.
-    async fn read_acls(&self, were_read: bool) -> Document {
+    async fn read_acls(&self, were_read: bool) -> MirrorResult<AclReading> {
         let Recorder {
             brief,
             trust,
@@ -366,7 +366,7 @@ impl<'a> Writer<'a> {
                 trust.await_term().await;
                 read().await
             }
-            document => document,
+            reading => reading,
         }
     }
 
@@ -397,15 +397,17 @@ impl<'a> Writer<'a> {
         at_ms
     }
 
-    /// The schemas are read after the records, which may need the newest.
+    /// The schemas are read after the records, which may need the newest. Returns true if the ACLs are in doubt.
     async fn write_schemas_and_acls(
         &mut self,
         checkpoint: &mut Checkpoint,
         evidence: &Evidence,
-    ) -> MirrorResult {
+    ) -> MirrorResult<bool> {
         let (recorder, schemas) = (self.recorder, self.read_schemas().await);
         let acls = self.read_acls(checkpoint.acls.is_some());
         let acls = recorder.unless_stopping(Box::pin(acls)).await;
+        let are_acls_in_doubt = acls.as_ref().is_ok_and(|it| it.is_in_doubt);
+        let acls = acls.map(|it| it.document);
         let (acls, schemas) = recorder.unless_emptied(checkpoint, evidence, acls, schemas).await;
         if let Err(error) = &schemas {
             checkpoint
@@ -418,7 +420,7 @@ impl<'a> Writer<'a> {
         checkpoint.schemas = self
             .write_beside(READING_SCHEMAS, schemas, checkpoint.schemas.as_ref())
             .await?;
-        Ok(())
+        Ok(are_acls_in_doubt)
     }
 
     /// Writes all that the next checkpoint needs. Returns it, and what to tell of the generations that end.
@@ -461,10 +463,16 @@ impl<'a> Writer<'a> {
             && endings
                 .iter()
                 .any(|it| it.is_last_copy || !evidence.has_records());
-        self.write_schemas_and_acls(&mut checkpoint, &evidence).await?;
+        let are_acls_in_doubt = self.write_schemas_and_acls(&mut checkpoint, &evidence).await?;
         match last.filter(|_| evidence.has_new_disks) {
             Some(_) => recorder.add_lacks_of_last_copy(&mut self.catalog.lacks),
             None => self.catalog.lacks = recorder.with_schemas_and_acls(lacks, &checkpoint),
+        }
+        if are_acls_in_doubt {
+            self.catalog
+                .lacks
+                .newer_acls
+                .get_or_insert(ACLS_IN_DOUBT.to_owned());
         }
         checkpoint.topic_count = self.ids.len();
         checkpoint.catalog = self

@@ -287,23 +287,24 @@ fn backup_that_begins_at_a_cut_off_broker_stores_no_old_config() {
 }
 
 /// Parts the recorder from the healthy broker, from before `event` until some time after it. No checkpoint
-/// that is complete beyond `changed_ms`, which `event` returns, may have the old config or the old ACL.
+/// that is complete beyond `changed_ms`, which `event` returns, may have the old config or the old ACL. Any
+/// other from after that time must warn if it has the old ACL.
 fn expect_changes_after_outage(sites: &mut Sites, event: impl FnOnce(&mut Sites) -> i64) {
     let link = [(HOME.copier_hosts()[0], sites.worlds[0].setup.brokers[1])];
     sites.network.cut(&link);
     let changed_ms = event(sites);
     sites.recorders().are_wanted.set(true);
     let check = |sites: &Sites| {
-        for time in sites
-            .kept_times()
-            .iter()
-            .filter(|it| it.complete_ms > Some(changed_ms))
-        {
-            assert_eq!(time.topics[INPUT.name].configs[NEW_CONFIG.0], NEW_CONFIG.1);
-            assert!(
-                time.acls.contains(INPUT.name) && !time.acls.contains(LEAVER),
-                "the ACLs are old"
-            );
+        for time in sites.kept_times() {
+            if time.complete_ms > Some(changed_ms) {
+                assert_eq!(time.topics[INPUT.name].configs[NEW_CONFIG.0], NEW_CONFIG.1);
+                assert!(
+                    time.acls.contains(INPUT.name) && !time.acls.contains(LEAVER),
+                    "the ACLs are old"
+                );
+            } else if time.at_ms > changed_ms && time.acls.contains(LEAVER) {
+                assert!(time.warns_of_old_acls, "nothing says that the ACLs may be old");
+            }
         }
     };
     sites.run_for(seconds_in_ms(fastrand::i64(10..60)));

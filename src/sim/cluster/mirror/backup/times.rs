@@ -31,6 +31,7 @@ pub struct Time {
     pub warns_of_hidden_groups: bool,
     /// The text of the document with the ACLs.
     pub acls: String,
+    pub warns_of_old_acls: bool,
 }
 
 pub struct StoredTopic {
@@ -176,6 +177,7 @@ impl Time {
             old_first_copies: old.map(|(name, _)| name.clone()).collect(),
             lacking_topics: lacking.flat_map(|it| it.keys().cloned()).collect(),
             warns_of_hidden_groups: !catalog["lacks"]["hidden_groups"].is_null(),
+            warns_of_old_acls: !catalog["lacks"]["newer_acls"].is_null(),
             topics,
             acls,
         }
