@@ -179,19 +179,23 @@ fn revoked_grant_that_outlasts_a_promotion_is_named_and_keeps_its_deny() {
     wait_for_acls(&node, &format!("{lasting} eve@* !eve@salaries"));
     let notes = [
         "nobody needs: User:eve on TOPIC *, User:ops on CLUSTER kafka-cluster.",
-        "that they limit: User:eve on TOPIC salaries.",
+        "still has: User:eve on TOPIC salaries.",
     ];
     mirror.wait_for(notes[0]);
     mirror.expect("verify", 0, &notes);
 
     mirror.kill();
     change(&node, "remove", "topic", "eve@*");
+    change(&source, "add", "transactional-id", "app@pay");
     mirror.expect(
         "promote --topics salaries",
         0,
-        &["nobody needs: User:ops on CLUSTER"],
+        &[
+            "nobody needs: User:ops on CLUSTER",
+            "created now: User:app on TRANSACTIONAL_ID pay.",
+        ],
     );
-    wait_for_acls(&node, lasting);
+    wait_for_acls(&node, &format!("{lasting} app@pay"));
 }
 
 #[test]
@@ -212,7 +216,12 @@ fn second_mirror_leaves_the_acls_of_a_promoted_topic_alone() {
     change(&source, "remove", "topic", "app@a");
     second.start("run");
     wait_for_acls(&node, "app@a app@b wide@b");
-    second.expect("promote --topics b", 0, &["created now: User:wide on TOPIC *."]);
+
+    second.kill();
+    first.kill();
+    run(&node, "topics --delete --topic a");
+    second.start("run");
+    wait_for_acls(&node, "leaver@a app@b wide@*");
 }
 
 #[test]

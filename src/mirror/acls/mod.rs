@@ -26,6 +26,7 @@ pub(crate) use copying::AclGate;
 use crate::completeness::{Judgement, Kind, Part};
 use crate::error::At;
 use crate::positions::TopicIds;
+use crate::reading::is_deleted;
 use crate::settings::AclChoice;
 use crate::{Mirror, MirrorError, MirrorResult};
 use kavka_cluster_client::admin::acls::ALL_ACLS;
@@ -115,8 +116,8 @@ impl Plan {
     fn name_outlasting(&self, judgement: &mut Judgement) {
         let grants = "These ALLOWs are revoked at the source, but stay because a promoted application may use \
                       them. Delete those that nobody needs";
-        let denials = "These DENYs are revoked at the source, but stay until you delete the revoked ALLOWs \
-                       that they limit";
+        let denials = "These DENYs are revoked at the source, but stay because they limit a revoked ALLOW \
+                       that the destination still has";
         for (text, acls) in [
             (grants, &self.outlasting_grants),
             (denials, &self.outlasting_denials),
@@ -204,31 +205,55 @@ impl Mirror {
         source_of(mirror) == source_of(&self.settings.name)
     }
 
-    /// A promotion follows its `sealed` topics, and the copier those that it copies. The source's ACLs also
-    /// cover the topics of its other mirrors, so those count too once they are promoted or stopped.
+    /// A promotion follows its `sealed` topics, and the copier those that it copies.
     fn reach(&self, sealed: Option<&TopicIds>) -> Reach {
         let (state, mut reach) = (self.state(), Reach::default());
-        for (name, topic) in state
-            .topics
-            .iter()
-            .filter(|(_, it)| self.shares_source_with(&it.mirror))
-        {
+        for (name, topic) in state.topics_of(&self.settings.name) {
             let Some(id) = &topic.id else { continue };
-            let is_own = topic.mirror == self.settings.name;
             let resources = match topic.phase {
                 Phase::Opening { .. } | Phase::Promoted { .. } => &mut reach.promoted,
-                Phase::Returning | Phase::Copying | Phase::Sealing if !is_own => continue,
                 _ if sealed.map_or(topic.phase == Phase::Copying, |it| it.contains_key(name)) => {
                     &mut reach.followed
                 }
                 _ => &mut reach.paused,
             };
             resources.insert((TOPIC, name.as_str().into()));
-            let groups =
-                of_topic(&state.positions, id).filter(|(group, _)| !is_own || self.settings.has_group(group));
+            let groups = of_topic(&state.positions, id).filter(|(group, _)| self.settings.has_group(group));
             resources.extend(groups.map(|(group, _)| (GROUP, Arc::from(group))));
         }
         reach
+    }
+
+    /// The source's ACLs also cover the topics of its other mirrors, which may be promoted or stopped.
+    async fn add_other_mirrors(&self, reach: &mut Reach) -> MirrorResult {
+        let mut promoted = Vec::new();
+        for (name, topic) in &self.state().topics {
+            match (&topic.phase, &topic.id) {
+                _ if topic.mirror == self.settings.name || !self.shares_source_with(&topic.mirror) => {}
+                (Phase::Opening { .. } | Phase::Promoted { .. }, Some(id)) => {
+                    promoted.push((name.clone(), id.clone()))
+                }
+                // Its groups are not paused, because that mirror may follow them on another topic.
+                (Phase::Stopped { .. }, _) => _ = reach.paused.insert((TOPIC, name.as_str().into())),
+                _ => {}
+            }
+        }
+        if promoted.is_empty() {
+            return Ok(());
+        }
+        // The state keeps a deleted topic for as long as its mirror does not run, as after a rehearsal.
+        let names = Vec::from_iter(promoted.iter().map(|(name, _)| name.as_str()));
+        let here = self.destination.metadata(Some(&names)).await.at_destination()?;
+        let state = self.state();
+        for (name, id) in &promoted {
+            if !is_deleted(&here, name, &Some(id.clone())) {
+                let groups = of_topic(&state.positions, id).map(|(group, _)| (GROUP, Arc::from(group)));
+                reach
+                    .promoted
+                    .extend(groups.chain([(TOPIC, name.as_str().into())]));
+            }
+        }
+        Ok(())
     }
 
     async fn survey_acls(&self, source: &Acls, mut reach: Reach) -> Result<Survey, AclError> {
@@ -238,6 +263,7 @@ impl Mirror {
         };
         // In this order, an ACL that another mirror has just made does not look like the destination's own.
         self.store.refresh().await?;
+        Box::pin(self.add_other_mirrors(&mut reach)).await?;
         let owners = Owners::from_iter(
             self.state()
                 .acls

@@ -298,7 +298,8 @@ pub(super) struct Plan {
     pub to_delete: Vec<AccessControlEntry>,
     /// Another mirror still needs these.
     pub to_leave: Vec<AccessControlEntry>,
-    /// The source has revoked these ALLOWs, which stay although they reach beyond one promoted or paused name.
+    /// The source has revoked these ALLOWs, but a promoted application may use them. One that applies only to
+    /// a promoted topic or group is not among them, because that is now the destination's own to change.
     pub outlasting_grants: Acls,
     /// The source has revoked these DENYs together with an ALLOW that stays. Without them, that ALLOW would
     /// grant what neither cluster has ever granted.
@@ -329,6 +330,15 @@ pub(super) fn plan(
         .partition(|(acl, _)| reach.is_for_good(acl) || reach.leaves_alone(acl));
     let mut revoked = Acls::from_iter(staying.into_iter().map(|(acl, _)| acl.clone()));
     revoked.retain(|acl| allows(acl) && here.contains(acl) && !source.contains(acl));
+    // A narrowed ACL is not revoked while the source has the wide one.
+    let names = Resources::from_iter(
+        revoked
+            .iter()
+            .map(|acl| (acl.resource_type, acl.resource_name.clone())),
+    );
+    for granted in source.iter().flat_map(|acl| narrowed(acl, &names)) {
+        revoked.remove(&granted);
+    }
     for (acl, mirrors) in going {
         match mirrors.len() {
             _ if !allows(acl) && here.contains(acl) && revoked.iter().any(|it| limits(acl, it)) => {

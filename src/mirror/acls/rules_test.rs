@@ -111,6 +111,7 @@ fn deny_stays_while_a_revoked_allow_that_it_limits_does() {
         ("b+ !b", "", "b+ !b", "b+ !b"),
         ("stopped !st+", "", "stopped !st+", ""),
         ("stopped !st+", "stopped", "stopped !st+", "!st+"),
+        ("stopped !st+", "s+", "stopped !st+", "!st+"),
     ] {
         let (mirror, source) = ("m".to_owned(), acls(source));
         let owners = acls::<Acls>(made)
