@@ -179,7 +179,7 @@ fn revoked_grant_that_outlasts_a_promotion_is_named_and_keeps_its_deny() {
     wait_for_acls(&node, &format!("{lasting} eve@* !eve@salaries"));
     let notes = [
         "nobody needs: User:eve on TOPIC *, User:ops on CLUSTER kafka-cluster.",
-        "still has: User:eve on TOPIC salaries.",
+        "destination has: User:eve on TOPIC salaries.",
     ];
     mirror.wait_for(notes[0]);
     mirror.expect("verify", 0, &notes);
@@ -196,6 +196,26 @@ fn revoked_grant_that_outlasts_a_promotion_is_named_and_keeps_its_deny() {
         ],
     );
     wait_for_acls(&node, &format!("{lasting} app@pay"));
+}
+
+#[test]
+fn own_allow_of_the_destination_keeps_the_deny_of_its_user_only() {
+    let (source, node) = (Node::start(&SECURED), Node::start(&SECURED));
+    create_topics(&source, "salaries");
+    change(
+        &source,
+        "add",
+        "topic",
+        "app@salaries bob@* !bob@salaries !*@salaries",
+    );
+    change(&node, "add", "topic", "bob@* *@s+");
+    let mut mirror = MirrorFile::new(&source, &node, "");
+    mirror.start("run");
+    let lasting = "app@salaries bob@* *@s+ !bob@salaries";
+    wait_for_acls(&node, &format!("{lasting} !*@salaries"));
+    change(&source, "remove", "topic", "bob@* !bob@salaries !*@salaries");
+    wait_for_acls(&node, lasting);
+    mirror.wait_for("destination has: User:bob on TOPIC salaries.");
 }
 
 #[test]

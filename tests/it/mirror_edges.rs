@@ -80,7 +80,7 @@ fn revoked_acl_is_named_and_holds_up_no_topic_unless_acls_were_asked_for() {
     change(&node, "add", "topic", "guest@o+");
     let extra = [
         "permissions on TOPIC orders that the source has revoked",
-        "does not delete them: TOPIC o*.",
+        "does not delete them: User:guest on TOPIC o*.",
     ];
     mirror.expect("verify", 0, &extra);
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::guards::{self, naming};
 use super::rules::{self, Acls, GROUP, Reach, TOPIC, allows, denies, is_wide, touches};
-use super::{COPYING_ACLS, Survey, resources_of};
+use super::{COPYING_ACLS, Survey, resources_of, users_and_resources_of};
 use crate::check::{Remarks, some_of};
 use crate::completeness::{Judgement, Kind, Part};
 use crate::positions::TopicIds;
@@ -122,7 +122,7 @@ impl Mirror {
         });
         if let Some(text) = naming(
             "These ACLs of the destination may grant more than the source does, and the mirror does not delete them",
-            resources_of(staying.into_iter()),
+            users_and_resources_of(staying.into_iter()),
         ) {
             judgement.add(Kind::Excluded, Part::Acls, text);
         }

@@ -92,7 +92,7 @@ impl Survey {
         if let Some(text) = guards::naming(
             "These new ALLOWs may also apply to a promoted application, so only a planned promotion creates \
              them in full. After one with --force, create those that you need",
-            resources_of(withheld.iter()),
+            users_and_resources_of(withheld.iter()),
         ) {
             judgement.add(Kind::Excluded, Part::Acls, text);
         }
@@ -116,8 +116,8 @@ impl Plan {
     fn name_outlasting(&self, judgement: &mut Judgement) {
         let grants = "These ALLOWs are revoked at the source, but stay because a promoted application may use \
                       them. Delete those that nobody needs";
-        let denials = "These DENYs are revoked at the source, but stay because they limit a revoked ALLOW \
-                       that the destination still has";
+        let denials = "These DENYs are revoked at the source, but stay because they limit an ALLOW that only \
+                       the destination has";
         for (text, acls) in [
             (grants, &self.outlasting_grants),
             (denials, &self.outlasting_denials),

@@ -301,8 +301,8 @@ pub(super) struct Plan {
     /// The source has revoked these ALLOWs, but a promoted application may use them. One that applies only to
     /// a promoted topic or group is not among them, because that is now the destination's own to change.
     pub outlasting_grants: Acls,
-    /// The source has revoked these DENYs together with an ALLOW that stays. Without them, that ALLOW would
-    /// grant what neither cluster has ever granted.
+    /// The source has revoked these DENYs, but they limit an ALLOW that stays here and that the source lacks.
+    /// Without them, removing a user at the source could give that user more rights here.
     pub outlasting_denials: Acls,
 }
 
@@ -339,9 +339,22 @@ pub(super) fn plan(
     for granted in source.iter().flat_map(|acl| narrowed(acl, &names)) {
         revoked.remove(&granted);
     }
+    let local = here
+        .difference(source)
+        .filter(|acl| !owners.contains_key(*acl) && !wanted.contains(*acl));
+    let local = Vec::from_iter(local.filter(|acl| &*acl.principal != EVERYBODY));
+    // The destination's own ALLOWs keep only a DENY for the same user. Otherwise a DENY for everybody, with
+    // which the user has stopped the source's producers, could never be lifted.
+    let is_needed = |denial: &AccessControlEntry| {
+        let of_user = local
+            .iter()
+            .copied()
+            .filter(|it| it.principal == denial.principal);
+        revoked.iter().chain(of_user).any(|it| limits(denial, it))
+    };
     for (acl, mirrors) in going {
         match mirrors.len() {
-            _ if !allows(acl) && here.contains(acl) && revoked.iter().any(|it| limits(acl, it)) => {
+            _ if !allows(acl) && here.contains(acl) && is_needed(acl) => {
                 plan.outlasting_denials.insert(acl.clone());
             }
             1 => plan.to_delete.push(acl.clone()),

@@ -98,7 +98,7 @@ fn only_what_this_mirror_alone_has_made_is_deleted() {
 }
 
 #[test]
-fn deny_stays_while_a_revoked_allow_that_it_limits_does() {
+fn deny_stays_while_it_limits_an_allow_that_the_source_lacks() {
     let reach = Reach {
         followed: groups("ab b"),
         paused: groups("stopped"),
@@ -109,6 +109,8 @@ fn deny_stays_while_a_revoked_allow_that_it_limits_does() {
         ("a+ !ab", "a+", "a+ !ab", "!ab"),
         ("a+ !ab", "", "!ab", "!ab"),
         ("b+ !b", "", "b+ !b", "b+ !b"),
+        ("!b", "", "b+ !b", ""),
+        ("!b", "b+", "b+ !b", "!b"),
         ("stopped !st+", "", "stopped !st+", ""),
         ("stopped !st+", "stopped", "stopped !st+", "!st+"),
         ("stopped !st+", "s+", "stopped !st+", "!st+"),
