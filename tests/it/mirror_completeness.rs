@@ -3,10 +3,12 @@
 use std::fs;
 
 use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka::protocol::messages::TransactionalId;
 use kavka::record::{BatchBuilder, BatchOptions};
 
 use crate::copy_append::Copier;
 use crate::diagnosis::Operator;
+use crate::full_disk::delete_records;
 use crate::metrics;
 use crate::mirror::{produce, run, values, wait_for};
 use crate::mirror_acls::create_topics;
@@ -340,4 +342,36 @@ fn dead_promotion_and_a_source_that_is_made_anew_after_one_are_losses() {
     mirror.start("run");
     Operator::at(&new).sees("mirror_incomplete", "recreated at the source");
     Operator::at(&new).sees("mirror_loss", "from offset 0 on");
+}
+
+#[test]
+fn copy_stops_if_an_election_and_a_deletion_hide_the_fate_of_its_open_transaction() {
+    let mut old = Node::start(&[("transaction.partition.verification.enable", "false")]);
+    let new = Node::start(&[]);
+    create_topics(&old, "orders");
+    let mut batch = BatchBuilder::new(BatchOptions {
+        producer_id: 777,
+        producer_epoch: 0,
+        base_sequence: 0,
+        is_transactional: true,
+        ..BatchOptions::default()
+    });
+    batch.append(topic::now_ms(), None, Some(b"open"), &[]);
+    let request = topic::produce_request("orders", 0, -1, batch.build().unwrap())
+        .with_transactional_id(Some(TransactionalId("pay".into())));
+    let response = Client::connect(old.address()).call(topic::PRODUCE, &request);
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    let mut mirror = MirrorFile::new(&old, &new, "");
+    mirror.start("run");
+    wait_for(&new, "get-offsets --topic orders", "orders:0:1");
+    mirror.kill();
+
+    old.terminate();
+    old.start_again();
+    wait_until("the record is deleted", || {
+        delete_records(&mut Client::connect(old.address()), "orders", 1) == 0
+    });
+    mirror.start("run");
+    mirror.wait_for("orders is stopped, and keeps its records. The source has deleted all that was copied");
+    mirror.expect("verify", 1, &["orders is stopped"]);
 }

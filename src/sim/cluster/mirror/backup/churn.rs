@@ -288,7 +288,7 @@ fn backup_that_begins_at_a_cut_off_broker_stores_no_old_config() {
 
 /// Parts the recorder from the healthy broker, from before `event` until some time after it. No checkpoint
 /// that is complete beyond `changed_ms`, which `event` returns, may have the old config or the old ACL. Any
-/// other from after that time must warn if it has the old ACL.
+/// other must warn if it has the old ACL, once the requests to the healthy broker have timed out.
 fn expect_changes_after_outage(sites: &mut Sites, event: impl FnOnce(&mut Sites) -> i64) {
     let link = [(HOME.copier_hosts()[0], sites.worlds[0].setup.brokers[1])];
     sites.network.cut(&link);
@@ -302,7 +302,7 @@ fn expect_changes_after_outage(sites: &mut Sites, event: impl FnOnce(&mut Sites)
                     time.acls.contains(INPUT.name) && !time.acls.contains(LEAVER),
                     "the ACLs are old"
                 );
-            } else if time.at_ms > changed_ms && time.acls.contains(LEAVER) {
+            } else if time.at_ms > changed_ms + seconds_in_ms(15) && time.acls.contains(LEAVER) {
                 assert!(time.warns_of_old_acls, "nothing says that the ACLs may be old");
             }
         }
