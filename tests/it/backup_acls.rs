@@ -23,7 +23,12 @@ fn acls_come_back_only_on_request_and_only_for_what_is_restored() {
     change(&node, "add", "topic", "old@own");
     backup.expect(&source, "backup run --once", 0, &[]);
 
-    backup.expect(&node, "restore --topics orders", 0, &["--acls restores them"]);
+    backup.expect(
+        &node,
+        "restore --topics orders",
+        0,
+        &["--acls restores them", "without it: orders."],
+    );
     backup.expect(&node, "restore --acls --dry-run", 0, &["gets 7 ACLs"]);
     wait_for_acls(&node, "old@own");
     backup.expect(&node, "restore --acls --topics other --rename other=copy", 0, &[]);

@@ -86,12 +86,12 @@ impl Mirror {
         let looked = Box::pin(self.look_at_acls(memory, trust)).await;
         let pause = *looked.as_ref().unwrap_or(&LOOK_SECONDS);
         memory.next_look = Some(Instant::now() + self.seconds(pause));
-        // The wait for a term has no limit, so it must not use up the patience with other errors.
+        // The wait for an agreement has no limit, so it must not use up the patience with other errors.
         let is_failing = looked
             .as_ref()
             .is_err_and(|it| !matches!(it, AclError::Unconfirmed(_)));
-        memory.failing_since =
-            (is_failing && trust.term().is_some()).then(|| memory.failing_since.unwrap_or_else(Instant::now));
+        memory.failing_since = (is_failing && trust.agreement().is_some())
+            .then(|| memory.failing_since.unwrap_or_else(Instant::now));
         let has_outlasted_fail_over = memory
             .failing_since
             .is_some_and(|it| it.elapsed() >= self.seconds(FAIL_OVER_SECONDS));
@@ -148,13 +148,13 @@ impl Mirror {
 
     /// Returns the seconds until the next look.
     async fn look_at_acls(&self, memory: &mut AclMemory, trust: &Trust<'_>) -> Result<u32, AclError> {
-        let term = trust.term();
+        let agreement = trust.agreement();
         let Some(source) = self.source_acls().await? else {
             trust.check_cluster_id().await.map_err(AclError::Unconfirmed)?;
             (memory.last_pass, memory.next_pass) = (Pass::default(), None);
             return Ok(IDLE_SECONDS);
         };
-        trust.check(term).map_err(AclError::Unconfirmed)?;
+        trust.check(agreement).map_err(AclError::Unconfirmed)?;
         let pause = ((source.len() / ACLS_READ_A_SECOND) as u32).clamp(LOOK_SECONDS, IDLE_SECONDS);
         let seen = (source, memory.topics_version, self.state().positions.len());
         if seen != memory.seen || memory.next_pass <= Some(Instant::now()) {

@@ -104,9 +104,9 @@ pub(crate) async fn read_acls(
     selection: &Selection,
     were_read: bool,
 ) -> MirrorResult<AclReading> {
-    let term = trust.term();
+    let agreement = trust.agreement();
     let described = cluster.describe_acls(ALL_ACLS).await;
-    let is_in_doubt = described.is_ok() && !trust.is_beyond_doubt(term);
+    let is_in_doubt = described.is_ok() && !trust.is_beyond_doubt(agreement);
     let has_all_topics = selection.begins_with_all();
     let none = |why: &str| Acls {
         unavailable: Some(why.to_owned()),
@@ -120,7 +120,7 @@ pub(crate) async fn read_acls(
         Err(ErrorCode::ClusterAuthorizationFailed) if !were_read => return Ok(AclReading::default()),
         _ => {
             let acls = described.at_source()?.iter().map(Acl::new).collect();
-            trust.check(term)?;
+            trust.check(agreement)?;
             Acls {
                 unavailable: None,
                 has_all_topics,
@@ -147,6 +147,30 @@ fn known_entries(acls: &[Acl], judgement: &mut Judgement) -> rules::Acls {
         judgement.add(Kind::LeftOut, Part::Acls, text);
     }
     acls.iter().filter_map(Acl::entry).collect()
+}
+
+/// Says what a restore without `--acls` leaves out.
+fn tell_of_left_out(backup: &Backup, document: MirrorResult<Acls>, targets: &[Target]) {
+    let acls = match document {
+        Ok(it) if it.acls.is_empty() => return,
+        Ok(it) => it.acls,
+        Err(error) => {
+            return backup.say(format!(
+                "Warning: The ACLs, which are left out anyway, cannot be read. {error}"
+            ));
+        }
+    };
+    backup.say("The backup's ACLs are left out, because they may have been revoked. --acls restores them.");
+    let denials = Vec::from_iter(acls.iter().filter_map(Acl::entry).filter(|acl| !allows(acl)));
+    let originals = rules::topics_named(targets.iter().map(|it| &it.manifest.topic));
+    let denied = rules::topics_under(&denials, &originals);
+    let targets = targets.iter().filter(|it| denied.contains(&it.manifest.topic));
+    if let Some(text) = naming(
+        "Warning: These topics had a DENY, so check who may use them without it",
+        targets.map(|it| it.name.clone()).collect(),
+    ) {
+        backup.say(text);
+    }
 }
 
 fn with_unknown_denial(acls: &[Acl], targets: &[Target]) -> BTreeSet<String> {
@@ -226,11 +250,7 @@ impl AclPlan {
             None => return Ok(Self::default()),
         };
         if !settings.has_acls {
-            match document {
-                Ok(it) if it.acls.is_empty() => {}
-                Ok(_) => backup.say("The backup's ACLs are left out, because they may have been revoked. --acls restores them."),
-                Err(error) => backup.say(format!("Warning: The ACLs, which are left out anyway, cannot be read. {error}")),
-            }
+            tell_of_left_out(backup, document, targets);
             return Ok(Self::default());
         }
         let Acls {

@@ -78,7 +78,7 @@ impl Mirror {
                 &self.settings.selection,
                 self.settings.second,
             );
-            trust.try_first_term().await;
+            trust.try_first_agreement().await;
             self.warn_of_own_retention();
             let (positions_ms, expected_copies) = self
                 .state()

@@ -187,7 +187,7 @@ impl Copier<'_> {
 
     async fn renew_pending(&self, memory: &mut PositionMemory, starts: Starts) -> MirrorResult {
         let (mirror, at_ms) = (self.mirror, self.mirror.clock.now_ms());
-        let (topics, term) = (mirror.copied_topics(&mirror.state()), self.trust.term());
+        let (topics, agreement) = (mirror.copied_topics(&mirror.state()), self.trust.agreement());
         let read = self.read_positions(&topics).await?;
         let needs_renewal = memory.last_renewal.elapsed() > mirror.seconds(RENEWAL_SECONDS);
         if needs_renewal || topics != memory.topics {
@@ -196,7 +196,7 @@ impl Copier<'_> {
         (memory.topics, memory.latest) = (topics.clone(), read.positions.clone());
         if needs_renewal {
             memory.last_renewal = Instant::now();
-            if self.trust.is_beyond_doubt(term) {
+            if self.trust.is_beyond_doubt(agreement) {
                 self.trust.check_cluster_id().await?;
                 self.forget_expired(&topics, &read).await?;
             }
@@ -222,7 +222,7 @@ impl Copier<'_> {
                 true => Default::default(),
                 false => self.read_barrier(&memory.caught_up).await?,
             };
-            self.trust.check(term)?;
+            self.trust.check(agreement)?;
             memory.pending = Some(Pending {
                 at_ms,
                 topics,

@@ -16,7 +16,7 @@ impl Copier<'_> {
     pub(super) async fn note_source_ends(&self, not_due: &mut BTreeMap<String, i64>) -> MirrorResult {
         let (mirror, at_ms) = (self.mirror, self.mirror.clock.now_ms());
         // The end of a deposed leader stands still, while the new leader's tombstones expire.
-        if !self.trust.is_beyond_doubt(self.trust.term()) {
+        if !self.trust.is_beyond_doubt(self.trust.agreement()) {
             return Ok(());
         }
         not_due.retain(|_, next_ms| *next_ms > at_ms);

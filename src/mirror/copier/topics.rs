@@ -53,14 +53,9 @@ impl Copier<'_> {
     }
 
     async fn look_at_topics(&self, memory: &mut TopicMemory) -> MirrorResult {
-        let (mirror, term) = (self.mirror, self.trust.term());
+        let (mirror, agreement) = (self.mirror, self.trust.agreement());
         // The state is taken first, so that the metadata is newer than what it is compared with.
-        let known = Vec::from_iter(
-            mirror
-                .state()
-                .topics_of(&mirror.settings.name)
-                .map(|(name, it)| (name.clone(), it.clone())),
-        );
+        let known = self.known_topics();
         let (source, copy) = mirror.both_sides().await?;
         // A topic that another copier has just begun must not pass for somebody else's.
         mirror.store.refresh().await?;
@@ -107,7 +102,7 @@ impl Copier<'_> {
         }
         for names in returning.chunks(TOPICS_AT_ONCE) {
             // A deposed leader would seem to have lost records.
-            result = result.and(match self.trust.check(term) {
+            result = result.and(match self.trust.check(agreement) {
                 Ok(()) => Box::pin(mirror.take_back(names, &source, &copy, upstream)).await,
                 unconfirmed => unconfirmed,
             });
@@ -124,6 +119,12 @@ impl Copier<'_> {
             memory.last_full_pass = result.is_ok().then(Instant::now);
         }
         result
+    }
+
+    fn known_topics(&self) -> Vec<(String, TopicEntry)> {
+        let state = self.mirror.state();
+        let topics = state.topics_of(&self.mirror.settings.name);
+        topics.map(|(name, it)| (name.clone(), it.clone())).collect()
     }
 
     pub(super) fn has_claimed(&self, topic: &str) -> bool {
@@ -308,12 +309,12 @@ impl Copier<'_> {
     /// source may delete a topic between the creation of its copy and the start of copying.
     async fn give_up(&self, lost: &[(&str, &TopicEntry)], source: &Metadata) -> MirrorResult {
         let names = Vec::from_iter(lost.iter().map(|(name, _)| *name));
-        let term = self.trust.term();
+        let agreement = self.trust.agreement();
         let answers = match timeout(self.mirror.seconds(WITNESS_SECONDS), self.ask_about(&names)).await {
             Ok(Err(error)) if error.is_disagreement() => return Err(error),
             Ok(Ok(answers)) => answers,
-            // Outside a term, the client's broker may never have heard of these topics.
-            _ => self.trust.check(term).map(|()| Vanished::default())?,
+            // Outside an agreement, the client's broker may never have heard of these topics.
+            _ => self.trust.check(agreement).map(|()| Vanished::default())?,
         };
         let (mut claims, mut stops) = (Vec::new(), Vec::new());
         for &(name, entry) in lost {
@@ -355,7 +356,7 @@ impl Copier<'_> {
         names.retain(|name| {
             is_original(source, name) && (is_full || !self.retentions.borrow().contains_key(*name))
         });
-        let (mut refusals, term) = (Judgement::default(), self.trust.term());
+        let (mut refusals, agreement) = (Judgement::default(), self.trust.agreement());
         for names in names.chunks(TOPICS_AT_ONCE) {
             let (described, mut wanted) = (mirror.source_configs(names, upstream).await?, BTreeMap::new());
             // The retention of a topic that was made anew must not delete the records of the old one.
@@ -373,7 +374,7 @@ impl Copier<'_> {
                     .topic(name)
                     .is_ok_and(|it| !it.id.is_nil() || self.is_matched(name, it))
             });
-            let trusted = self.trust.check(term);
+            let trusted = self.trust.check(agreement);
             if trusted.is_ok() {
                 let applied = mirror.apply_configs(wanted, &Phase::Copying).await;
                 result = result.and(applied.map(|it| refusals.merge(it)));
@@ -390,7 +391,7 @@ impl Copier<'_> {
             }
             result = result.and(trusted);
         }
-        if is_full && self.trust.check(term).is_ok() {
+        if is_full && self.trust.check(agreement).is_ok() {
             self.note_findings(Part::Configs, refusals);
         }
         result

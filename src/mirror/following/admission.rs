@@ -175,10 +175,10 @@ impl<S: Sink> Track<'_, S> {
             return;
         }
         let trust = self.sink.trust();
-        let term = trust.term();
+        let agreement = trust.agreement();
         let metadata = self.following.source.metadata(None).await.at_source();
         let check = |place: &Place| {
-            trust.check(term)?;
+            trust.check(agreement)?;
             if Place::of(metadata.as_ref().map_err(Clone::clone)?, &place.name).at_source()? != *place {
                 refuse!("{} has another leader at the source.", place.name);
             }

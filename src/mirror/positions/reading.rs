@@ -83,8 +83,8 @@ impl GroupsHere {
     }
 }
 
-/// True if the topic is being copied back, and had reached this offset before that began. A reversal notes its
-/// first epoch at the last record, which lies one below the position of a group that has read all.
+/// True if the topic is being copied back, and had reached this offset before that began. A reversal notes
+/// its first epoch at the last record, which lies one below the position of a group that has read all.
 fn precedes_reversal(state: &State, name: &TopicPartition, offset: i64) -> bool {
     let is_copied_back = state
         .topics

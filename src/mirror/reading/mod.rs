@@ -10,7 +10,9 @@
 //! trust          tells a running process whether it may believe one broker
 //! ```
 //!
-//! A *witness* is a broker whose metadata is compared with that of the broker which the client asks.
+//! A *witness* is a broker whose metadata is compared with that of the broker which the client asks. An
+//! *agreement* begins with a confirmation, and ends when the client hears of another list of brokers. It is
+//! *in doubt* once a later confirmation has failed.
 
 pub(crate) mod confirmation;
 pub(crate) mod pace;

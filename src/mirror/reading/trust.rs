@@ -1,12 +1,11 @@
 //! Tells a running copier or backup whether it may believe what one broker says.
 //!
 //! Configs, ACLs and positions have no version, so nothing in them shows that their broker is cut off. So
-//! configs and ACLs replace known ones, and positions are published, only if they were read within one *term*.
-//! A term begins with a confirmation, and ends when the client hears of another list of brokers. Meanwhile the
-//! client asks only listed brokers, and none of those was fenced at the confirmation.
+//! configs and ACLs replace known ones, and positions are published, only if they were read within one
+//! agreement. During it the client asks only listed brokers, and none of those was fenced when it began.
 //!
-//! A term outlasts a failed confirmation, so that an unreachable broker holds up no revocation. But it is then
-//! *in doubt*, because the client's broker may have been cut off since. So the next success begins a new term.
+//! An agreement outlasts a failed confirmation, so that an unreachable broker holds up no revocation. But the
+//! client's broker may have been cut off since, so the next success begins a new agreement.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -28,15 +27,15 @@ const FIRST_ATTEMPTS: usize = 3;
 const START_SECONDS: u32 = 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Term(u64);
+pub(crate) struct Agreement(u64);
 
 pub(crate) struct Trust<'a> {
     cluster: Cluster,
     cluster_id: String,
     selection: &'a Selection,
     second: Duration,
-    last_term: Cell<Term>,
-    /// The brokers of the last term, while that lasts.
+    last_agreement: Cell<Agreement>,
+    /// The brokers of the last agreement, while that lasts.
     brokers: RefCell<Option<BrokerList>>,
     /// The error of the last confirmation, if that has failed.
     doubt: RefCell<Option<MirrorError>>,
@@ -49,34 +48,37 @@ impl<'a> Trust<'a> {
             cluster_id,
             selection,
             second,
-            last_term: Cell::new(Term(0)),
+            last_agreement: Cell::new(Agreement(0)),
             brokers: RefCell::default(),
             doubt: RefCell::default(),
         }
     }
 
-    /// A caller takes the term before it reads, and gives it to [`Self::check`] afterwards.
-    pub fn term(&self) -> Option<Term> {
+    /// A caller takes the agreement before it reads, and gives it to [`Self::check`] afterwards.
+    pub fn agreement(&self) -> Option<Agreement> {
         let mut brokers = self.brokers.borrow_mut();
         brokers.take_if(|it| *it != list_of(&self.cluster.last_listed_nodes()));
-        brokers.is_some().then(|| self.last_term.get())
+        brokers.is_some().then(|| self.last_agreement.get())
     }
 
-    /// Fails unless this term still lasts.
-    pub fn check(&self, term: Option<Term>) -> MirrorResult {
+    /// Fails unless this agreement still lasts.
+    pub fn check(&self, agreement: Option<Agreement>) -> MirrorResult {
         match &*self.doubt.borrow() {
-            _ if term.is_some() && term == self.term() => Ok(()),
+            _ if agreement.is_some() && agreement == self.agreement() => Ok(()),
             Some(cause) => refuse!("It waits until all of the source's brokers answer and agree. {cause}"),
             None => refuse!("The source's brokers are still being compared."),
         }
     }
 
-    /// True if this term is not known to have ended, and is not in doubt. It is cheap enough for each fetch.
-    pub fn is_beyond_doubt(&self, term: Option<Term>) -> bool {
-        term == Some(self.last_term.get()) && self.brokers.borrow().is_some() && self.doubt.borrow().is_none()
+    /// True if this agreement is not known to have ended, and is not in doubt. It is cheap enough for
+    /// each fetch.
+    pub fn is_beyond_doubt(&self, agreement: Option<Agreement>) -> bool {
+        agreement == Some(self.last_agreement.get())
+            && self.brokers.borrow().is_some()
+            && self.doubt.borrow().is_none()
     }
 
-    /// Another cluster may take over the very same addresses, which ends no term.
+    /// Another cluster may take over the very same addresses, which ends no agreement.
     pub async fn check_cluster_id(&self) -> MirrorResult {
         let (id, own) = (cluster_id(&self.cluster).await.at_source()?, &self.cluster_id);
         if id != *own {
@@ -92,13 +94,14 @@ impl<'a> Trust<'a> {
             let metadata = confirmed_metadata(&self.cluster, self.selection)
                 .await
                 .at_source()?;
-            if !self.is_beyond_doubt(self.term()) {
+            if !self.is_beyond_doubt(self.agreement()) {
                 self.check_cluster_id().await?;
             }
-            // Another job's confirmation may have begun a term during that request.
-            if !self.is_beyond_doubt(self.term()) {
+            // Another job's confirmation may have begun an agreement during that request.
+            if !self.is_beyond_doubt(self.agreement()) {
                 self.brokers.replace(Some(list_of(&metadata.brokers)));
-                self.last_term.update(|Term(number)| Term(number + 1));
+                self.last_agreement
+                    .update(|Agreement(number)| Agreement(number + 1));
             }
             Ok(metadata)
         };
@@ -108,7 +111,7 @@ impl<'a> Trust<'a> {
     }
 
     /// If this fails, [`Self::check`] names the cause to the jobs.
-    pub async fn try_first_term(&self) {
+    pub async fn try_first_agreement(&self) {
         let attempts = async {
             for _ in 0..FIRST_ATTEMPTS {
                 if self.confirm().await.is_ok() {
@@ -122,17 +125,17 @@ impl<'a> Trust<'a> {
     /// This is a job of its own, because a confirmation waits long for a silent broker.
     pub async fn keep_renewing(&self) -> Infallible {
         loop {
-            let has_failed = !self.is_beyond_doubt(self.term()) && self.confirm().await.is_err();
+            let has_failed = !self.is_beyond_doubt(self.agreement()) && self.confirm().await.is_err();
             sleep(if has_failed { self.second } else { self.second / 10 }).await;
         }
     }
 
     /// It waits as long as a dead broker may stay listed.
-    pub async fn await_term(&self) -> Option<Term> {
+    pub async fn await_agreement(&self) -> Option<Agreement> {
         let began = Instant::now();
-        while self.term().is_none() && began.elapsed() < self.second * FAIL_OVER_SECONDS {
+        while self.agreement().is_none() && began.elapsed() < self.second * FAIL_OVER_SECONDS {
             sleep(self.second / 10).await;
         }
-        self.term()
+        self.agreement()
     }
 }

@@ -16,7 +16,7 @@ use crate::check::some_of;
 use crate::error::{At, refuse};
 use crate::positions::{Barrier, LogEnd};
 use crate::reading::confirmation::newest_epoch;
-use crate::reading::trust::Term;
+use crate::reading::trust::Agreement;
 use crate::reading::{answer_for, is_still_shown, may_be, partitions_of, some_offsets};
 use crate::{MirrorResult, configs};
 use kavka_cluster_client::admin::offsets::IsolationLevel;
@@ -42,16 +42,16 @@ enum LedgerMatch {
 
 impl Recorder<'_> {
     /// Adds to `reading` the topics that it lacks, because any of them may hold the output of a group.
-    /// `term` is from before the reading.
+    /// `agreement` is from before the reading.
     pub(super) async fn read_barrier(
         &self,
         reading: &mut Reading,
-        term: Option<Term>,
+        agreement: Option<Agreement>,
     ) -> MirrorResult<Barrier> {
         let mut expected = self.ledger.borrow().expected_topics.clone();
         let metadata = self.trust.confirm().await?;
         expected.extend(self.expect_topics(&metadata));
-        self.trust.check(term)?;
+        self.trust.check(agreement)?;
         let listing = self.listing(&metadata).await?;
         let barrier = Box::pin(self.decided_ends(&listing)).await?;
         Box::pin(self.await_ledger(&listing, &barrier, reading)).await?;

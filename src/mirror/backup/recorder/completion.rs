@@ -286,7 +286,7 @@ impl Recorder<'_> {
     }
 
     async fn read_with_barrier(&self) -> MirrorResult<(Reading, Barrier)> {
-        let term = self.trust.term();
+        let agreement = self.trust.agreement();
         // The user may lose a permission during the reading, or get it back.
         let were_hidden = self.look_for_hidden_groups().await?;
         let mut reading = self.read_positions().await?;
@@ -295,17 +295,17 @@ impl Recorder<'_> {
         if self.ledger.borrow().complete_ms.is_none() {
             self.ledger.borrow_mut().positions_ms = Some(reading.at_ms);
         }
-        let barrier = Box::pin(self.read_barrier(&mut reading, term)).await?;
+        let barrier = Box::pin(self.read_barrier(&mut reading, agreement)).await?;
         self.await_configs().await?;
         Ok((reading, barrier))
     }
 
-    /// Waits until the survey has read all configs in the present term.
+    /// Waits until the survey has read all configs in the present agreement.
     async fn await_configs(&self) -> MirrorResult {
         loop {
-            let term = self.trust.await_term().await;
-            self.trust.check(term)?;
-            if self.configs_term.get() == term {
+            let agreement = self.trust.await_agreement().await;
+            self.trust.check(agreement)?;
+            if self.configs_agreement.get() == agreement {
                 return Ok(());
             }
             if let Some(cause) = self.jobs.failures.borrow().get(SURVEYING) {

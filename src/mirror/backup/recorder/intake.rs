@@ -200,7 +200,7 @@ impl Sink for Recorder<'_> {
             }
             if let Goal::Reached { seen_ms } = follower.advance_goal(asked_ms) {
                 // The end of a deposed leader stands still, while the new leader's tombstones expire.
-                let is_leader = self.trust.is_beyond_doubt(self.configs_term.get())
+                let is_leader = self.trust.is_beyond_doubt(self.configs_agreement.get())
                     && topic
                         .places
                         .get(index)

@@ -40,7 +40,7 @@ use crate::error::{At, refuse};
 use crate::following::Following;
 use crate::jobs::Jobs;
 use crate::reading::may_be;
-use crate::reading::trust::{Term, Trust};
+use crate::reading::trust::{Agreement, Trust};
 use crate::reading::witnesses::confirmed_cluster_id;
 use crate::{MirrorError, MirrorResult, Patterns, Selection};
 use kavka_buckets::StoreError;
@@ -91,8 +91,8 @@ struct Recorder<'a> {
     brief: Cluster,
     cluster_id: String,
     trust: Trust<'a>,
-    /// The term in which all configs were last read. It is `None` while they are due again.
-    configs_term: Cell<Option<Term>>,
+    /// The agreement in which all configs were last read. It is `None` while they are due again.
+    configs_agreement: Cell<Option<Agreement>>,
     jobs: Jobs<'a>,
     following: Following<u64>,
     reporter: report::Reporter,
@@ -136,7 +136,7 @@ impl Backup {
                 brief: brief.clone(),
                 cluster_id: cluster_id.clone(),
                 trust: Trust::new(brief.clone(), cluster_id, &settings.selection, self.second),
-                configs_term: Cell::new(None),
+                configs_agreement: Cell::new(None),
                 jobs: Jobs::new("backup", self.second, &self.print),
                 following: Following::new(brief, self.clock.clone(), self.second, settings.bytes_per_second),
                 ledger: RefCell::new(Ledger::new(settings.object_bytes, settings.draft_bytes)),
@@ -179,7 +179,7 @@ impl Backup {
 impl Recorder<'_> {
     async fn run(&self) -> MirrorResult {
         self.check_label().await?;
-        self.trust.try_first_term().await;
+        self.trust.try_first_agreement().await;
         let mut writer = Box::pin(Writer::resume(self)).await?;
         self.backup
             .say(format!("The backup to {} has started.", self.backup.url));

@@ -50,14 +50,12 @@ impl Recorder<'_> {
         let is_older = |time: Option<Instant>, seconds| {
             time.is_none_or(|it| it.elapsed() > self.backup.seconds(seconds))
         };
-        let (term, period) = (
-            self.trust.term(),
-            25 + self.ledger.borrow().topics.len() as u32 / 100,
-        );
-        let is_full =
-            is_older(memory.last_full_pass, period) || (term.is_some() && term != self.configs_term.get());
+        let agreement = self.trust.agreement();
+        let period = 25 + self.ledger.borrow().topics.len() as u32 / 100;
+        let is_full = is_older(memory.last_full_pass, period)
+            || (agreement.is_some() && agreement != self.configs_agreement.get());
         if is_full {
-            self.configs_term.set(None);
+            self.configs_agreement.set(None);
         }
         if !self.needs_survey.take() && !is_full && !is_older(memory.last_survey, 10) {
             return Ok(());
@@ -113,7 +111,7 @@ impl Recorder<'_> {
             result = result.and(read);
         }
         if has_read_all {
-            self.configs_term.set(term);
+            self.configs_agreement.set(agreement);
             memory.last_full_pass = Some(Instant::now());
         }
         memory.last_survey = result.is_ok().then(Instant::now);
@@ -261,7 +259,7 @@ impl Recorder<'_> {
         before: &Metadata,
         state: &mut State,
     ) -> MirrorResult<MirrorResult> {
-        let term = self.trust.term();
+        let agreement = self.trust.agreement();
         let resources = Vec::from_iter(names.iter().copied().map(ConfigResource::topic));
         let described = self.brief.describe_configs(&resources, None).await.at_source()?;
         let mut min_isrs = BTreeMap::new();
@@ -292,7 +290,7 @@ impl Recorder<'_> {
             false => Ok(()),
         };
         let after = self.brief.metadata(Some(names)).await.at_source()?;
-        let is_trusted = self.trust.check(term).is_ok();
+        let is_trusted = self.trust.check(agreement).is_ok();
         for (name, values) in all {
             // The configs of a topic that was made anew are not those of the old one.
             let found = after.topic(&name).ok().filter(|it| {

@@ -351,7 +351,8 @@ impl<'a> Writer<'a> {
         schemas
     }
 
-    /// A single backup has no later checkpoint that could get the ACLs, so it waits for a term and tries again.
+    /// A single backup has no later checkpoint that could get the ACLs, so it waits for an agreement and
+    /// tries again.
     async fn read_acls(&self, were_read: bool) -> MirrorResult<AclReading> {
         let Recorder {
             brief,
@@ -363,7 +364,7 @@ impl<'a> Writer<'a> {
         let read = || read_acls(brief, trust, &settings.selection, were_read);
         match read().await {
             Err(_) if settings.is_single && has_completed.get() => {
-                trust.await_term().await;
+                trust.await_agreement().await;
                 read().await
             }
             reading => reading,
@@ -397,7 +398,8 @@ impl<'a> Writer<'a> {
         at_ms
     }
 
-    /// The schemas are read after the records, which may need the newest. Returns true if the ACLs are in doubt.
+    /// The schemas are read after the records, which may need the newest. Returns true if the ACLs were
+    /// read in an agreement that is in doubt.
     async fn write_schemas_and_acls(
         &mut self,
         checkpoint: &mut Checkpoint,
