@@ -9,12 +9,11 @@ use std::time::Instant;
 use bytes::Buf;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
-use kavka::io::disk::{Disk, OpenMode, SystemDisk};
 use kavka::protocol::ErrorCode;
 use kavka::protocol::messages::FetchRequest;
 
 use super::support::client::{Client, encode_request};
-use super::support::node::{Node, PATIENCE};
+use super::support::node::{Node, PATIENCE, wait_until};
 use super::support::process::{is_alone_with_files, resident_kib, resident_peak_kib, threads};
 use super::support::topic::{self, batch, fetch_request, large_batch, name, produce};
 
@@ -114,12 +113,11 @@ fn unread_fetches_cost_no_memory_and_no_threads() {
     assert!(started.elapsed() < PATIENCE / 6, "{:?}", started.elapsed());
     let grown = resident_kib(node.process_id()).saturating_sub(before.0);
     assert!(grown < 64 * 1024, "{grown} KiB more are resident");
-    // Where the file system cannot tell what is cached, the blocking pool reads, which has up to 128 threads.
-    let file = SystemDisk::new()
-        .open(&node.properties_path(), OpenMode::Read)
-        .unwrap();
-    let pool_threads = if file.foretells_waits() { 0 } else { 128 };
-    assert!(threads(node.process_id()) <= before.1 + 1 + pool_threads);
+    // The blocking pool reads what the kernel has dropped from the page cache, and then its threads end. A
+    // thread that waited for one of these readers would stay.
+    wait_until("no thread waits for a reader", || {
+        threads(node.process_id()) <= before.1 + 1
+    });
     // One that reads after all gets all.
     let mut rest = vec![0; 18_000_000 * PIPELINED];
     readers[0].read_exact(&mut rest).unwrap();

@@ -126,7 +126,10 @@ fn ten_thousand_idle_and_half_open_connections_cost_little_and_hold_nobody_up() 
         assert!(median < Duration::from_millis(50), "{median:?}");
         assert!(worst < Duration::from_secs(2), "{worst:?}");
         assert!(resident < RESIDENT_MAX_KIB, "{resident} KiB resident");
-        assert!(threads(process) <= threads_before + 1);
+        // A round trip may need the blocking pool, whose threads end soon afterwards.
+        wait_until("no connection holds a thread", || {
+            threads(process) <= threads_before + 1
+        });
         // A new client is served, too.
         round_trips(&mut Client::connect(node.address()));
         drop(generator.stdin.take());
