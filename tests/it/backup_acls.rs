@@ -125,6 +125,7 @@ fn backup_of_one_topic_opens_no_other() {
         1,
         &["not finished: old"],
     );
+    backup.expect(&node, "restore --rename orders=bare", 0, &["without it: bare."]);
 }
 
 #[test]

@@ -116,8 +116,8 @@ impl Plan {
     fn name_outlasting(&self, judgement: &mut Judgement) {
         let grants = "These ALLOWs are revoked at the source, but stay because a promoted application may use \
                       them. Delete those that nobody needs";
-        let denials = "These DENYs are revoked at the source, but stay because they limit an ALLOW that only \
-                       the destination has";
+        let denials = "These DENYs are revoked at the source or no longer mirrored, but stay because they \
+                       limit an ALLOW that only the destination has";
         for (text, acls) in [
             (grants, &self.outlasting_grants),
             (denials, &self.outlasting_denials),

@@ -301,9 +301,32 @@ pub(super) struct Plan {
     /// The source has revoked these ALLOWs, but a promoted application may use them. One that applies only to
     /// a promoted topic or group is not among them, because that is now the destination's own to change.
     pub outlasting_grants: Acls,
-    /// The source has revoked these DENYs, but they limit an ALLOW that stays here and that the source lacks.
+    /// These DENYs are no longer wanted, but they limit an ALLOW that stays here and that the source lacks.
     /// Without them, removing a user at the source could give that user more rights here.
     pub outlasting_denials: Acls,
+}
+
+/// The ALLOWs among `acls` that the source does not grant.
+fn ungranted<'a>(acls: impl Iterator<Item = &'a AccessControlEntry>, source: &Acls) -> Acls {
+    let mut grants = Acls::from_iter(acls.filter(|acl| allows(acl) && !source.contains(*acl)).cloned());
+    // The source grants a narrowed ACL while it has the wide one.
+    let names = Resources::from_iter(
+        grants
+            .iter()
+            .map(|acl| (acl.resource_type, acl.resource_name.clone())),
+    );
+    for granted in source.iter().flat_map(|acl| narrowed(acl, &names)) {
+        grants.remove(&granted);
+    }
+    grants
+}
+
+fn by_user(acls: &Acls) -> BTreeMap<&str, Vec<&AccessControlEntry>> {
+    let mut users = BTreeMap::<_, Vec<_>>::new();
+    for acl in acls {
+        users.entry(&*acl.principal).or_default().push(acl);
+    }
+    users
 }
 
 pub(super) fn plan(
@@ -328,29 +351,31 @@ pub(super) fn plan(
         .iter()
         .filter(|(acl, mirrors)| mirrors.contains(mirror) && !wanted.contains(*acl))
         .partition(|(acl, _)| reach.is_for_good(acl) || reach.leaves_alone(acl));
-    let mut revoked = Acls::from_iter(staying.into_iter().map(|(acl, _)| acl.clone()));
-    revoked.retain(|acl| allows(acl) && here.contains(acl) && !source.contains(acl));
-    // A narrowed ACL is not revoked while the source has the wide one.
-    let names = Resources::from_iter(
-        revoked
-            .iter()
-            .map(|acl| (acl.resource_type, acl.resource_name.clone())),
-    );
-    for granted in source.iter().flat_map(|acl| narrowed(acl, &names)) {
-        revoked.remove(&granted);
-    }
-    let local = here
-        .difference(source)
-        .filter(|acl| !owners.contains_key(*acl) && !wanted.contains(*acl));
-    let local = Vec::from_iter(local.filter(|acl| &*acl.principal != EVERYBODY));
-    // The destination's own ALLOWs keep only a DENY for the same user. Otherwise a DENY for everybody, with
-    // which the user has stopped the source's producers, could never be lifted.
-    let is_needed = |denial: &AccessControlEntry| {
-        let of_user = local
-            .iter()
-            .copied()
-            .filter(|it| it.principal == denial.principal);
-        revoked.iter().chain(of_user).any(|it| limits(denial, it))
+    let staying = staying.into_iter().map(|(acl, _)| acl);
+    let mut revoked = ungranted(staying.filter(|acl| here.contains(*acl)), source);
+    let denials = going.iter().map(|(acl, _)| *acl).filter(|acl| !allows(acl));
+    let denied_users = BTreeSet::from_iter(denials.map(|acl| &acl.principal));
+    // The ALLOWs of the destination itself and of other mirrors, which this one cannot delete.
+    let foreign = here.difference(wanted).filter(|acl| {
+        denied_users.contains(&acl.principal)
+            && owners
+                .get(*acl)
+                .is_none_or(|it| it.iter().any(|owner| owner != mirror))
+    });
+    let foreign = ungranted(foreign, source);
+    let (revoked_of, foreign_of) = (by_user(&revoked), by_user(&foreign));
+    let is_needed = |denial: &AccessControlEntry| match &*denial.principal {
+        // A foreign ALLOW keeps only a DENY for the same user. Otherwise a DENY for everybody, with which
+        // the user has stopped the source's producers, could never be lifted.
+        EVERYBODY => revoked.iter().any(|it| limits(denial, it)),
+        user => [
+            revoked_of.get(user),
+            revoked_of.get(EVERYBODY),
+            foreign_of.get(user),
+        ]
+        .into_iter()
+        .flatten()
+        .any(|grants| grants.iter().any(|it| limits(denial, it))),
     };
     for (acl, mirrors) in going {
         match mirrors.len() {

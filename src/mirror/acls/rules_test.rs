@@ -145,6 +145,47 @@ fn on_topics(principal: &str, words: &str) -> Acls {
 }
 
 #[test]
+fn deny_stays_only_for_an_allow_that_may_be_of_its_user() {
+    let reach = Reach {
+        followed: topics_named(&["ab".to_owned()]),
+        promoted: topics_named(&["aa".to_owned()]),
+        ..Reach::default()
+    };
+    for (denied, allowed, stays_for_copied, stays_for_own) in [
+        ("User:app", "User:app", true, true),
+        ("User:app", "User:other", false, false),
+        ("User:app", EVERYBODY, true, false),
+        (EVERYBODY, "User:app", true, false),
+        (EVERYBODY, EVERYBODY, true, false),
+    ] {
+        let (mirror, denial, none) = ("m".to_owned(), on_topics(denied, "!ab"), Acls::new());
+        let here = &denial | &on_topics(allowed, "a+");
+        for (made, stays) in [(&here, stays_for_copied), (&denial, stays_for_own)] {
+            let owners = Owners::from_iter(made.iter().map(|acl| (acl.clone(), vec![mirror.clone()])));
+            let plan = plan(&mirror, &reach, &none, &none, &here, &owners);
+            assert_eq!(plan.outlasting_denials == denial, stays, "{denied}, {made:?}");
+        }
+    }
+}
+
+/// The other mirror may have been promoted and shut down, so it never deletes its ALLOW.
+#[test]
+fn deny_stays_for_a_revoked_allow_of_another_mirror() {
+    let reach = Reach {
+        followed: groups("ab"),
+        ..Reach::default()
+    };
+    for (theirs, source, stays) in [("a+", "", "!ab"), ("a+", "a+", ""), ("ab", "a+", "")] {
+        let (mirror, source) = ("m".to_owned(), acls(source));
+        let made = |words, by: &str| acls::<Acls>(words).pop_first().zip(Some(vec![by.to_owned()]));
+        let owners = Owners::from_iter([made("!ab", "m"), made(theirs, "n")].into_iter().flatten());
+        let here = owners.keys().cloned().collect();
+        let plan = plan(&mirror, &reach, &source, &reach.all_of(&source), &here, &owners);
+        assert_eq!(plan.outlasting_denials, acls(stays), "{theirs}, {source:?}");
+    }
+}
+
+#[test]
 fn acls_overlap_if_one_name_can_match_both() {
     for (words, expected) in [
         ("a a", true),

@@ -164,10 +164,12 @@ fn tell_of_left_out(backup: &Backup, document: MirrorResult<Acls>, targets: &[Ta
     let denials = Vec::from_iter(acls.iter().filter_map(Acl::entry).filter(|acl| !allows(acl)));
     let originals = rules::topics_named(targets.iter().map(|it| &it.manifest.topic));
     let denied = rules::topics_under(&denials, &originals);
+    let mut names = with_unknown_denial(&acls, targets);
     let targets = targets.iter().filter(|it| denied.contains(&it.manifest.topic));
+    names.extend(targets.map(|it| it.name.clone()));
     if let Some(text) = naming(
         "Warning: These topics had a DENY, so check who may use them without it",
-        targets.map(|it| it.name.clone()).collect(),
+        names,
     ) {
         backup.say(text);
     }
