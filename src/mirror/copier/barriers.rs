@@ -7,10 +7,9 @@ use tokio::time::Instant;
 use super::Copier;
 use super::topics::copied_ends;
 use crate::MirrorResult;
-use crate::error::{At, refuse};
+use crate::error::At;
 use crate::positions::{Age, Barrier, Holdup, LogEnd, Outputs, Reached, TopicIds, ages_at};
 use crate::reading::confirmation::newest_epoch;
-use crate::reading::vanished::Vanished;
 use crate::reading::{answer_for, id_of, is_deleted, is_still_shown, may_be, partitions_of, some_offsets};
 use kavka_cluster_client::mirror_state::{Phase, State, TopicEntry};
 use kavka_cluster_client::{Metadata, Topic};
@@ -22,9 +21,6 @@ const CAUGHT_UP_SECONDS: u32 = 45;
 
 /// The topics whose copies had all that their sources were known to have, and when that was last seen.
 pub(super) type CaughtUp = BTreeMap<String, Instant>;
-
-/// Topics that a list of the source lacks, each with the id that it had, if that is known.
-pub(super) type Unlisted<'t> = Vec<(&'t str, Option<String>)>;
 
 fn is_source_gone(entry: &TopicEntry) -> bool {
     matches!(
@@ -143,44 +139,6 @@ impl Copier<'_> {
         self.note_uncovered(&old).await
     }
 
-    pub(super) async fn ask_about(&self, unlisted: &[&str]) -> MirrorResult<Vanished> {
-        let source = self.mirror.brief(&self.mirror.source);
-        Box::pin(Vanished::ask_witnesses(&source, unlisted))
-            .await
-            .at_source()
-    }
-
-    /// Returns the unclaimed topics that the source hides. Fails unless the other unclaimed ones are deleted.
-    pub(super) async fn hidden_among<'t>(&self, mut unlisted: Unlisted<'t>) -> MirrorResult<Vec<&'t str>> {
-        unlisted.retain(|(name, _)| !self.has_claimed(name));
-        let mut names = Vec::from_iter(unlisted.iter().map(|(name, _)| *name));
-        let answers = self.ask_about(&names).await?;
-        for (name, id) in unlisted {
-            if !answers.is_hidden(name) && !answers.is_deleted(name, &id) {
-                refuse!(
-                    "The source's list of topics lacks {name}, but not all brokers say that it is deleted."
-                );
-            }
-        }
-        names.retain(|name| answers.is_hidden(name));
-        Ok(names)
-    }
-
-    /// A topic that vanishes before its copy begins leaves the barrier. If it is merely hidden, this stores
-    /// its name, which no list of the source has any more.
-    pub(super) async fn note_hidden_topics(&self, vanished: Unlisted<'_>) -> MirrorResult {
-        let (mirror, hidden) = (self.mirror, self.hidden_among(vanished).await?);
-        if hidden.is_empty() {
-            return Ok(());
-        }
-        let note = |state: &State| {
-            let mut outputs = Outputs::of(state, &mirror.settings.name);
-            hidden.iter().for_each(|topic| outputs.note_expected(topic));
-            Ok(outputs.changes())
-        };
-        mirror.store.update(&note).await
-    }
-
     async fn note_uncovered(&self, topics: &[&str]) -> MirrorResult {
         let (mirror, name) = (self.mirror, &self.mirror.settings.name);
         let note = |state: &State| {
@@ -218,19 +176,17 @@ impl Copier<'_> {
         &self,
         caught_up: &CaughtUp,
     ) -> MirrorResult<(Barrier, BTreeSet<String>)> {
-        let source = self.trust.confirm().await?;
-        let shown = self
-            .chosen(&source)
-            .map(|(name, it)| (name.to_owned(), id_of(it)));
-        self.shown_topics.borrow_mut().extend(shown);
-        let mut barrier = self.read_ends(&source, caught_up).await?;
+        // A topic that another job sees from here on may be newer than the barrier's list.
         let mut vanished = self.shown_topics.borrow().clone();
-        vanished.retain(|name, _| !barrier.has_topic(name) && self.is_chosen(name));
-        let vanished = vanished.iter().map(|(name, id)| (name.as_str(), id.clone()));
-        Box::pin(self.note_hidden_topics(vanished.collect())).await?;
-        self.shown_topics
-            .borrow_mut()
-            .retain(|name, _| barrier.has_topic(name));
+        let source = self.trust.confirm().await?;
+        self.note_shown_topics(&source);
+        vanished.extend(
+            self.chosen(&source)
+                .map(|(name, it)| (name.to_owned(), id_of(it))),
+        );
+        let mut barrier = self.read_ends(&source, caught_up).await?;
+        vanished.retain(|name, _| !barrier.has_topic(name));
+        self.note_vanished_topics(vanished).await?;
         for name in self.outgrown_copies(&source).await? {
             barrier
                 .ends
@@ -275,7 +231,7 @@ impl Copier<'_> {
             }
     }
 
-    fn chosen<'m>(&self, source: &'m Metadata) -> impl Iterator<Item = (&'m str, &'m Topic)> {
+    pub(super) fn chosen<'m>(&self, source: &'m Metadata) -> impl Iterator<Item = (&'m str, &'m Topic)> {
         let topics = source.known_topics();
         topics.filter(|(name, it)| self.is_chosen(name) && !it.is_internal && !it.partitions.is_empty())
     }
@@ -289,6 +245,7 @@ impl Copier<'_> {
             .await
             .at_source()?;
         let mut after = mirror.source.metadata(None).await.at_source()?;
+        self.note_shown_topics(&after);
         // A topic that has vanished leaves the barrier, so the word of one broker is not enough.
         if !chosen.iter().all(|(name, it)| is_still_shown(&after, name, it)) {
             after = self.trust.confirm().await?;

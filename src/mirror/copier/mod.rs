@@ -3,6 +3,7 @@
 //! ```text
 //! topics        begins, grows and stops topics, and copies their configs
 //! new_topics    claims and creates the copy of a topic
+//! hidden_topics finds the topics that the source hides
 //! routes        follows the leaders of both sides
 //! appends       writes what `following/` has fetched
 //! admission     prepares a partition for its appends
@@ -15,6 +16,7 @@
 mod admission;
 mod appends;
 mod barriers;
+mod hidden_topics;
 mod new_topics;
 mod positions;
 mod report;
@@ -41,6 +43,7 @@ use crate::reading::trust::Trust;
 use crate::reading::witnesses::look_for_new_brokers;
 use crate::schemas::COPYING_SCHEMAS;
 use crate::{Mirror, MirrorError, MirrorResult};
+use hidden_topics::ShownTopics;
 use kavka_cluster_client::mirror_state::{
     Change, KEEPING_THE_COPY_COMPLETE, MirrorEntry, Phase, REACHING_THE_SOURCE, State, TopicEntry,
 };
@@ -62,9 +65,8 @@ struct Copier<'a> {
     left_out: RefCell<BTreeMap<String, String>>,
     /// The source's topics that are copies of the destination's own.
     foreign_topics: RefCell<BTreeSet<String>>,
-    /// The chosen topics that the source has shown for a barrier, with their ids. One that vanishes stays
-    /// here until it is known to be deleted or hidden.
-    shown_topics: RefCell<BTreeMap<String, Option<String>>>,
+    /// One that vanishes stays here until it is known to be deleted or hidden.
+    shown_topics: RefCell<ShownTopics>,
 }
 
 impl Mirror {
@@ -213,6 +215,9 @@ impl Copier<'_> {
         let jobs = [
             jobs.repeat(report::LOOKING_FOR_TOPICS, 10, async move || {
                 self.follow_topics(&mut topics).await
+            }),
+            jobs.repeat("looking for hidden topics", 5, async || {
+                self.look_for_hidden_topics().await
             }),
             jobs.repeat(COPYING_POSITIONS, 1, async move || {
                 self.follow_positions(&mut positions).await

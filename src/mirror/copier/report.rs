@@ -60,7 +60,7 @@ impl Copier<'_> {
                 topics.extend(entry.id.clone().map(|id| (name.clone(), id)));
             }
         }
-        let ((source, copy), mut upstream) = (mirror.both_sides().await?, State::default());
+        let ((source, copy), mut upstream) = (self.both_sides().await?, State::default());
         // The source's own state matters only for promoted topics.
         if topics.len() > copied.len() {
             read_upstream(&mirror.source, &source, &mut upstream).await?;

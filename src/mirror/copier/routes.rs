@@ -66,7 +66,7 @@ impl Copier<'_> {
         {
             sleep(mirror.seconds(1) / LOOKS_IN_A_SECOND_MAX).await;
         }
-        let (source, copy) = mirror.both_sides().await?;
+        let (source, copy) = self.both_sides().await?;
         Ok((source, copy, was_calm))
     }
 

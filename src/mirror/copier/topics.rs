@@ -56,7 +56,7 @@ impl Copier<'_> {
         let (mirror, agreement) = (self.mirror, self.trust.agreement());
         // The state is taken first, so that the metadata is newer than what it is compared with.
         let known = self.known_topics();
-        let (source, copy) = mirror.both_sides().await?;
+        let (source, copy) = self.both_sides().await?;
         // A topic that another copier has just begun must not pass for somebody else's.
         mirror.store.refresh().await?;
         let upstream_read = read_upstream(&mirror.source, &source, &mut memory.upstream).await;
@@ -133,32 +133,6 @@ impl Copier<'_> {
             .topics
             .get(topic)
             .is_some_and(|it| it.mirror == self.mirror.settings.name)
-    }
-
-    /// The source does not list a topic that the user may not describe, but says so if it is asked by name.
-    pub(super) async fn find_hidden(&self, source: &Metadata, left_out: &mut LeftOut) -> MirrorResult {
-        let (mirror, settings) = (self.mirror, &self.mirror.settings);
-        let (known, mut vanished) = (mirror.known_names(), self.left_out.borrow().clone());
-        vanished.retain(|name, _| source.topic(name).is_err() && !known.contains(name));
-        let noted = self
-            .note_hidden_topics(vanished.keys().map(|name| (name.as_str(), None)).collect())
-            .await;
-        // They stay left out until the source has said whether they are deleted.
-        noted.inspect_err(|_| left_out.extend(vanished))?;
-        // The state now names the hidden ones among them too.
-        let known = mirror.known_names();
-        let unlisted = known
-            .iter()
-            .filter(|name| settings.has_topic(name) && source.topic(name).is_err());
-        for name in self
-            .hidden_among(unlisted.map(|name| (name.as_str(), None)).collect())
-            .await?
-        {
-            let reason = "The mirror's user may not describe it at the source. If it was deleted with its \
-                          ACLs, name it in topics.exclude.";
-            left_out.insert(name.to_owned(), reason.to_owned());
-        }
-        Ok(())
     }
 
     async fn free_names(&self, left_out: &LeftOut, copy: &Metadata) -> MirrorResult {
@@ -248,8 +222,12 @@ impl Copier<'_> {
         {
             let original = source.topic(name).ok().filter(|it| may_be(it, &entry.source_id));
             let Some(here) = copy.topic(name).ok().filter(|it| may_be(it, &entry.id)) else {
-                // A claim that is still wanted stays, because its topic may be on its way.
-                if entry.id.is_some() || original.is_none() || !mirror.settings.has_topic(name) {
+                // A claim that is still wanted stays, because its copy may be on its way. If the source hides
+                // the topic, nothing else has its name.
+                let is_wanted_claim = entry.id.is_none() && mirror.settings.has_topic(name);
+                if is_wanted_claim && source.topic(name).is_err() {
+                    lost.push((name.as_str(), entry));
+                } else if !is_wanted_claim || original.is_none() {
                     result = result.and(mirror.forget_if_deleted(name, entry).await);
                 }
                 continue;
@@ -285,7 +263,7 @@ impl Copier<'_> {
             changes.extend((new != *entry).then(|| (name.clone(), Some(entry.clone()), new)));
         }
         mirror.replace_topics(&changes).await?;
-        result = result.and(self.give_up(&lost, source).await);
+        result = result.and(self.give_up(&lost, [source, copy]).await);
         self.grow(&growth).await.and(result)
     }
 
@@ -307,7 +285,7 @@ impl Copier<'_> {
 
     /// Stops the topics that `source` lacks, unless another broker has them. A claim is only forgotten: the
     /// source may delete a topic between the creation of its copy and the start of copying.
-    async fn give_up(&self, lost: &[(&str, &TopicEntry)], source: &Metadata) -> MirrorResult {
+    async fn give_up(&self, lost: &[(&str, &TopicEntry)], [source, copy]: [&Metadata; 2]) -> MirrorResult {
         let names = Vec::from_iter(lost.iter().map(|(name, _)| *name));
         let agreement = self.trust.agreement();
         let answers = match timeout(self.mirror.seconds(WITNESS_SECONDS), self.ask_about(&names)).await {
@@ -328,6 +306,10 @@ impl Copier<'_> {
         }
         self.mirror.replace_topics(&stops).await?;
         for (name, claim) in claims {
+            if copy.topic(name).is_err() {
+                self.mirror.forget_if_deleted(name, claim).await?;
+                continue;
+            }
             self.mirror.forget(name, claim).await?;
             self.mirror.say(format!(
                 "{name} was deleted at the source before any record was copied. If the topic at the destination \

@@ -133,6 +133,7 @@ impl Recorder<'_> {
         barrier: &mut Barrier,
     ) -> MirrorResult<Metadata> {
         let now = self.brief.metadata(None).await.at_source()?;
+        self.expect_topics(&now);
         barrier
             .ends
             .retain(|name, _| is_still_shown(&now, &name.topic, listing[&*name.topic]));

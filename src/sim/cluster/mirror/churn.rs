@@ -1,6 +1,9 @@
 //! Runs in which the source creates and deletes topics while it is mirrored.
 
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::super::faults::{has_key, rewrite_response};
 use super::super::process::WALL_CLOCK_START_MS;
@@ -153,6 +156,26 @@ impl Sites {
             })));
     }
 
+    /// Runs until the source has listed the topic to the copier, which cannot know of it otherwise.
+    fn await_listing(&mut self, topic: Topic) {
+        let is_listed = Arc::new(AtomicBool::new(false));
+        let flag = is_listed.clone();
+        self.network
+            .set_response_filter(Some(Box::new(move |client, request, response| {
+                if FORTH.copier_hosts().contains(&client)
+                    && has_key(request, ApiKey::Metadata)
+                    && String::from_utf8_lossy(&response).contains(topic.name)
+                {
+                    flag.store(true, Relaxed);
+                }
+                Some(response)
+            })));
+        self.run_until("the topic is listed to the copier", |_| is_listed.load(Relaxed));
+        self.network.set_response_filter(None);
+        // The list may be that of a witness, which the copier follows up with one that it keeps.
+        self.run_for(seconds_in_ms(1));
+    }
+
     fn state(&self) -> &State {
         &self.judge.sites[FORTH.to].state
     }
@@ -299,13 +322,14 @@ fn safe_positions_wait_for_new_topics_under_faults() {
     run_seeds(1, |seed| simulation.expect_success(seed));
 }
 
-/// Returns a topic that is in a barrier, but whose copy has not begun.
+/// Returns a topic that the source has listed to the copier. Its copy has nearly never begun.
 fn create_between_looks(sites: &mut Sites) -> Topic {
     // Once the copier has begun a topic, it looks for the next only ten seconds later.
     let first = sites.create_passing();
     sites.run_until("a copy is begun", |sites| sites.is_copying(1, first.name));
     let (end_ms, topic) = (now_ms() + seconds_in_ms(9), sites.create_passing());
-    sites.run_for(end_ms - now_ms());
+    sites.await_listing(topic);
+    sites.run_for((end_ms - now_ms()).max(0));
     topic
 }
 
@@ -366,6 +390,13 @@ fn old_topic_that_appears_while_positions_wait_stays_uncovered() {
     run_seeds(2, |seed| simulation.expect_success(seed));
 }
 
+fn await_known_by_name(sites: &mut Sites, topic: Topic) {
+    sites.run_until("the topic is known by name", |sites| {
+        let mut outputs = sites.state().outputs.values();
+        outputs.any(|it| it.expected.contains(topic.name))
+    });
+}
+
 #[test]
 fn hidden_topic_is_not_forgotten_if_only_a_failed_barrier_has_seen_it() {
     let simulation = Isolated::new(|_| {
@@ -379,13 +410,29 @@ fn hidden_topic_is_not_forgotten_if_only_a_failed_barrier_has_seen_it() {
         sites.lose_answers(&[ApiKey::Metadata, ApiKey::ListOffsets, ApiKey::DescribeConfigs]);
         sites.run_for(seconds_in_ms(40));
         sites.network.set_response_filter(None);
-        sites.run_until("the topic is known by name", |sites| {
-            sites
-                .state()
-                .outputs
-                .values()
-                .any(|it| it.expected.contains(topic.name))
-        });
+        await_known_by_name(&mut sites, topic);
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+/// No group commits, so the copier reads no barrier.
+#[test]
+fn topic_that_is_listed_only_while_the_destination_is_unreachable_is_not_forgotten() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, _) = begin(0, vec![Fault::Denial]);
+        sites.stop_applications();
+        sites.run_for(seconds_in_ms(30));
+        let brokers = sites.worlds[1].setup.brokers.iter();
+        let links = Vec::from_iter(brokers.flat_map(|broker| FORTH.copier_hosts().map(|it| (it, *broker))));
+        sites.disturb(seconds_in_ms(300));
+        sites.network.cut(&links);
+        let topic = sites.create_passing();
+        sites.await_listing(topic);
+        sites.hide(FORTH, topic.name);
+        // The looks that are under way fail.
+        sites.run_for(seconds_in_ms(130));
+        sites.network.mend(&links);
+        await_known_by_name(&mut sites, topic);
     });
     run_seeds(2, |seed| simulation.expect_success(seed));
 }
@@ -502,6 +549,39 @@ fn claim_on_a_hidden_topic_is_named_as_what_the_positions_wait_for() {
         sites.await_safe_positions(55);
     });
     run_seeds(1, |seed| simulation.expect_success(seed));
+}
+
+/// To the next copier, a claim whose copy was deleted looks like one whose copy was never created.
+#[test]
+fn claim_without_a_copy_stays_while_its_topic_is_hidden() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, _) = begin(0, vec![Fault::Denial]);
+        let topic = interrupt_creation(&mut sites, |sites, topic| {
+            sites.hide(FORTH, topic.name);
+            sites.complete(1, "a copy is deleted", async move |mut admin| {
+                delete(&mut admin, topic).await
+            });
+        });
+        for _ in 0..60 {
+            sites.run_for(seconds_in_ms(1));
+            assert!(
+                sites.state().topics.contains_key(topic.name),
+                "the claim is forgotten"
+            );
+        }
+        if fastrand::bool() {
+            sites.heal();
+            sites.run_until("the topic is copied", |sites| sites.is_copying(1, topic.name));
+        } else {
+            sites.delete_at_source(topic);
+            sites.heal();
+            sites.run_until("the claim is gone", |sites| {
+                !sites.state().topics.contains_key(topic.name)
+            });
+        }
+        sites.await_safe_positions(55);
+    });
+    run_seeds(2, |seed| simulation.expect_success(seed));
 }
 
 #[test]
