@@ -321,6 +321,24 @@ fn ungranted<'a>(acls: impl Iterator<Item = &'a AccessControlEntry>, source: &Ac
     grants
 }
 
+/// The ALLOWs among `acls` that the source lacks, and that are the destination's own or another mirror's.
+fn grants_of_others<'a>(
+    acls: impl Iterator<Item = &'a AccessControlEntry>,
+    mirror: &String,
+    source: &Acls,
+    owners: &Owners,
+) -> Acls {
+    let (copied, own): (Vec<_>, Vec<_>) = acls.partition(|acl| owners.contains_key(*acl));
+    let has_other_owner = |acl: &&AccessControlEntry| owners[*acl].iter().any(|it| it != mirror);
+    let mut grants = ungranted(copied.into_iter().filter(has_other_owner), source);
+    grants.extend(
+        own.into_iter()
+            .filter(|acl| allows(acl) && !source.contains(*acl))
+            .cloned(),
+    );
+    grants
+}
+
 fn by_user(acls: &Acls) -> BTreeMap<&str, Vec<&AccessControlEntry>> {
     let mut users = BTreeMap::<_, Vec<_>>::new();
     for acl in acls {
@@ -355,23 +373,19 @@ pub(super) fn plan(
     let mut revoked = ungranted(staying.filter(|acl| here.contains(*acl)), source);
     let denials = going.iter().map(|(acl, _)| *acl).filter(|acl| !allows(acl));
     let denied_users = BTreeSet::from_iter(denials.map(|acl| &acl.principal));
-    // The ALLOWs of the destination itself and of other mirrors, which this one cannot delete.
-    let foreign = here.difference(wanted).filter(|acl| {
-        denied_users.contains(&acl.principal)
-            && owners
-                .get(*acl)
-                .is_none_or(|it| it.iter().any(|owner| owner != mirror))
-    });
-    let foreign = ungranted(foreign, source);
-    let (revoked_of, foreign_of) = (by_user(&revoked), by_user(&foreign));
+    let unwanted = here
+        .difference(wanted)
+        .filter(|acl| denied_users.contains(&acl.principal));
+    let of_others = grants_of_others(unwanted, mirror, source, owners);
+    let (revoked_by_user, others_by_user) = (by_user(&revoked), by_user(&of_others));
     let is_needed = |denial: &AccessControlEntry| match &*denial.principal {
-        // A foreign ALLOW keeps only a DENY for the same user. Otherwise a DENY for everybody, with which
+        // The ALLOWs of others keep only a DENY for the same user. Otherwise a DENY for everybody, with which
         // the user has stopped the source's producers, could never be lifted.
         EVERYBODY => revoked.iter().any(|it| limits(denial, it)),
         user => [
-            revoked_of.get(user),
-            revoked_of.get(EVERYBODY),
-            foreign_of.get(user),
+            revoked_by_user.get(user),
+            revoked_by_user.get(EVERYBODY),
+            others_by_user.get(user),
         ]
         .into_iter()
         .flatten()

@@ -111,6 +111,7 @@ fn deny_stays_while_it_limits_an_allow_that_the_source_lacks() {
         ("b+ !b", "", "b+ !b", "b+ !b"),
         ("!b", "", "b+ !b", ""),
         ("!b", "b+", "b+ !b", "!b"),
+        ("!b", "b+", "b !b", ""),
         ("stopped !st+", "", "stopped !st+", ""),
         ("stopped !st+", "stopped", "stopped !st+", "!st+"),
         ("stopped !st+", "s+", "stopped !st+", "!st+"),
