@@ -43,8 +43,8 @@ impl Copier<'_> {
         self.shown_topics.borrow_mut().extend(new);
     }
 
-    /// Barriers notice vanished topics too, but none is read while no group commits. This is a job of its own,
-    /// because it waits long for a silent broker.
+    /// Barriers notice vanished topics too, but none is read while no group commits. This is a job of its
+    /// own, because it waits long for a silent broker.
     pub(super) async fn look_for_hidden_topics(&self) -> MirrorResult {
         self.shown_topics
             .borrow_mut()
@@ -123,18 +123,22 @@ impl Copier<'_> {
         Ok((names, are_others_deleted))
     }
 
-    /// A topic that vanishes before its copy begins leaves the barrier. If it is merely hidden, this stores
-    /// its name, which no list of the source has any more.
+    /// Stores the hidden ones among these topics, and fails unless the others are deleted.
     async fn note_hidden_topics(&self, vanished: Unlisted<'_>) -> MirrorResult {
-        let (mirror, (hidden, are_others_deleted)) = (self.mirror, self.hidden_among(vanished).await?);
+        let (hidden, are_others_deleted) = self.hidden_among(vanished).await?;
+        self.store_hidden(&hidden).await.and(are_others_deleted)
+    }
+
+    /// Stores the names of these topics, which no list of the source has any more.
+    pub(super) async fn store_hidden(&self, hidden: &[&str]) -> MirrorResult {
+        if hidden.is_empty() {
+            return Ok(());
+        }
         let note = |state: &State| {
-            let mut outputs = Outputs::of(state, &mirror.settings.name);
+            let mut outputs = Outputs::of(state, &self.mirror.settings.name);
             hidden.iter().for_each(|topic| outputs.note_expected(topic));
             Ok(outputs.changes())
         };
-        if !hidden.is_empty() {
-            mirror.store.update(&note).await?;
-        }
-        are_others_deleted
+        self.mirror.store.update(&note).await
     }
 }

@@ -222,8 +222,8 @@ impl Copier<'_> {
         {
             let original = source.topic(name).ok().filter(|it| may_be(it, &entry.source_id));
             let Some(here) = copy.topic(name).ok().filter(|it| may_be(it, &entry.id)) else {
-                // A claim that is still wanted stays, because its copy may be on its way. If the source hides
-                // the topic, nothing else has its name.
+                // A claim that is still wanted stays, because its copy may be on its way. A topic that the
+                // source does not list may be hidden, so `give_up` asks for it by name.
                 let is_wanted_claim = entry.id.is_none() && mirror.settings.has_topic(name);
                 if is_wanted_claim && source.topic(name).is_err() {
                     lost.push((name.as_str(), entry));
@@ -294,10 +294,13 @@ impl Copier<'_> {
             // Outside an agreement, the client's broker may never have heard of these topics.
             _ => self.trust.check(agreement).map(|()| Vanished::default())?,
         };
-        let (mut claims, mut stops) = (Vec::new(), Vec::new());
+        let (mut claims, mut hidden, mut stops) = (Vec::new(), Vec::new(), Vec::new());
         for &(name, entry) in lost {
             if entry.id.is_none() {
-                claims.extend(answers.is_deleted(name, &None).then_some((name, entry)));
+                // A claim whose copy exists stays for a hidden topic, or that copy could never be adopted.
+                let is_hidden = answers.is_hidden(name) && copy.topic(name).is_err();
+                hidden.extend(is_hidden.then_some(name));
+                claims.extend((is_hidden || answers.is_deleted(name, &None)).then_some((name, entry)));
             } else if !answers.is_shown_by_any(name, &entry.source_id) {
                 let mut stopped = entry.clone();
                 stopped.phase = source_gone(source.topic(name).is_ok());
@@ -305,9 +308,11 @@ impl Copier<'_> {
             }
         }
         self.mirror.replace_topics(&stops).await?;
+        self.store_hidden(&hidden).await?;
+        let mut result = Ok(());
         for (name, claim) in claims {
             if copy.topic(name).is_err() {
-                self.mirror.forget_if_deleted(name, claim).await?;
+                result = result.and(self.mirror.forget_if_deleted(name, claim).await);
                 continue;
             }
             self.mirror.forget(name, claim).await?;
@@ -316,7 +321,7 @@ impl Copier<'_> {
                  is empty, delete it, or no later topic of that name can be copied."
             ));
         }
-        Ok(())
+        result
     }
 
     /// Unless the pass `is_full`, it takes only the topics that wait for it.

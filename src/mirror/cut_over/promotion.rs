@@ -7,7 +7,7 @@
 //! Opening  → Promoted   each leader takes producers
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
@@ -147,8 +147,13 @@ impl Mirror {
                 absent.insert(name, MirrorError::Refused(reason));
             }
         }
-        // The state has no entry for a topic between the deletion of its copy and the start of the next.
-        for name in Outputs::of(&self.state(), &self.settings.name).uncovered(|_| None) {
+        // Until the copy of a topic has begun, or begun again, the state has at most a claim on it.
+        let mut names =
+            BTreeSet::from_iter(Outputs::of(&self.state(), &self.settings.name).uncovered(|_| None));
+        for (name, entry) in self.state().topics_of(&self.settings.name) {
+            names.extend(entry.id.is_none().then(|| name.clone()));
+        }
+        for name in names {
             let is_wanted = promotion.topics.matches(&name) && self.settings.has_topic(&name);
             if is_wanted && !chosen.contains_key(&name) && !absent.contains_key(&name) {
                 judgement.topic(&name, &TopicFate::NotBegun, Stage::Final);

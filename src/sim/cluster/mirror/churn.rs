@@ -553,7 +553,7 @@ fn claim_on_a_hidden_topic_is_named_as_what_the_positions_wait_for() {
 
 /// To the next copier, a claim whose copy was deleted looks like one whose copy was never created.
 #[test]
-fn claim_without_a_copy_stays_while_its_topic_is_hidden() {
+fn hidden_topic_that_has_a_claim_but_no_copy_is_reported() {
     let simulation = Isolated::new(|_| {
         let (mut sites, _) = begin(0, vec![Fault::Denial]);
         let topic = interrupt_creation(&mut sites, |sites, topic| {
@@ -562,26 +562,31 @@ fn claim_without_a_copy_stays_while_its_topic_is_hidden() {
                 delete(&mut admin, topic).await
             });
         });
-        for _ in 0..60 {
-            sites.run_for(seconds_in_ms(1));
-            assert!(
-                sites.state().topics.contains_key(topic.name),
-                "the claim is forgotten"
-            );
-        }
-        if fastrand::bool() {
-            sites.heal();
-            sites.run_until("the topic is copied", |sites| sites.is_copying(1, topic.name));
-        } else {
-            sites.delete_at_source(topic);
-            sites.heal();
-            sites.run_until("the claim is gone", |sites| {
-                !sites.state().topics.contains_key(topic.name)
-            });
-        }
+        await_known_by_name(&mut sites, topic);
+        sites.run_until("the topic is reported", |sites| {
+            let mut reports = sites.state().reports.values();
+            reports.any(|it| it.left_out.contains_key(topic.name))
+        });
+        sites.heal();
+        sites.run_until("the topic is copied", |sites| {
+            sites.is_copying(1, topic.name) && !sites.has_uncovered_topic()
+        });
         sites.await_safe_positions(55);
     });
     run_seeds(2, |seed| simulation.expect_success(seed));
+}
+
+#[test]
+fn forced_promotion_names_a_topic_that_is_only_claimed() {
+    let simulation = Isolated::new(|_| {
+        let (mut sites, _) = begin(0, Vec::new());
+        let topic = interrupt_creation(&mut sites, |_, _| {});
+        sites.faults.no_start_until_ms = i64::MAX;
+        let is_forced = true;
+        let output = format!("{:?}", sites.attempt_promotion(FORTH, ".*", is_forced));
+        assert!(output.contains(topic.name), "{output}");
+    });
+    run_seeds(1, |seed| simulation.expect_success(seed));
 }
 
 #[test]
