@@ -373,10 +373,8 @@ pub(super) fn plan(
     let mut revoked = ungranted(staying.filter(|acl| here.contains(*acl)), source);
     let denials = going.iter().map(|(acl, _)| *acl).filter(|acl| !allows(acl));
     let denied_users = BTreeSet::from_iter(denials.map(|acl| &acl.principal));
-    let unwanted = here
-        .difference(wanted)
-        .filter(|acl| denied_users.contains(&acl.principal));
-    let of_others = grants_of_others(unwanted, mirror, source, owners);
+    let of_denied_users = here.iter().filter(|acl| denied_users.contains(&acl.principal));
+    let of_others = grants_of_others(of_denied_users, mirror, source, owners);
     let (revoked_by_user, others_by_user) = (by_user(&revoked), by_user(&of_others));
     let is_needed = |denial: &AccessControlEntry| match &*denial.principal {
         // The ALLOWs of others keep only a DENY for the same user. Otherwise a DENY for everybody, with which

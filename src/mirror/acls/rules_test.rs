@@ -146,6 +146,23 @@ fn on_topics(principal: &str, words: &str) -> Acls {
 }
 
 #[test]
+fn deny_stays_for_an_own_allow_that_equals_a_narrowed_one() {
+    let reach = Reach {
+        followed: groups("b"),
+        ..Reach::default()
+    };
+    let (mirror, source, here) = ("m".to_owned(), acls("b+"), acls("b !b"));
+    let owners = Owners::from_iter(
+        acls::<Acls>("!b")
+            .into_iter()
+            .map(|acl| (acl, vec![mirror.clone()])),
+    );
+    let wanted = reach.confined(&source, &here, &owners).unwrap();
+    let plan = plan(&mirror, &reach, &source, &wanted, &here, &owners);
+    assert_eq!(plan.outlasting_denials, acls("!b"));
+}
+
+#[test]
 fn deny_stays_only_for_an_allow_that_may_be_of_its_user() {
     let reach = Reach {
         followed: topics_named(&["ab".to_owned()]),
