@@ -47,15 +47,29 @@ impl Mirror {
         Ok(self.destination.persist_by_topic(attempt).await?.1)
     }
 
-    /// Returns the topics of an earlier promotion in which a copied transaction is open again, and stays so.
+    /// Returns the topics of an earlier promotion that were deleted meanwhile, as after a drill, and those in
+    /// which a copied transaction is open again, and stays so.
     pub(super) async fn keep_open(&self, topics: &TopicIds) -> MirrorResult<Failures> {
         if topics.is_empty() {
             return Ok(Failures::new());
         }
-        let (_, names, _) = self.copies_of(topics).await?;
-        self.destination
-            .abort_again(&self.copy_ends(&names), &self.print)
-            .await
+        let (_, mut names, mut failures) = self.copies_of(topics).await?;
+        // A broker that lags may still list a topic that the copier has already forgotten.
+        for (name, id) in topics {
+            if self
+                .state()
+                .topics
+                .get(name)
+                .is_none_or(|it| it.id.as_ref() != Some(id))
+            {
+                let text = format!("The copy of {name} was deleted at the destination.");
+                failures.insert(name.clone(), MirrorError::Refused(text));
+            }
+        }
+        names.retain(|name| !failures.contains_key(&*name.topic));
+        let ends = self.copy_ends(&names);
+        failures.extend(self.destination.abort_again(&ends, &self.print).await?);
+        Ok(failures)
     }
 
     fn copy_ends(&self, names: &[TopicPartition]) -> Offsets {

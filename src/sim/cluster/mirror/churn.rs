@@ -590,6 +590,28 @@ fn forced_promotion_names_a_topic_that_is_only_claimed() {
 }
 
 #[test]
+fn topic_of_a_drill_that_is_deleted_during_a_promotion_is_not_called_promoted() {
+    let simulation = Isolated::new(|_| {
+        let ((mut sites, topics), is_forced) = (begin(1, Vec::new()), true);
+        let topic = topics[0];
+        assert!(sites.attempt_promotion(FORTH, topic.name, is_forced).is_success());
+        // The next promotion has chosen its topics by then, and waits two seconds more for the copier.
+        sites.worlds[1].spawn(async move |mut admin| {
+            let delay_ms = seconds_in_ms(1) as u64;
+            pause(delay_ms..delay_ms + 1).await;
+            delete(&mut admin, topic).await
+        });
+        let output = sites.attempt_promotion(FORTH, ".*", is_forced);
+        assert!(output.says(&format!("{} is promoted.", INPUT.name)), "{output:?}");
+        assert!(
+            !output.says(&format!("{} is promoted.", topic.name)),
+            "{output:?}"
+        );
+    });
+    run_seeds(1, |seed| simulation.expect_success(seed));
+}
+
+#[test]
 fn lagging_broker_makes_no_new_topic_seem_old() {
     let simulation = Isolated::new(|_| {
         let (mut sites, _) = begin(0, Vec::new());
