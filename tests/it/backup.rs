@@ -461,3 +461,13 @@ fn nothing_is_written_below_an_empty_mount_point() {
     lines.find(|line| line.contains("orders was deleted")).unwrap();
     backup.expect(None, "backup verify", 0, &[]);
 }
+
+/// A producer of the lost cluster may still run. If a new one got its id, its records would seem repeated.
+#[test]
+fn restored_cluster_gives_out_distant_producer_ids() {
+    let ((old, backup), new) = (node_with_orders(&[]), Node::start(&[]));
+    backup.add(&old, "a");
+    backup.expect(&new, "restore", 0, &[]);
+    let producer = topic::Producer::initialize(&mut Client::connect(new.address()));
+    assert!(producer.id >= 1 << 40, "{producer:?}");
+}

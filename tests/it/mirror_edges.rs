@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use kavka::protocol::messages::DescribeLogDirsRequest;
 use serde_json::Value;
 
 use crate::backup::Folder;
@@ -14,7 +15,8 @@ use crate::mirror_acls::{SECURED, change, create_topics, wait_for_acls};
 use crate::mirror_schemas::{ask, register, wait_until_equal};
 use crate::schema_registry::node_with_registry;
 use crate::support::client::Client;
-use crate::support::front::node_behind_proxy;
+use crate::support::cluster::Cluster;
+use crate::support::front::{node_behind_proxy, rewrite};
 use crate::support::mirror::MirrorFile;
 use crate::support::node::{Node, PATIENCE, wait_until, wait_up_to};
 use crate::support::topic;
@@ -65,6 +67,38 @@ fn records_wait_for_their_acls_and_a_lockout_holds_up_only_its_topic() {
     mirror.kill();
     wait_for_acls(&node, "1234@closed ANONYMOUS@orders");
     assert!(!has_records(&node, "closed"));
+}
+
+#[test]
+fn topic_that_is_created_later_has_its_acls_before_its_records() {
+    let (source, node) = (Node::start(&SECURED), Node::start(&SECURED));
+    create_topics(&source, "orders");
+    change(&source, "add", "topic", "app@orders app@later");
+    let mut mirror = MirrorFile::new(&source, &node, "");
+    mirror.start("run");
+    wait_for_acls(&node, "app@orders");
+    create_topics(&source, "later");
+    crate::mirror::produce(&source, "later", "a").unwrap();
+    wait_until("later is copied", || has_records(&node, "later"));
+    mirror.kill();
+    wait_for_acls(&node, "app@orders app@later");
+}
+
+#[test]
+fn weaker_durability_and_a_small_disk_are_named_beforehand() {
+    let mut source = Cluster::of_combined_nodes(2, &[("min.insync.replicas", "2")]);
+    source.create_topic("orders", &[&[1, 2]], &[]);
+    source.produce("orders", 0, "a");
+    let (node, _) = node_behind_proxy(&[], |request, response| {
+        rewrite::<DescribeLogDirsRequest>(request, response, |_, response| {
+            response.results.iter_mut().for_each(|dir| dir.usable_bytes = 1);
+        })
+    });
+    let mut mirror = MirrorFile::new(source.node(1), &node, "");
+    let weaker = "min.insync.replicas drops from 2 to 1";
+    mirror.expect("check", 0, &[weaker, "The copy does not fit"]);
+    mirror.start("run");
+    mirror.wait_for(weaker);
 }
 
 #[test]
@@ -207,6 +241,30 @@ fn subjects_beyond_the_end_of_a_list_are_found_and_compared() {
     paging.expect("verify --accept-loss", 0, &["shop.Shared is not copied"]);
 }
 
+#[test]
+fn subject_beyond_the_end_of_a_list_is_backed_up() {
+    let ((source, from), (node, to)) = (node_with_registry(&[]), node_with_registry(&[]));
+    create_topics(&source, "orders");
+    for index in 0..10 {
+        register(&from, &format!("app{index}-value"), "Other");
+    }
+    register(&from, "orders-value", "Order");
+    let cutting = proxy(from.number(), |request| {
+        let text = String::from_utf8_lossy(request).replace("/subjects?", "/subjects?limit=10&");
+        Some(text.replace("offset=", "ignored=").into_bytes())
+    });
+    let backup = Folder::new();
+    let line = format!("backup run --once --topics orders --schema-registry 127.0.0.1:{cutting}");
+    backup.expect(&source, &line, 0, &["lists exactly 10 subjects"]);
+    backup.expect(
+        &node,
+        &format!("restore --schema-registry 127.0.0.1:{to}"),
+        0,
+        &[],
+    );
+    wait_until_equal([&from, &to], "orders-value");
+}
+
 /// It lists ten subjects of other topics, and forbids all that are asked for by name.
 fn forbidding_registry() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -272,10 +330,12 @@ fn subject_that_is_deleted_with_its_acl_is_named_and_stays() {
 fn each_command_names_input_that_it_takes_otherwise() {
     let (source, node, backup) = (Node::start(&[]), Node::start(&[]), Folder::new());
     create_topics(&source, "orders");
-    let settings = "topics=a\ntopics=orders*\nsource.topics.blacklist=b\nreplication.factor=-1";
+    let settings =
+        "topics=a\ntopics=orders*\ntopics.exclude=c*\nsource.topics.blacklist=b\nreplication.factor=-1";
     let mirror = MirrorFile::new(&source, &node, settings);
     let warnings = [
         "write 'orders.*'",
+        "write 'c.*'",
         "more than once",
         "not use source.topics.blacklist",
     ];
@@ -285,8 +345,13 @@ fn each_command_names_input_that_it_takes_otherwise() {
         1,
         &["write 'a.*'", "write 'b.*'"],
     );
-    let line = "backup run --once --exclude-topics a* --accept-gaps b*";
-    backup.expect(&source, line, 0, &["write 'a.*'", "write 'b.*'"]);
+    let line = "backup run --once --exclude-topics a* --accept-gaps b* --topics orders* --groups c*";
+    let warnings = ["write 'a.*'", "write 'b.*'", "write 'orders.*'", "write 'c.*'"];
+    backup.expect(&source, line, 0, &warnings);
+    let variables = source.data().with_file_name("store.env");
+    std::fs::write(&variables, "AWS_REGION=a").unwrap();
+    let line = format!("backup list --store-config {}", variables.display());
+    backup.expect(None, &line, 0, &["are not used: AWS_REGION"]);
     backup.expect(
         &node,
         "restore --dry-run --exclude-groups a*",

@@ -133,6 +133,8 @@ fn deleted_topic_and_running_group_hold_up_nothing_after_a_restart() {
     mirror.start("run");
     await_offset(&new, "billing", 2);
     mirror.wait_for("early is in use at the destination");
+    let log = mirror.log();
+    assert!(!log.lines().any(|it| it.contains("fails") && it.contains("early")));
     mirror.expect("promote --topics orders --force", 0, &[]);
     assert_eq!(offsets(&new, "billing"), [2]);
 }
@@ -186,6 +188,18 @@ fn wide_odd_and_hidden_groups_hold_up_no_other() {
     );
     assert_eq!(offsets(&new, "wide"), [0; 16]);
     assert_eq!(offsets(&new, "later"), [0; 8]);
+}
+
+#[test]
+fn planned_promotion_warns_that_groups_may_be_hidden() {
+    let (old, new) = (Node::start(&OPEN_UNLESS_DENIED), Node::start(&[]));
+    create_topics(&old, "orders");
+    produce(&old, "orders", "a").unwrap();
+    change(&old, "add", "cluster", "admin@");
+    let mut mirror = MirrorFile::new(&old, &new, "acls=none");
+    mirror.start("run");
+    wait_for(&new, "get-offsets --topic orders", "orders:0:1");
+    mirror.expect("promote --topics orders", 0, &["groups may be hidden"]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::{FetchRequest, FetchResponse, RequestHeader, ResponseHeader};
+use kafka_protocol::messages::{FetchRequest, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request};
 
 use super::node::Node;
@@ -28,6 +28,15 @@ pub fn node_behind_proxy(
     let proxy = listener.local_addr().unwrap();
     let advertised = format!("PLAINTEXT://{proxy}");
     let node = Node::start(&[overrides, &[("advertised.listeners", &advertised)]].concat());
+    serve_proxy(listener, &node, answer);
+    (node, proxy)
+}
+
+pub fn serve_proxy(
+    listener: TcpListener,
+    node: &Node,
+    answer: impl Fn(Bytes, Bytes) -> Bytes + Send + Sync + 'static,
+) {
     let (address, answer) = (node.address(), Arc::new(answer));
     std::thread::spawn(move || {
         for client in listener.incoming().flatten() {
@@ -35,7 +44,6 @@ pub fn node_behind_proxy(
             std::thread::spawn(move || relay(client, address, &*answer));
         }
     });
-    (node, proxy)
 }
 
 fn relay(mut client: TcpStream, node: SocketAddr, answer: &dyn Fn(Bytes, Bytes) -> Bytes) -> io::Result<()> {
@@ -58,21 +66,32 @@ fn write_frame(stream: &mut TcpStream, frame: &[u8]) -> io::Result<()> {
     stream.write_all(&[&(frame.len() as u32).to_be_bytes(), frame].concat())
 }
 
-fn changed(mut request: Bytes, mut response: Bytes, change: &Change) -> Bytes {
+fn changed(request: Bytes, response: Bytes, change: &Change) -> Bytes {
+    rewrite::<FetchRequest>(request, response, |request, response| {
+        for partition in response.responses.iter_mut().flat_map(|it| &mut it.partitions) {
+            if partition.records.as_ref().is_some_and(|it| !it.is_empty()) {
+                change(request, partition);
+            }
+        }
+    })
+}
+
+/// Changes the response if the request is an `R`.
+pub fn rewrite<R: Request>(
+    mut request: Bytes,
+    mut response: Bytes,
+    change: impl FnOnce(&R, &mut R::Response),
+) -> Bytes {
     let (key, version) = (request.clone().get_i16(), request.slice(2..).get_i16());
-    if key != FetchRequest::KEY {
+    if key != R::KEY {
         return response;
     }
-    RequestHeader::decode(&mut request, FetchRequest::header_version(version)).unwrap();
-    let request = FetchRequest::decode(&mut request, version).unwrap();
-    let (header_version, mut frame) = (FetchResponse::header_version(version), Vec::new());
+    RequestHeader::decode(&mut request, R::header_version(version)).unwrap();
+    let request = R::decode(&mut request, version).unwrap();
+    let (header_version, mut frame) = (R::Response::header_version(version), Vec::new());
     let header = ResponseHeader::decode(&mut response, header_version).unwrap();
-    let mut response = FetchResponse::decode(&mut response, version).unwrap();
-    for partition in response.responses.iter_mut().flat_map(|it| &mut it.partitions) {
-        if partition.records.as_ref().is_some_and(|it| !it.is_empty()) {
-            change(&request, partition);
-        }
-    }
+    let mut response = R::Response::decode(&mut response, version).unwrap();
+    change(&request, &mut response);
     header.encode(&mut frame, header_version).unwrap();
     response.encode(&mut frame, version).unwrap();
     frame.into()
