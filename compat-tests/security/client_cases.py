@@ -5,6 +5,7 @@ import dataclasses
 from collections.abc import Iterator
 from typing import Any
 
+from asking import ask_any
 from certificates import Authority, Identity
 from cluster import Struct
 from identity_provider import IdentityProvider
@@ -39,6 +40,7 @@ class MatrixNode(SecuredNode):
             **AUTHORIZER,
             "delegation.token.secret.key": password_of("delegation"),
             "group.initial.rebalance.delay.ms": 0,
+            "offsets.topic.num.partitions": 1,
             "sasl.kerberos.service.name": "kafka",
             "ssl.principal.mapping.rules": "RULE:^CN=(.*)$/$1/L,DEFAULT",
         }
@@ -72,10 +74,17 @@ class MatrixNode(SecuredNode):
     def prepare_cases(self) -> list[Case]:
         allow(self, "User:writer", "matrix")
         self._revoke("revoked")
+        self._start_group_coordinator()
         cases = [*self._tls_cases(), *self._password_cases(), *self._oauth_cases(), *self._delegation_cases()]
         cases += [Case(f"GSSAPI over {each}", each, "GSSAPI") for each in ("SASL_PLAINTEXT", "SASL_SSL")]
         self.wait_for_metadata()
         return cases
+
+    def _start_group_coordinator(self) -> None:
+        """KafkaJS runs without retries, so it gives up while __consumer_offsets is created or loaded."""
+        ask_any([self.node], "FindCoordinator", 3, key="matrix")
+        # The topic has one partition, so this answer holds for every group.
+        ask_any([self.node], "OffsetFetch", 7, groupId="matrix", topics=None)
 
     def _tls_cases(self) -> Iterator[Case]:
         def presenting(name: str, listener: str, identity: Identity) -> Case:
