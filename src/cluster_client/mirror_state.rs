@@ -342,6 +342,9 @@ pub struct Position {
     /// The offset that a promotion could not commit or has withheld. The next one tries again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owed: Option<(i64, String)>,
+    /// True if the last promotion had to take back the mirror's commit, and could not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_ahead: bool,
 }
 
 /// The configs by which the source deletes, as they were last read. The copy gets them at its promotion.

@@ -229,6 +229,29 @@ fn forced_promotion_fails_while_it_cannot_set_a_group_back() {
 }
 
 #[test]
+fn forced_promotion_fails_while_it_cannot_put_a_group_at_the_log_start() {
+    let (old, new) = (Node::start(&[]), Node::start(&OPEN_UNLESS_DENIED));
+    create_topics(&old, "orders views");
+    produce(&old, "orders", "a b c").unwrap();
+    produce(&old, "views", "a").unwrap();
+    commit(&old, "billing", 2);
+    let mut mirror = MirrorFile::new(&old, &new, "acls=none");
+    mirror.start("run");
+    await_offset(&new, "billing", 2);
+    mirror.kill();
+    run(&new, "topics --delete --topic views");
+    change(&new, "add", "group", "admin@billing");
+    let promote = "promote --topics orders --force";
+    let failure = ["orders is promoted", "could not be set back: billing"];
+    mirror.expect(promote, 1, &failure);
+    // The topic is open now, so this run takes another way.
+    mirror.expect(promote, 1, &failure);
+    change(&new, "remove", "group", "admin@billing");
+    mirror.expect(promote, 0, &["begin at the log's start"]);
+    assert_eq!(offsets(&new, "billing"), [0]);
+}
+
+#[test]
 fn forced_promotion_does_not_run_ahead_of_a_drilled_or_newly_chosen_topic() {
     let (old, new) = (Node::start(&OPEN_UNLESS_DENIED), Node::start(&[]));
     let excluding = |topics| MirrorFile::new(&old, &new, &format!("acls=none\ntopics.exclude={topics}"));

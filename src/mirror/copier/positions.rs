@@ -440,7 +440,7 @@ impl Copier<'_> {
             let mut changes = positions::changes(state, &copied, wanted, |group, name, new, stored| {
                 if offset_in(&commits, group, name).is_some() {
                     stored.previous = offset_in(&here.read.positions, group, name).or(stored.offset);
-                    (stored.offset, stored.owed) = (Some(new.0), None);
+                    (stored.offset, stored.owed, stored.is_ahead) = (Some(new.0), None, false);
                 }
                 if matches!(grade, Grade::Safe { .. }) {
                     stored.safe = Some(new.clone());

@@ -108,14 +108,10 @@ impl Mirror {
     /// Fails if the promotion could not take back an offset that the copier has committed. A group without
     /// offsets is noticed, but this one would start as if all were well, and its output would be missing.
     pub(super) fn check_no_group_is_ahead(&self, topics: &TopicIds) -> MirrorResult {
-        let state = self.state();
-        let is_ahead = |(name, it): (&TopicPartition, &Position)| {
-            let start = state.partition(name).and_then(|it| it.copy_start);
-            let owed = it.owed.as_ref().map(|(offset, _)| *offset);
-            owed.is_some() && it.offset.max(it.previous) > owed.max(start)
-        };
-        let mut ahead = positions::stored(&state, topics);
-        ahead.retain(|group, stored| self.settings.has_group(&group.id) && stored.iter().any(is_ahead));
+        let mut ahead = positions::stored(&self.state(), topics);
+        ahead.retain(|group, stored| {
+            self.settings.has_group(&group.id) && stored.values().any(|it| it.is_ahead)
+        });
         if !ahead.is_empty() {
             refuse!(
                 "Do not start these groups yet, because their offsets could not be set back: {}. Remove the \
@@ -238,7 +234,10 @@ impl Mirror {
                 positions::changes(state, topics, last, |group, name, (offset, metadata), stored| {
                     let Some(log) = bounds.of(name) else { return };
                     let has_failed = failures.contains_key(group);
-                    let is_withheld = offset_in(wanted, group, name) < Some(*offset);
+                    let target = offset_in(wanted, group, name).unwrap_or(log.start);
+                    let is_withheld = target < *offset;
+                    stored.is_ahead = has_failed
+                        && stored.offset.max(stored.previous) > Some(target.min(log.end).max(log.start));
                     stored.owed =
                         (has_failed || is_withheld).then(|| (log.end.min(*offset), metadata.clone()));
                     if is_withheld && !has_failed {
