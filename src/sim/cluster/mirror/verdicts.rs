@@ -122,9 +122,12 @@ impl Sites {
         name.topic.ends_with(COMPACTED.name) && self.judge.ledger(site, name).lost_ms.is_some()
     }
 
-    /// The last stable offsets of the replicas of such a partition, which may differ for good.
+    /// The last stable offsets of the replicas of such a partition, which may differ for good. They also do
+    /// if retention, in place of the cleaner, has removed the records of the open transaction.
     fn stable_ends_after_cut(&self, site: SiteId, name: &TopicPartition) -> Vec<i64> {
-        if !self.was_cut_after_cleaning(site, name) {
+        let ledger = self.judge.ledger(site, name);
+        let was_cut_after_retention = ledger.lost_ms.is_some() && ledger.deleted_below > 0;
+        if !self.was_cut_after_cleaning(site, name) && !was_cut_after_retention {
             return Vec::new();
         }
         let world = &self.worlds[site];
@@ -139,7 +142,8 @@ impl Sites {
 
     pub fn check_decided(&self, site: SiteId, name: &TopicPartition) -> Result<(), String> {
         let log = self.outline(site, name)?;
-        let is_hidden = self.stable_ends_after_cut(site, name).contains(&log.end);
+        let is_hidden = self.was_cut_after_cleaning(site, name)
+            && self.stable_ends_after_cut(site, name).contains(&log.end);
         match log.stable_end == log.end || is_hidden {
             true => Ok(()),
             false => Err(format!("{HANGS} in the opened {name}: {log:?}")),
