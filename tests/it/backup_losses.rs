@@ -301,6 +301,7 @@ fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
     let before = backup.files();
     produce(&source, "output", "B C").unwrap();
     commit(&source, "shop", 3);
+    commit(&source, "unchosen", 3);
     backup.expect(&source, ONCE, 0, &[]);
     let new = &backup.files() - &before;
     let object = new
@@ -312,7 +313,7 @@ fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
 
     backup.expect(
         &node,
-        "restore --exclude-topics other",
+        "restore --exclude-topics other --groups shop",
         1,
         &["not finished: output", "--skip-damaged"],
     );
@@ -322,8 +323,11 @@ fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
     );
     assert_eq!(position(&node, "shop", "orders"), 1);
     // A run without the output does not move the group on, whatever else it restores.
-    backup.expect(&node, "restore --topics orders,other", 0, &[]);
+    let printed = backup.expect(&node, "restore --topics orders,other", 0, &[]);
     assert_eq!(position(&node, "shop", "orders"), 1);
+    assert!(!printed.contains("own offset"), "{printed}");
+    // Nor does a group that is chosen only now pass the output.
+    assert_eq!(position(&node, "unchosen", "orders"), 0);
     let skipping = "restore --rename orders=in --rename output=out --skip-damaged";
     for (flag, expected) in [("", 1), ("", 1), (" --accept-loss", 3)] {
         backup.expect(&node, &format!("{skipping}{flag}"), 0, &[]);
@@ -345,6 +349,7 @@ fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
         (position(&node, "shop", "orders"), &*values(&node, "output")),
         (3, "B C")
     );
+    assert_eq!(position(&node, "unchosen", "orders"), 3);
 
     fs::remove_dir_all(object.parent().unwrap()).unwrap();
     let line = "restore --rename orders=alone --rename output=lost";

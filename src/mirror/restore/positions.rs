@@ -64,6 +64,23 @@ fn set_back(manifest: &mut Manifest, then: Option<&Manifest>) {
     }
 }
 
+fn whole_topics(targets: &[Target]) -> BTreeSet<&String> {
+    let entries = targets.iter().map(|it| &it.entry);
+    entries.filter(|it| !it.has_gaps).map(|it| &it.original).collect()
+}
+
+/// The topics for which an earlier run has set back the groups of `target`, and that are not `whole` now.
+fn still_lacking<'s>(
+    state: &'s State,
+    target: &'s Target,
+    whole: &'s BTreeSet<&String>,
+) -> impl Iterator<Item = &'s String> {
+    let keys = target.entry.setbacks.iter();
+    keys.filter_map(|key| state.setbacks.get(key))
+        .flat_map(|it| &it.topics)
+        .filter(|topic| !whole.contains(topic))
+}
+
 fn unless_lost<T>(read: MirrorResult<T>) -> MirrorResult<Option<T>> {
     match read {
         Err(error) if error.is_loss() => Ok(None),
@@ -171,9 +188,21 @@ impl Restore<'_> {
         Ok(found)
     }
 
+    /// The shortfalls of earlier runs count too, because a group may get its first position in this one.
+    fn all_shortfalls(&self, targets: &[Target]) -> Shortfalls {
+        let (state, whole) = (self.store.state(), whole_topics(targets));
+        let mut shortfalls = self.shortfalls.borrow().clone();
+        for target in targets.iter().filter(|it| it.entry.phase != RestorePhase::Done) {
+            for topic in still_lacking(&state, target, &whole) {
+                shortfalls.entry(topic.clone()).or_default();
+            }
+        }
+        shortfalls
+    }
+
     /// Sets back the positions on each target, if another topic lacks records.
     pub(super) async fn avoid_shortfalls(&self, taken: &Checkpoint, targets: &mut [Target]) -> MirrorResult {
-        let shortfalls = self.shortfalls.borrow().clone();
+        let shortfalls = self.all_shortfalls(targets);
         let affected = Vec::from_iter(targets.iter_mut().filter(|it| {
             it.entry.phase != RestorePhase::Done
                 && !it.manifest.groups.is_empty()
@@ -232,20 +261,11 @@ impl Restore<'_> {
     /// The topics whose groups were set back, and may now get their last positions.
     fn topics_to_advance<'t>(&self, targets: &'t [Target]) -> BTreeSet<&'t str> {
         let (state, shortfalls) = (self.store.state(), self.shortfalls.borrow());
-        let whole = BTreeSet::from_iter(
-            targets
-                .iter()
-                .filter(|it| !it.entry.has_gaps)
-                .map(|it| &it.entry.original),
-        );
-        let has_output = |Target { entry, .. }: &Target| {
-            let setbacks = entry.setbacks.iter().filter_map(|key| state.setbacks.get(key));
-            let lacking = setbacks
-                .flat_map(|it| &it.topics)
-                .filter(|topic| !whole.contains(topic));
-            lacking
+        let whole = whole_topics(targets);
+        let has_output = |target: &Target| {
+            still_lacking(&state, target, &whole)
                 .chain(shortfalls.keys())
-                .all(|topic| *topic == entry.original)
+                .all(|topic| *topic == target.entry.original)
         };
         let ready = targets.iter().filter(|it| {
             !it.entry.setbacks.is_empty() && (self.settings.on_loss == OnLoss::Accept || has_output(it))
@@ -280,9 +300,9 @@ impl Restore<'_> {
         }
         wanted.retain(|group, positions| {
             let ahead = positions.iter().find_map(|(name, (offset, _))| {
-                let own = offset_in(&found.positions, group, name)?;
-                (own > *offset && unfinished.contains(&*name.topic))
-                    .then(|| about_own_offset(group, name, own, *offset))
+                let (own, metadata) = found.positions.get(group)?.get(name)?;
+                (own > offset && metadata != SET_BACK && unfinished.contains(&*name.topic))
+                    .then(|| about_own_offset(group, name, *own, *offset))
             });
             if let Some(text) = ahead {
                 self.backup.remark(format!("Warning: {text}"));
