@@ -228,9 +228,9 @@ fn forced_promotion_fails_while_it_cannot_set_a_group_back() {
     assert_eq!(offsets(&new, "billing"), [2]);
 }
 
-#[test]
-fn forced_promotion_fails_while_it_cannot_put_a_group_at_the_log_start() {
-    let (old, new) = (Node::start(&[]), Node::start(&OPEN_UNLESS_DENIED));
+/// Two nodes that both have `orders`, its output `views`, and `billing` at offset 2. No copier runs.
+fn with_copied_group() -> (Node, Node, MirrorFile) {
+    let [old, new] = [(); 2].map(|()| Node::start(&OPEN_UNLESS_DENIED));
     create_topics(&old, "orders views");
     produce(&old, "orders", "a b c").unwrap();
     produce(&old, "views", "a").unwrap();
@@ -239,16 +239,67 @@ fn forced_promotion_fails_while_it_cannot_put_a_group_at_the_log_start() {
     mirror.start("run");
     await_offset(&new, "billing", 2);
     mirror.kill();
-    run(&new, "topics --delete --topic views");
-    change(&new, "add", "group", "admin@billing");
-    let promote = "promote --topics orders --force";
+    (old, new, mirror)
+}
+
+/// Deletes the output at `node` and promotes `orders` there. The node must deny `billing` at first.
+fn expect_group_to_be_set_back(node: &Node, mirror: &MirrorFile, promote: &str) {
+    run(node, "topics --delete --topic views");
     let failure = ["orders is promoted", "could not be set back: billing"];
     mirror.expect(promote, 1, &failure);
     // The topic is open now, so this run takes another way.
     mirror.expect(promote, 1, &failure);
-    change(&new, "remove", "group", "admin@billing");
+    change(node, "remove", "group", "admin@billing");
+    mirror.expect(promote, 0, &["begin at the log's start"]);
+    assert_eq!(offsets(node, "billing"), [0]);
+}
+
+#[test]
+fn forced_promotion_fails_while_it_cannot_put_a_group_at_the_log_start() {
+    let (_old, new, mirror) = with_copied_group();
+    change(&new, "add", "group", "admin@billing");
+    expect_group_to_be_set_back(&new, &mirror, "promote --topics orders --force");
+}
+
+#[test]
+fn forced_way_back_sets_back_a_group_that_the_reversal_could_not_read() {
+    let (old, new, mut mirror) = with_copied_group();
+    mirror.expect("promote --topics .* --force", 0, &[]);
+    change(&old, "add", "group", "admin@billing");
+    commit(&new, "witness", 3);
+    mirror.start("reverse");
+    await_offset(&old, "witness", 3);
+    mirror.kill();
+    expect_group_to_be_set_back(&old, &mirror, "promote --reverse --topics orders --force");
+}
+
+#[test]
+fn groups_are_set_back_if_a_topic_that_could_not_be_promoted_is_deleted() {
+    let (_old, new, mirror) = with_copied_group();
+    let promote = "promote --topics .* --force";
+    run(
+        &new,
+        "acls --add --topic views --allow-principal User:ANONYMOUS --operation Read --operation Delete",
+    );
+    for _ in 0..2 {
+        mirror.expect(promote, 1, &["orders is promoted", "views could not be promoted"]);
+        assert_eq!(offsets(&new, "billing"), [2]);
+    }
+    run(&new, "topics --delete --topic views");
     mirror.expect(promote, 0, &["begin at the log's start"]);
     assert_eq!(offsets(&new, "billing"), [0]);
+}
+
+#[test]
+fn topic_that_could_not_be_promoted_hides_no_group_that_is_ahead() {
+    let (_old, new, mirror) = with_copied_group();
+    run(&new, "topics --delete --topic views");
+    change(&new, "add", "group", "admin@billing");
+    mirror.expect(
+        "promote --topics orders,views --force",
+        1,
+        &["not finished for views", "could not be set back: billing"],
+    );
 }
 
 #[test]

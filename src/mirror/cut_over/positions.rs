@@ -46,6 +46,10 @@ impl Bounds<'_> {
     }
 }
 
+fn was_reversed(state: &State, name: &TopicPartition) -> bool {
+    state.topics.get(&*name.topic).is_some_and(|it| it.reversals > 0)
+}
+
 fn add_failure(judgement: &mut Judgement, error: impl std::fmt::Display) {
     judgement.add(
         Kind::Missing,
@@ -129,7 +133,7 @@ impl Mirror {
             return Ok(Judgement::default());
         }
         self.remark(format!(
-            "This run tries to set the committed offsets that an earlier promotion has left out, for these \
+            "This run tries to set the committed offsets that an earlier promotion has not settled, for these \
              groups: {}.",
             some_of(owed.keys().map(|it| it.id.clone()))
         ));
@@ -230,17 +234,25 @@ impl Mirror {
             failures.insert(group.clone(), MirrorError::Destination(group.error(error)));
         }
         let note_owed = |state: &State| {
+            // The operator may delete a topic that could not be promoted, and with it the output of a group.
+            let is_unfinished = state.topics_of(&self.settings.name).any(|(name, it)| {
+                it.phase == Phase::Sealing && !topics.contains_key(name) && self.settings.has_topic(name)
+            });
             let changes =
                 positions::changes(state, topics, last, |group, name, (offset, metadata), stored| {
                     let Some(log) = bounds.of(name) else { return };
                     let has_failed = failures.contains_key(group);
                     let target = offset_in(wanted, group, name).unwrap_or(log.start);
                     let is_withheld = target < *offset;
-                    stored.is_ahead = has_failed
-                        && stored.offset.max(stored.previous) > Some(target.min(log.end).max(log.start));
-                    stored.owed =
-                        (has_failed || is_withheld).then(|| (log.end.min(*offset), metadata.clone()));
-                    if is_withheld && !has_failed {
+                    let is_beyond_target = match stored.offset.max(stored.previous) {
+                        Some(committed) => committed > target.min(log.end).max(log.start),
+                        // A group that a reversal could not read still has its offset from before.
+                        None => is_withheld && was_reversed(state, name),
+                    };
+                    stored.is_ahead = has_failed && is_beyond_target;
+                    stored.owed = (has_failed || is_withheld || is_unfinished)
+                        .then(|| (log.end.min(*offset), metadata.clone()));
+                    if stored.owed.is_some() && !has_failed {
                         // If the group reads up to that offset again, it is the group's own.
                         stored.previous = None;
                     }

@@ -120,8 +120,12 @@ impl Mirror {
                 Box::pin(self.check_nothing_left(&promotion.topics, &opened, &judgement)).await?;
             }
             chosen.retain(|name, _| !failures.contains_key(name));
-            self.tell_of_outcome(&chosen, &failures).and(owed)?;
-            self.check_no_group_is_ahead(&copied.into_iter().chain(opened).collect())
+            let outcome = self.tell_of_outcome(&chosen, &failures).and(owed);
+            let groups = self.check_no_group_is_ahead(&copied.into_iter().chain(opened).collect());
+            if let (Err(first), Err(second)) = (&outcome, &groups) {
+                refuse!("{first}\n{second}");
+            }
+            outcome.and(groups)
         })
     }
 

@@ -61,7 +61,10 @@ impl GroupsHere {
         let stored = |name: &TopicPartition| stored_at(state, topics, group, name);
         // A reversal cannot take over the old positions of a group that is denied or hidden just then.
         let here = GroupHere::new(found, stored).adopting(|name, offset| {
-            stored(name).is_none_or(|it| it.offset.is_none()) && precedes_reversal(state, name, offset)
+            let is_ahead = stored(name).is_some_and(|it| it.is_ahead);
+            stored(name).is_none_or(|it| it.offset.is_none())
+                && (is_ahead || is_copied_back(state, name))
+                && precedes_reversal(state, name, offset)
         });
         Some(if self.running.contains(&group.id) {
             here.with_members()
@@ -83,19 +86,19 @@ impl GroupsHere {
     }
 }
 
-/// True if the topic is being copied back, and had reached this offset before that began. A reversal notes
-/// its first epoch at the last record, which lies one below the position of a group that has read all.
+fn is_copied_back(state: &State, name: &TopicPartition) -> bool {
+    let entry = state.topics.get(&*name.topic);
+    entry.is_some_and(|it| it.reversals > 0 && matches!(it.phase, Phase::Copying | Phase::Sealing))
+}
+
+/// True if the partition had reached this offset before it was copied back. A reversal notes its first epoch
+/// at the last record, which lies one below the position of a group that has read all.
 fn precedes_reversal(state: &State, name: &TopicPartition, offset: i64) -> bool {
-    let is_copied_back = state
-        .topics
-        .get(&*name.topic)
-        .is_some_and(|it| it.reversals > 0 && matches!(it.phase, Phase::Copying | Phase::Sealing));
-    is_copied_back
-        && state.partition(name).is_some_and(|it| {
-            it.epochs
-                .iter()
-                .all(|start| offset <= start.offset.saturating_add(1))
-        })
+    state.partition(name).is_some_and(|it| {
+        it.epochs
+            .iter()
+            .all(|start| offset <= start.offset.saturating_add(1))
+    })
 }
 
 /// An old broker lists no states.
