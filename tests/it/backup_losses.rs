@@ -297,6 +297,7 @@ fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
     backup.add(&source, "a b c");
     create_topics(&source, "other");
     commit(&source, "shop", 1);
+    commit(&source, "idle", 1);
     backup.expect(&source, ONCE, 0, &[]);
     let before = backup.files();
     produce(&source, "output", "B C").unwrap();
@@ -313,7 +314,7 @@ fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
 
     backup.expect(
         &node,
-        "restore --exclude-topics other --groups shop",
+        "restore --exclude-topics other --groups shop,idle",
         1,
         &["not finished: output", "--skip-damaged"],
     );
@@ -328,6 +329,15 @@ fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
     assert!(!printed.contains("own offset"), "{printed}");
     // Nor does a group that is chosen only now pass the output.
     assert_eq!(position(&node, "unchosen", "orders"), 0);
+    backup.expect(
+        &node,
+        "restore --rename orders=bare --rename output=rest --no-groups",
+        1,
+        &[],
+    );
+    let line = "restore --rename orders=bare --topics orders";
+    backup.expect(&node, line, 0, &["lacked records of output"]);
+    assert_eq!(position(&node, "shop", "bare"), 0);
     let skipping = "restore --rename orders=in --rename output=out --skip-damaged";
     for (flag, expected) in [("", 1), ("", 1), (" --accept-loss", 3)] {
         backup.expect(&node, &format!("{skipping}{flag}"), 0, &[]);

@@ -188,26 +188,17 @@ impl Restore<'_> {
         Ok(found)
     }
 
-    /// The shortfalls of earlier runs count too, because a group may get its first position in this one.
-    fn all_shortfalls(&self, targets: &[Target]) -> Shortfalls {
-        let (state, whole) = (self.store.state(), whole_topics(targets));
-        let mut shortfalls = self.shortfalls.borrow().clone();
-        for target in targets.iter().filter(|it| it.entry.phase != RestorePhase::Done) {
-            for topic in still_lacking(&state, target, &whole) {
-                shortfalls.entry(topic.clone()).or_default();
-            }
-        }
-        shortfalls
-    }
-
     /// Sets back the positions on each target, if another topic lacks records.
     pub(super) async fn avoid_shortfalls(&self, taken: &Checkpoint, targets: &mut [Target]) -> MirrorResult {
-        let shortfalls = self.all_shortfalls(targets);
-        let affected = Vec::from_iter(targets.iter_mut().filter(|it| {
-            it.entry.phase != RestorePhase::Done
-                && !it.manifest.groups.is_empty()
-                && shortfalls.keys().any(|topic| *topic != it.manifest.topic)
+        let shortfalls = self.shortfalls.borrow().clone();
+        let mut affected = Vec::from_iter(targets.iter_mut().filter(|it| {
+            it.entry.phase != RestorePhase::Done && shortfalls.keys().any(|topic| *topic != it.manifest.topic)
         }));
+        // This is stored for a topic without groups too, because a later run may choose some.
+        if !affected.is_empty() && self.settings.on_loss != OnLoss::Accept {
+            self.note_setback(&affected, &shortfalls).await?;
+        }
+        affected.retain(|it| !it.manifest.groups.is_empty());
         if affected.is_empty() {
             return Ok(());
         }
@@ -219,7 +210,6 @@ impl Restore<'_> {
             ));
             return Ok(());
         }
-        self.note_setback(&affected, &shortfalls).await?;
         let found = self.time_before(taken, &shortfalls).await?;
         self.backup.remark(format!(
             "Warning: The restore lacks records of {}, which may be the output of a group. So the groups on \
@@ -300,9 +290,9 @@ impl Restore<'_> {
         }
         wanted.retain(|group, positions| {
             let ahead = positions.iter().find_map(|(name, (offset, _))| {
-                let (own, metadata) = found.positions.get(group)?.get(name)?;
-                (own > offset && metadata != SET_BACK && unfinished.contains(&*name.topic))
-                    .then(|| about_own_offset(group, name, *own, *offset))
+                let own = offset_in(&found.positions, group, name)?;
+                (own > *offset && unfinished.contains(&*name.topic))
+                    .then(|| about_own_offset(group, name, own, *offset))
             });
             if let Some(text) = ahead {
                 self.backup.remark(format!("Warning: {text}"));
@@ -318,6 +308,34 @@ impl Restore<'_> {
         Ok(wanted)
     }
 
+    /// A group may get its first position from a run that does not choose the topic for which an earlier run
+    /// has set the groups back. This run knows no checkpoint before the lacking records of that topic.
+    fn avoid_earlier_shortfalls(&self, targets: &[Target], positions: &mut Positions) {
+        let (state, shortfalls) = (self.store.state(), self.shortfalls.borrow());
+        let (whole, mut lacking) = (whole_topics(targets), BTreeMap::new());
+        for target in targets {
+            let unchosen = still_lacking(&state, target, &whole)
+                .filter(|it| **it != target.entry.original && !shortfalls.contains_key(*it));
+            lacking.insert(target.name.as_str(), Vec::from_iter(unchosen.cloned()));
+        }
+        let mut causes = BTreeSet::new();
+        for (name, position) in positions.values_mut().flatten() {
+            if let Some(topics @ [_, ..]) = lacking.get(&*name.topic).map(Vec::as_slice) {
+                *position = (0, SET_BACK.to_owned());
+                causes.extend(topics);
+            }
+        }
+        if !causes.is_empty() {
+            self.backup.remark(format!(
+                "Warning: An earlier run lacked records of {}, which may be the output of a group. So the \
+                 groups that get their first offsets now begin at the log start. To give them their last \
+                 committed offsets, run the restore again before they start, with the cause repaired and \
+                 those topics chosen, or with --accept-loss.",
+                some_of(causes.into_iter().cloned())
+            ));
+        }
+    }
+
     /// A group that fails holds up no other. Returns true if none has.
     pub(super) async fn commit_positions(&self, targets: &[Target]) -> MirrorResult<bool> {
         let copied = Vec::from_iter(targets.iter().filter(|it| it.is_copying()));
@@ -326,6 +344,9 @@ impl Restore<'_> {
             .destination
             .persist(async || self.outstanding_positions(targets).await)
             .await?;
+        if self.settings.on_loss != OnLoss::Accept {
+            self.avoid_earlier_shortfalls(targets, &mut positions);
+        }
         if !positions.is_empty() {
             let ids = some_of(positions.keys().map(|it| it.id.clone()));
             self.backup.remark(format!(
