@@ -339,8 +339,7 @@ pub struct Position {
     pub previous: Option<i64>,
     /// The last offset, with its metadata, that was published while no topic was stopped.
     pub safe: Option<(i64, String)>,
-    /// The offset that a promotion could not commit, has withheld, or has committed while another topic could
-    /// not be promoted. The next promotion decides on it again.
+    /// The offset that a promotion could not commit or has withheld. The next one tries again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owed: Option<(i64, String)>,
     /// True if the last promotion had to set the group back, and could not.

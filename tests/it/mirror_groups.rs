@@ -261,33 +261,72 @@ fn forced_promotion_fails_while_it_cannot_put_a_group_at_the_log_start() {
     expect_group_to_be_set_back(&new, &mirror, "promote --topics orders --force");
 }
 
-#[test]
-fn forced_way_back_sets_back_a_group_that_the_reversal_could_not_read() {
+/// After a failover, `billing` has read on to offset 3. The old node has denied it during the way back.
+fn with_group_denied_on_the_way_back() -> (Node, Node, MirrorFile) {
     let (old, new, mut mirror) = with_copied_group();
     mirror.expect("promote --topics .* --force", 0, &[]);
     change(&old, "add", "group", "admin@billing");
+    commit(&new, "billing", 3);
     commit(&new, "witness", 3);
     mirror.start("reverse");
     await_offset(&old, "witness", 3);
     mirror.kill();
+    (old, new, mirror)
+}
+
+#[test]
+fn forced_way_back_sets_back_a_group_that_the_reversal_could_not_read() {
+    let (old, _new, mirror) = with_group_denied_on_the_way_back();
     expect_group_to_be_set_back(&old, &mirror, "promote --reverse --topics orders --force");
 }
 
 #[test]
+fn second_promotion_replaces_an_offset_from_before_the_failover() {
+    let (old, _new, mirror) = with_group_denied_on_the_way_back();
+    let promote = "promote --reverse --topics .* --force";
+    mirror.expect(promote, 0, &["should begin at the offsets 3 in orders-0"]);
+    change(&old, "remove", "group", "admin@billing");
+    mirror.expect(promote, 0, &[]);
+    assert_eq!(offsets(&old, "billing"), [3]);
+}
+
+#[test]
 fn groups_are_set_back_if_a_topic_that_could_not_be_promoted_is_deleted() {
-    let (_old, new, mirror) = with_copied_group();
-    let promote = "promote --topics .* --force";
-    run(
-        &new,
-        "acls --add --topic views --allow-principal User:ANONYMOUS --operation Read --operation Delete",
-    );
-    for _ in 0..2 {
+    // With only Read, the topic cannot be sealed. With all but AlterConfigs, it cannot be opened.
+    for acl in [
+        "--allow-principal User:ANONYMOUS --operation Read --operation Delete",
+        "--deny-principal User:ANONYMOUS --operation AlterConfigs",
+    ] {
+        let (_old, new, mirror) = with_copied_group();
+        if acl.contains("deny") {
+            change(&new, "add", "topic", "ANONYMOUS@views");
+        }
+        run(&new, &format!("acls --add --topic views {acl}"));
+        let promote = "promote --topics .* --force";
         mirror.expect(promote, 1, &["orders is promoted", "views could not be promoted"]);
         assert_eq!(offsets(&new, "billing"), [2]);
+        run(&new, "topics --delete --topic views");
+        mirror.expect(promote, 0, &["begin at the log's start"]);
+        assert_eq!(offsets(&new, "billing"), [0]);
     }
+}
+
+#[test]
+fn group_that_has_started_is_left_alone_while_another_topic_cannot_be_promoted() {
+    let (_old, new, mirror) = with_copied_group();
+    change(&new, "add", "topic", "ANONYMOUS@views");
+    run(
+        &new,
+        "acls --add --topic views --deny-principal User:ANONYMOUS --operation Write",
+    );
+    let promote = "promote --topics .* --force";
+    mirror.expect(promote, 1, &["orders is promoted", "views could not be promoted"]);
+    commit(&new, "billing", 3);
+    let second = mirror.expect(promote, 1, &["views could not be promoted"]);
     run(&new, "topics --delete --topic views");
-    mirror.expect(promote, 0, &["begin at the log's start"]);
-    assert_eq!(offsets(&new, "billing"), [0]);
+    let printed = second + &mirror.expect(promote, 0, &[]);
+    assert!(!printed.contains("billing"), "{printed}");
+    assert_eq!(offsets(&new, "billing"), [3]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::completeness::{Judgement, Kind, OnLoss, Part};
 use crate::error::{At, refuse};
 use crate::positions::{
     self, Group, GroupPositions, GroupsHere, Outputs, Positions, Settlement, TopicIds, about_own_offset,
-    offset_in, stored_at,
+    offset_in, stored_at, was_reversed,
 };
 use crate::reading::id_of;
 use crate::survey::spans;
@@ -44,10 +44,6 @@ impl Bounds<'_> {
             Self::Open(_) => Ok(Vec::new()),
         }
     }
-}
-
-fn was_reversed(state: &State, name: &TopicPartition) -> bool {
-    state.topics.get(&*name.topic).is_some_and(|it| it.reversals > 0)
 }
 
 fn add_failure(judgement: &mut Judgement, error: impl std::fmt::Display) {
@@ -128,7 +124,10 @@ impl Mirror {
 
     /// Gives the groups the positions that an earlier promotion of these topics still owes them.
     async fn set_owed_positions(&self, topics: &TopicIds) -> MirrorResult<Judgement> {
-        let owed = self.stored_positions(topics, |it| it.owed);
+        let mut owed = self.positions_without_output(topics).await?;
+        for (group, positions) in self.stored_positions(topics, |it| it.owed) {
+            owed.entry(group).or_default().extend(positions);
+        }
         if owed.is_empty() {
             return Ok(Judgement::default());
         }
@@ -154,6 +153,42 @@ impl Mirror {
         Ok(judgement)
     }
 
+    /// The operator may delete a topic that could not be promoted, and with it the output of any group. Then
+    /// this returns the safe positions of the groups that have not started yet, which must be withheld.
+    async fn positions_without_output(&self, topics: &TopicIds) -> MirrorResult<Positions> {
+        let unfinished = Vec::from_iter(
+            self.state()
+                .topics_of(&self.settings.name)
+                .filter(|(_, it)| matches!(it.phase, Phase::Sealing | Phase::Opening { .. }))
+                .map(|(name, _)| name.clone()),
+        );
+        if unfinished.is_empty()
+            || !self
+                .uncovered_topics()
+                .await?
+                .iter()
+                .any(|it| unfinished.contains(it))
+        {
+            return Ok(Positions::new());
+        }
+        let mut safe = self.stored_positions(topics, |it| it.safe);
+        let groups = Vec::from_iter(safe.keys().cloned());
+        let here = self.groups_here(&groups, topics).await;
+        safe.retain(|group, _| {
+            here.group(group, &self.state(), topics)
+                .is_none_or(|it| it.is_mirrored())
+        });
+        Ok(safe)
+    }
+
+    async fn uncovered_topics(&self) -> MirrorResult<Vec<String>> {
+        let copy = self.destination.metadata(None).await.at_destination()?;
+        let mut uncovered =
+            Outputs::of(&self.state(), &self.settings.name).uncovered(|name| id_of(copy.topic(name).ok()?));
+        uncovered.retain(|name| self.settings.has_topic(name));
+        Ok(uncovered)
+    }
+
     fn stored_positions(&self, topics: &TopicIds, pick: fn(Position) -> Option<(i64, String)>) -> Positions {
         let groups = positions::stored(&self.state(), topics)
             .into_iter()
@@ -175,10 +210,7 @@ impl Mirror {
         last: &Positions,
         bounds: &Bounds<'_>,
     ) -> MirrorResult<Judgement> {
-        let copy = self.destination.metadata(None).await.at_destination()?;
-        let mut uncovered =
-            Outputs::of(&self.state(), &self.settings.name).uncovered(|name| id_of(copy.topic(name).ok()?));
-        uncovered.retain(|name| self.settings.has_topic(name));
+        let uncovered = self.uncovered_topics().await?;
         let wanted = match uncovered.is_empty() {
             true => last.clone(),
             false => positions::floors(last, |_| Some(0)),
@@ -234,10 +266,6 @@ impl Mirror {
             failures.insert(group.clone(), MirrorError::Destination(group.error(error)));
         }
         let note_owed = |state: &State| {
-            // The operator may delete a topic that could not be promoted, and with it the output of a group.
-            let is_unfinished = state.topics_of(&self.settings.name).any(|(name, it)| {
-                it.phase == Phase::Sealing && !topics.contains_key(name) && self.settings.has_topic(name)
-            });
             let changes =
                 positions::changes(state, topics, last, |group, name, (offset, metadata), stored| {
                     let Some(log) = bounds.of(name) else { return };
@@ -247,12 +275,12 @@ impl Mirror {
                     let is_beyond_target = match stored.offset.max(stored.previous) {
                         Some(committed) => committed > target.min(log.end).max(log.start),
                         // A group that a reversal could not read still has its offset from before.
-                        None => is_withheld && was_reversed(state, name),
+                        None => target <= log.start && was_reversed(state, name),
                     };
                     stored.is_ahead = has_failed && is_beyond_target;
-                    stored.owed = (has_failed || is_withheld || is_unfinished)
-                        .then(|| (log.end.min(*offset), metadata.clone()));
-                    if stored.owed.is_some() && !has_failed {
+                    stored.owed =
+                        (has_failed || is_withheld).then(|| (log.end.min(*offset), metadata.clone()));
+                    if is_withheld && !has_failed {
                         // If the group reads up to that offset again, it is the group's own.
                         stored.previous = None;
                     }

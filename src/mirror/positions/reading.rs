@@ -61,9 +61,10 @@ impl GroupsHere {
         let stored = |name: &TopicPartition| stored_at(state, topics, group, name);
         // A reversal cannot take over the old positions of a group that is denied or hidden just then.
         let here = GroupHere::new(found, stored).adopting(|name, offset| {
-            let is_ahead = stored(name).is_some_and(|it| it.is_ahead);
+            let is_owed = stored(name).is_some_and(|it| it.owed.is_some());
             stored(name).is_none_or(|it| it.offset.is_none())
-                && (is_ahead || is_copied_back(state, name))
+                && was_reversed(state, name)
+                && (is_owed || is_read_only(state, name))
                 && precedes_reversal(state, name, offset)
         });
         Some(if self.running.contains(&group.id) {
@@ -86,9 +87,13 @@ impl GroupsHere {
     }
 }
 
-fn is_copied_back(state: &State, name: &TopicPartition) -> bool {
+pub(crate) fn was_reversed(state: &State, name: &TopicPartition) -> bool {
+    state.topics.get(&*name.topic).is_some_and(|it| it.reversals > 0)
+}
+
+fn is_read_only(state: &State, name: &TopicPartition) -> bool {
     let entry = state.topics.get(&*name.topic);
-    entry.is_some_and(|it| it.reversals > 0 && matches!(it.phase, Phase::Copying | Phase::Sealing))
+    entry.is_some_and(|it| matches!(it.phase, Phase::Copying | Phase::Sealing))
 }
 
 /// True if the partition had reached this offset before it was copied back. A reversal notes its first epoch

@@ -90,6 +90,10 @@ impl GroupHere {
         }
     }
 
+    pub fn is_mirrored(&self) -> bool {
+        self.standing == Standing::Mirrored
+    }
+
     pub fn offset(&self, name: &TopicPartition) -> Option<i64> {
         Some(self.found.get(name)?.0)
     }
