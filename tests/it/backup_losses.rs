@@ -6,8 +6,10 @@ use rustls::crypto::aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256;
 use serde_json::{Value, json};
 
 use crate::backup::{Folder, node_with_orders};
+use crate::full_disk::delete_records;
 use crate::mirror::{commit, produce, run, values, wait_for};
 use crate::mirror_acls::create_topics;
+use crate::support::client::Client;
 use crate::support::node::{Node, kavka_command, wait_until};
 use crate::support::topic;
 
@@ -291,18 +293,56 @@ fn restore_knows_which_time_has_the_records() {
 }
 
 #[test]
+fn group_that_a_later_run_chooses_does_not_pass_the_damaged_topic() {
+    let (source, backup) = node_with_orders(&[]);
+    create_topics(&source, "output");
+    backup.add(&source, "a b c");
+    assert_eq!(
+        delete_records(&mut Client::connect(source.address()), "orders", 1),
+        0
+    );
+    commit(&source, "idle", 2);
+    backup.expect(&source, ONCE, 0, &[]);
+    let before = backup.files();
+    produce(&source, "output", "C").unwrap();
+    commit(&source, "shop", 3);
+    backup.expect(&source, ONCE, 0, &[]);
+    let new = &backup.files() - &before;
+    let object = new
+        .iter()
+        .find(|it| it.extension().unwrap() == "records")
+        .unwrap();
+    let away = object.with_extension("away");
+    for (first_choice, idle) in [("--groups idle", 2), ("--no-groups", 1)] {
+        let node = Node::start(&[]);
+        let positions = || ["idle", "shop"].map(|group| position(&node, group, "orders"));
+        fs::rename(object, &away).unwrap();
+        backup.expect(
+            &node,
+            &format!("restore {first_choice}"),
+            1,
+            &["not finished: output"],
+        );
+        let printed = backup.expect(&node, "restore --topics orders", 0, &["lacked records of output"]);
+        assert!(!printed.contains("own offset"), "{printed}");
+        assert_eq!(positions(), [idle, 1]);
+        fs::rename(&away, object).unwrap();
+        backup.expect(&node, "restore", 0, &[]);
+        assert_eq!(positions(), [2, 3]);
+    }
+}
+
+#[test]
 fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
     let (source, backup) = node_with_orders(&[]);
     create_topics(&source, "output");
     backup.add(&source, "a b c");
     create_topics(&source, "other");
     commit(&source, "shop", 1);
-    commit(&source, "idle", 1);
     backup.expect(&source, ONCE, 0, &[]);
     let before = backup.files();
     produce(&source, "output", "B C").unwrap();
     commit(&source, "shop", 3);
-    commit(&source, "unchosen", 3);
     backup.expect(&source, ONCE, 0, &[]);
     let new = &backup.files() - &before;
     let object = new
@@ -314,7 +354,7 @@ fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
 
     backup.expect(
         &node,
-        "restore --exclude-topics other --groups shop,idle",
+        "restore --exclude-topics other",
         1,
         &["not finished: output", "--skip-damaged"],
     );
@@ -324,20 +364,8 @@ fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
     );
     assert_eq!(position(&node, "shop", "orders"), 1);
     // A run without the output does not move the group on, whatever else it restores.
-    let printed = backup.expect(&node, "restore --topics orders,other", 0, &[]);
+    backup.expect(&node, "restore --topics orders,other", 0, &[]);
     assert_eq!(position(&node, "shop", "orders"), 1);
-    assert!(!printed.contains("own offset"), "{printed}");
-    // Nor does a group that is chosen only now pass the output.
-    assert_eq!(position(&node, "unchosen", "orders"), 0);
-    backup.expect(
-        &node,
-        "restore --rename orders=bare --rename output=rest --no-groups",
-        1,
-        &[],
-    );
-    let line = "restore --rename orders=bare --topics orders";
-    backup.expect(&node, line, 0, &["lacked records of output"]);
-    assert_eq!(position(&node, "shop", "bare"), 0);
     let skipping = "restore --rename orders=in --rename output=out --skip-damaged";
     for (flag, expected) in [("", 1), ("", 1), (" --accept-loss", 3)] {
         backup.expect(&node, &format!("{skipping}{flag}"), 0, &[]);
@@ -359,7 +387,6 @@ fn damaged_topic_holds_up_no_other_and_no_group_passes_it() {
         (position(&node, "shop", "orders"), &*values(&node, "output")),
         (3, "B C")
     );
-    assert_eq!(position(&node, "unchosen", "orders"), 3);
 
     fs::remove_dir_all(object.parent().unwrap()).unwrap();
     let line = "restore --rename orders=alone --rename output=lost";

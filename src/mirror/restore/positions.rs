@@ -312,17 +312,19 @@ impl Restore<'_> {
     /// has set the groups back. This run knows no checkpoint before the lacking records of that topic.
     fn avoid_earlier_shortfalls(&self, targets: &[Target], positions: &mut Positions) {
         let (state, shortfalls) = (self.store.state(), self.shortfalls.borrow());
-        let (whole, mut lacking) = (whole_topics(targets), BTreeMap::new());
+        let (whole, mut causes, mut floors) = (whole_topics(targets), BTreeSet::new(), BTreeMap::new());
         for target in targets {
             let unchosen = still_lacking(&state, target, &whole)
                 .filter(|it| **it != target.entry.original && !shortfalls.contains_key(*it));
-            lacking.insert(target.name.as_str(), Vec::from_iter(unchosen.cloned()));
+            let unchosen = Vec::from_iter(unchosen);
+            if !unchosen.is_empty() {
+                floors.insert(target.name.as_str(), (target.manifest.starts(), unchosen));
+            }
         }
-        let mut causes = BTreeSet::new();
         for (name, position) in positions.values_mut().flatten() {
-            if let Some(topics @ [_, ..]) = lacking.get(&*name.topic).map(Vec::as_slice) {
-                *position = (0, SET_BACK.to_owned());
-                causes.extend(topics);
+            if let Some((starts, unchosen)) = floors.get(&*name.topic) {
+                *position = (starts[name.partition as usize], SET_BACK.to_owned());
+                causes.extend(unchosen.iter().copied());
             }
         }
         if !causes.is_empty() {
@@ -344,9 +346,6 @@ impl Restore<'_> {
             .destination
             .persist(async || self.outstanding_positions(targets).await)
             .await?;
-        if self.settings.on_loss != OnLoss::Accept {
-            self.avoid_earlier_shortfalls(targets, &mut positions);
-        }
         if !positions.is_empty() {
             let ids = some_of(positions.keys().map(|it| it.id.clone()));
             self.backup.remark(format!(
@@ -355,6 +354,9 @@ impl Restore<'_> {
         }
         for (group, more) in positions_of(copied.iter().copied()) {
             positions.entry(group).or_default().extend(more);
+        }
+        if self.settings.on_loss != OnLoss::Accept {
+            self.avoid_earlier_shortfalls(targets, &mut positions);
         }
         // A process that was paused must not commit after another has finished the restore.
         let fence = async || self.advance(&copied, RestorePhase::Copying).await;
