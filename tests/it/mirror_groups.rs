@@ -261,12 +261,12 @@ fn forced_promotion_fails_while_it_cannot_put_a_group_at_the_log_start() {
     expect_group_to_be_set_back(&new, &mirror, "promote --topics orders --force");
 }
 
-/// After a failover, `billing` has read on to offset 3. The old node has denied it during the way back.
-fn with_group_denied_on_the_way_back() -> (Node, Node, MirrorFile) {
+/// After a failover, `billing` has committed `offset`. The old node has denied it during the way back.
+fn with_group_denied_on_the_way_back(offset: i64) -> (Node, Node, MirrorFile) {
     let (old, new, mut mirror) = with_copied_group();
     mirror.expect("promote --topics .* --force", 0, &[]);
     change(&old, "add", "group", "admin@billing");
-    commit(&new, "billing", 3);
+    commit(&new, "billing", offset);
     commit(&new, "witness", 3);
     mirror.start("reverse");
     await_offset(&old, "witness", 3);
@@ -276,18 +276,37 @@ fn with_group_denied_on_the_way_back() -> (Node, Node, MirrorFile) {
 
 #[test]
 fn forced_way_back_sets_back_a_group_that_the_reversal_could_not_read() {
-    let (old, _new, mirror) = with_group_denied_on_the_way_back();
+    let (old, _new, mirror) = with_group_denied_on_the_way_back(3);
     expect_group_to_be_set_back(&old, &mirror, "promote --reverse --topics orders --force");
 }
 
 #[test]
 fn second_promotion_replaces_an_offset_from_before_the_failover() {
-    let (old, _new, mirror) = with_group_denied_on_the_way_back();
-    let promote = "promote --reverse --topics .* --force";
-    mirror.expect(promote, 0, &["should begin at the offsets 3 in orders-0"]);
-    change(&old, "remove", "group", "admin@billing");
-    mirror.expect(promote, 0, &[]);
-    assert_eq!(offsets(&old, "billing"), [3]);
+    // The old offset is 2, so only the first of these sets the group back.
+    for (offset, code) in [(1, 1), (3, 0)] {
+        let (old, _new, mirror) = with_group_denied_on_the_way_back(offset);
+        let promote = "promote --reverse --topics .* --force";
+        mirror.expect(
+            promote,
+            code,
+            &[&format!("should begin at the offsets {offset} in orders-0")],
+        );
+        change(&old, "remove", "group", "admin@billing");
+        mirror.expect(promote, 0, &[]);
+        assert_eq!(offsets(&old, "billing"), [offset]);
+    }
+}
+
+#[test]
+fn groups_are_set_back_while_a_topic_that_was_not_promoted_is_copied_again() {
+    let (old, new, mut mirror) = with_copied_group();
+    mirror.expect("promote --topics orders --force", 0, &[]);
+    run(&new, "topics --delete --topic views");
+    deny_reading(&old, "views");
+    mirror.start("run");
+    wait_for(&new, "get-offsets --topic v.*", "views:0:0");
+    mirror.expect("promote --topics .* --force", 0, &["begin at the log's start"]);
+    assert_eq!(offsets(&new, "billing"), [0]);
 }
 
 #[test]

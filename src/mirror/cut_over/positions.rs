@@ -12,7 +12,7 @@ use crate::completeness::{Judgement, Kind, OnLoss, Part};
 use crate::error::{At, refuse};
 use crate::positions::{
     self, Group, GroupPositions, GroupsHere, Outputs, Positions, Settlement, TopicIds, about_own_offset,
-    offset_in, stored_at, was_reversed,
+    offset_in, precedes_reversal, stored_at,
 };
 use crate::reading::id_of;
 use crate::survey::spans;
@@ -93,7 +93,7 @@ impl Mirror {
 
     /// Sees to the groups of the topics that an earlier promotion has opened.
     pub(super) async fn finish_positions(&self, topics: &TopicIds, promotion: &Promotion) -> MirrorResult {
-        let set = async || Box::pin(self.set_owed_positions(topics)).await;
+        let set = async || Box::pin(self.set_owed_positions(topics, promotion.is_forced)).await;
         let on_loss = if promotion.is_forced {
             OnLoss::Accept
         } else {
@@ -123,8 +123,12 @@ impl Mirror {
     }
 
     /// Gives the groups the positions that an earlier promotion of these topics still owes them.
-    async fn set_owed_positions(&self, topics: &TopicIds) -> MirrorResult<Judgement> {
-        let mut owed = self.positions_without_output(topics).await?;
+    async fn set_owed_positions(&self, topics: &TopicIds, is_forced: bool) -> MirrorResult<Judgement> {
+        let mut owed = Positions::new();
+        // The operator may have deleted a topic that could not be promoted, and with it a group's output.
+        if is_forced && !topics.is_empty() && !self.uncovered_topics().await?.is_empty() {
+            owed = self.positions_of_unstarted_groups(topics).await;
+        }
         for (group, positions) in self.stored_positions(topics, |it| it.owed) {
             owed.entry(group).or_default().extend(positions);
         }
@@ -153,24 +157,7 @@ impl Mirror {
         Ok(judgement)
     }
 
-    /// The operator may delete a topic that could not be promoted, and with it the output of any group. Then
-    /// this returns the safe positions of the groups that have not started yet, which must be withheld.
-    async fn positions_without_output(&self, topics: &TopicIds) -> MirrorResult<Positions> {
-        let unfinished = Vec::from_iter(
-            self.state()
-                .topics_of(&self.settings.name)
-                .filter(|(_, it)| matches!(it.phase, Phase::Sealing | Phase::Opening { .. }))
-                .map(|(name, _)| name.clone()),
-        );
-        if unfinished.is_empty()
-            || !self
-                .uncovered_topics()
-                .await?
-                .iter()
-                .any(|it| unfinished.contains(it))
-        {
-            return Ok(Positions::new());
-        }
+    async fn positions_of_unstarted_groups(&self, topics: &TopicIds) -> Positions {
         let mut safe = self.stored_positions(topics, |it| it.safe);
         let groups = Vec::from_iter(safe.keys().cloned());
         let here = self.groups_here(&groups, topics).await;
@@ -178,7 +165,7 @@ impl Mirror {
             here.group(group, &self.state(), topics)
                 .is_none_or(|it| it.is_mirrored())
         });
-        Ok(safe)
+        safe
     }
 
     async fn uncovered_topics(&self) -> MirrorResult<Vec<String>> {
@@ -272,10 +259,11 @@ impl Mirror {
                     let has_failed = failures.contains_key(group);
                     let target = offset_in(wanted, group, name).unwrap_or(log.start);
                     let is_withheld = target < *offset;
+                    let limit = target.min(log.end).max(log.start);
                     let is_beyond_target = match stored.offset.max(stored.previous) {
-                        Some(committed) => committed > target.min(log.end).max(log.start),
+                        Some(committed) => committed > limit,
                         // A group that a reversal could not read still has its offset from before.
-                        None => target <= log.start && was_reversed(state, name),
+                        None => limit < log.end && precedes_reversal(state, name, limit + 1),
                     };
                     stored.is_ahead = has_failed && is_beyond_target;
                     stored.owed =

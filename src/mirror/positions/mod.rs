@@ -44,8 +44,8 @@ use kavka_concepts::TopicPartition;
 pub(crate) use log_starts::{HeldStarts, RisenStart, Starts, floors, lift};
 pub(crate) use outputs::Outputs;
 pub(crate) use reading::{
-    Age, GroupsHere, HIDDEN_GROUPS_SECONDS, PositionsRead, ages_at, hidden_groups, may_have_members, read,
-    read_stable, was_reversed,
+    Age, GroupsHere, HIDDEN_GROUPS_SECONDS, PositionsRead, ages_at, hidden_groups, may_have_members,
+    precedes_reversal, read, read_stable,
 };
 pub(crate) use standing::{GroupHere, Settlement, about_own_offset};
 

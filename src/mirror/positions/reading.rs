@@ -63,7 +63,6 @@ impl GroupsHere {
         let here = GroupHere::new(found, stored).adopting(|name, offset| {
             let is_owed = stored(name).is_some_and(|it| it.owed.is_some());
             stored(name).is_none_or(|it| it.offset.is_none())
-                && was_reversed(state, name)
                 && (is_owed || is_read_only(state, name))
                 && precedes_reversal(state, name, offset)
         });
@@ -87,10 +86,6 @@ impl GroupsHere {
     }
 }
 
-pub(crate) fn was_reversed(state: &State, name: &TopicPartition) -> bool {
-    state.topics.get(&*name.topic).is_some_and(|it| it.reversals > 0)
-}
-
 fn is_read_only(state: &State, name: &TopicPartition) -> bool {
     let entry = state.topics.get(&*name.topic);
     entry.is_some_and(|it| matches!(it.phase, Phase::Copying | Phase::Sealing))
@@ -98,12 +93,14 @@ fn is_read_only(state: &State, name: &TopicPartition) -> bool {
 
 /// True if the partition had reached this offset before it was copied back. A reversal notes its first epoch
 /// at the last record, which lies one below the position of a group that has read all.
-fn precedes_reversal(state: &State, name: &TopicPartition, offset: i64) -> bool {
-    state.partition(name).is_some_and(|it| {
-        it.epochs
-            .iter()
-            .all(|start| offset <= start.offset.saturating_add(1))
-    })
+pub(crate) fn precedes_reversal(state: &State, name: &TopicPartition, offset: i64) -> bool {
+    let was_reversed = state.topics.get(&*name.topic).is_some_and(|it| it.reversals > 0);
+    was_reversed
+        && state.partition(name).is_some_and(|it| {
+            it.epochs
+                .iter()
+                .all(|start| offset <= start.offset.saturating_add(1))
+        })
 }
 
 /// An old broker lists no states.
