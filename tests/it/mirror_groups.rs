@@ -1,5 +1,7 @@
 //! The offsets of groups that move early, are odd or hidden, or wait for another topic.
 
+use std::collections::BTreeSet;
+
 use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
 use kavka::protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -346,6 +348,37 @@ fn group_that_has_started_is_left_alone_while_another_topic_cannot_be_promoted()
     let printed = second + &mirror.expect(promote, 0, &[]);
     assert!(!printed.contains("billing"), "{printed}");
     assert_eq!(offsets(&new, "billing"), [3]);
+}
+
+#[test]
+fn later_promotion_keeps_a_group_that_has_read_up_to_a_withdrawn_offset_or_on_another_topic() {
+    let (old, new) = (Node::start(&[]), Node::start(&[]));
+    create_topics(&old, "drill orders refunds views");
+    for (topic, values) in [("orders", "a b c"), ("refunds", "a"), ("views", "a")] {
+        produce(&old, topic, values).unwrap();
+    }
+    commit(&old, "billing", 2);
+    run(
+        &old,
+        "consumer-groups --group billing --topic refunds --reset-offsets --to-offset 1 --execute",
+    );
+    let mut mirror = MirrorFile::new(&old, &new, "acls=none");
+    mirror.start("run");
+    let sorted = || BTreeSet::from_iter(offsets(&new, "billing"));
+    wait_until("both offsets are copied", || sorted() == [1, 2].into());
+    mirror.expect("promote --topics drill --force", 0, &[]);
+    produce(&old, "drill", "a").unwrap();
+    commit(&old, "billing", 3);
+    wait_until("the provisional offset is copied", || sorted() == [1, 3].into());
+    mirror.kill();
+    mirror.expect("promote --topics orders,refunds --force", 0, &[]);
+    assert_eq!(sorted(), [1, 2].into());
+    commit(&new, "billing", 3);
+    run(&new, "topics --delete --topic views");
+    for topics in ["orders", "refunds"] {
+        mirror.expect(&format!("promote --topics {topics} --force"), 0, &[]);
+        assert_eq!(sorted(), [1, 3].into());
+    }
 }
 
 #[test]

@@ -160,12 +160,22 @@ impl Mirror {
     async fn positions_of_unstarted_groups(&self, topics: &TopicIds) -> Positions {
         let mut safe = self.stored_positions(topics, |it| it.safe);
         let groups = Vec::from_iter(safe.keys().cloned());
-        let here = self.groups_here(&groups, topics).await;
+        let all = self.all_topics();
+        let here = self.groups_here(&groups, &all).await;
         safe.retain(|group, _| {
-            here.group(group, &self.state(), topics)
+            here.group(group, &self.state(), &all)
                 .is_none_or(|it| it.is_mirrored())
         });
         safe
+    }
+
+    /// A group may have shown on any topic of the mirror that it has moved.
+    fn all_topics(&self) -> TopicIds {
+        TopicIds::from_iter(
+            self.state()
+                .topics_of(&self.settings.name)
+                .filter_map(|(name, it)| Some((name.clone(), it.id.clone()?))),
+        )
     }
 
     async fn uncovered_topics(&self) -> MirrorResult<Vec<String>> {
@@ -268,7 +278,7 @@ impl Mirror {
                     stored.is_ahead = has_failed && is_beyond_target;
                     stored.owed =
                         (has_failed || is_withheld).then(|| (log.end.min(*offset), metadata.clone()));
-                    if is_withheld && !has_failed {
+                    if !has_failed && (is_withheld || stored.previous > Some(limit)) {
                         // If the group reads up to that offset again, it is the group's own.
                         stored.previous = None;
                     }
@@ -322,12 +332,7 @@ impl Mirror {
                     .keys()
                     .any(|name| offset_in(at_source, group, name).is_none())
         });
-        // A group may have shown on any topic of the mirror that it has moved.
-        let all = TopicIds::from_iter(
-            self.state()
-                .topics_of(&self.settings.name)
-                .filter_map(|(name, it)| Some((name.clone(), it.id.clone()?))),
-        );
+        let all = self.all_topics();
         let groups = Vec::from_iter(stored.into_keys());
         let here = self.groups_here(&groups, &all).await;
         let (mut judgement, mut outdated) = (Judgement::default(), Vec::new());

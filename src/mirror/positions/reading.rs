@@ -96,11 +96,16 @@ fn is_read_only(state: &State, name: &TopicPartition) -> bool {
 pub(crate) fn precedes_reversal(state: &State, name: &TopicPartition, offset: i64) -> bool {
     let was_reversed = state.topics.get(&*name.topic).is_some_and(|it| it.reversals > 0);
     was_reversed
-        && state.partition(name).is_some_and(|it| {
-            it.epochs
-                .iter()
-                .all(|start| offset <= start.offset.saturating_add(1))
-        })
+        && state
+            .partition(name)
+            .is_some_and(|it| match it.epochs.is_empty() {
+                // Nothing was copied, so all records are old until applications can write.
+                true => is_read_only(state, name),
+                false => it
+                    .epochs
+                    .iter()
+                    .all(|start| offset <= start.offset.saturating_add(1)),
+            })
 }
 
 /// An old broker lists no states.
