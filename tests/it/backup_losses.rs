@@ -313,7 +313,7 @@ fn group_that_a_later_run_chooses_does_not_pass_the_damaged_topic() {
         .find(|it| it.extension().unwrap() == "records")
         .unwrap();
     let away = object.with_extension("away");
-    for (first_choice, idle) in [("--groups idle", 2), ("--no-groups", 1)] {
+    for (first_choice, log_start, expected) in [("--groups idle", 1, [2, 1]), ("--no-groups", 2, [2, 2])] {
         let node = Node::start(&[]);
         let positions = || ["idle", "shop"].map(|group| position(&node, group, "orders"));
         fs::rename(object, &away).unwrap();
@@ -323,9 +323,13 @@ fn group_that_a_later_run_chooses_does_not_pass_the_damaged_topic() {
             1,
             &["not finished: output"],
         );
+        assert_eq!(
+            delete_records(&mut Client::connect(node.address()), "orders", log_start),
+            0
+        );
         let printed = backup.expect(&node, "restore --topics orders", 0, &["lacked records of output"]);
         assert!(!printed.contains("own offset"), "{printed}");
-        assert_eq!(positions(), [idle, 1]);
+        assert_eq!(positions(), expected);
         fs::rename(&away, object).unwrap();
         backup.expect(&node, "restore", 0, &[]);
         assert_eq!(positions(), [2, 3]);
