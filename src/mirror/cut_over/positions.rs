@@ -158,15 +158,17 @@ impl Mirror {
     }
 
     async fn positions_of_unstarted_groups(&self, topics: &TopicIds) -> Positions {
-        let mut safe = self.stored_positions(topics, |it| it.safe);
-        let groups = Vec::from_iter(safe.keys().cloned());
+        // A planned promotion commits positions without storing them as safe.
+        let mut last =
+            self.stored_positions(topics, |it| it.safe.or_else(|| Some((it.offset?, String::new()))));
+        let groups = Vec::from_iter(last.keys().cloned());
         let all = self.all_topics();
         let here = self.groups_here(&groups, &all).await;
-        safe.retain(|group, _| {
+        last.retain(|group, _| {
             here.group(group, &self.state(), &all)
                 .is_none_or(|it| it.is_mirrored())
         });
-        safe
+        last
     }
 
     /// A group may have shown on any topic of the mirror that it has moved.
