@@ -328,11 +328,26 @@ fn group_that_a_later_run_chooses_does_not_pass_the_damaged_topic() {
             0
         );
         let printed = backup.expect(&node, "restore --topics orders", 0, &["lacked records of output"]);
-        assert!(!printed.contains("own offset"), "{printed}");
+        assert!(
+            !printed.contains("own offset") && !printed.contains("not set back"),
+            "{printed}"
+        );
         assert_eq!(positions(), expected);
         fs::rename(&away, object).unwrap();
         backup.expect(&node, "restore", 0, &[]);
         assert_eq!(positions(), [2, 3]);
+    }
+    // No run has both topics until the last, so the groups are not set back.
+    let node = Node::start(&[]);
+    fs::rename(object, &away).unwrap();
+    backup.expect(&node, "restore --topics output", 1, &[]);
+    for line in ["restore --topics orders", "restore --skip-damaged"] {
+        backup.expect(
+            &node,
+            line,
+            0,
+            &["groups on orders were not set back", "records of output"],
+        );
     }
 }
 

@@ -187,6 +187,9 @@ impl Restore<'_> {
         self.compare_logs(targets, Moment::BeforeOpening).await?;
         self.drop_unfinished(targets);
         Box::pin(self.avoid_shortfalls(checkpoint, targets)).await?;
+        if self.settings.on_loss != OnLoss::Accept {
+            self.warn_of_groups_not_set_back(checkpoint, targets);
+        }
         Box::pin(self.open(targets)).await?;
         let done = targets.iter().filter(|it| it.entry.phase == RestorePhase::Done);
         let ends = done.flat_map(Target::ends).collect();

@@ -331,8 +331,8 @@ impl Restore<'_> {
                 Some(entry) if entry.manifest == target.entry.manifest => {
                     self.backup.say(match entry.phase {
                         RestorePhase::Done => format!(
-                            "{name} was restored before, so it and the committed offsets on it stay as they \
-                             are now."
+                            "{name} was restored before, so its records and the offsets that applications have \
+                             committed stay as they are now."
                         ),
                         _ => format!("The restore of {name} continues where it left off."),
                     });

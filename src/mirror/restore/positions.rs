@@ -341,6 +341,36 @@ impl Restore<'_> {
         }
     }
 
+    /// A topic is not set back for another that was chosen only in an earlier or a later run.
+    pub(super) fn warn_of_groups_not_set_back(&self, taken: &Checkpoint, targets: &[Target]) {
+        let (state, mut is_whole) = (self.store.state(), BTreeMap::<_, bool>::new());
+        let entries = state.restores.values();
+        for it in entries.filter(|it| it.backup == self.backup.url && it.at_ms == taken.at_ms) {
+            *is_whole.entry(it.original.clone()).or_default() |=
+                it.phase != RestorePhase::Copying && !it.has_gaps;
+        }
+        is_whole.extend(targets.iter().map(|it| (it.entry.original.clone(), true)));
+        is_whole.extend(self.shortfalls.borrow().keys().map(|it| (it.clone(), false)));
+        let exposed = targets.iter().filter(|target| {
+            let entry = state.restores.get(&target.name);
+            !target.manifest.groups.is_empty()
+                && entry.is_some_and(|it| it.setbacks.is_empty())
+                && is_whole
+                    .iter()
+                    .any(|(topic, is_whole)| !is_whole && *topic != target.entry.original)
+        });
+        let exposed = Vec::from_iter(exposed.map(|it| it.name.clone()));
+        if !exposed.is_empty() {
+            is_whole.retain(|_, is_whole| !*is_whole);
+            self.backup.remark(format!(
+                "Warning: The groups on {} were not set back, although the restore lacks records of {}. If \
+                 those are a group's output, reset its offsets before it starts.",
+                some_of(exposed),
+                some_of(is_whole.into_keys())
+            ));
+        }
+    }
+
     /// Only an error that may pass fails this. Any other shows when the position is committed.
     async fn log_starts(&self, positions: &Positions) -> MirrorResult<ByPartition<i64>> {
         let names = BTreeSet::from_iter(positions.values().flat_map(|it| it.keys().cloned()));
