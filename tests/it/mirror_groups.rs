@@ -252,7 +252,8 @@ fn expect_group_to_be_set_back(node: &Node, mirror: &MirrorFile, promote: &str) 
     // The topic is open now, so this run takes another way.
     mirror.expect(promote, 1, &failure);
     change(node, "remove", "group", "admin@billing");
-    mirror.expect(promote, 0, &["begin at the log's start"]);
+    let printed = mirror.expect(promote, 0, &["begin at the log's start"]);
+    assert!(!printed.contains("still read-only"), "{printed}");
     assert_eq!(offsets(node, "billing"), [0]);
 }
 

@@ -120,7 +120,7 @@ impl Mirror {
                 Box::pin(self.check_nothing_left(&promotion.topics, &opened, &judgement)).await?;
             }
             chosen.retain(|name, _| !failures.contains_key(name));
-            let outcome = self.tell_of_outcome(&chosen, &failures).and(owed);
+            let outcome = self.tell_of_outcome(&chosen, &failures).await.and(owed);
             let groups = self.check_no_group_is_ahead(&copied.into_iter().chain(opened).collect());
             if let (Err(first), Err(second)) = (&outcome, &groups) {
                 refuse!("{first}\n{second}");
@@ -198,7 +198,11 @@ impl Mirror {
         Ok(absent)
     }
 
-    fn tell_of_outcome(&self, promoted: &BTreeMap<String, TopicEntry>, failures: &Failures) -> MirrorResult {
+    async fn tell_of_outcome(
+        &self,
+        promoted: &BTreeMap<String, TopicEntry>,
+        failures: &Failures,
+    ) -> MirrorResult {
         promoted
             .keys()
             .for_each(|name| self.say(format!("{name} is promoted.")));
@@ -208,7 +212,12 @@ impl Mirror {
                 counted(promoted.len(), "topic")
             ));
         }
-        let others = self.copied_topics(&self.state());
+        let mut others = self.copied_topics(&self.state());
+        if !others.is_empty()
+            && let Ok((.., deleted)) = Box::pin(self.copies_of(&others)).await
+        {
+            others.retain(|name, _| !deleted.contains_key(name));
+        }
         if !others.is_empty() {
             self.say(format!(
                 "These topics are still read-only: {}.",
