@@ -341,7 +341,7 @@ fn group_that_a_later_run_chooses_does_not_pass_the_damaged_topic() {
     let node = Node::start(&[]);
     fs::rename(object, &away).unwrap();
     backup.expect(&node, "restore --topics output", 1, &[]);
-    for line in ["restore --topics orders", "restore --skip-damaged"] {
+    for line in ["restore --topics orders", "restore --skip-damaged", "restore"] {
         backup.expect(
             &node,
             line,

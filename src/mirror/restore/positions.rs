@@ -349,7 +349,11 @@ impl Restore<'_> {
             *is_whole.entry(it.original.clone()).or_default() |=
                 it.phase != RestorePhase::Copying && !it.has_gaps;
         }
-        is_whole.extend(targets.iter().map(|it| (it.entry.original.clone(), true)));
+        is_whole.extend(
+            targets
+                .iter()
+                .map(|it| (it.entry.original.clone(), !it.entry.has_gaps)),
+        );
         is_whole.extend(self.shortfalls.borrow().keys().map(|it| (it.clone(), false)));
         let exposed = targets.iter().filter(|target| {
             let entry = state.restores.get(&target.name);
