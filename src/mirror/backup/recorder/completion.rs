@@ -31,7 +31,7 @@ pub(super) struct Reading {
     renewals: u64,
     /// The generation of each topic, and the source's log starts before the positions were read.
     topics: BTreeMap<String, (u64, Vec<i64>)>,
-    /// True if some of those topics were begun only after the positions were read.
+    /// True if some of those topics were begun or became visible only after the positions were read.
     has_late_topics: bool,
     positions: Positions,
     /// The groups that could not be read. They keep their older positions.
@@ -397,6 +397,8 @@ impl Recorder<'_> {
                 is_share_group: it.is_share_group,
             }));
             reading.asked.extend(topic.manifest.groups.keys().cloned());
+            // A coordinator silently leaves out the positions on a hidden topic.
+            reading.has_late_topics |= topic.is_hidden;
             names.insert(name.clone(), String::new());
         }
         let read = self
