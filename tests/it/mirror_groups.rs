@@ -383,6 +383,29 @@ fn later_promotion_keeps_a_group_that_has_read_up_to_a_withdrawn_offset_or_on_an
 }
 
 #[test]
+fn planned_promotion_does_not_pass_over_an_unfinished_topic_that_was_hidden() {
+    let (_old, new, mut mirror) = with_copied_group();
+    let deny = |verb: &str, operation: &str| {
+        run(
+            &new,
+            &format!("acls --{verb} --topic views --deny-principal User:ANONYMOUS --operation {operation}"),
+        );
+    };
+    change(&new, "add", "topic", "ANONYMOUS@views");
+    deny("add", "Write");
+    mirror.expect(
+        "promote --topics views --force",
+        1,
+        &["views could not be promoted"],
+    );
+    deny("add", "Describe");
+    mirror.start("promote --topics .*");
+    mirror.wait_for("Waiting until the source has been idle");
+    deny("remove --force", "Describe");
+    mirror.wait_for("appeared meanwhile: views.");
+}
+
+#[test]
 fn topic_that_could_not_be_promoted_hides_no_group_that_is_ahead() {
     let (_old, new, mirror) = with_copied_group();
     run(&new, "topics --delete --topic views");

@@ -246,7 +246,9 @@ impl Mirror {
         let standstill = self.await_rest(topics, promotion.patience).await?;
         self.check_is_own_source().await?;
         let survey = self.survey().await?;
-        self.check_no_latecomer(topics, &promotion.topics, &survey.copy)
+        let is_taken =
+            |name: &str, phase: &Phase| topics.contains_key(name) || matches!(phase, Phase::Opening { .. });
+        self.check_no_latecomer(is_taken, &promotion.topics, &survey.copy)
             .or_else(|error| refuse!("{error}\nNothing was promoted."))?;
         let mut judgement = Box::pin(self.judge(&survey, &promotion.topics)).await?;
         judgement.merge(self.judge_uncopied_groups(topics).await?);
@@ -275,14 +277,26 @@ impl Mirror {
         }
     }
 
-    /// A copy may have been begun, or have become visible, since `taken` was chosen. It is no loss, since it
-    /// is being copied, but it would stay read-only.
-    fn check_no_latecomer(&self, taken: &TopicIds, patterns: &Patterns, copy: &Metadata) -> MirrorResult {
-        let mut late = self.copied_topics(&self.state());
-        late.retain(|name, id| {
+    /// A copy may have been begun, or have become visible, since the topics were chosen. It is no loss, but
+    /// it would stay read-only. That includes one that an earlier promotion has left unfinished.
+    fn check_no_latecomer(
+        &self,
+        is_taken: impl Fn(&str, &Phase) -> bool,
+        patterns: &Patterns,
+        copy: &Metadata,
+    ) -> MirrorResult {
+        let mut late = BTreeMap::from_iter(
+            self.state()
+                .topics_of(&self.settings.name)
+                .map(|(name, it)| (name.clone(), it.clone())),
+        );
+        late.retain(|name, entry| {
             patterns.matches(name)
-                && !taken.contains_key(name)
-                && copy.topic(name).is_ok_and(|it| id_of(it).as_ref() == Some(id))
+                && !matches!(entry.phase, Phase::Promoted { .. } | Phase::Stopped { .. })
+                && !is_taken(name, &entry.phase)
+                && copy
+                    .topic(name)
+                    .is_ok_and(|it| entry.id.is_some() && id_of(it) == entry.id)
         });
         if !late.is_empty() {
             refuse!(
@@ -457,7 +471,7 @@ impl Mirror {
             .or_else(|error| {
                 refuse!("The topics are promoted, but groups may lack their committed offsets. {error}")
             })?;
-        self.check_no_latecomer(&TopicIds::new(), patterns, &copy)
+        self.check_no_latecomer(|_, _| false, patterns, &copy)
             .or_else(|error| refuse!("{error}\nThe other topics are promoted."))
     }
 }
