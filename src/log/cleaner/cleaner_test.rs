@@ -376,10 +376,10 @@ fn commit_marker_is_durable_before_its_transaction_replaces_a_value() {
 }
 
 /// Returns a log in which the next cleaning removes the marker of a transaction that spans two segments.
-fn with_expired_marker() -> Fixture {
+fn with_expired_marker(more: &[(&str, &str)]) -> Fixture {
     use kavka_record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
     let settings = [("internal.segment.bytes", "1000"), ("delete.retention.ms", "1")];
-    let (fixture, large) = (fixture_at(NOW, &settings), "x".repeat(500));
+    let (fixture, large) = (fixture_at(NOW, &[&settings, more].concat()), "x".repeat(500));
     let transactional = |producer_epoch, base_sequence| BatchOptions {
         producer_id: 7,
         producer_epoch,
@@ -405,16 +405,27 @@ fn with_expired_marker() -> Fixture {
     for round in 0..3 {
         assert!(round == 0 || fixture.clean() == 1);
         fixture.append(&[("a", Some("2"))]);
+        if fixture.log.config().flush_messages == 1 {
+            fixture.log.flush().unwrap();
+        }
         fixture.log.roll().unwrap();
         fixture.clock.advance(10);
     }
     fixture
 }
 
+fn restarted(fixture: Fixture) -> (LogManager, Arc<UnifiedLog>) {
+    let manager = open_manager(fixture.disk, fixture.clock, &[PathBuf::from("/d")]);
+    manager.load_logs(&|_| compacted(&[]), &|_| false).unwrap();
+    let log = manager.get(&tp()).unwrap();
+    log.update_high_watermark(log.log_end_offset());
+    (manager, log)
+}
+
 #[test]
 fn transaction_whose_marker_is_removed_stays_ended_whenever_the_power_fails() {
     for n in 0.. {
-        let fixture = with_expired_marker();
+        let fixture = with_expired_marker(&[]);
         let before = fixture.disk.changes();
         fixture
             .disk
@@ -423,10 +434,7 @@ fn transaction_whose_marker_is_removed_stays_ended_whenever_the_power_fails() {
         let is_past_the_end = fixture.disk.changes() - before <= n;
         fixture.disk.heal();
         fixture.disk.lose_power(n);
-        let manager = open_manager(fixture.disk, fixture.clock, &[PathBuf::from("/d")]);
-        manager.load_logs(&|_| compacted(&[]), &|_| false).unwrap();
-        let log = manager.get(&tp()).unwrap();
-        log.update_high_watermark(log.log_end_offset());
+        let (_manager, log) = restarted(fixture);
         assert_eq!(log.last_stable_offset(), log.log_end_offset(), "call {n}");
         if is_past_the_end {
             let offsets = Vec::from_iter(records(&log).into_iter().map(|(offset, ..)| offset));
@@ -437,10 +445,21 @@ fn transaction_whose_marker_is_removed_stays_ended_whenever_the_power_fails() {
 }
 
 #[test]
+fn transaction_whose_marker_is_removed_stays_ended_if_each_append_was_flushed() {
+    for seed in 0..40 {
+        let fixture = with_expired_marker(&[("flush.messages", "1")]);
+        fixture.clean();
+        fixture.disk.lose_power(seed);
+        let (_manager, log) = restarted(fixture);
+        assert_eq!(log.last_stable_offset(), log.log_end_offset(), "seed {seed}");
+    }
+}
+
+#[test]
 fn marker_stays_while_a_full_disk_holds_the_recovery_point_back() {
     let mut held_back = 0;
     for n in 0..20 {
-        let fixture = with_expired_marker();
+        let fixture = with_expired_marker(&[]);
         // The flush must write this new epoch to a file.
         let batch = batch_of(BatchOptions::default(), NOW, &[("b", Some("1"))]);
         let log = &fixture.log;

@@ -159,7 +159,7 @@ impl<'a> CleanerPass<'a> {
         let groups = self.group_segments(count)?;
         // A recovery replays the log from the producer snapshot before the checkpointed recovery point. A
         // snapshot between two groups may show a transaction as open whose marker the cleaner has removed.
-        // So the replay must begin after the last group.
+        // So the replay must begin after the last group, and must find a whole snapshot there.
         if groups.len() > 1 {
             // A flush on a full disk succeeds without raising the recovery point.
             let groups_end = target
@@ -169,8 +169,10 @@ impl<'a> CleanerPass<'a> {
             if target.log.recovery_point() < groups_end && !target.is_outdated() {
                 return Err(CleanError::NoSpace(io::ErrorKind::StorageFull.into()));
             }
-            let written = target.log.checkpoint_recovery_point();
-            written.map_err(|error| self.log_failed(error))?;
+            let prepared = target.log.prepare_cleaning(groups_end, || target.is_outdated());
+            if !prepared.map_err(|error| self.log_failed(error))? {
+                return Err(CleanError::Aborted);
+            }
         }
         for group in groups {
             // Segments that have expired meanwhile are not merged with others, which would keep them on disk.

@@ -2,6 +2,7 @@
 //!
 //! That copy will be the only one, so nothing is taken on trust. Each batch must pass its checksum, the two
 //! indexes are made anew from the batches, and a producer snapshot that is missing or torn is rebuilt.
+//! Retention and the cleaner secure the snapshots that they rely on in the same way.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -183,6 +184,26 @@ impl UnifiedLog {
         );
         self.files.replay_producers(&mut state, segments, offset)?;
         Ok(encode_snapshot(state.entries()))
+    }
+
+    /// Makes the producer snapshot at `offset`, where `segments` end, whole and durable. Once these are
+    /// deleted or cleaned, only that snapshot knows the open transactions. The caller holds `removal`.
+    pub(super) fn secure_producers(&self, segments: &[Arc<LogSegment>], offset: i64) -> Result<(), LogError> {
+        // A recovery uses no snapshot at or below the log start.
+        if offset <= self.log_start_offset() {
+            return Ok(());
+        }
+        let (files, snapshot) = (&self.files, self.producer_snapshot_at(segments, offset)?);
+        let path = files.path_of(offset, FileKind::ProducerSnapshot);
+        if !files.disk().read(&path).is_ok_and(|stored| stored == snapshot) {
+            files.replace(&path, &snapshot)?;
+            self.writer
+                .lock()
+                .producer_state
+                .on_earlier_snapshot_written(offset);
+        }
+        files.sync_file(&path)?;
+        files.sync_folder()
     }
 
     fn damaged_copy(&self, offset: i64) -> LogError {

@@ -39,10 +39,6 @@ impl UnifiedLog {
         self.flush_up_to(self.active_segment().base_offset())
     }
 
-    pub(crate) fn checkpoint_recovery_point(&self) -> Result<(), LogError> {
-        self.files.context.checkpoint_recovery_points(self.log_dir())
-    }
-
     /// True if `flush.ms` has passed since the last flush.
     pub(crate) fn is_flush_due(&self, now_ms: i64) -> bool {
         now_ms.saturating_sub(self.last_flush_ms.load(Ordering::Acquire)) >= self.config().flush_ms

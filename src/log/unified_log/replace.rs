@@ -69,6 +69,26 @@ impl UnifiedLog {
         self.setting(LogConfig::is_compacted) && self.tier_policy().is_none() && !self.has_remote_part()
     }
 
+    /// Keeps a recovery from replaying the segments before `offset`, which must be flushed. No flush has
+    /// synced the producer snapshot there if the records were durable before the roll, as with
+    /// `flush.messages=1`. Returns false instead if the cleaning `is_outdated`.
+    pub(crate) fn prepare_cleaning(
+        &self,
+        offset: i64,
+        is_outdated: impl Fn() -> bool,
+    ) -> Result<bool, LogError> {
+        let removal = self.removal.lock();
+        if is_outdated() {
+            return Ok(false);
+        }
+        let segments = self.segments();
+        let count = segments.partition_point(|segment| segment.base_offset() < offset);
+        self.secure_producers(&segments[..count], offset)?;
+        drop(removal);
+        self.files.context.checkpoint_recovery_points(self.log_dir())?;
+        Ok(true)
+    }
+
     /// Puts `cleaned`, whose files are synced, in the place of `old`. Returns false instead if the log has
     /// lost one of these segments, or if the cleaning `is_outdated`.
     pub(crate) fn replace_segments(

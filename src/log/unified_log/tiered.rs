@@ -15,7 +15,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::dirs::partition_files::FileKind;
 use crate::leader_epoch_cache::{EpochEntry, LeaderEpochCache};
 use crate::segment::transaction_index::collect_aborted;
 use crate::segment::{LogSegment, floor_segment};
@@ -207,26 +206,6 @@ impl UnifiedLog {
             }
         }
         Ok(segments.len().min(super::SEGMENTS_A_STEP))
-    }
-
-    /// Makes the producer snapshot at `offset`, where `expired` ends, whole and durable. Once these segments
-    /// have gone, only that snapshot knows the open transactions. The caller holds `removal`.
-    pub(super) fn secure_producers(&self, expired: &[Arc<LogSegment>], offset: i64) -> Result<(), LogError> {
-        // The snapshot is needed only if the deletion leaves records that are in remote storage alone.
-        if offset <= self.log_start_offset() {
-            return Ok(());
-        }
-        let (files, snapshot) = (&self.files, self.producer_snapshot_at(expired, offset)?);
-        let path = files.path_of(offset, FileKind::ProducerSnapshot);
-        if !files.disk().read(&path).is_ok_and(|stored| stored == snapshot) {
-            files.replace(&path, &snapshot)?;
-            self.writer
-                .lock()
-                .producer_state
-                .on_earlier_snapshot_written(offset);
-        }
-        files.sync_file(&path)?;
-        files.sync_folder()
     }
 
     /// Only a closed segment is copied, so one that is past the local retention must not stay active.
