@@ -1,7 +1,10 @@
 //! What `kavka backup` and `kavka restore` do and say when something is lost, odd or not as it was meant.
 
 use std::fs;
+use std::sync::{Arc, Mutex};
 
+use kavka::protocol::ErrorCode;
+use kavka::protocol::messages::{ListOffsetsRequest, OffsetFetchRequest, ProduceRequest};
 use rustls::crypto::aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256;
 use serde_json::{Value, json};
 
@@ -10,6 +13,7 @@ use crate::full_disk::delete_records;
 use crate::mirror::{commit, produce, run, values, wait_for};
 use crate::mirror_acls::create_topics;
 use crate::support::client::Client;
+use crate::support::front::{node_behind_proxy, rewrite};
 use crate::support::node::{Node, kavka_command, wait_until};
 use crate::support::topic;
 
@@ -471,6 +475,101 @@ fn denied_topic_or_group_holds_up_no_other() {
         listed.contains("orders is left out") && listed.contains("other is left out")
     });
     second.expect(None, "backup verify", 1, &["may not read it"]);
+}
+
+/// The steps of a restore of `other`, as a proxy can tell them apart.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+enum Step {
+    Creating,
+    Copying,
+    Compared,
+    ReadingGroups,
+    Never,
+}
+
+/// The present step, and the one from which on `other` has no leader.
+type Steps = Arc<Mutex<(Step, Step)>>;
+
+fn node_that_loses_a_leader(steps: Steps) -> Node {
+    let answer = move |request: bytes::Bytes, response| {
+        let (step, failing) = *steps.lock().unwrap();
+        let go_on = |from, to| {
+            if step == from {
+                steps.lock().unwrap().0 = to;
+            }
+        };
+        let error = (step >= failing).then_some(ErrorCode::LeaderNotAvailable as i16);
+        let response = rewrite::<OffsetFetchRequest>(request.clone(), response, |_, _| {
+            go_on(Step::Compared, Step::ReadingGroups)
+        });
+        let response = rewrite::<ProduceRequest>(request.clone(), response, |_, response| {
+            for topic in response.responses.iter_mut().filter(|it| *it.name.0 == *"other") {
+                let code = &mut topic.partition_responses[0].error_code;
+                *code = error.unwrap_or(*code);
+                go_on(Step::Creating, Step::Copying);
+            }
+        });
+        rewrite::<ListOffsetsRequest>(request, response, |request, response| {
+            for topic in response.topics.iter_mut().filter(|it| *it.name.0 == *"other") {
+                let code = &mut topic.partitions[0].error_code;
+                *code = error.unwrap_or(*code);
+                // A comparison of the logs asks for their ends last.
+                if request.topics[0].partitions[0].timestamp == -1 {
+                    go_on(Step::Copying, Step::Compared);
+                }
+            }
+        })
+    };
+    node_behind_proxy(&[], answer).0
+}
+
+/// If `is_second_run`, an earlier run has restored both topics without their group.
+fn expect_leaderless_topic_to_hold_up_no_other(failing: Step, is_second_run: bool) {
+    let (source, backup) = node_with_orders(&[]);
+    create_topics(&source, "other");
+    for topic in ["orders", "other"] {
+        produce(&source, topic, "a b").unwrap();
+        let flags = format!("--topic {topic} --reset-offsets --to-offset 1 --execute");
+        run(&source, &format!("consumer-groups --group shop {flags}"));
+    }
+    backup.expect(&source, ONCE, 0, &[]);
+    let steps = Steps::new(Mutex::new((Step::Creating, Step::Never)));
+    let (node, mut first) = (node_that_loses_a_leader(steps.clone()), Step::Creating);
+    if is_second_run {
+        backup.expect(&node, "restore --groups nobody", 0, &[]);
+        first = Step::Copying;
+    }
+    *steps.lock().unwrap() = (first, failing);
+    backup.expect(
+        &node,
+        "restore",
+        1,
+        &["not finished: other.", "Restored 1 topic."],
+    );
+    steps.lock().unwrap().1 = Step::Never;
+    assert_eq!(produce(&node, "orders", "c"), Ok(2));
+    // While `other` has no records, the group must not run ahead of them.
+    assert_eq!(
+        position(&node, "shop", "orders"),
+        i64::from(failing != Step::Creating)
+    );
+    backup.expect(&node, "restore", 0, &["Restored 2 topics"]);
+    assert_eq!(["orders", "other"].map(|it| position(&node, "shop", it)), [1, 1]);
+}
+
+#[test]
+fn topic_without_a_leader_holds_up_no_other_at_any_step() {
+    // Each run waits as long as a fail-over may take, so they run side by side.
+    std::thread::scope(|scope| {
+        for (failing, is_second_run) in [
+            (Step::Creating, false),
+            (Step::Compared, false),
+            (Step::Copying, true),
+            (Step::ReadingGroups, true),
+        ] {
+            scope.spawn(move || expect_leaderless_topic_to_hold_up_no_other(failing, is_second_run));
+        }
+    });
 }
 
 #[test]

@@ -9,9 +9,12 @@ use super::{Restore, Target};
 use crate::completeness::{Kind, OnLoss, Part};
 use crate::destination::Failures;
 use crate::error::At;
+use crate::reading::{about, some_offsets};
 use crate::survey::spans;
 use crate::{MirrorError, MirrorResult};
-use kavka_cluster_client::ClusterResult;
+use kavka_cluster_client::{ByPartition, ClusterResult};
+use kavka_concepts::TopicPartition;
+use kavka_protocol::special_timestamps::EARLIEST;
 
 /// A target with the offsets that each of its logs has.
 type Logs<'t> = (&'t Target, Vec<Range<i64>>);
@@ -20,6 +23,18 @@ type Logs<'t> = (&'t Target, Vec<Range<i64>>);
 pub(super) enum Moment {
     BeforeOpening,
     AfterOpening,
+}
+
+/// The topics with an error that may pass.
+pub(super) fn outages_in<T>(answers: &ByPartition<T>) -> Failures {
+    let failures = answers.iter().filter_map(|(name, answer)| {
+        let error = answer.as_ref().err().filter(|it| it.code().is_retriable())?;
+        Some((
+            name.topic.to_string(),
+            MirrorError::Destination(about(name, error)),
+        ))
+    });
+    failures.collect()
 }
 
 impl Restore<'_> {
@@ -55,9 +70,25 @@ impl Restore<'_> {
                 }
             }
         }
-        failures
-            .into_iter()
-            .try_for_each(|(name, error)| self.set_aside(&name, error))
+        self.set_all_aside(failures);
+        Ok(())
+    }
+
+    /// Returns the log starts, and sets aside each topic that still lacks a leader after a fail-over's time.
+    pub(super) async fn await_leaders(&self, names: &[TopicPartition]) -> MirrorResult<ByPartition<i64>> {
+        if names.is_empty() {
+            return Ok(ByPartition::new());
+        }
+        let read = async || {
+            let starts = some_offsets(&self.destination, names, EARLIEST)
+                .await
+                .at_destination()?;
+            let failures = outages_in(&starts);
+            Ok((starts, failures))
+        };
+        let (starts, failures) = Box::pin(self.destination.persist_by_topic(read)).await?;
+        self.set_all_aside(failures);
+        Ok(starts)
     }
 
     async fn read_logs<'t>(&self, targets: &'t [Target]) -> MirrorResult<(Vec<Logs<'t>>, Failures)> {

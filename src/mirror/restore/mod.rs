@@ -35,7 +35,7 @@ use crate::backup::format::{Checkpoint, Manifest};
 use crate::backup::schemas::SchemaPlan;
 use crate::check::some_of;
 use crate::completeness::{Judgement, OnLoss};
-use crate::destination::Destination;
+use crate::destination::{Destination, Failures};
 use crate::error::refuse;
 use crate::store::Store;
 use crate::{MirrorError, MirrorResult, Selection};
@@ -190,12 +190,12 @@ impl Restore<'_> {
         if self.settings.on_loss != OnLoss::Accept {
             self.warn_of_groups_not_set_back(checkpoint, targets);
         }
+        Box::pin(self.raise_starts(targets)).await?;
+        self.drop_unfinished(targets);
         Box::pin(self.open(targets)).await?;
         let done = targets.iter().filter(|it| it.entry.phase == RestorePhase::Done);
         let ends = done.flat_map(Target::ends).collect();
-        for (name, error) in self.destination.abort_again(&ends, &self.backup.print).await? {
-            self.set_aside(&name, error)?;
-        }
+        self.set_all_aside(self.destination.abort_again(&ends, &self.backup.print).await?);
         self.drop_unfinished(targets);
         self.compare_logs(targets, Moment::AfterOpening).await
     }
@@ -212,18 +212,29 @@ impl Restore<'_> {
                      --skip-damaged restores the rest."
                 ));
             }
-            error => self
-                .backup
-                .remark(format!("Problem: {name} cannot be restored. {error}")),
+            error => self.set_all_aside([(name.to_owned(), error)].into()),
         }
         self.unfinished.borrow_mut().insert(name.to_owned());
         Ok(())
     }
 
+    /// For a step that all topics take at once. It has waited only once for all, so no error ends the run.
+    fn set_all_aside(&self, failures: Failures) {
+        for (name, error) in failures {
+            self.backup
+                .remark(format!("Problem: {name} cannot be restored. {error}"));
+            self.unfinished.borrow_mut().insert(name);
+        }
+    }
+
     /// Sets aside a topic that has got no record.
     fn leave_out(&self, target: &Target, error: MirrorError) -> MirrorResult {
-        self.note_shortfall(target, target.manifest.starts().into_iter().enumerate());
+        self.note_as_empty(target);
         self.set_aside(&target.name, error)
+    }
+
+    fn note_as_empty(&self, target: &Target) {
+        self.note_shortfall(target, target.manifest.starts().into_iter().enumerate());
     }
 
     /// Notes that the partitions with these indexes lack records from these offsets on.

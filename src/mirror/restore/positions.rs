@@ -16,11 +16,8 @@ use crate::completeness::{Kind, OnLoss, Part};
 use crate::destination::may_pass;
 use crate::error::At;
 use crate::positions::{self, Positions, TopicIds, about_own_offset, offset_in};
-use crate::reading::some_offsets;
 use crate::{MirrorResult, SIDE_BY_SIDE};
-use kavka_cluster_client::ByPartition;
 use kavka_cluster_client::mirror_state::{Change, RestorePhase, SetbackEntry, State};
-use kavka_protocol::special_timestamps::EARLIEST;
 use kavka_shell::time::iso;
 
 const SET_BACK: &str = "SetBackByRestore";
@@ -375,41 +372,26 @@ impl Restore<'_> {
         }
     }
 
-    /// Only an error that may pass fails this. Any other shows when the position is committed.
-    async fn log_starts(&self, positions: &Positions) -> MirrorResult<ByPartition<i64>> {
-        let names = BTreeSet::from_iter(positions.values().flat_map(|it| it.keys().cloned()));
-        if names.is_empty() {
-            return Ok(ByPartition::new());
-        }
-        let starts = some_offsets(&self.destination, &Vec::from_iter(names), EARLIEST)
-            .await
-            .at_destination()?;
-        let mut errors = starts.values().filter_map(|it| it.as_ref().err());
-        match errors.find(|it| it.code().is_retriable()) {
-            Some(error) => Err(error.clone()).at_destination(),
-            None => Ok(starts),
-        }
-    }
-
     /// A group that fails holds up no other. Returns true if none has.
-    pub(super) async fn commit_positions(&self, targets: &[Target]) -> MirrorResult<bool> {
-        let copied = Vec::from_iter(targets.iter().filter(|it| it.is_copying()));
+    pub(super) async fn commit_positions(&self, targets: &mut Vec<Target>) -> MirrorResult<bool> {
         let losses_before = self.judgement.borrow().losses().len();
         let mut positions = self
             .destination
             .persist(async || self.outstanding_positions(targets).await)
             .await?;
+        let names = BTreeSet::from_iter(positions.values().flat_map(|it| it.keys().cloned()));
+        let starts = self.await_leaders(&Vec::from_iter(names)).await?;
+        positions.retain(|_, positions| {
+            positions.retain(|name, _| !self.unfinished.borrow().contains(&*name.topic));
+            !positions.is_empty()
+        });
         if !positions.is_empty() {
             let ids = some_of(positions.keys().map(|it| it.id.clone()));
             self.backup.remark(format!(
                 "These groups get the committed offsets that an earlier run has left out: {ids}."
             ));
         }
-        let starts = self
-            .destination
-            .persist(async || self.log_starts(&positions).await)
-            .await?;
-        for (group, more) in positions_of(copied.iter().copied()) {
+        for (group, more) in positions_of(targets.iter().filter(|it| it.is_copying())) {
             positions.entry(group).or_default().extend(more);
         }
         if self.settings.on_loss != OnLoss::Accept {
@@ -421,6 +403,8 @@ impl Restore<'_> {
                 *offset = (*start).max(*offset);
             }
         }
+        self.drop_unfinished(targets);
+        let copied = Vec::from_iter(targets.iter().filter(|it| it.is_copying()));
         // A process that was paused must not commit after another has finished the restore.
         let fence = async || self.advance(&copied, RestorePhase::Copying).await;
         for (group, error) in self.destination.commit_all(positions, fence).await? {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 
+use super::logs::outages_in;
 use super::{Restore, Target};
 use crate::completeness::OnLoss;
 use crate::configs::{self, POLICY, TOPICS_AT_ONCE, Values};
@@ -70,10 +71,13 @@ impl Restore<'_> {
                 .try_collect::<()>()
                 .await?;
             self.destination.settle().await;
-            let created = targets
-                .iter()
-                .filter(|it| !self.unfinished.borrow().contains(&it.name));
-            let created = Vec::from_iter(created.map(|it| &**it));
+            let is_unfinished = |it: &Target| self.unfinished.borrow().contains(&it.name);
+            let mut created = Vec::from_iter(targets.iter().map(|it| &**it).filter(|it| !is_unfinished(it)));
+            self.await_leaders(&Vec::from_iter(created.iter().flat_map(|it| it.partitions())))
+                .await?;
+            for target in created.extract_if(.., |it| is_unfinished(it)) {
+                self.note_as_empty(target);
+            }
             let confirm =
                 async |some: &[&Target]| self.destination.persist(async || self.confirm(some).await).await;
             for (target, error) in refusals_in(&created, confirm).await? {
@@ -203,13 +207,7 @@ impl Restore<'_> {
 
     /// No topic becomes writable before all groups were given their positions. If one could not take them,
     /// the topics stay in the phase `Opening`, so that the next run tries again.
-    pub(super) async fn open(&self, targets: &[Target]) -> MirrorResult {
-        let copied = Vec::from_iter(targets.iter().filter(|it| it.is_copying()));
-        Box::pin(
-            self.destination
-                .persist(async || self.raise_starts(&copied).await),
-        )
-        .await?;
+    pub(super) async fn open(&self, targets: &mut Vec<Target>) -> MirrorResult {
         let has_all_groups = Box::pin(self.commit_positions(targets)).await?;
         let mut all = Vec::from_iter(targets.iter().filter(|it| it.entry.phase != RestorePhase::Done));
         self.advance(&all, RestorePhase::Opening).await?;
@@ -220,9 +218,7 @@ impl Restore<'_> {
             closed.retain(|it| failures.contains_key(&it.name));
             Ok(((), failures))
         };
-        for (name, error) in Box::pin(self.destination.persist_by_topic(attempt)).await?.1 {
-            self.set_aside(&name, error)?;
-        }
+        self.set_all_aside(Box::pin(self.destination.persist_by_topic(attempt)).await?.1);
         let needs_no_retry = has_all_groups || self.settings.on_loss == OnLoss::Accept;
         // The group that has failed may be one that was to move forward on a topic of an earlier run.
         let is_first_run = all.len() == targets.len();
@@ -253,7 +249,8 @@ impl Restore<'_> {
     }
 
     /// This also proves that each log still ends where its manifest does.
-    async fn raise_starts(&self, targets: &[&Target]) -> MirrorResult {
+    pub(super) async fn raise_starts(&self, targets: &[Target]) -> MirrorResult {
+        let targets = Vec::from_iter(targets.iter().filter(|it| it.is_copying()));
         let all = BTreeMap::from_iter(
             targets
                 .iter()
@@ -265,10 +262,18 @@ impl Restore<'_> {
             log_start: all[&place.name].start,
             ..CopyAppend::default()
         };
-        let (here, names) = (self.locate(targets).await?, Vec::from_iter(all.keys().cloned()));
-        for (name, answer) in self.destination.append_to_each(&here, &names, &raise).await? {
-            answer.map_err(|error| about(name, &error)).at_destination()?;
-        }
+        let attempt = async || {
+            let (here, names) = (self.locate(&targets).await?, Vec::from_iter(all.keys().cloned()));
+            let answers = self.destination.append_to_each(&here, &names, &raise).await?;
+            for (name, answer) in &answers {
+                // The log may have lost records, for which no group was set back. The next run does that.
+                if let Some(error) = answer.as_ref().err().filter(|it| !it.code().is_retriable()) {
+                    return Err(about(name, error)).at_destination();
+                }
+            }
+            Ok(((), outages_in(&answers)))
+        };
+        self.set_all_aside(self.destination.persist_by_topic(attempt).await?.1);
         Ok(())
     }
 
