@@ -352,6 +352,38 @@ fn group_that_has_started_is_left_alone_while_another_topic_cannot_be_promoted()
 }
 
 #[test]
+fn group_that_a_later_promotion_cannot_read_is_not_taken_for_one_that_has_not_started() {
+    let [old, new] = [(); 2].map(|()| Node::start(&OPEN_UNLESS_DENIED));
+    create_topics(&old, "orders refunds views");
+    for (topic, values) in [("orders", "a b c"), ("refunds", "a"), ("views", "a")] {
+        produce(&old, topic, values).unwrap();
+    }
+    run(
+        &old,
+        "consumer-groups --group billing --topic refunds --reset-offsets --to-offset 1 --execute",
+    );
+    commit(&old, "billing", 2);
+    commit(&old, "idle", 2);
+    let mut mirror = MirrorFile::new(&old, &new, "acls=none");
+    mirror.start("run");
+    let sorted = || BTreeSet::from_iter(offsets(&new, "billing"));
+    wait_until("both offsets are copied", || sorted() == [1, 2].into());
+    await_offset(&new, "idle", 2);
+    mirror.kill();
+    let promote = "promote --topics orders,refunds --force";
+    mirror.expect(promote, 0, &[]);
+    commit(&new, "billing", 3);
+    run(&new, "topics --delete --topic views");
+    change(&new, "add", "group", "admin@billing");
+    let printed = mirror.expect(promote, 1, &[]);
+    assert_eq!(offsets(&new, "idle"), [0]);
+    change(&new, "remove", "group", "admin@billing");
+    mirror.expect(promote, 0, &[]);
+    assert_eq!(sorted(), [1, 3].into());
+    assert!(printed.contains("could not be read: billing."), "{printed}");
+}
+
+#[test]
 fn later_promotion_keeps_a_group_that_has_read_up_to_a_withdrawn_offset_or_on_another_topic() {
     let (old, new) = (Node::start(&[]), Node::start(&[]));
     create_topics(&old, "drill orders refunds views");

@@ -11,8 +11,8 @@ use crate::check::some_of;
 use crate::completeness::{Judgement, Kind, OnLoss, Part};
 use crate::error::{At, refuse};
 use crate::positions::{
-    self, Group, GroupPositions, GroupsHere, Outputs, Positions, Settlement, TopicIds, about_own_offset,
-    offset_in, precedes_reversal, stored_at,
+    self, Group, GroupPositions, GroupsHere, Outcome, Outputs, Positions, Settlement, TopicIds,
+    about_own_offset, offset_in, precedes_reversal, stored_at,
 };
 use crate::reading::id_of;
 use crate::survey::spans;
@@ -87,22 +87,31 @@ impl Mirror {
     /// Gives the groups their safe positions. One that has none begins at the log's start.
     pub(super) async fn force_positions(&self, topics: &TopicIds, logs: &Logs) -> MirrorResult<Judgement> {
         let safe = self.stored_positions(topics, |it| Some(it.safe.unwrap_or_default()));
-        let set = async || Box::pin(self.set_covered_positions(topics, &safe, &Bounds::Sealed(logs))).await;
+        let set = async || {
+            let uncovered = self.uncovered_topics().await?;
+            Box::pin(self.set_covered_positions(topics, &safe, &Bounds::Sealed(logs), uncovered)).await
+        };
         self.destination.persist(set).await
     }
 
     /// Sees to the groups of the topics that an earlier promotion has opened.
     pub(super) async fn finish_positions(&self, topics: &TopicIds, promotion: &Promotion) -> MirrorResult {
         let set = async || Box::pin(self.set_owed_positions(topics, promotion.is_forced)).await;
+        let (judgement, unread) = self.destination.persist(set).await?;
         let on_loss = if promotion.is_forced {
             OnLoss::Accept
         } else {
             self.settings.on_loss
         };
-        self.destination
-            .persist(set)
-            .await?
-            .conclude(on_loss, &self.print_remark)
+        judgement.conclude(on_loss, &self.print_remark)?;
+        if !unread.is_empty() {
+            refuse!(
+                "The offsets of these groups may be ahead of their output, but could not be read: {}. Remove \
+                 the cause or add them to groups.exclude, and run this command again before they start.",
+                some_of(unread.into_iter().map(|it| it.id))
+            );
+        }
+        Ok(())
     }
 
     /// Fails if the promotion could not take back an offset that the copier has committed. A group without
@@ -122,18 +131,28 @@ impl Mirror {
         Ok(())
     }
 
-    /// Gives the groups the positions that an earlier promotion of these topics still owes them.
-    async fn set_owed_positions(&self, topics: &TopicIds, is_forced: bool) -> MirrorResult<Judgement> {
-        let mut owed = Positions::new();
-        // The operator may have deleted a topic that could not be promoted, and with it a group's output.
-        if is_forced && !topics.is_empty() && !self.uncovered_topics().await?.is_empty() {
-            owed = self.positions_of_unstarted_groups(topics).await;
+    /// Gives the groups the positions that an earlier promotion of these topics still owes them. It also
+    /// returns the groups of which it cannot tell whether they need to be set back.
+    async fn set_owed_positions(
+        &self,
+        topics: &TopicIds,
+        is_forced: bool,
+    ) -> MirrorResult<(Judgement, Vec<Group>)> {
+        let stored = self.stored_positions(topics, |it| it.owed);
+        if topics.is_empty() || (stored.is_empty() && !is_forced) {
+            return Ok(Default::default());
         }
-        for (group, positions) in self.stored_positions(topics, |it| it.owed) {
+        let uncovered = self.uncovered_topics().await?;
+        // The operator may have deleted a topic that could not be promoted, and with it a group's output.
+        let (mut owed, unread) = match is_forced && !uncovered.is_empty() {
+            true => self.positions_of_unstarted_groups(topics).await,
+            false => Default::default(),
+        };
+        for (group, positions) in stored {
             owed.entry(group).or_default().extend(positions);
         }
         if owed.is_empty() {
-            return Ok(Judgement::default());
+            return Ok((Judgement::default(), unread));
         }
         self.remark(format!(
             "This run tries to set the committed offsets that an earlier promotion has not settled, for these \
@@ -151,24 +170,28 @@ impl Mirror {
             add_failure(&mut judgement, error);
         }
         judgement.merge(
-            self.set_covered_positions(topics, &owed, &Bounds::Open(spans))
+            self.set_covered_positions(topics, &owed, &Bounds::Open(spans), uncovered)
                 .await?,
         );
-        Ok(judgement)
+        Ok((judgement, unread))
     }
 
-    async fn positions_of_unstarted_groups(&self, topics: &TopicIds) -> Positions {
-        // A planned promotion commits positions without storing them as safe.
-        let mut last =
-            self.stored_positions(topics, |it| it.safe.or_else(|| Some((it.offset?, String::new()))));
+    /// Leaves out the positions that are owed already. It also returns the groups that cannot be read. Those
+    /// may be running, so nothing is stored for them.
+    async fn positions_of_unstarted_groups(&self, topics: &TopicIds) -> (Positions, Vec<Group>) {
+        let mut last = self.stored_positions(topics, |it| match it.owed {
+            Some(_) => None,
+            // A planned promotion commits positions without storing them as safe.
+            None => it.safe.or_else(|| Some((it.offset?, String::new()))),
+        });
         let groups = Vec::from_iter(last.keys().cloned());
         let all = self.all_topics();
         let here = self.groups_here(&groups, &all).await;
         last.retain(|group, _| {
             here.group(group, &self.state(), &all)
-                .is_none_or(|it| it.is_mirrored())
+                .is_some_and(|it| it.is_mirrored())
         });
-        last
+        (last, here.read.failed.into_keys().collect())
     }
 
     /// A group may have shown on any topic of the mirror that it has moved.
@@ -202,14 +225,14 @@ impl Mirror {
             .collect()
     }
 
-    /// Sets the `last` positions, or the log starts while a topic is uncovered.
+    /// Sets the `last` positions, or the log starts while a topic is `uncovered`.
     async fn set_covered_positions(
         &self,
         topics: &TopicIds,
         last: &Positions,
         bounds: &Bounds<'_>,
+        uncovered: Vec<String>,
     ) -> MirrorResult<Judgement> {
-        let uncovered = self.uncovered_topics().await?;
         let wanted = match uncovered.is_empty() {
             true => last.clone(),
             false => positions::floors(last, |_| Some(0)),
@@ -265,26 +288,16 @@ impl Mirror {
             failures.insert(group.clone(), MirrorError::Destination(group.error(error)));
         }
         let note_owed = |state: &State| {
-            let changes =
-                positions::changes(state, topics, last, |group, name, (offset, metadata), stored| {
-                    let Some(log) = bounds.of(name) else { return };
-                    let has_failed = failures.contains_key(group);
-                    let target = offset_in(wanted, group, name).unwrap_or(log.start);
-                    let is_withheld = target < *offset;
-                    let limit = target.min(log.end).max(log.start);
-                    let is_beyond_target = match stored.offset.max(stored.previous) {
-                        Some(committed) => committed > limit,
-                        // A group that a reversal could not read still has its offset from before.
-                        None => limit < log.end && precedes_reversal(state, name, limit + 1),
-                    };
-                    stored.is_ahead = has_failed && is_beyond_target;
-                    stored.owed =
-                        (has_failed || is_withheld).then(|| (log.end.min(*offset), metadata.clone()));
-                    if !has_failed && (is_withheld || stored.previous > Some(limit)) {
-                        // If the group reads up to that offset again, it is the group's own.
-                        stored.previous = None;
-                    }
-                });
+            let changes = positions::changes(state, topics, last, |group, name, last, stored| {
+                let Some(log) = bounds.of(name) else { return };
+                let outcome = Outcome {
+                    wanted: offset_in(wanted, group, name).unwrap_or(log.start),
+                    last,
+                    log,
+                    has_failed: failures.contains_key(group),
+                };
+                outcome.note(stored, |offset| precedes_reversal(state, name, offset));
+            });
             Ok([bounds.fence(state, topics)?, changes].concat())
         };
         self.store.update(&note_owed).await?;

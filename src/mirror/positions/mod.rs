@@ -47,7 +47,7 @@ pub(crate) use reading::{
     Age, GroupsHere, HIDDEN_GROUPS_SECONDS, PositionsRead, ages_at, hidden_groups, may_have_members,
     precedes_reversal, read, read_stable,
 };
-pub(crate) use standing::{GroupHere, Settlement, about_own_offset};
+pub(crate) use standing::{GroupHere, Outcome, Settlement, about_own_offset};
 
 pub(crate) const COPYING_POSITIONS: &str = "copying the positions";
 

@@ -268,3 +268,32 @@ fn topic_is_uncovered_until_its_present_copy_has_passed_a_barrier() {
     outputs.note_passed(&Barrier::default(), &outputs.names(), &TopicIds::new(), |_| true);
     assert_eq!(is_covered(&outputs), [true; 3], "deleted at the source");
 }
+
+#[test]
+fn promotion_notes_what_it_owes_and_which_group_is_still_ahead() {
+    let note = |wanted, committed: Option<i64>, has_failed| {
+        let mut stored = Position {
+            offset: committed,
+            previous: committed.map(|it| it - 5),
+            ..Position::default()
+        };
+        let (last, log) = (&(50, String::new()), 10..90);
+        let outcome = Outcome {
+            wanted,
+            last,
+            log,
+            has_failed,
+        };
+        outcome.note(&mut stored, |offset| offset <= 30);
+        (stored.owed.map(|it| it.0), stored.is_ahead, stored.previous)
+    };
+    assert_eq!(note(50, Some(50), false), (None, false, Some(45)));
+    assert_eq!(note(0, Some(10), false), (Some(50), false, None));
+    assert_eq!(note(50, Some(50), true), (Some(50), false, Some(45)));
+    assert_eq!(note(50, Some(60), true), (Some(50), true, Some(55)));
+    // The log start is as far back as a group can go.
+    assert_eq!(note(0, Some(10), true), (Some(50), false, Some(5)));
+    // After a reversal at 30, a group that was never read has an offset of at most 30.
+    assert_eq!(note(0, None, true), (Some(50), true, None));
+    assert_eq!(note(50, None, true), (Some(50), false, None));
+}

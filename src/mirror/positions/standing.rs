@@ -38,6 +38,39 @@ pub(crate) struct Settlement {
     pub kept: Vec<(TopicPartition, i64)>,
 }
 
+/// What a promotion has tried to commit for a group on one partition.
+pub(crate) struct Outcome<'a> {
+    pub wanted: i64,
+    /// The group's last copied position. It is beyond `wanted` while a topic is uncovered.
+    pub last: &'a (i64, String),
+    pub log: Range<i64>,
+    pub has_failed: bool,
+}
+
+fn within(log: &Range<i64>, offset: i64) -> i64 {
+    offset.max(log.start).min(log.end)
+}
+
+impl Outcome<'_> {
+    /// Notes what the next promotion must do. `precedes_reversal` is true of an offset that the log had
+    /// reached before it was copied back.
+    pub fn note(&self, stored: &mut Position, precedes_reversal: impl Fn(i64) -> bool) {
+        let (offset, metadata) = self.last;
+        let (target, is_withheld) = (within(&self.log, self.wanted), self.wanted < *offset);
+        let is_beyond_target = match stored.offset.max(stored.previous) {
+            Some(committed) => committed > target,
+            // A group that a reversal could not read still has its offset from before.
+            None => target < self.log.end && precedes_reversal(target + 1),
+        };
+        stored.is_ahead = self.has_failed && is_beyond_target;
+        stored.owed = (self.has_failed || is_withheld).then(|| (self.log.end.min(*offset), metadata.clone()));
+        if !self.has_failed && (is_withheld || stored.previous > Some(target)) {
+            // If the group reads up to that offset again, it is the group's own.
+            stored.previous = None;
+        }
+    }
+}
+
 /// Nothing shows whether a group has processed the records up to its own offset.
 pub(crate) fn about_own_offset(group: &Group, name: &TopicPartition, own: i64, wanted: i64) -> String {
     format!(
@@ -148,7 +181,7 @@ impl GroupHere {
         let mut settlement = Settlement::default();
         for (name, (offset, metadata)) in wanted {
             let Some(log) = log(name) else { continue };
-            let offset = (*offset).max(log.start).min(log.end);
+            let offset = within(&log, *offset);
             match self.found.get(name) {
                 Some((found, _)) if self.foreign.contains(name) && offset < *found && *found <= log.end => {
                     settlement.kept.push((name.clone(), *found));
