@@ -287,6 +287,9 @@ pub struct PartitionEntry {
     pub epochs: Vec<EpochStart>,
     /// Only compacted topics have these.
     pub source_ends: Vec<SourceEnd>,
+    /// The source's brokers whose compaction has left gaps in the copy.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub gaps_from: BTreeSet<i32>,
     /// The source had deleted the offsets just below this one before they were copied.
     pub skipped_to: i64,
     /// A promotion records this.

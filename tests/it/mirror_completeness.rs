@@ -1,10 +1,11 @@
 //! The commands of `kavka mirror` succeed only if nothing is missing, whatever the operator has done.
 
 use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka::protocol::messages::TransactionalId;
-use kavka::record::{BatchBuilder, BatchOptions};
+use kavka::protocol::messages::{FetchRequest, MetadataRequest, TransactionalId};
+use kavka::record::{BatchBuilder, BatchOptions, Batches};
 
 use crate::copy_append::Copier;
 use crate::diagnosis::Operator;
@@ -13,6 +14,7 @@ use crate::metrics;
 use crate::mirror::{produce, run, values, wait_for};
 use crate::mirror_acls::create_topics;
 use crate::support::client::Client;
+use crate::support::front::{node_behind_proxy, rewrite};
 use crate::support::mirror::MirrorFile;
 use crate::support::node::{Node, wait_until};
 use crate::support::ports::Port;
@@ -374,4 +376,61 @@ fn copy_stops_if_an_election_and_a_deletion_hide_the_fate_of_its_open_transactio
     mirror.start("run");
     mirror.wait_for("orders is stopped, and keeps its records. The source has deleted all that was copied");
     mirror.expect("verify", 1, &["orders is stopped"]);
+}
+
+#[test]
+fn promotion_finds_a_record_that_only_the_former_leader_has_compacted_away() {
+    static HAS_FORMER_LEADER: AtomicBool = AtomicBool::new(false);
+    // The former leader is broker 7, and lacks the offset 4.
+    let (old, _) = node_behind_proxy(&[], |request, response| {
+        if !HAS_FORMER_LEADER.load(Ordering::SeqCst) {
+            return response;
+        }
+        let response = rewrite::<MetadataRequest>(request.clone(), response, |_, metadata| {
+            let broker = metadata.brokers[0].clone().with_node_id(7.into());
+            metadata.brokers.push(broker);
+            for partition in metadata.topics.iter_mut().flat_map(|it| &mut it.partitions) {
+                partition.leader_id = 7.into();
+            }
+        });
+        rewrite::<FetchRequest>(request, response, |_, fetched| {
+            for partition in fetched.responses.iter_mut().flat_map(|it| &mut it.partitions) {
+                let all = partition.records.take().unwrap_or_default();
+                let kept = Batches::of_bytes(&all)
+                    .flatten()
+                    .filter(|it| it.0.base_offset != 4);
+                partition.records = Some(kept.flat_map(|it| it.1).collect());
+            }
+        })
+    });
+    let new = Node::start(&[]);
+    for (name, is_unclean) in [("owners", "true"), ("clean", "false")] {
+        let unclean = ("unclean.leader.election.enable", is_unclean);
+        fill(&old, name, &[("cleanup.policy", "compact"), unclean]);
+        for key in [b"e", b"f"] {
+            let mut batch = BatchBuilder::new(BatchOptions::default());
+            batch.append(topic::now_ms(), Some(key), Some(key), &[]);
+            topic::produce(
+                &mut Client::connect(old.address()),
+                name,
+                0,
+                batch.build().unwrap(),
+            )
+            .unwrap();
+        }
+    }
+    HAS_FORMER_LEADER.store(true, Ordering::SeqCst);
+    let mut mirror = MirrorFile::new(&old, &new, "acls=none");
+    mirror.start("run");
+    wait_for(&new, "get-offsets --topic clean|owners", "clean:0:6\nowners:0:6");
+    mirror.kill();
+    HAS_FORMER_LEADER.store(false, Ordering::SeqCst);
+    let words = [
+        "owners-0: the destination lacks 1 offset from 4 to 4",
+        "recopy",
+        "Nothing was promoted",
+    ];
+    let printed = mirror.expect("promote --topics .*", 1, &words);
+    // The replicas of the other topic are trusted to agree, so the downtime does not grow by its size.
+    assert!(!printed.contains("clean-0"), "{printed}");
 }

@@ -1,6 +1,6 @@
 //! What a promotion copies itself, once the copier has let go of its topics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 
@@ -8,7 +8,7 @@ use super::promotion::{Logs, takes_no_copies};
 use super::rest::Standstill;
 use crate::comparison::{Comparisons, Extent};
 use crate::completeness::{Cure, Judgement, Part};
-use crate::configs::{TOPICS_AT_ONCE, TopicConfigs};
+use crate::configs::{TOPICS_AT_ONCE, TopicConfigs, describe};
 use crate::copier::places;
 use crate::error::{At, refuse};
 use crate::matching::{LastCopied, Tail, end_of, match_tails};
@@ -21,6 +21,8 @@ use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::Phase;
 use kavka_concepts::copy_append::CopyAppend;
 use kavka_protocol::special_timestamps::EARLIEST;
+
+const UNCLEAN_ELECTIONS: &str = "unclean.leader.election.enable";
 
 impl Mirror {
     /// Checks that the sealed logs are the source's, and copies all that goes with them.
@@ -44,7 +46,7 @@ impl Mirror {
         for refusals in changes.buffered(SIDE_BY_SIDE).collect::<Vec<_>>().await {
             judgement.merge(refusals?);
         }
-        judgement.merge(Box::pin(self.judge_sealed(&survey, topics)).await?);
+        judgement.merge(Box::pin(self.judge_sealed(&survey, topics, logs)).await?);
         // The next step would move the groups past records that are missing.
         self.fail_at_loss(&judgement)?;
         judgement.merge(self.settle_positions(topics, &standstill.positions, logs).await?);
@@ -95,18 +97,54 @@ impl Mirror {
         match_tails(&self.source, &tails).await.into_values().collect()
     }
 
-    /// The ends of a log do not show what a stale `cleanup.policy` has removed, so this reads such a topic.
-    async fn judge_sealed(&self, survey: &Survey, topics: &TopicIds) -> MirrorResult<Judgement> {
-        let mut judgement = self.judge_logs(survey, &|name| topics.contains_key(name)).await?;
-        let mut stale = self.state().topics.clone();
-        stale.retain(|name, _| topics.contains_key(name) && remembered(&self.state(), name).had_stale_policy);
-        if stale.is_empty() {
-            return Ok(judgement);
+    /// The topics with gaps from a replica that no longer leads, if their replicas may differ. Say that
+    /// broker 1 removes a value because a newer one follows, and an unclean election then loses the newer
+    /// one. Broker 2 keeps the older value for good, but a copy that was read from broker 1 lacks it.
+    async fn read_from_other_replicas(
+        &self,
+        source: &Metadata,
+        logs: &Logs,
+    ) -> MirrorResult<BTreeSet<String>> {
+        let mut names = BTreeSet::new();
+        for name in logs.keys() {
+            let (state, leader) = (self.state(), source.partition(name).ok().and_then(|it| it.leader));
+            let mut brokers = state.partition(name).into_iter().flat_map(|it| &it.gaps_from);
+            names.extend(brokers.any(|it| Some(*it) != leader).then_some(&*name.topic));
         }
-        for name in stale.keys() {
-            self.remark(format!(
-                "{name} was compacted here for longer than at the source, so its records are compared."
-            ));
+        let mut topics = BTreeSet::new();
+        for names in Vec::from_iter(names).chunks(TOPICS_AT_ONCE) {
+            for (name, values) in describe(&self.source, names, &[UNCLEAN_ELECTIONS])
+                .await
+                .at_source()?
+            {
+                let is_unclean = values
+                    .at_source()?
+                    .values()
+                    .any(|it| it.trim().eq_ignore_ascii_case("true"));
+                topics.extend(is_unclean.then_some(name));
+            }
+        }
+        Ok(topics)
+    }
+
+    /// The ends of a log do not show what compaction has removed, so this reads the topics in doubt.
+    async fn judge_sealed(&self, survey: &Survey, topics: &TopicIds, logs: &Logs) -> MirrorResult<Judgement> {
+        let mut judgement = self.judge_logs(survey, &|name| topics.contains_key(name)).await?;
+        let from_other_replicas = self.read_from_other_replicas(&survey.source, logs).await?;
+        let mut in_doubt = self.state().topics.clone();
+        in_doubt.retain(|name, _| {
+            let why = if topics.contains_key(name) && remembered(&self.state(), name).had_stale_policy {
+                "was compacted here for longer than at the source"
+            } else if from_other_replicas.contains(name) {
+                "allows unclean leader elections, and was read from a replica that no longer leads"
+            } else {
+                return false;
+            };
+            self.remark(format!("{name} {why}, so its records are compared."));
+            true
+        });
+        if in_doubt.is_empty() {
+            return Ok(judgement);
         }
         let mut tell = |name: &str, compared: MirrorResult<Comparisons>| {
             for (partition, it) in judgement.seen(Part::Records, name, compared).unwrap_or_default() {
@@ -115,7 +153,8 @@ impl Mirror {
                 }
             }
         };
-        self.compare_topics(&stale, Extent::WholeLog, &mut tell).await?;
+        self.compare_topics(&in_doubt, Extent::WholeLog, &mut tell)
+            .await?;
         Ok(judgement)
     }
 

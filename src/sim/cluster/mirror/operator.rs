@@ -1,6 +1,7 @@
 //! Runs the commands of `kavka mirror` as its manual says, and repeats a promotion until it has succeeded.
 
 use super::super::setup::pick;
+use super::super::workloads::producers::COMPACTED;
 use super::applications::{TOPICS, TRIMMED};
 use super::sites::{Link, Output, PATIENCE_MS, SECOND, SiteId, Sites, add_client_settings};
 use super::successes::Inventory;
@@ -211,6 +212,12 @@ impl Sites {
                 break;
             }
             self.accepts_loss |= output.ends_with_error("--accept-loss") && self.begins_too_late(link);
+            if output.ends_with_error("--accept-loss") && self.lacks_value_of_other_replica(link) {
+                let topic = Patterns::new("topics", COMPACTED.name).unwrap();
+                self.command(link, "recopy", async move |mirror| {
+                    mirror.recopy(&topic, true).await
+                });
+            }
             is_forced |= self.needs_force(link, &output);
             self.end_hanging_transactions(link.to, &output);
             self.run_for(fastrand::i64(1..200));

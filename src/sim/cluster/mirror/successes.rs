@@ -112,6 +112,13 @@ impl Sites {
             && (*name.topic != *COMPACTED.name || self.lacks_in(link, name).is_ok_and(|it| !it.is_empty()))
     }
 
+    /// After a loss, the source's leader may have a value that the replica which was copied had removed.
+    pub fn lacks_value_of_other_replica(&self, link: Link) -> bool {
+        let name = COMPACTED.partition(0);
+        self.judge.ledger(link.from, &name).lost_ms.is_some()
+            && self.lacks_in(link, &name).is_ok_and(|it| !it.is_empty())
+    }
+
     /// True if the source shows offsets below the start of a copy. A killed broker can forget its log start.
     pub fn begins_too_late(&self, link: Link) -> bool {
         self.partitions(link.from).iter().any(|name| {
