@@ -1,6 +1,7 @@
 //! What `kavka backup` and `kavka restore` do and say when something is lost, odd or not as it was meant.
 
 use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use kavka::protocol::ErrorCode;
@@ -570,6 +571,37 @@ fn topic_without_a_leader_holds_up_no_other_at_any_step() {
             scope.spawn(move || expect_leaderless_topic_to_hold_up_no_other(failing, is_second_run));
         }
     });
+}
+
+#[test]
+fn group_without_a_coordinator_holds_up_no_later_run() {
+    static IS_DOWN: AtomicBool = AtomicBool::new(false);
+    let (source, backup) = node_with_orders(&[]);
+    create_topics(&source, "other");
+    produce(&source, "orders", "a b").unwrap();
+    commit(&source, "shop", 1);
+    commit(&source, "audit", 2);
+    backup.expect(&source, ONCE, 0, &[]);
+    let (node, _) = node_behind_proxy(&[], |request, response| {
+        rewrite::<OffsetFetchRequest>(request, response, |_, response| {
+            for group in &mut response.groups {
+                if *group.group_id.0 == *"audit" && IS_DOWN.load(Ordering::SeqCst) {
+                    group.error_code = ErrorCode::CoordinatorLoadInProgress as i16;
+                }
+            }
+        })
+    });
+    backup.expect(&node, "restore --topics orders --groups nobody", 0, &[]);
+    IS_DOWN.store(true, Ordering::SeqCst);
+    let words = ["group audit cannot be read", "not finished: orders."];
+    backup.expect(&node, "restore --accept-loss", 1, &words);
+    assert_eq!(
+        (produce(&node, "other", "a"), position(&node, "shop", "orders")),
+        (Ok(0), 1)
+    );
+    IS_DOWN.store(false, Ordering::SeqCst);
+    backup.expect(&node, "restore", 0, &[]);
+    assert_eq!(position(&node, "audit", "orders"), 2);
 }
 
 #[test]

@@ -51,6 +51,12 @@ impl Load<'_> {
                 leader_epoch,
             })
     }
+
+    fn has_new_epoch(&self, state: &State) -> bool {
+        let entry = state.partitions.get(&self.member.log.key);
+        self.epoch_starts()
+            .any(|start| !entry.is_some_and(|entry| history::has_epoch(entry, start)))
+    }
 }
 
 impl<'a> Sink for Copier<'a> {
@@ -127,7 +133,7 @@ impl<'a> Sink for Copier<'a> {
     async fn write(&self, loads: Vec<Load<'a>>) -> Failures<Place> {
         let (mirror, mut failures) = (self.mirror, Failures::new());
         let (mut attempts, mut appends) = (Vec::new(), Vec::new());
-        for Load { member, copies } in self.store_origins(loads, &mut failures).await {
+        for Load { member, copies } in self.store_epochs(loads, &mut failures).await {
             let Some(log_start) = self.following.during(&member.attempt, |it| it.allowed_start()) else {
                 continue;
             };
@@ -209,28 +215,12 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// The source's broker, if its compaction has left a gap in this load.
-    fn origin_of_gap(&self, Load { member, copies }: &Load<'_>) -> Option<i32> {
-        let has_gap =
-            copies.first_gap.is_some() && self.tombstones_ms(&member.attempt.name().topic).is_some();
-        has_gap.then_some(member.attempt.source.leader)
-    }
-
-    fn has_stored_origin(&self, load: &Load<'_>) -> bool {
-        let state = self.mirror.state();
-        state.partitions.get(&load.member.log.key).is_some_and(|entry| {
-            load.epoch_starts().all(|start| history::has_epoch(entry, start))
-                && self
-                    .origin_of_gap(load)
-                    .is_none_or(|it| entry.gaps_from.contains(&it))
-        })
-    }
-
     /// An epoch is stored before its first batch is appended, or nobody could match that batch afterwards.
-    /// So is the broker from which a gap comes. Returns the loads that may be appended.
-    async fn store_origins(&self, loads: Vec<Load<'a>>, failures: &mut Failures<Place>) -> Vec<Load<'a>> {
-        let (mut ready, new): (Vec<_>, Vec<_>) =
-            loads.into_iter().partition(|load| self.has_stored_origin(load));
+    /// Returns the loads that may be appended.
+    async fn store_epochs(&self, loads: Vec<Load<'a>>, failures: &mut Failures<Place>) -> Vec<Load<'a>> {
+        let (new, mut ready): (Vec<_>, Vec<_>) = loads
+            .into_iter()
+            .partition(|load| load.has_new_epoch(&self.mirror.state()));
         if new.is_empty() {
             return ready;
         }
@@ -244,7 +234,6 @@ impl<'a> Copier<'a> {
                 let mut entry = state.partitions.get(key).cloned().unwrap_or_default();
                 load.epoch_starts()
                     .for_each(|start| history::add_epoch(&mut entry, start));
-                entry.gaps_from.extend(self.origin_of_gap(load));
                 changes.push(Change::put(key, &entry));
                 MirrorResult::Ok(())
             });

@@ -14,9 +14,8 @@ use crate::backup::format::{Catalog, Checkpoint, Manifest, sha256};
 use crate::check::some_of;
 use crate::completeness::{Kind, OnLoss, Part};
 use crate::destination::may_pass;
-use crate::error::At;
-use crate::positions::{self, Positions, TopicIds, about_own_offset, offset_in};
-use crate::{MirrorResult, SIDE_BY_SIDE};
+use crate::positions::{self, Group, Positions, TopicIds, about_own_offset, offset_in};
+use crate::{MirrorError, MirrorResult, SIDE_BY_SIDE};
 use kavka_cluster_client::mirror_state::{Change, RestorePhase, SetbackEntry, State};
 use kavka_shell::time::iso;
 
@@ -263,8 +262,9 @@ impl Restore<'_> {
         ready.map(|it| it.name.as_str()).collect()
     }
 
-    /// The positions that an earlier run has set back or could not commit, on topics that are writable.
-    async fn outstanding_positions(&self, targets: &[Target]) -> MirrorResult<Positions> {
+    /// The positions that an earlier run has set back or could not commit, on topics that are writable. It
+    /// also returns the groups that an outage hides.
+    async fn outstanding_positions(&self, targets: &[Target]) -> MirrorResult<(Positions, Vec<Group>)> {
         let advancing = self.topics_to_advance(targets);
         let open = || targets.iter().filter(|it| !it.is_copying());
         let unfinished = BTreeSet::from_iter(
@@ -276,17 +276,23 @@ impl Restore<'_> {
             positions_of(open().filter(|it| advancing.contains(&*it.name) || unfinished.contains(&*it.name)));
         let groups = Vec::from_iter(wanted.keys().cloned());
         let topics = TopicIds::from_iter(open().map(|it| (it.name.clone(), String::new())));
-        let found = positions::read(&self.destination, &groups, &topics).await;
+        let read = async || {
+            let found = positions::read(&self.destination, &groups, &topics).await;
+            let failed = found.failed.iter();
+            let failures = failed.map(|(group, it)| (group.id.clone(), MirrorError::Destination(it.clone())));
+            let failures = failures.collect();
+            Ok((found, failures))
+        };
+        let (found, _) = Box::pin(self.destination.persist_by_topic(read)).await?;
+        let mut delayed = Vec::new();
         for (group, error) in found.failed {
-            if error.code().is_retriable() {
-                return Err(error).at_destination();
-            }
             let text = format!(
                 "The committed offsets of the group {} cannot be read: {error}",
                 group.id
             );
             self.judgement.borrow_mut().add(Kind::Unseen, Part::Groups, text);
             wanted.remove(&group);
+            delayed.extend(error.code().is_retriable().then_some(group));
         }
         wanted.retain(|group, positions| {
             let ahead = positions.iter().find_map(|(name, (offset, _))| {
@@ -305,7 +311,7 @@ impl Restore<'_> {
             );
             !positions.is_empty()
         });
-        Ok(wanted)
+        Ok((wanted, delayed))
     }
 
     /// A group may get its first position from a run that does not choose the topic for which an earlier run
@@ -375,10 +381,7 @@ impl Restore<'_> {
     /// A group that fails holds up no other. Returns true if none has.
     pub(super) async fn commit_positions(&self, targets: &mut Vec<Target>) -> MirrorResult<bool> {
         let losses_before = self.judgement.borrow().losses().len();
-        let mut positions = self
-            .destination
-            .persist(async || self.outstanding_positions(targets).await)
-            .await?;
+        let (mut positions, mut delayed) = self.outstanding_positions(targets).await?;
         let names = BTreeSet::from_iter(positions.values().flat_map(|it| it.keys().cloned()));
         let starts = self.await_leaders(&Vec::from_iter(names)).await?;
         positions.retain(|_, positions| {
@@ -408,18 +411,19 @@ impl Restore<'_> {
         // A process that was paused must not commit after another has finished the restore.
         let fence = async || self.advance(&copied, RestorePhase::Copying).await;
         for (group, error) in self.destination.commit_all(positions, fence).await? {
-            // Nobody means to accept the loss of what an outage only delays.
-            if may_pass(&error) {
-                let read = targets
-                    .iter()
-                    .filter(|it| it.manifest.groups.contains_key(&group.id));
-                self.unfinished
-                    .borrow_mut()
-                    .extend(read.map(|it| it.name.clone()));
-            }
+            delayed.extend(may_pass(&error).then_some(group));
             let text = format!("A group lacks committed offsets. {error}");
             self.judgement.borrow_mut().add(Kind::Missing, Part::Groups, text);
         }
+        // Nobody means to accept the loss of what an outage only delays.
+        let read = targets.iter().filter(|it| {
+            delayed
+                .iter()
+                .any(|group| it.manifest.groups.contains_key(&group.id))
+        });
+        self.unfinished
+            .borrow_mut()
+            .extend(read.map(|it| it.name.clone()));
         Ok(self.judgement.borrow().losses().len() == losses_before)
     }
 }
