@@ -1,18 +1,22 @@
 //! The offsets of groups that move early, are odd or hidden, or wait for another topic.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
+use kavka::protocol::ErrorCode;
 use kavka::protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use kavka::protocol::messages::{GroupId, OffsetCommitRequest, OffsetFetchRequest};
+use kavka::protocol::messages::{GroupId, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest};
+use kavka::protocol::special_timestamps::EARLIEST;
 
 use crate::backup::Folder;
 use crate::diagnosis::Operator;
 use crate::mirror::{commit, produce, run, wait_for};
 use crate::mirror_acls::{change, create_topics};
 use crate::support::client::Client;
+use crate::support::front::{node_behind_proxy, rewrite};
 use crate::support::mirror::MirrorFile;
 use crate::support::node::{Node, wait_until};
 use crate::support::tool::RunningTool;
@@ -233,6 +237,10 @@ fn forced_promotion_fails_while_it_cannot_set_a_group_back() {
 /// Two nodes that both have `orders`, its output `views`, and `billing` at offset 2. No copier runs.
 fn with_copied_group() -> (Node, Node, MirrorFile) {
     let [old, new] = [(); 2].map(|()| Node::start(&OPEN_UNLESS_DENIED));
+    copy_group(old, new)
+}
+
+fn copy_group(old: Node, new: Node) -> (Node, Node, MirrorFile) {
     create_topics(&old, "orders views");
     produce(&old, "orders", "a b c").unwrap();
     produce(&old, "views", "a").unwrap();
@@ -375,12 +383,39 @@ fn group_that_a_later_promotion_cannot_read_is_not_taken_for_one_that_has_not_st
     commit(&new, "billing", 3);
     run(&new, "topics --delete --topic views");
     change(&new, "add", "group", "admin@billing");
-    let printed = mirror.expect(promote, 1, &[]);
+    let unchecked = "could not be checked: billing.";
+    mirror.expect(promote, 1, &[unchecked]);
+    let with_failing_topic = "promote --topics orders,refunds,views --force";
+    mirror.expect(with_failing_topic, 1, &["not finished for views", unchecked]);
     assert_eq!(offsets(&new, "idle"), [0]);
     change(&new, "remove", "group", "admin@billing");
     mirror.expect(promote, 0, &[]);
     assert_eq!(sorted(), [1, 3].into());
-    assert!(printed.contains("could not be read: billing."), "{printed}");
+}
+
+#[test]
+fn later_promotion_fails_if_a_log_does_not_tell_where_a_group_must_go_back_to() {
+    static IS_SILENT: AtomicBool = AtomicBool::new(false);
+    let old = Node::start(&[]);
+    let (new, _) = node_behind_proxy(&[], |request, response| {
+        rewrite::<ListOffsetsRequest>(request, response, |request, response| {
+            let asks_for_start = request.topics[0].partitions[0].timestamp == EARLIEST;
+            for topic in response.topics.iter_mut().filter(|it| *it.name.0 == *"orders") {
+                if asks_for_start && IS_SILENT.load(Ordering::SeqCst) {
+                    topic.partitions[0].error_code = ErrorCode::UnknownServerError as i16;
+                }
+            }
+        })
+    });
+    let (_old, new, mirror) = copy_group(old, new);
+    let promote = "promote --topics orders --force";
+    mirror.expect(promote, 0, &[]);
+    run(&new, "topics --delete --topic views");
+    IS_SILENT.store(true, Ordering::SeqCst);
+    mirror.expect(promote, 1, &["could not be checked: billing."]);
+    IS_SILENT.store(false, Ordering::SeqCst);
+    mirror.expect(promote, 0, &[]);
+    assert_eq!(offsets(&new, "billing"), [0]);
 }
 
 #[test]

@@ -106,7 +106,7 @@ impl Mirror {
         judgement.conclude(on_loss, &self.print_remark)?;
         if !unread.is_empty() {
             refuse!(
-                "The offsets of these groups may be ahead of their output, but could not be read: {}. Remove \
+                "The offsets of these groups may be ahead of their output, but could not be checked: {}. Remove \
                  the cause or add them to groups.exclude, and run this command again before they start.",
                 some_of(unread.into_iter().map(|it| it.id))
             );
@@ -137,14 +137,14 @@ impl Mirror {
         &self,
         topics: &TopicIds,
         is_forced: bool,
-    ) -> MirrorResult<(Judgement, Vec<Group>)> {
+    ) -> MirrorResult<(Judgement, BTreeSet<Group>)> {
         let stored = self.stored_positions(topics, |it| it.owed);
         if topics.is_empty() || (stored.is_empty() && !is_forced) {
             return Ok(Default::default());
         }
         let uncovered = self.uncovered_topics().await?;
         // The operator may have deleted a topic that could not be promoted, and with it a group's output.
-        let (mut owed, unread) = match is_forced && !uncovered.is_empty() {
+        let (mut owed, mut unread) = match is_forced && !uncovered.is_empty() {
             true => self.positions_of_unstarted_groups(topics).await,
             false => Default::default(),
         };
@@ -169,6 +169,11 @@ impl Mirror {
         for error in spans.values().filter_map(|it| it.as_ref().err()) {
             add_failure(&mut judgement, error);
         }
+        if !uncovered.is_empty() {
+            let is_unread = |name| !spans.get(name).is_some_and(Result::is_ok);
+            let passed_over = owed.iter().filter(|(_, it)| it.keys().any(is_unread));
+            unread.extend(passed_over.map(|(group, _)| group.clone()));
+        }
         judgement.merge(
             self.set_covered_positions(topics, &owed, &Bounds::Open(spans), uncovered)
                 .await?,
@@ -178,7 +183,7 @@ impl Mirror {
 
     /// Leaves out the positions that are owed already. It also returns the groups that cannot be read. Those
     /// may be running, so nothing is stored for them.
-    async fn positions_of_unstarted_groups(&self, topics: &TopicIds) -> (Positions, Vec<Group>) {
+    async fn positions_of_unstarted_groups(&self, topics: &TopicIds) -> (Positions, BTreeSet<Group>) {
         let mut last = self.stored_positions(topics, |it| match it.owed {
             Some(_) => None,
             // A planned promotion commits positions without storing them as safe.

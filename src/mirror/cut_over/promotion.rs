@@ -120,12 +120,10 @@ impl Mirror {
                 Box::pin(self.check_nothing_left(&promotion.topics, &opened, &judgement)).await?;
             }
             chosen.retain(|name, _| !failures.contains_key(name));
-            let outcome = self.tell_of_outcome(&chosen, &failures).await.and(owed);
+            let outcome = self.tell_of_outcome(&chosen, &failures).await;
             let groups = self.check_no_group_is_ahead(&copied.into_iter().chain(opened).collect());
-            if let (Err(first), Err(second)) = (&outcome, &groups) {
-                refuse!("{first}\n{second}");
-            }
-            outcome.and(groups)
+            // No error may hide another, or a group that is ahead would be started.
+            both(both(outcome, owed), groups)
         })
     }
 
@@ -473,6 +471,13 @@ impl Mirror {
             })?;
         self.check_no_latecomer(|_, _| false, patterns, &copy)
             .or_else(|error| refuse!("{error}\nThe other topics are promoted."))
+    }
+}
+
+fn both(first: MirrorResult, second: MirrorResult) -> MirrorResult {
+    match (first, second) {
+        (Err(first), Err(second)) => refuse!("{first}\n{second}"),
+        (first, second) => first.and(second),
     }
 }
 
