@@ -287,9 +287,10 @@ pub struct PartitionEntry {
     pub epochs: Vec<EpochStart>,
     /// Only compacted topics have these.
     pub source_ends: Vec<SourceEnd>,
-    /// The source's brokers whose compaction has left gaps in the copy.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub gaps_from: BTreeSet<i32>,
+    /// The source's leader epoch when the copying began. It is missing if the source or the copier was too
+    /// old to tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub began_in_epoch: Option<i32>,
     /// The source had deleted the offsets just below this one before they were copied.
     pub skipped_to: i64,
     /// A promotion records this.

@@ -13,6 +13,14 @@ use kavka_cluster_client::mirror_state::{CopyEnd, EpochStart, PartitionEntry, So
 const EPOCHS_MAX: usize = 12;
 const SOURCE_ENDS_MAX: usize = 12;
 
+/// The entry of a partition that is copied from `source` from now on.
+pub(crate) fn first_entry(source: &Place) -> PartitionEntry {
+    PartitionEntry {
+        began_in_epoch: (source.epoch >= 0).then_some(source.epoch),
+        ..PartitionEntry::default()
+    }
+}
+
 /// The source's epoch of the last batch of a copy. An unclean election at the destination can bring back
 /// batches from before the latest entries, which is why their own epoch counts too.
 pub(crate) fn source_epoch(entry: &PartitionEntry, end: CopyEnd) -> Option<i32> {

@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka::protocol::messages::{FetchRequest, MetadataRequest, TransactionalId};
+use kavka::protocol::messages::{FetchRequest, TransactionalId};
 use kavka::record::{BatchBuilder, BatchOptions, Batches};
 
 use crate::copy_append::Copier;
@@ -381,18 +381,11 @@ fn copy_stops_if_an_election_and_a_deletion_hide_the_fate_of_its_open_transactio
 #[test]
 fn promotion_finds_a_record_that_only_the_former_leader_has_compacted_away() {
     static HAS_FORMER_LEADER: AtomicBool = AtomicBool::new(false);
-    // The former leader is broker 7, and lacks the offset 4.
-    let (old, _) = node_behind_proxy(&[], |request, response| {
+    // The former leader lacks the offset 4.
+    let (mut old, _) = node_behind_proxy(&[], |request, response| {
         if !HAS_FORMER_LEADER.load(Ordering::SeqCst) {
             return response;
         }
-        let response = rewrite::<MetadataRequest>(request.clone(), response, |_, metadata| {
-            let broker = metadata.brokers[0].clone().with_node_id(7.into());
-            metadata.brokers.push(broker);
-            for partition in metadata.topics.iter_mut().flat_map(|it| &mut it.partitions) {
-                partition.leader_id = 7.into();
-            }
-        });
         rewrite::<FetchRequest>(request, response, |_, fetched| {
             for partition in fetched.responses.iter_mut().flat_map(|it| &mut it.partitions) {
                 let all = partition.records.take().unwrap_or_default();
@@ -425,12 +418,29 @@ fn promotion_finds_a_record_that_only_the_former_leader_has_compacted_away() {
     wait_for(&new, "get-offsets --topic clean|owners", "clean:0:6\nowners:0:6");
     mirror.kill();
     HAS_FORMER_LEADER.store(false, Ordering::SeqCst);
+    // A restart gives each partition a new leader epoch.
+    old.kill();
+    old.start_again();
+    fill(
+        &old,
+        "steady",
+        &[
+            ("cleanup.policy", "compact"),
+            ("unclean.leader.election.enable", "true"),
+        ],
+    );
+    mirror.start("run");
+    wait_for(&new, "get-offsets --topic steady", "steady:0:4");
     let words = [
         "owners-0: the destination lacks 1 offset from 4 to 4",
         "recopy",
         "Nothing was promoted",
     ];
     let printed = mirror.expect("promote --topics .*", 1, &words);
-    // The replicas of the other topic are trusted to agree, so the downtime does not grow by its size.
-    assert!(!printed.contains("clean-0"), "{printed}");
+    // The downtime does not grow by the size of the other topics.
+    assert_eq!(
+        printed.matches("its records are compared").count(),
+        1,
+        "{printed}"
+    );
 }

@@ -73,7 +73,9 @@ impl<'a> Copier<'a> {
         for (member, offset) in candidates {
             let (route, Log { answer, key }) = (&member.attempt, &member.log);
             let (name, old) = (route.name(), state.partitions.get(key));
-            let mut entry = old.cloned().unwrap_or_default();
+            let mut entry = old
+                .cloned()
+                .unwrap_or_else(|| history::first_entry(&route.source));
             if *offset > answer.log_end.max(entry.skipped_to) {
                 entry.skipped_to = *offset;
                 // What was deleted before the mirror began is no loss.

@@ -13,12 +13,13 @@ use crate::copier::places;
 use crate::error::{At, refuse};
 use crate::matching::{LastCopied, Tail, end_of, match_tails};
 use crate::positions::TopicIds;
-use crate::reading::{Place, about, offsets};
+use crate::reading::{Place, about, offsets, partitions_of};
 use crate::retention::remembered;
 use crate::survey::Survey;
 use crate::{Mirror, MirrorResult, SIDE_BY_SIDE, history};
 use kavka_cluster_client::Metadata;
 use kavka_cluster_client::mirror_state::Phase;
+use kavka_concepts::TopicPartition;
 use kavka_concepts::copy_append::CopyAppend;
 use kavka_protocol::special_timestamps::EARLIEST;
 
@@ -40,13 +41,14 @@ impl Mirror {
         let configs = described.into_iter().flatten().map(|(name, it)| Ok((name, it?)));
         let configs = configs.collect::<MirrorResult<BTreeMap<_, _>>>()?;
         Box::pin(self.match_sealed(&survey, &configs, standstill, logs)).await?;
+        let from_other_replicas = self.read_from_other_replicas(&survey.source, &configs).await?;
         let changes = stream::iter(configs)
             .chunks(TOPICS_AT_ONCE)
             .map(|some| self.apply_configs(some.into_iter().collect(), &Phase::Sealing));
         for refusals in changes.buffered(SIDE_BY_SIDE).collect::<Vec<_>>().await {
             judgement.merge(refusals?);
         }
-        judgement.merge(Box::pin(self.judge_sealed(&survey, topics, logs)).await?);
+        judgement.merge(Box::pin(self.judge_sealed(&survey, topics, &from_other_replicas)).await?);
         // The next step would move the groups past records that are missing.
         self.fail_at_loss(&judgement)?;
         judgement.merge(self.settle_positions(topics, &standstill.positions, logs).await?);
@@ -97,20 +99,28 @@ impl Mirror {
         match_tails(&self.source, &tails).await.into_values().collect()
     }
 
-    /// The topics with gaps from a replica that no longer leads, if their replicas may differ. Say that
-    /// broker 1 removes a value because a newer one follows, and an unclean election then loses the newer
-    /// one. Broker 2 keeps the older value for good, but a copy that was read from broker 1 lacks it.
+    /// The compacted topics that may have been read from a replica which differs from the present leader. Say
+    /// that broker 1 removes a value because a newer one follows, and an unclean election then loses the
+    /// newer one. Broker 2 keeps the older value for good, but a copy that was read from broker 1 lacks it.
     async fn read_from_other_replicas(
         &self,
         source: &Metadata,
-        logs: &Logs,
+        configs: &BTreeMap<String, TopicConfigs>,
     ) -> MirrorResult<BTreeSet<String>> {
-        let mut names = BTreeSet::new();
-        for name in logs.keys() {
-            let (state, leader) = (self.state(), source.partition(name).ok().and_then(|it| it.leader));
-            let mut brokers = state.partition(name).into_iter().flat_map(|it| &it.gaps_from);
-            names.extend(brokers.any(|it| Some(*it) != leader).then_some(&*name.topic));
-        }
+        let has_had_one_leader = |name: &TopicPartition| {
+            let began_in = self.state().partition(name).and_then(|it| it.began_in_epoch);
+            source
+                .partition(name)
+                .is_ok_and(|it| Some(it.leader_epoch) == began_in)
+        };
+        let compacted = configs
+            .iter()
+            .filter(|(_, it)| it.retention.tombstones_ms.is_some());
+        let names = compacted.map(|(name, _)| name.as_str()).filter(|name| {
+            source
+                .topic(name)
+                .is_ok_and(|it| !partitions_of(name, it).iter().all(has_had_one_leader))
+        });
         let mut topics = BTreeSet::new();
         for names in Vec::from_iter(names).chunks(TOPICS_AT_ONCE) {
             for (name, values) in describe(&self.source, names, &[UNCLEAN_ELECTIONS])
@@ -128,15 +138,19 @@ impl Mirror {
     }
 
     /// The ends of a log do not show what compaction has removed, so this reads the topics in doubt.
-    async fn judge_sealed(&self, survey: &Survey, topics: &TopicIds, logs: &Logs) -> MirrorResult<Judgement> {
+    async fn judge_sealed(
+        &self,
+        survey: &Survey,
+        topics: &TopicIds,
+        from_other_replicas: &BTreeSet<String>,
+    ) -> MirrorResult<Judgement> {
         let mut judgement = self.judge_logs(survey, &|name| topics.contains_key(name)).await?;
-        let from_other_replicas = self.read_from_other_replicas(&survey.source, logs).await?;
         let mut in_doubt = self.state().topics.clone();
         in_doubt.retain(|name, _| {
             let why = if topics.contains_key(name) && remembered(&self.state(), name).had_stale_policy {
                 "was compacted here for longer than at the source"
             } else if from_other_replicas.contains(name) {
-                "allows unclean leader elections, and was read from a replica that no longer leads"
+                "allows unclean leader elections, and its leader may have changed while it was copied"
             } else {
                 return false;
             };

@@ -348,7 +348,7 @@ impl Mirror {
                     at_ms,
                     leader: None,
                 }],
-                ..PartitionEntry::default()
+                ..history::first_entry(&Place::of(sides.source, name).at_source()?)
             };
             changes.push(Change::put(
                 &format!("{}/{}", id_of(here).unwrap_or_default(), name.partition),
