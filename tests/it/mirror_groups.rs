@@ -292,6 +292,16 @@ fn forced_way_back_sets_back_a_group_that_the_reversal_could_not_read() {
 }
 
 #[test]
+fn way_back_copies_a_topic_that_has_got_an_empty_partition_since_the_failover() {
+    let (old, new, mut mirror) = with_copied_group();
+    mirror.expect("promote --topics .* --force", 0, &[]);
+    run(&old, "topics --alter --topic orders --partitions 2");
+    produce(&new, "orders", "d").unwrap();
+    mirror.start("reverse");
+    wait_for(&old, "get-offsets --topic orders", "orders:0:4");
+}
+
+#[test]
 fn second_promotion_replaces_an_offset_from_before_the_failover() {
     // The old offset is 2, so only the first of these sets the group back.
     for (offset, code) in [(1, 1), (3, 0)] {

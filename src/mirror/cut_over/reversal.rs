@@ -337,6 +337,8 @@ impl Mirror {
                     is_compacted: retention.tombstones_ms.is_some(),
                 });
             }
+            // An empty partition may be missing at the source.
+            let first = Place::of(sides.source, name).map(|it| history::first_entry(&it));
             let entry = PartitionEntry {
                 epochs: vec![EpochStart {
                     source_epoch: end.epoch,
@@ -348,7 +350,7 @@ impl Mirror {
                     at_ms,
                     leader: None,
                 }],
-                ..history::first_entry(&Place::of(sides.source, name).at_source()?)
+                ..first.unwrap_or_default()
             };
             changes.push(Change::put(
                 &format!("{}/{}", id_of(here).unwrap_or_default(), name.partition),
