@@ -549,11 +549,8 @@ fn expect_leaderless_topic_to_hold_up_no_other(failing: Step, is_second_run: boo
     );
     steps.lock().unwrap().1 = Step::Never;
     assert_eq!(produce(&node, "orders", "c"), Ok(2));
-    // While `other` has no records, the group must not run ahead of them.
-    assert_eq!(
-        position(&node, "shop", "orders"),
-        i64::from(failing != Step::Creating)
-    );
+    // Until `other` is known to have all its records, the group must not run ahead of them.
+    assert_eq!(position(&node, "shop", "orders"), i64::from(is_second_run));
     backup.expect(&node, "restore", 0, &["Restored 2 topics"]);
     assert_eq!(["orders", "other"].map(|it| position(&node, "shop", it)), [1, 1]);
 }
@@ -571,6 +568,38 @@ fn topic_without_a_leader_holds_up_no_other_at_any_step() {
             scope.spawn(move || expect_leaderless_topic_to_hold_up_no_other(failing, is_second_run));
         }
     });
+}
+
+#[test]
+fn restore_keeps_its_checkpoint_while_a_topic_with_groups_to_advance_is_set_aside() {
+    static IS_BROKEN: AtomicBool = AtomicBool::new(false);
+    let (source, backup) = node_with_orders(&[]);
+    create_topics(&source, "output");
+    backup.add(&source, "a b");
+    let before = backup.files();
+    produce(&source, "output", "A B").unwrap();
+    commit(&source, "shop", 2);
+    backup.expect(&source, ONCE, 0, &[]);
+    let mut new = (&backup.files() - &before).into_iter();
+    let object = new.find(|it| it.extension().unwrap() == "records").unwrap();
+    let (node, _) = node_behind_proxy(&[], |request, response| {
+        rewrite::<ListOffsetsRequest>(request, response, |_, response| {
+            for topic in &mut response.topics {
+                if *topic.name.0 == *"orders" && IS_BROKEN.load(Ordering::SeqCst) {
+                    topic.partitions[0].error_code = ErrorCode::UnknownServerError as i16;
+                }
+            }
+        })
+    });
+    fs::rename(&object, object.with_extension("away")).unwrap();
+    backup.expect(&node, "restore", 1, &["not finished: output."]);
+    fs::rename(object.with_extension("away"), &object).unwrap();
+    IS_BROKEN.store(true, Ordering::SeqCst);
+    backup.expect(&node, "restore", 1, &["not finished: orders."]);
+    IS_BROKEN.store(false, Ordering::SeqCst);
+    backup.add(&source, "c");
+    backup.expect(&node, "restore", 0, &[]);
+    assert_eq!(position(&node, "shop", "orders"), 2);
 }
 
 #[test]

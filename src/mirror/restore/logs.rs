@@ -70,14 +70,17 @@ impl Restore<'_> {
                 }
             }
         }
-        self.set_all_aside(failures);
+        self.set_unproven_aside(targets, failures);
         Ok(())
     }
 
-    /// Returns the log starts, and sets aside each topic that still lacks a leader after a fail-over's time.
-    pub(super) async fn await_leaders(&self, names: &[TopicPartition]) -> MirrorResult<ByPartition<i64>> {
+    /// Returns the log starts, and the topics that still lack a leader after the time of a fail-over.
+    pub(super) async fn await_leaders(
+        &self,
+        names: &[TopicPartition],
+    ) -> MirrorResult<(ByPartition<i64>, Failures)> {
         if names.is_empty() {
-            return Ok(ByPartition::new());
+            return Ok(Default::default());
         }
         let read = async || {
             let starts = some_offsets(&self.destination, names, EARLIEST)
@@ -86,9 +89,7 @@ impl Restore<'_> {
             let failures = outages_in(&starts);
             Ok((starts, failures))
         };
-        let (starts, failures) = Box::pin(self.destination.persist_by_topic(read)).await?;
-        self.set_all_aside(failures);
-        Ok(starts)
+        Box::pin(self.destination.persist_by_topic(read)).await
     }
 
     async fn read_logs<'t>(&self, targets: &'t [Target]) -> MirrorResult<(Vec<Logs<'t>>, Failures)> {

@@ -186,12 +186,12 @@ impl Restore<'_> {
         self.drop_unfinished(targets);
         self.compare_logs(targets, Moment::BeforeOpening).await?;
         self.drop_unfinished(targets);
+        Box::pin(self.raise_starts(targets)).await?;
+        self.drop_unfinished(targets);
         Box::pin(self.avoid_shortfalls(checkpoint, targets)).await?;
         if self.settings.on_loss != OnLoss::Accept {
             self.warn_of_groups_not_set_back(checkpoint, targets);
         }
-        Box::pin(self.raise_starts(targets)).await?;
-        self.drop_unfinished(targets);
         Box::pin(self.open(targets)).await?;
         let done = targets.iter().filter(|it| it.entry.phase == RestorePhase::Done);
         let ends = done.flat_map(Target::ends).collect();
@@ -231,6 +231,16 @@ impl Restore<'_> {
     fn leave_out(&self, target: &Target, error: MirrorError) -> MirrorResult {
         self.note_as_empty(target);
         self.set_aside(&target.name, error)
+    }
+
+    /// Like `set_all_aside`. A topic that no run has finished may lack any of its records then.
+    fn set_unproven_aside<'t>(&self, targets: impl IntoIterator<Item = &'t Target>, failures: Failures) {
+        for target in targets {
+            if target.is_copying() && failures.contains_key(&target.name) {
+                self.note_as_empty(target);
+            }
+        }
+        self.set_all_aside(failures);
     }
 
     fn note_as_empty(&self, target: &Target) {

@@ -383,7 +383,8 @@ impl Restore<'_> {
         let losses_before = self.judgement.borrow().losses().len();
         let (mut positions, mut delayed) = self.outstanding_positions(targets).await?;
         let names = BTreeSet::from_iter(positions.values().flat_map(|it| it.keys().cloned()));
-        let starts = self.await_leaders(&Vec::from_iter(names)).await?;
+        let (starts, leaderless) = self.await_leaders(&Vec::from_iter(names)).await?;
+        self.set_all_aside(leaderless);
         positions.retain(|_, positions| {
             positions.retain(|name, _| !self.unfinished.borrow().contains(&*name.topic));
             !positions.is_empty()

@@ -73,11 +73,9 @@ impl Restore<'_> {
             self.destination.settle().await;
             let is_unfinished = |it: &Target| self.unfinished.borrow().contains(&it.name);
             let mut created = Vec::from_iter(targets.iter().map(|it| &**it).filter(|it| !is_unfinished(it)));
-            self.await_leaders(&Vec::from_iter(created.iter().flat_map(|it| it.partitions())))
-                .await?;
-            for target in created.extract_if(.., |it| is_unfinished(it)) {
-                self.note_as_empty(target);
-            }
+            let names = Vec::from_iter(created.iter().flat_map(|it| it.partitions()));
+            self.set_unproven_aside(created.iter().copied(), self.await_leaders(&names).await?.1);
+            created.retain(|it| !is_unfinished(it));
             let confirm =
                 async |some: &[&Target]| self.destination.persist(async || self.confirm(some).await).await;
             for (target, error) in refusals_in(&created, confirm).await? {
@@ -219,6 +217,15 @@ impl Restore<'_> {
             Ok(((), failures))
         };
         self.set_all_aside(Box::pin(self.destination.persist_by_topic(attempt)).await?.1);
+        // A run without --at continues a checkpoint only while some topic of it is not done.
+        let is_set_back = |name: &String| {
+            let state = self.store.state();
+            let entry = state.restores.get(name);
+            entry.is_some_and(|it| it.phase == RestorePhase::Done && !it.setbacks.is_empty())
+        };
+        if self.unfinished.borrow().iter().any(is_set_back) {
+            return Ok(());
+        }
         let needs_no_retry = has_all_groups || self.settings.on_loss == OnLoss::Accept;
         // The group that has failed may be one that was to move forward on a topic of an earlier run.
         let is_first_run = all.len() == targets.len();
@@ -266,14 +273,15 @@ impl Restore<'_> {
             let (here, names) = (self.locate(&targets).await?, Vec::from_iter(all.keys().cloned()));
             let answers = self.destination.append_to_each(&here, &names, &raise).await?;
             for (name, answer) in &answers {
-                // The log may have lost records, for which no group was set back. The next run does that.
+                // Another process may have opened the topic, so this run must commit nothing.
                 if let Some(error) = answer.as_ref().err().filter(|it| !it.code().is_retriable()) {
                     return Err(about(name, error)).at_destination();
                 }
             }
             Ok(((), outages_in(&answers)))
         };
-        self.set_all_aside(self.destination.persist_by_topic(attempt).await?.1);
+        let (_, failures) = self.destination.persist_by_topic(attempt).await?;
+        self.set_unproven_aside(targets, failures);
         Ok(())
     }
 
