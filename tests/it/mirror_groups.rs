@@ -369,8 +369,9 @@ fn group_that_has_started_is_left_alone_while_another_topic_cannot_be_promoted()
     assert_eq!(offsets(&new, "billing"), [3]);
 }
 
-#[test]
-fn group_that_a_later_promotion_cannot_read_is_not_taken_for_one_that_has_not_started() {
+/// `billing` has started on `orders`, and has not committed on `refunds`. If it `was_denied`, the first
+/// promotion could not read it either.
+fn expect_started_group_to_be_left_alone(was_denied: bool) {
     let [old, new] = [(); 2].map(|()| Node::start(&OPEN_UNLESS_DENIED));
     create_topics(&old, "orders refunds views");
     for (topic, values) in [("orders", "a b c"), ("refunds", "a"), ("views", "a")] {
@@ -388,19 +389,33 @@ fn group_that_a_later_promotion_cannot_read_is_not_taken_for_one_that_has_not_st
     wait_until("both offsets are copied", || sorted() == [1, 2].into());
     await_offset(&new, "idle", 2);
     mirror.kill();
-    let promote = "promote --topics orders,refunds --force";
+    let (promote, acl) = ("promote --topics orders,refunds --force", |verb| {
+        change(&new, verb, "group", "admin@billing")
+    });
+    was_denied.then(|| acl("add"));
     mirror.expect(promote, 0, &[]);
+    was_denied.then(|| acl("remove"));
     commit(&new, "billing", 3);
     run(&new, "topics --delete --topic views");
-    change(&new, "add", "group", "admin@billing");
+    acl("add");
     let unchecked = "could not be checked: billing.";
-    mirror.expect(promote, 1, &[unchecked]);
+    mirror.expect(promote, 1, &[unchecked, "the group billing: "]);
     let with_failing_topic = "promote --topics orders,refunds,views --force";
     mirror.expect(with_failing_topic, 1, &["not finished for views", unchecked]);
     assert_eq!(offsets(&new, "idle"), [0]);
-    change(&new, "remove", "group", "admin@billing");
+    acl("remove");
     mirror.expect(promote, 0, &[]);
     assert_eq!(sorted(), [1, 3].into());
+}
+
+#[test]
+fn group_that_a_later_promotion_cannot_read_is_not_taken_for_one_that_has_not_started() {
+    expect_started_group_to_be_left_alone(false);
+}
+
+#[test]
+fn later_promotion_does_not_set_back_a_started_group_that_is_still_owed_its_offsets() {
+    expect_started_group_to_be_left_alone(true);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::check::some_of;
 use crate::completeness::{Judgement, Kind, OnLoss, Part};
 use crate::error::{At, refuse};
 use crate::positions::{
-    self, Group, GroupPositions, GroupsHere, Outcome, Outputs, Positions, Settlement, TopicIds,
+    self, Failures, Group, GroupPositions, GroupsHere, Outcome, Outputs, Positions, Settlement, TopicIds,
     about_own_offset, offset_in, precedes_reversal, stored_at,
 };
 use crate::reading::id_of;
@@ -54,7 +54,7 @@ fn add_failure(judgement: &mut Judgement, error: impl std::fmt::Display) {
     );
 }
 
-fn judge_failures(failures: &positions::Failures, wanted: &Positions) -> Judgement {
+fn judge_failures(failures: &Failures, wanted: &Positions) -> Judgement {
     let mut judgement = Judgement::default();
     for (group, error) in failures {
         let offsets = wanted.get(group).into_iter().flatten();
@@ -97,18 +97,23 @@ impl Mirror {
     /// Sees to the groups of the topics that an earlier promotion has opened.
     pub(super) async fn finish_positions(&self, topics: &TopicIds, promotion: &Promotion) -> MirrorResult {
         let set = async || Box::pin(self.set_owed_positions(topics, promotion.is_forced)).await;
-        let (judgement, unread) = self.destination.persist(set).await?;
+        let (judgement, unchecked) = self.destination.persist(set).await?;
         let on_loss = if promotion.is_forced {
             OnLoss::Accept
         } else {
             self.settings.on_loss
         };
+        for error in unchecked.values() {
+            self.remark(format!(
+                "Problem: Some committed offsets could not be checked. {error}"
+            ));
+        }
         judgement.conclude(on_loss, &self.print_remark)?;
-        if !unread.is_empty() {
+        if !unchecked.is_empty() {
             refuse!(
                 "The offsets of these groups may be ahead of their output, but could not be checked: {}. Remove \
                  the cause or add them to groups.exclude, and run this command again before they start.",
-                some_of(unread.into_iter().map(|it| it.id))
+                some_of(unchecked.into_keys().map(|it| it.id))
             );
         }
         Ok(())
@@ -137,66 +142,89 @@ impl Mirror {
         &self,
         topics: &TopicIds,
         is_forced: bool,
-    ) -> MirrorResult<(Judgement, BTreeSet<Group>)> {
-        let stored = self.stored_positions(topics, |it| it.owed);
-        if topics.is_empty() || (stored.is_empty() && !is_forced) {
+    ) -> MirrorResult<(Judgement, Failures)> {
+        let mut owed = self.stored_positions(topics, |it| it.owed);
+        if topics.is_empty() || (owed.is_empty() && !is_forced) {
             return Ok(Default::default());
         }
         let uncovered = self.uncovered_topics().await?;
         // The operator may have deleted a topic that could not be promoted, and with it a group's output.
-        let (mut owed, mut unread) = match is_forced && !uncovered.is_empty() {
-            true => self.positions_of_unstarted_groups(topics).await,
-            false => Default::default(),
-        };
-        for (group, positions) in stored {
-            owed.entry(group).or_default().extend(positions);
+        if is_forced && !uncovered.is_empty() {
+            // A planned promotion commits positions without storing them as safe.
+            owed = self.stored_positions(topics, |it| {
+                it.owed.or(it.safe).or_else(|| Some((it.offset?, String::new())))
+            });
         }
         if owed.is_empty() {
-            return Ok((Judgement::default(), unread));
+            return Ok(Default::default());
+        }
+        let names = BTreeSet::from_iter(owed.values().flat_map(|it| it.keys().cloned()));
+        let spans = spans(&self.destination, &Vec::from_iter(names))
+            .await
+            .at_destination()?;
+        let (mut judgement, mut unchecked) = (Judgement::default(), Failures::new());
+        if !uncovered.is_empty() {
+            unchecked = self.spare_started_groups(topics, &mut owed, &spans).await;
+        }
+        if owed.is_empty() {
+            return Ok((judgement, unchecked));
         }
         self.remark(format!(
             "This run tries to set the committed offsets that an earlier promotion has not settled, for these \
              groups: {}.",
             some_of(owed.keys().map(|it| it.id.clone()))
         ));
-        let names = Vec::from_iter(BTreeSet::from_iter(
-            owed.values().flat_map(|it| it.keys().cloned()),
-        ));
-        let (spans, mut judgement) = (
-            spans(&self.destination, &names).await.at_destination()?,
-            Judgement::default(),
-        );
-        for error in spans.values().filter_map(|it| it.as_ref().err()) {
-            add_failure(&mut judgement, error);
+        for (group, positions) in &owed {
+            let Some(error) = positions.keys().find_map(|name| spans.get(name)?.as_ref().err()) else {
+                continue;
+            };
+            let error = MirrorError::Destination(group.error(error));
+            match uncovered.is_empty() {
+                true => add_failure(&mut judgement, error),
+                false => drop(unchecked.insert(group.clone(), error)),
+            }
         }
-        if !uncovered.is_empty() {
-            let is_unread = |name| !spans.get(name).is_some_and(Result::is_ok);
-            let passed_over = owed.iter().filter(|(_, it)| it.keys().any(is_unread));
-            unread.extend(passed_over.map(|(group, _)| group.clone()));
-        }
+        let bounds = Bounds::Open(spans);
         judgement.merge(
-            self.set_covered_positions(topics, &owed, &Bounds::Open(spans), uncovered)
+            self.set_covered_positions(topics, &owed, &bounds, uncovered)
                 .await?,
         );
-        Ok((judgement, unread))
+        Ok((judgement, unchecked))
     }
 
-    /// Leaves out the positions that are owed already. It also returns the groups that cannot be read. Those
-    /// may be running, so nothing is stored for them.
-    async fn positions_of_unstarted_groups(&self, topics: &TopicIds) -> (Positions, BTreeSet<Group>) {
-        let mut last = self.stored_positions(topics, |it| match it.owed {
-            Some(_) => None,
-            // A planned promotion commits positions without storing them as safe.
-            None => it.safe.or_else(|| Some((it.offset?, String::new()))),
-        });
-        let groups = Vec::from_iter(last.keys().cloned());
+    /// Takes out of `last` the positions of the groups that have started, except where those would skip
+    /// records. A group that cannot be read may have started too, so it is taken out and returned. But a
+    /// group that an earlier promotion has told the operator not to start is set back in any case.
+    async fn spare_started_groups(
+        &self,
+        topics: &TopicIds,
+        last: &mut Positions,
+        spans: &ByPartition<Range<i64>>,
+    ) -> Failures {
         let all = self.all_topics();
-        let here = self.groups_here(&groups, &all).await;
-        last.retain(|group, _| {
-            here.group(group, &self.state(), &all)
-                .is_some_and(|it| it.is_mirrored())
+        let here = self
+            .groups_here(&Vec::from_iter(last.keys().cloned()), &all)
+            .await;
+        let (state, mut unread) = (self.state(), Failures::new());
+        let start = |name: &TopicPartition| Some(spans.get(name)?.as_ref().ok()?.start);
+        last.retain(|group, positions| {
+            let stored = |name: &TopicPartition| stored_at(&state, topics, group, name);
+            if positions.keys().filter_map(stored).any(|it| it.is_ahead) {
+                return true;
+            }
+            let is_past_start = |name| stored(name).and_then(|it| it.offset.max(it.previous)) > start(name);
+            if let Some(error) = here.read.failed.get(group)
+                && positions.keys().any(is_past_start)
+            {
+                unread.insert(group.clone(), MirrorError::Destination(group.error(error)));
+                return false;
+            }
+            if let Some(started) = here.group(group, &state, &all).filter(|it| !it.is_mirrored()) {
+                positions.retain(|name, _| started.offset(name) < start(name));
+            }
+            !positions.is_empty()
         });
-        (last, here.read.failed.into_keys().collect())
+        unread
     }
 
     /// A group may have shown on any topic of the mirror that it has moved.
