@@ -550,7 +550,10 @@ fn expect_leaderless_topic_to_hold_up_no_other(failing: Step, is_second_run: boo
     steps.lock().unwrap().1 = Step::Never;
     assert_eq!(produce(&node, "orders", "c"), Ok(2));
     // Until `other` is known to have all its records, the group must not run ahead of them.
-    assert_eq!(position(&node, "shop", "orders"), i64::from(is_second_run));
+    assert_eq!(
+        position(&node, "shop", "orders"),
+        i64::from(failing == Step::ReadingGroups)
+    );
     backup.expect(&node, "restore", 0, &["Restored 2 topics"]);
     assert_eq!(["orders", "other"].map(|it| position(&node, "shop", it)), [1, 1]);
 }

@@ -181,6 +181,9 @@ impl Backup {
 impl Restore<'_> {
     async fn bring_back(&self, checkpoint: &Checkpoint, targets: &mut Vec<Target>) -> MirrorResult {
         Box::pin(self.reopen_for_new_groups(targets)).await?;
+        let done = targets.iter().filter(|it| it.entry.phase == RestorePhase::Done);
+        let set_back = done.filter(|it| !it.entry.setbacks.is_empty());
+        let set_back = BTreeSet::from_iter(set_back.map(|it| it.name.clone()));
         Box::pin(self.create(targets)).await?;
         Box::pin(self.copy(checkpoint, targets)).await?;
         self.drop_unfinished(targets);
@@ -192,7 +195,7 @@ impl Restore<'_> {
         if self.settings.on_loss != OnLoss::Accept {
             self.warn_of_groups_not_set_back(checkpoint, targets);
         }
-        Box::pin(self.open(targets)).await?;
+        Box::pin(self.open(targets, &set_back)).await?;
         let done = targets.iter().filter(|it| it.entry.phase == RestorePhase::Done);
         let ends = done.flat_map(Target::ends).collect();
         self.set_all_aside(self.destination.abort_again(&ends, &self.backup.print).await?);
@@ -233,10 +236,10 @@ impl Restore<'_> {
         self.set_aside(&target.name, error)
     }
 
-    /// Like `set_all_aside`. A topic that no run has finished may lack any of its records then.
+    /// Like `set_all_aside`. Any record of such a topic may be lost, so the groups are set back for it.
     fn set_unproven_aside<'t>(&self, targets: impl IntoIterator<Item = &'t Target>, failures: Failures) {
         for target in targets {
-            if target.is_copying() && failures.contains_key(&target.name) {
+            if failures.contains_key(&target.name) {
                 self.note_as_empty(target);
             }
         }

@@ -204,8 +204,9 @@ impl Restore<'_> {
     }
 
     /// No topic becomes writable before all groups were given their positions. If one could not take them,
-    /// the topics stay in the phase `Opening`, so that the next run tries again.
-    pub(super) async fn open(&self, targets: &mut Vec<Target>) -> MirrorResult {
+    /// the topics stay in the phase `Opening`, so that the next run tries again. They also do if this run has
+    /// set aside one of the finished topics whose groups an earlier run has `set_back`.
+    pub(super) async fn open(&self, targets: &mut Vec<Target>, set_back: &BTreeSet<String>) -> MirrorResult {
         let has_all_groups = Box::pin(self.commit_positions(targets)).await?;
         let mut all = Vec::from_iter(targets.iter().filter(|it| it.entry.phase != RestorePhase::Done));
         self.advance(&all, RestorePhase::Opening).await?;
@@ -218,12 +219,7 @@ impl Restore<'_> {
         };
         self.set_all_aside(Box::pin(self.destination.persist_by_topic(attempt)).await?.1);
         // A run without --at continues a checkpoint only while some topic of it is not done.
-        let is_set_back = |name: &String| {
-            let state = self.store.state();
-            let entry = state.restores.get(name);
-            entry.is_some_and(|it| it.phase == RestorePhase::Done && !it.setbacks.is_empty())
-        };
-        if self.unfinished.borrow().iter().any(is_set_back) {
+        if !self.unfinished.borrow().is_disjoint(set_back) {
             return Ok(());
         }
         let needs_no_retry = has_all_groups || self.settings.on_loss == OnLoss::Accept;
