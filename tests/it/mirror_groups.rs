@@ -404,8 +404,14 @@ fn expect_started_group_to_be_left_alone(was_denied: bool) {
     mirror.expect(with_failing_topic, 1, &["not finished for views", unchecked]);
     assert_eq!(offsets(&new, "idle"), [0]);
     acl("remove");
-    mirror.expect(promote, 0, &[]);
+    let printed = mirror.expect(promote, 0, &[]);
     assert_eq!(sorted(), [1, 3].into());
+    // Only a group that no promotion has seen may have got its offset from a trial read.
+    assert_eq!(
+        printed.contains("billing has its own offset 3"),
+        was_denied,
+        "{printed}"
+    );
 }
 
 #[test]

@@ -220,7 +220,12 @@ impl Mirror {
                 return false;
             }
             if let Some(started) = here.group(group, &state, &all).filter(|it| !it.is_mirrored()) {
-                positions.retain(|name, _| started.offset(name) < start(name));
+                positions.retain(|name, _| {
+                    let is_missing = started.offset(name).is_none_or(|it| Some(it) < start(name));
+                    // Such an offset stays too, but no promotion may have named it yet.
+                    let is_own = started.is_foreign(name) && stored(name).is_some_and(|it| it.owed.is_some());
+                    is_missing || is_own
+                });
             }
             !positions.is_empty()
         });
