@@ -548,6 +548,8 @@ fn expect_leaderless_topic_to_hold_up_no_other(failing: Step, is_second_run: boo
         &["not finished: other.", "Restored 1 topic."],
     );
     steps.lock().unwrap().1 = Step::Never;
+    // The next run must keep to the checkpoint that was begun.
+    backup.add(&source, "x");
     assert_eq!(produce(&node, "orders", "c"), Ok(2));
     // Until `other` is known to have all its records, the group must not run ahead of them.
     assert_eq!(
@@ -574,7 +576,7 @@ fn topic_without_a_leader_holds_up_no_other_at_any_step() {
 }
 
 #[test]
-fn restore_keeps_its_checkpoint_while_a_topic_with_groups_to_advance_is_set_aside() {
+fn restore_keeps_its_checkpoint_while_a_finished_topic_is_set_aside() {
     static IS_BROKEN: AtomicBool = AtomicBool::new(false);
     let (source, backup) = node_with_orders(&[]);
     create_topics(&source, "output");
@@ -588,7 +590,7 @@ fn restore_keeps_its_checkpoint_while_a_topic_with_groups_to_advance_is_set_asid
     let (node, _) = node_behind_proxy(&[], |request, response| {
         rewrite::<ListOffsetsRequest>(request, response, |_, response| {
             for topic in &mut response.topics {
-                if *topic.name.0 == *"orders" && IS_BROKEN.load(Ordering::SeqCst) {
+                if ["orders", "out"].contains(&&*topic.name.0) && IS_BROKEN.load(Ordering::SeqCst) {
                     topic.partitions[0].error_code = ErrorCode::UnknownServerError as i16;
                 }
             }
@@ -603,6 +605,17 @@ fn restore_keeps_its_checkpoint_while_a_topic_with_groups_to_advance_is_set_asid
     backup.add(&source, "c");
     backup.expect(&node, "restore", 0, &[]);
     assert_eq!(position(&node, "shop", "orders"), 2);
+
+    // This time the finished topic is the output, for which the group is set back.
+    backup.expect(&node, "restore --topics output --rename output=out", 0, &[]);
+    let both = "restore --rename orders=in --rename output=out";
+    IS_BROKEN.store(true, Ordering::SeqCst);
+    backup.expect(&node, both, 1, &["not finished: out."]);
+    IS_BROKEN.store(false, Ordering::SeqCst);
+    assert_eq!(position(&node, "shop", "in"), 0);
+    backup.add(&source, "d");
+    backup.expect(&node, both, 0, &[]);
+    assert_eq!(position(&node, "shop", "in"), 2);
 }
 
 #[test]

@@ -181,9 +181,6 @@ impl Backup {
 impl Restore<'_> {
     async fn bring_back(&self, checkpoint: &Checkpoint, targets: &mut Vec<Target>) -> MirrorResult {
         Box::pin(self.reopen_for_new_groups(targets)).await?;
-        let done = targets.iter().filter(|it| it.entry.phase == RestorePhase::Done);
-        let set_back = done.filter(|it| !it.entry.setbacks.is_empty());
-        let set_back = BTreeSet::from_iter(set_back.map(|it| it.name.clone()));
         Box::pin(self.create(targets)).await?;
         Box::pin(self.copy(checkpoint, targets)).await?;
         self.drop_unfinished(targets);
@@ -195,7 +192,7 @@ impl Restore<'_> {
         if self.settings.on_loss != OnLoss::Accept {
             self.warn_of_groups_not_set_back(checkpoint, targets);
         }
-        Box::pin(self.open(targets, &set_back)).await?;
+        Box::pin(self.open(checkpoint, targets)).await?;
         let done = targets.iter().filter(|it| it.entry.phase == RestorePhase::Done);
         let ends = done.flat_map(Target::ends).collect();
         self.set_all_aside(self.destination.abort_again(&ends, &self.backup.print).await?);

@@ -8,6 +8,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::logs::outages_in;
 use super::{Restore, Target};
+use crate::backup::format::Checkpoint;
 use crate::completeness::OnLoss;
 use crate::configs::{self, POLICY, TOPICS_AT_ONCE, Values};
 use crate::destination::Failures;
@@ -204,9 +205,8 @@ impl Restore<'_> {
     }
 
     /// No topic becomes writable before all groups were given their positions. If one could not take them,
-    /// the topics stay in the phase `Opening`, so that the next run tries again. They also do if this run has
-    /// set aside one of the finished topics whose groups an earlier run has `set_back`.
-    pub(super) async fn open(&self, targets: &mut Vec<Target>, set_back: &BTreeSet<String>) -> MirrorResult {
+    /// the topics stay in the phase `Opening`, so that the next run tries again.
+    pub(super) async fn open(&self, taken: &Checkpoint, targets: &mut Vec<Target>) -> MirrorResult {
         let has_all_groups = Box::pin(self.commit_positions(targets)).await?;
         let mut all = Vec::from_iter(targets.iter().filter(|it| it.entry.phase != RestorePhase::Done));
         self.advance(&all, RestorePhase::Opening).await?;
@@ -218,8 +218,14 @@ impl Restore<'_> {
             Ok(((), failures))
         };
         self.set_all_aside(Box::pin(self.destination.persist_by_topic(attempt)).await?.1);
-        // A run without --at continues a checkpoint only while some topic of it is not done.
-        if !self.unfinished.borrow().is_disjoint(set_back) {
+        // A run without --at continues a checkpoint only while some topic of it is not done. A topic that
+        // was set aside sees to that itself, unless an earlier run has finished it.
+        let was_done = |name: &String| {
+            self.store.state().restores.get(name).is_some_and(|it| {
+                it.phase == RestorePhase::Done && it.backup == self.backup.url && it.at_ms == taken.at_ms
+            })
+        };
+        if self.unfinished.borrow().iter().any(was_done) {
             return Ok(());
         }
         let needs_no_retry = has_all_groups || self.settings.on_loss == OnLoss::Accept;
