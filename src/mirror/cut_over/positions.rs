@@ -220,12 +220,15 @@ impl Mirror {
                 return false;
             }
             if let Some(started) = here.group(group, &state, &all).filter(|it| !it.is_mirrored()) {
-                positions.retain(|name, _| {
-                    let is_missing = started.offset(name).is_none_or(|it| Some(it) < start(name));
-                    // Such an offset stays too, but no promotion may have named it yet.
-                    let is_own = started.is_foreign(name) && stored(name).is_some_and(|it| it.owed.is_some());
-                    is_missing || is_own
+                // The promotion that owes these positions may have been unable to read the group.
+                let own = positions.keys().find_map(|name| {
+                    let (found, (owed, _)) = (started.offset(name)?, stored(name)?.owed.as_ref()?);
+                    (started.is_foreign(name) && found > *owed)
+                        .then(|| about_own_offset(group, name, found, *owed))
                 });
+                own.into_iter()
+                    .for_each(|text| self.remark(format!("Warning: {text}")));
+                positions.retain(|name, _| started.offset(name).is_none_or(|it| Some(it) < start(name)));
             }
             !positions.is_empty()
         });
