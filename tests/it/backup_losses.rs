@@ -608,6 +608,7 @@ fn restore_keeps_its_checkpoint_while_a_finished_topic_is_set_aside() {
 
     // This time the finished topic is the output, for which the group is set back.
     backup.expect(&node, "restore --topics output --rename output=out", 0, &[]);
+    backup.add(&source, "e");
     let both = "restore --rename orders=in --rename output=out";
     IS_BROKEN.store(true, Ordering::SeqCst);
     backup.expect(&node, both, 1, &["not finished: out."]);

@@ -192,7 +192,7 @@ impl Restore<'_> {
         if self.settings.on_loss != OnLoss::Accept {
             self.warn_of_groups_not_set_back(checkpoint, targets);
         }
-        Box::pin(self.open(checkpoint, targets)).await?;
+        Box::pin(self.open(targets)).await?;
         let done = targets.iter().filter(|it| it.entry.phase == RestorePhase::Done);
         let ends = done.flat_map(Target::ends).collect();
         self.set_all_aside(self.destination.abort_again(&ends, &self.backup.print).await?);

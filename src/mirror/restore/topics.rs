@@ -8,7 +8,6 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::logs::outages_in;
 use super::{Restore, Target};
-use crate::backup::format::Checkpoint;
 use crate::completeness::OnLoss;
 use crate::configs::{self, POLICY, TOPICS_AT_ONCE, Values};
 use crate::destination::Failures;
@@ -206,7 +205,7 @@ impl Restore<'_> {
 
     /// No topic becomes writable before all groups were given their positions. If one could not take them,
     /// the topics stay in the phase `Opening`, so that the next run tries again.
-    pub(super) async fn open(&self, taken: &Checkpoint, targets: &mut Vec<Target>) -> MirrorResult {
+    pub(super) async fn open(&self, targets: &mut Vec<Target>) -> MirrorResult {
         let has_all_groups = Box::pin(self.commit_positions(targets)).await?;
         let mut all = Vec::from_iter(targets.iter().filter(|it| it.entry.phase != RestorePhase::Done));
         self.advance(&all, RestorePhase::Opening).await?;
@@ -220,12 +219,7 @@ impl Restore<'_> {
         self.set_all_aside(Box::pin(self.destination.persist_by_topic(attempt)).await?.1);
         // A run without --at continues a checkpoint only while some topic of it is not done. A topic that
         // was set aside sees to that itself, unless an earlier run has finished it.
-        let was_done = |name: &String| {
-            self.store.state().restores.get(name).is_some_and(|it| {
-                it.phase == RestorePhase::Done && it.backup == self.backup.url && it.at_ms == taken.at_ms
-            })
-        };
-        if self.unfinished.borrow().iter().any(was_done) {
+        if self.has_set_aside_a_finished_topic().await? {
             return Ok(());
         }
         let needs_no_retry = has_all_groups || self.settings.on_loss == OnLoss::Accept;
@@ -236,6 +230,21 @@ impl Restore<'_> {
                 && (needs_no_retry || (is_first_run && it.manifest.groups.is_empty()))
         });
         self.advance(&all, RestorePhase::Done).await
+    }
+
+    async fn has_set_aside_a_finished_topic(&self) -> MirrorResult<bool> {
+        if self.unfinished.borrow().is_empty() {
+            return Ok(false);
+        }
+        let here = self.destination.metadata(None).await.at_destination()?;
+        let (state, unfinished) = (self.store.state(), self.unfinished.borrow());
+        Ok(unfinished.iter().any(|name| {
+            let done = state
+                .restores
+                .get(name)
+                .filter(|it| it.phase == RestorePhase::Done);
+            done.is_some_and(|it| here.topic(name).is_ok_and(|found| may_be(found, &it.id)))
+        }))
     }
 
     async fn unmark(&self, targets: &[&Target], wanted: &BTreeMap<String, Values>) -> MirrorResult<Failures> {
