@@ -10,8 +10,8 @@
 //! | [`protocol`], [`client`] | encode Kafka's messages, and send them to a node |
 //! | [`record`] | reads and writes record batches |
 //!
-//! The other modules are the inside of a node. They are hidden from this documentation, but those that are
-//! public can still be imported by their paths.
+//! The other modules are the inside of a node. They, and all else that is hidden from this documentation,
+//! may change in any release.
 //!
 //! `ARCHITECTURE.md` is the map of all crates.
 

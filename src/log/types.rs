@@ -57,12 +57,6 @@ impl LogOffsetMetadata {
     pub fn on_same_segment(&self, that: &LogOffsetMetadata) -> bool {
         self.segment_base_offset == that.segment_base_offset
     }
-
-    /// Returns `None` unless both positions are known and lie in the same segment.
-    pub fn bytes_until(&self, that: &LogOffsetMetadata) -> Option<i64> {
-        (self.on_same_segment(that) && !self.is_offset_only() && !that.is_offset_only())
-            .then(|| that.relative_position_in_segment - self.relative_position_in_segment)
-    }
 }
 
 /// The result of an append.
