@@ -53,10 +53,6 @@ impl LogOffsetMetadata {
     pub fn on_older_segment(&self, that: &LogOffsetMetadata) -> bool {
         self.segment_base_offset < that.segment_base_offset
     }
-
-    pub fn on_same_segment(&self, that: &LogOffsetMetadata) -> bool {
-        self.segment_base_offset == that.segment_base_offset
-    }
 }
 
 /// The result of an append.
