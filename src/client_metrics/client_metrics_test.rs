@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use kavka_io::clock::MonotonicMs;
 use uuid::Uuid;
 
 use super::instances::INSTANCES_MAX;
@@ -68,7 +69,7 @@ fn histogram(bounds: [f64; 2]) -> Vec<u8> {
 struct Fixture {
     instances: Instances,
     connection: Arc<()>,
-    now_ms: i64,
+    now_ms: MonotonicMs,
 }
 
 impl Fixture {
@@ -429,10 +430,16 @@ fn another_principal_cannot_speak_for_an_instance() {
     other.client.principal = "User:other".to_owned();
     let refused = Some(ErrorCode::ThrottlingQuotaExceeded);
     assert_eq!(
-        fixture.instances.admit(&other, &push, BYTES_MAX, 0).err(),
+        fixture
+            .instances
+            .admit(&other, &push, BYTES_MAX, MonotonicMs::at(0))
+            .err(),
         refused
     );
-    assert_eq!(fixture.instances.subscribe(&other, 0).err(), refused);
+    assert_eq!(
+        fixture.instances.subscribe(&other, MonotonicMs::at(0)).err(),
+        refused
+    );
     assert_eq!(fixture.admit(2, push), Ok(()));
 }
 

@@ -10,6 +10,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use kavka_io::clock::MonotonicMs;
 use uuid::Uuid;
 
 use super::series::{ClientSeries, DropCounts, Points, SERIES_MAX};
@@ -23,7 +24,7 @@ pub(super) const INSTANCES_MAX: usize = 16_384;
 const SILENCE_MIN_MS: i64 = 60_000;
 const SWEEP_INTERVAL_MS: i64 = 1_000;
 /// Longer ago than any interval, and safe to subtract.
-const NEVER_MS: i64 = i64::MIN / 2;
+const NEVER_MS: MonotonicMs = MonotonicMs::at(i64::MIN / 2);
 
 pub struct Caller<'a> {
     pub client: Client<'a>,
@@ -56,9 +57,9 @@ struct Instance {
     connection: Weak<dyn Any + Send + Sync>,
     /// Its key in `Instances::by_last_request`.
     last_request: u64,
-    expires_ms: i64,
-    subscribed_ms: i64,
-    pushed_ms: i64,
+    expires_ms: MonotonicMs,
+    subscribed_ms: MonotonicMs,
+    pushed_ms: MonotonicMs,
     /// The last push said that the client is shutting down.
     is_terminating: bool,
     /// The last push failed with an error that tells the client to subscribe again. That request is then
@@ -85,7 +86,7 @@ impl Instance {
         }
     }
 
-    fn has_ended(&self, now_ms: i64) -> bool {
+    fn has_ended(&self, now_ms: MonotonicMs) -> bool {
         now_ms >= self.expires_ms || self.connection.strong_count() == 0
     }
 
@@ -93,13 +94,13 @@ impl Instance {
         self.series.as_ref().map_or(0, |series| series.count())
     }
 
-    fn has_interval_passed(&self, since_ms: i64, now_ms: i64) -> bool {
+    fn has_interval_passed(&self, since_ms: MonotonicMs, now_ms: MonotonicMs) -> bool {
         now_ms - since_ms >= i64::from(self.terms.interval_ms)
     }
 
     /// Refuses a client that asks again within an interval of its last subscription or push, unless
     /// `must_subscribe` is set. An early request that is accepted for that reason begins no new interval.
-    fn subscribe(&mut self, now_ms: i64) -> Result<Arc<Terms>, ErrorCode> {
+    fn subscribe(&mut self, now_ms: MonotonicMs) -> Result<Arc<Terms>, ErrorCode> {
         let last_accepted_ms = self.subscribed_ms.max(self.pushed_ms);
         if self.has_interval_passed(last_accepted_ms, now_ms) {
             self.subscribed_ms = now_ms;
@@ -111,7 +112,12 @@ impl Instance {
     }
 
     /// The order of the checks is Kafka's, so a push that a later check refuses has used up its interval.
-    fn admit(&mut self, push: &Push<'_>, bytes_max: usize, now_ms: i64) -> Result<Compression, ErrorCode> {
+    fn admit(
+        &mut self,
+        push: &Push<'_>,
+        bytes_max: usize,
+        now_ms: MonotonicMs,
+    ) -> Result<Compression, ErrorCode> {
         let follows_terminating_push = self.is_terminating;
         self.is_terminating = push.is_terminating;
         if follows_terminating_push {
@@ -145,7 +151,7 @@ pub(super) struct Instances {
     requests: u64,
     /// The sum over all instances. It never exceeds `SERIES_MAX`.
     series_count: usize,
-    next_sweep_ms: i64,
+    next_sweep_ms: MonotonicMs,
     pub counts: Counts,
 }
 
@@ -155,7 +161,11 @@ impl Instances {
         self.subscriptions.follow(stored);
     }
 
-    pub(super) fn subscribe(&mut self, caller: &Caller<'_>, now_ms: i64) -> Result<Arc<Terms>, ErrorCode> {
+    pub(super) fn subscribe(
+        &mut self,
+        caller: &Caller<'_>,
+        now_ms: MonotonicMs,
+    ) -> Result<Arc<Terms>, ErrorCode> {
         self.check_owner(&caller.client, now_ms)?;
         let terms = self.instance_of(caller, now_ms).subscribe(now_ms);
         if terms.is_err() {
@@ -171,7 +181,7 @@ impl Instances {
         caller: &Caller<'_>,
         push: &Push<'_>,
         bytes_max: usize,
-        now_ms: i64,
+        now_ms: MonotonicMs,
     ) -> Result<(Arc<Terms>, Compression), ErrorCode> {
         // Kafka reserves the ids 0 and 1.
         if caller.client.instance_id.as_u128() <= 1 {
@@ -224,7 +234,7 @@ impl Instances {
             .collect()
     }
 
-    pub(super) fn remove_ended(&mut self, now_ms: i64) {
+    pub(super) fn remove_ended(&mut self, now_ms: MonotonicMs) {
         self.next_sweep_ms = now_ms + SWEEP_INTERVAL_MS;
         let ended = self
             .by_id
@@ -238,7 +248,7 @@ impl Instances {
 
     /// Refuses a client that uses the instance id of another principal. The ids stand on the metrics page, so
     /// knowing one must not be enough to speak for its client.
-    fn check_owner(&self, client: &Client<'_>, now_ms: i64) -> Result<(), ErrorCode> {
+    fn check_owner(&self, client: &Client<'_>, now_ms: MonotonicMs) -> Result<(), ErrorCode> {
         match self.by_id.get(&client.instance_id) {
             Some(known) if !known.has_ended(now_ms) && known.principal != client.principal => {
                 // The refused client may be the true owner, whose id was taken first. It retries after this
@@ -258,7 +268,7 @@ impl Instances {
 
     /// Takes the caller's instance out of the maps, or makes a new one. As in Kafka, an instance starts
     /// afresh when any subscription has changed.
-    fn take_or_create(&mut self, caller: &Caller<'_>, now_ms: i64) -> Instance {
+    fn take_or_create(&mut self, caller: &Caller<'_>, now_ms: MonotonicMs) -> Instance {
         let known = self.remove(caller.client.instance_id);
         let Some(known) = known.filter(|known| !known.has_ended(now_ms)) else {
             return Instance::new(caller, &self.subscriptions);
@@ -286,7 +296,7 @@ impl Instances {
 
     /// Finds or makes the caller's instance, and stores it as the one that was heard from last. To make room,
     /// it first removes the ended instances if a sweep is due, and evicts one if the maps are still full.
-    fn instance_of(&mut self, caller: &Caller<'_>, now_ms: i64) -> &mut Instance {
+    fn instance_of(&mut self, caller: &Caller<'_>, now_ms: MonotonicMs) -> &mut Instance {
         if now_ms >= self.next_sweep_ms {
             self.remove_ended(now_ms);
         }

@@ -1,5 +1,7 @@
 //! Remembers why an internal topic could not be created, and says for how long that still holds. Pure.
 
+use kavka_io::clock::MonotonicMs;
+
 use super::node_report::TroubleKind;
 use super::trouble_list::TroubleList;
 
@@ -10,8 +12,8 @@ const MEMORY_MS: i64 = 300_000;
 /// All times are from the monotonic clock.
 #[derive(Debug)]
 pub struct FailedCreation {
-    since_ms: i64,
-    last_ms: i64,
+    since_ms: MonotonicMs,
+    last_ms: MonotonicMs,
     /// The config key and the value of the replication factor, such as `offsets.topic.replication.factor` and
     /// 3, and then those of any minimum of in-sync replicas. This is empty unless there were too few brokers
     /// for that factor.
@@ -21,7 +23,7 @@ pub struct FailedCreation {
 
 impl FailedCreation {
     /// `settings` begins with the replication factor, and `brokers` is the number of registered brokers.
-    pub fn new(mut settings: Vec<(String, i32)>, brokers: usize, cause: &str, now_ms: i64) -> Self {
+    pub fn new(mut settings: Vec<(String, i32)>, brokers: usize, cause: &str, now_ms: MonotonicMs) -> Self {
         let lacks_brokers = settings
             .first()
             .is_some_and(|(_, factor)| exceeds(*factor, brokers));

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
+use kavka_io::clock::MonotonicMs;
 use serde::{Deserialize, Serialize};
 
 /// Counts cover the present period and the one before.
@@ -74,15 +75,15 @@ pub fn bounded(text: &str) -> String {
 /// The failures that have come without a pause longer than `RETURN_PAUSES_MS`.
 #[derive(Debug, Default)]
 struct Recurrence {
-    first_ms: i64,
-    last_ms: i64,
+    first_ms: MonotonicMs,
+    last_ms: MonotonicMs,
     times: u32,
     /// The pauses before the last three returns, the latest first. One that has not been yet is 0.
     pauses_ms: [i64; 3],
 }
 
 impl Recurrence {
-    fn add(&mut self, now_ms: i64) {
+    fn add(&mut self, now_ms: MonotonicMs) {
         let pause_ms = now_ms - self.last_ms;
         if !self.may_return(now_ms) {
             *self = Self {
@@ -95,13 +96,13 @@ impl Recurrence {
         (self.times, self.last_ms) = (self.times.saturating_add(1), now_ms);
     }
 
-    fn may_return(&self, now_ms: i64) -> bool {
+    fn may_return(&self, now_ms: MonotonicMs) -> bool {
         self.times > 0 && now_ms - self.last_ms <= *RETURN_PAUSES_MS.end()
     }
 
     /// Unlike a person, a job makes similar pauses, or two that alternate if it tries once more in each run.
     /// It is shown between its times too, until it has clearly missed one.
-    fn is_shown(&self, now_ms: i64) -> bool {
+    fn is_shown(&self, now_ms: MonotonicMs) -> bool {
         let [latest, previous, oldest] = self.pauses_ms;
         let is_similar = |other: i64| other > 0 && latest.max(other) <= latest.min(other) * 2;
         (is_similar(previous) || is_similar(oldest)) && now_ms - self.last_ms < latest.max(previous) * 3 / 2
@@ -110,12 +111,12 @@ impl Recurrence {
 
 #[derive(Debug, Default)]
 struct Count {
-    first_ms: i64,
-    last_ms: i64,
+    first_ms: MonotonicMs,
+    last_ms: MonotonicMs,
     /// Both have the period of `last_ms` first, and then the one before.
     times: [u32; 2],
     weights: [u32; 2],
-    shown_until_ms: i64,
+    shown_until_ms: MonotonicMs,
     recurrence: Recurrence,
     latest: Example,
 }
@@ -124,8 +125,9 @@ impl Count {
     /// An error or a failed connection is shown from its third time on, and for two minutes. For the count of
     /// any subject, those of one second are one time, because one request may name many. A transient error
     /// must come in ten seconds without a long pause, and throttles must add up to three seconds.
-    fn add(&mut self, kind: &RefusalKind, is_of_any: bool, throttle_ms: u32, now_ms: i64) {
-        let is_new_second = self.times == [0, 0] || now_ms / 1000 != self.last_ms / 1000;
+    fn add(&mut self, kind: &RefusalKind, is_of_any: bool, throttle_ms: u32, now_ms: MonotonicMs) {
+        let is_new_second =
+            self.times == [0, 0] || now_ms.since_start() / 1000 != self.last_ms.since_start() / 1000;
         if kind.is_transient() && now_ms - self.last_ms > TRANSIENT_PAUSE_MAX_MS {
             (self.times, self.weights) = Default::default();
         }
@@ -134,7 +136,7 @@ impl Count {
             _ if kind.is_transient() => (is_new_second.into(), 10, 20_000),
             _ => ((is_new_second || !is_of_any).into(), 3, 120_000),
         };
-        let periods = now_ms / PERIOD_MS - self.last_ms / PERIOD_MS;
+        let periods = now_ms.since_start() / PERIOD_MS - self.last_ms.since_start() / PERIOD_MS;
         for counts in [&mut self.times, &mut self.weights] {
             if periods > 0 {
                 *counts = [0, if periods == 1 { counts[0] } else { 0 }];
@@ -156,12 +158,12 @@ impl Count {
         }
     }
 
-    fn is_shown(&self, now_ms: i64) -> bool {
+    fn is_shown(&self, now_ms: MonotonicMs) -> bool {
         now_ms < self.shown_until_ms || self.recurrence.is_shown(now_ms)
     }
 
     /// Since when it has come, and how often.
-    fn extent(&self) -> (i64, u32) {
+    fn extent(&self) -> (MonotonicMs, u32) {
         match self.recurrence.pauses_ms[0] {
             0 => (self.first_ms, self.times[0].saturating_add(self.times[1])),
             _ => (self.recurrence.first_ms, self.recurrence.times),
@@ -169,7 +171,7 @@ impl Count {
     }
 
     /// A full table keeps the counts of which this is highest.
-    fn worth(&self, refusal: &Refusal, now_ms: i64) -> (bool, bool, u32) {
+    fn worth(&self, refusal: &Refusal, now_ms: MonotonicMs) -> (bool, bool, u32) {
         let is_recent = self.is_shown(now_ms)
             || now_ms - self.last_ms < 2 * PERIOD_MS
             || self.recurrence.may_return(now_ms);
@@ -183,7 +185,7 @@ pub struct RefusalCounts(BTreeMap<Refusal, Count>);
 
 impl RefusalCounts {
     /// `throttle_ms` is 0 unless the refusal is a throttle.
-    pub fn add(&mut self, refusal: Refusal, example: Example, throttle_ms: u32, now_ms: i64) {
+    pub fn add(&mut self, refusal: Refusal, example: Example, throttle_ms: u32, now_ms: MonotonicMs) {
         if self.0.len() + 2 > COUNTS_MAX {
             self.halve(now_ms);
         }
@@ -202,7 +204,7 @@ impl RefusalCounts {
         }
     }
 
-    fn halve(&mut self, now_ms: i64) {
+    fn halve(&mut self, now_ms: MonotonicMs) {
         let mut all = Vec::from_iter(std::mem::take(&mut self.0));
         let dropped = all.len() / 2;
         all.select_nth_unstable_by_key(dropped, |(refusal, count)| count.worth(refusal, now_ms));
@@ -211,7 +213,10 @@ impl RefusalCounts {
 
     /// Each refusal that comes again and again, with the time since when, how often it came in the last
     /// minutes, and its latest case. One of any subject is left out if a subject of its kind is shown.
-    pub fn repeated(&self, now_ms: i64) -> impl Iterator<Item = (&Refusal, i64, u32, &Example)> {
+    pub fn repeated(
+        &self,
+        now_ms: MonotonicMs,
+    ) -> impl Iterator<Item = (&Refusal, MonotonicMs, u32, &Example)> {
         let shown = self.0.iter().filter(move |(_, count)| count.is_shown(now_ms));
         let mut with_subject = BTreeSet::new();
         for (refusal, _) in shown.clone().filter(|(refusal, _)| refusal.subject.is_some()) {

@@ -14,13 +14,13 @@ fn add(counts: &mut RefusalCounts, kind: &RefusalKind, topic: &str, throttle_ms:
         user: None,
         subject: Some(Subject::Topic(topic.to_owned())),
     };
-    counts.add(refusal, Example::default(), throttle_ms, now_ms);
+    counts.add(refusal, Example::default(), throttle_ms, MonotonicMs::at(now_ms));
 }
 
 /// The topics that are shown. A refusal of any subject is "*".
 fn shown(counts: &RefusalCounts, now_ms: i64) -> Vec<&str> {
     let topics = counts
-        .repeated(now_ms)
+        .repeated(MonotonicMs::at(now_ms))
         .map(|(refusal, ..)| match &refusal.subject {
             Some(Subject::Topic(topic)) => topic,
             _ => "*",

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::node_report::{NodeReport, NodeTrouble, TROUBLES_OF_A_KIND_MAX, TroubleKind};
 use super::refusals::RefusalKind;
 use kavka_collections::stable_sort::StableSort;
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_telemetry::complaints;
 
 /// The names that the metrics always show. The partitions that wait for replicas have a metric of their own.
@@ -91,7 +91,7 @@ pub struct TroubleList {
     /// The wall clock when the gathering began.
     pub now_ms: i64,
     /// The monotonic clock at the same moment.
-    pub monotonic_ms: i64,
+    pub monotonic_ms: MonotonicMs,
     found: Vec<NodeTrouble>,
 }
 
@@ -105,7 +105,7 @@ impl TroubleList {
     }
 
     /// `since_ms` is a time of the monotonic clock.
-    pub fn add(&mut self, since_ms: Option<i64>, kind: TroubleKind) {
+    pub fn add(&mut self, since_ms: Option<MonotonicMs>, kind: TroubleKind) {
         let since_ms = since_ms.map(|since_ms| self.now_ms - (self.monotonic_ms - since_ms).max(0));
         self.add_by_wall_clock(since_ms, kind);
     }
@@ -153,14 +153,20 @@ mod trouble_list_test {
     fn report_keeps_the_oldest_of_each_kind_and_the_metrics_count_all() {
         let mut list = TroubleList {
             now_ms: 9_000_000,
-            monotonic_ms: 5000,
+            monotonic_ms: MonotonicMs::at(5000),
             found: Vec::new(),
         };
         for since_ms in (0..1500).rev() {
             let (path, shortage) = ("/a".into(), Default::default());
-            list.add(Some(since_ms), TroubleKind::DiskFull { path, shortage });
+            list.add(
+                Some(MonotonicMs::at(since_ms)),
+                TroubleKind::DiskFull { path, shortage },
+            );
         }
-        list.add(Some(4000), TroubleKind::DiskStalled { path: "/b".into() });
+        list.add(
+            Some(MonotonicMs::at(4000)),
+            TroubleKind::DiskStalled { path: "/b".into() },
+        );
         assert!(list.measures().contains(&("disk_full", [1500.0, 5.0])));
         assert!(list.measures().contains(&("move", [0.0, 0.0])));
         let troubles = list.into_report(1).troubles;

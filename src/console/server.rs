@@ -26,7 +26,7 @@ use super::view::layout;
 use super::{pages, responses};
 use kavka_cluster_client::ClientSettings;
 use kavka_concepts::node_view::NodeView;
-use kavka_io::clock::{Clock, SystemClock};
+use kavka_io::clock::{Clock, MonotonicMs, SystemClock};
 use kavka_io::http::{ConnectionEnds, HttpServer, TlsSource};
 use kavka_registry::OwnRegistry;
 use kavka_registry::client::RegistryClient;
@@ -222,7 +222,7 @@ impl Console {
         client.on_slow_contact = None;
         client.delay_reporter = None;
         let shared_session = if matches!(backend.entrance, Entrance::Open) {
-            let (user, browser, began_ms) = (None, None, 0);
+            let (user, browser, began_ms) = (None, None, MonotonicMs::START);
             Some(Session::new(user, browser, client.clone(), began_ms)?)
         } else {
             None
@@ -246,7 +246,7 @@ impl Console {
         })
     }
 
-    pub(super) fn monotonic_ms(&self) -> i64 {
+    pub(super) fn monotonic_ms(&self) -> MonotonicMs {
         self.clock.monotonic_ms()
     }
 

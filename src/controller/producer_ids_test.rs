@@ -1,4 +1,5 @@
 use crate::test_support::*;
+use kavka_io::clock::MonotonicMs;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::{AllocateProducerIdsRequest, BrokerId};
 use kavka_protocol::records::metadata::MetadataRecord;
@@ -48,7 +49,7 @@ fn block_that_was_never_committed_is_handed_out_again() {
         .unwrap();
     assert_eq!(fixture.state.image().producer_ids.next_producer_id, 1000);
     fixture.state.deactivate();
-    fixture.state.activate(0);
+    fixture.state.activate(MonotonicMs::at(0));
     let again = fixture.state.allocate_producer_ids(&request).unwrap();
     assert_eq!(again.response.producer_id_start.0, 0);
 }

@@ -13,6 +13,7 @@ use super::partitions::log_reports::LogReports;
 use super::topic_admin::colliding_names::CollidingNames;
 use super::topic_admin::placement::ControllerRandom;
 use kavka_config::{KafkaConfig, dynamic_config};
+use kavka_io::clock::MonotonicMs;
 use kavka_metadata::{
     BrokerRegistration, ConfigResource, ConfigResourceType, MetadataDelta, MetadataImage, MetadataProvenance,
     MetadataVersion, ReplayError,
@@ -37,7 +38,7 @@ pub struct ControllerStateConfig {
 /// The inputs of a decision besides the state and the request.
 pub struct Inputs<'a> {
     /// The time on the monotonic clock.
-    pub now_ms: i64,
+    pub now_ms: MonotonicMs,
     /// The offset that the first record of this decision will have.
     pub next_write_offset: i64,
     pub kraft_version: i16,
@@ -255,7 +256,7 @@ impl ControllerState {
     }
 
     /// Makes this controller active. Every unfenced broker gets a full session timeout to report.
-    pub fn activate(&mut self, now_ms: i64) {
+    pub fn activate(&mut self, now_ms: MonotonicMs) {
         let session_timeout_ms = i64::from(self.config.config.broker_session_timeout_ms);
         let mut heartbeats = Heartbeats::new(session_timeout_ms);
         for broker in self.latest.image.cluster.brokers.values() {

@@ -2,12 +2,13 @@ use super::{ControllerState, Inputs};
 use crate::ControllerContext;
 use crate::test_support::*;
 use crate::topic_admin::colliding_names::CollidingNames;
+use kavka_io::clock::MonotonicMs;
 use kavka_metadata::{MetadataImage, MetadataProvenance};
 
 fn write_uncommitted(fixture: &mut Fixture, name: &str) {
     let mut inputs = Inputs {
         upgrade_kraft_version: &|_, _| Ok(()),
-        now_ms: 0,
+        now_ms: MonotonicMs::at(0),
         next_write_offset: fixture.next_offset(),
         kraft_version: 1,
         random: &mut fixture.random,

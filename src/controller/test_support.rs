@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use kavka_io::clock::MonotonicMs;
 use uuid::Uuid;
 
 use super::runtime::context::ControllerContext;
@@ -36,7 +37,7 @@ const NEWEST_METADATA_VERSION: i16 = 33;
 
 pub struct Fixture {
     pub state: ControllerState,
-    pub now_ms: i64,
+    pub now_ms: MonotonicMs,
     pub random: fastrand::Rng,
     pub kraft_version: i16,
     pub context: ControllerContext,
@@ -119,13 +120,13 @@ impl Fixture {
         });
         let mut fixture = Self {
             state,
-            now_ms: 0,
+            now_ms: MonotonicMs::START,
             random: fastrand::Rng::with_seed(42),
             kraft_version: 1,
             context: ControllerContext::internal(),
         };
         fixture.write(&features);
-        fixture.state.activate(0);
+        fixture.state.activate(MonotonicMs::START);
         fixture
     }
 

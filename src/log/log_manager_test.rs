@@ -11,7 +11,7 @@ use super::checkpoint::{
     CLEAN_SHUTDOWN, HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
 };
 use super::*;
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::disk::{Disk, SystemDisk};
 use kavka_io::sim_disk::{SimDisk, SimOperation};
 use kavka_io::stalling_disk::{StallingCall, StallingDisk};
@@ -36,8 +36,8 @@ impl Clock for TestClock {
         self.0.load(Ordering::SeqCst)
     }
 
-    fn monotonic_ms(&self) -> i64 {
-        self.now_ms()
+    fn monotonic_ms(&self) -> MonotonicMs {
+        MonotonicMs::at(self.now_ms())
     }
 }
 

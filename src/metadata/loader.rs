@@ -19,7 +19,7 @@ use super::image::{MetadataImage, MetadataProvenance};
 use super::image_records::image_to_records;
 use super::partition::NO_LEADER;
 use super::publisher::MetadataPublisher;
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::threads::{self, Thread, Worker};
 use kavka_raft::{
     CommittedBatch, LeaderAndEpoch, OffsetAndEpoch, RaftClient, RaftError, RaftListener, SnapshotContents,
@@ -276,7 +276,7 @@ pub struct LoaderWorker {
     waiting: Vec<Arc<dyn MetadataPublisher>>,
     publishers: Vec<Arc<dyn MetadataPublisher>>,
     bytes_since_snapshot: usize,
-    last_snapshot_ms: i64,
+    last_snapshot_ms: MonotonicMs,
     snapshots_off: bool,
     has_failed: bool,
 }
@@ -312,7 +312,7 @@ impl LoaderWorker {
 
     /// Handles one event and returns the monotonic time at which a [`LoaderEvent::Tick`] is due.
     /// Returns `None` if no tick is needed.
-    pub fn turn(&mut self, event: LoaderEvent) -> Option<i64> {
+    pub fn turn(&mut self, event: LoaderEvent) -> Option<MonotonicMs> {
         match event {
             LoaderEvent::Commit(batches) => self.load_commit(&batches),
             LoaderEvent::Snapshot(snapshot) => self.load_snapshot(snapshot),
@@ -494,7 +494,7 @@ impl LoaderWorker {
     }
 
     /// A snapshot is due after enough bytes, or after the interval if there was any record at all.
-    fn is_snapshot_due(&self, now_ms: i64) -> bool {
+    fn is_snapshot_due(&self, now_ms: MonotonicMs) -> bool {
         let interval_ms = self.config.max_snapshot_interval_ms;
         let is_interval_over = interval_ms > 0 && now_ms - self.last_snapshot_ms >= interval_ms;
         let has_enough_bytes = self.bytes_since_snapshot >= self.config.max_bytes_between_snapshots;

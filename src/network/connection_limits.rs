@@ -10,6 +10,7 @@ use super::accept_limits::AcceptLimits;
 use super::connection_quota::ConnectionQuota;
 use super::host_overrides::ask_system;
 use kavka_config::KafkaConfig;
+use kavka_io::clock::MonotonicMs;
 use kavka_metrics::Page;
 
 const LOOK_UP_PAUSE: Duration = Duration::from_secs(5);
@@ -58,7 +59,7 @@ impl ConnectionLimits {
     }
 
     /// The rates that both roles of a node have are added up.
-    pub fn collect_metrics(&self, page: &mut Page, now_ms: i64) {
+    pub fn collect_metrics(&self, page: &mut Page, now_ms: MonotonicMs) {
         // A metric has one sample for each label, such as `("listener", "PLAINTEXT")`, or one without.
         let mut by_name: BTreeMap<&str, BTreeMap<_, f64>> = BTreeMap::new();
         for role in &self.roles {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::rate::{QuotaWindow, SampledRate, TokenBucket};
 use super::rules::{QuotaClient, QuotaRules};
 use super::sensors::{Prehashed, Sensors};
+use kavka_io::clock::MonotonicMs;
 use kavka_metadata::client_quotas as keys;
 
 /// A client with longer names is limited like any other, but it has no metrics.
@@ -83,7 +84,7 @@ impl ClientQuota {
     }
 
     /// Finds or creates the client's sensor, and gives it the current limit. Without a limit there is none.
-    fn sensor(&mut self, now_ms: i64, client: QuotaClient<'_>) -> Option<&mut ClientSensor> {
+    fn sensor(&mut self, now_ms: MonotonicMs, client: QuotaClient<'_>) -> Option<&mut ClientSensor> {
         let (limit, sharers) = self.rules.find(client)?;
         let QuotaClient { user, client_id } = sharers;
         let create = || ClientSensor {
@@ -99,7 +100,7 @@ impl ClientQuota {
     }
 
     /// Returns the throttle time.
-    pub(super) fn record(&mut self, now_ms: i64, client: QuotaClient<'_>, value: f64) -> i32 {
+    pub(super) fn record(&mut self, now_ms: MonotonicMs, client: QuotaClient<'_>, value: f64) -> i32 {
         let window = self.window;
         let Some(sensor) = self.sensor(now_ms, client) else {
             return 0;
@@ -115,7 +116,7 @@ impl ClientQuota {
     /// else are not throttled. Older versions are never refused, only throttled.
     pub(super) fn record_mutation(
         &mut self,
-        now_ms: i64,
+        now_ms: MonotonicMs,
         client: QuotaClient<'_>,
         partitions: f64,
         is_strict: bool,
@@ -138,7 +139,12 @@ impl ClientQuota {
         })
     }
 
-    pub(super) fn record_throttle_time(&mut self, now_ms: i64, client: QuotaClient<'_>, time_ms: i32) {
+    pub(super) fn record_throttle_time(
+        &mut self,
+        now_ms: MonotonicMs,
+        client: QuotaClient<'_>,
+        time_ms: i32,
+    ) {
         if let Some(sensor) = self.sensor(now_ms, client) {
             sensor
                 .throttle_times
@@ -146,7 +152,7 @@ impl ClientQuota {
         }
     }
 
-    pub(super) fn readings(&mut self, now_ms: i64) -> Vec<ClientReading> {
+    pub(super) fn readings(&mut self, now_ms: MonotonicMs) -> Vec<ClientReading> {
         let read = |(_, sensor): (&u64, &ClientSensor)| {
             Some(ClientReading {
                 names: sensor.names.clone()?,

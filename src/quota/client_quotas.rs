@@ -12,7 +12,7 @@ use super::client_quota::{ClientQuota, ClientReading, QuotaType};
 use super::rate::{QuotaWindow, SampledRate};
 use super::rules::QuotaClient;
 use kavka_config::KafkaConfig;
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_metadata::client_quotas::{ClientQuotasImage, limit_in};
 use kavka_metrics::Page;
 
@@ -123,7 +123,11 @@ impl ClientQuotas {
 
     /// Calls `act` with the locked quota and the time, or returns `None` if no client has such a quota. The
     /// time is read under the lock, so that a quota never sees it go back.
-    pub(super) fn with<T>(&self, kind: QuotaType, act: impl FnOnce(&mut ClientQuota, i64) -> T) -> Option<T> {
+    pub(super) fn with<T>(
+        &self,
+        kind: QuotaType,
+        act: impl FnOnce(&mut ClientQuota, MonotonicMs) -> T,
+    ) -> Option<T> {
         if !self.has(kind) {
             return None;
         }

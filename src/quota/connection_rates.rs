@@ -4,6 +4,7 @@
 //! Connections of the protected listener, the one between brokers, count for that listener alone.
 
 use core::net::IpAddr;
+use kavka_io::clock::MonotonicMs;
 use std::collections::HashMap;
 
 use super::rate::{QuotaWindow, SampledRate};
@@ -33,7 +34,7 @@ pub struct ConnectionRates {
 
 impl ConnectionRates {
     /// Counts a new connection, and returns how long its listener must wait before it serves it.
-    pub fn record(&mut self, now_ms: i64, listener: &str, is_protected: bool) -> i32 {
+    pub fn record(&mut self, now_ms: MonotonicMs, listener: &str, is_protected: bool) -> i32 {
         let sensor = self.listeners.entry(listener.to_owned()).or_default();
         let limit = self.listener_limits.get(listener).copied();
         let mut time_ms = count(&mut sensor.rate, self.window, now_ms, limit);
@@ -54,7 +55,7 @@ impl ConnectionRates {
     /// from all rates again, so that one address cannot use up the rates of the others.
     pub fn admit(
         &mut self,
-        now_ms: i64,
+        now_ms: MonotonicMs,
         listener: &str,
         is_protected: bool,
         address: IpAddr,
@@ -83,7 +84,7 @@ impl ConnectionRates {
         Err(time_ms)
     }
 
-    pub fn readings(&mut self, now_ms: i64) -> Vec<Reading> {
+    pub fn readings(&mut self, now_ms: MonotonicMs) -> Vec<Reading> {
         let per_second = |rate: &SampledRate| rate.per_second(self.window, now_ms);
         let average = |times: &SampledRate| times.average(QuotaWindow::METRICS, now_ms);
         let mut readings = vec![("broker-connection-accept-rate", None, per_second(&self.total))];
@@ -110,7 +111,7 @@ impl ConnectionRates {
 }
 
 /// Counts one connection. Returns the throttle time, which is at most the length of one sample.
-fn count(rate: &mut SampledRate, window: QuotaWindow, now_ms: i64, limit: Option<f64>) -> i32 {
+fn count(rate: &mut SampledRate, window: QuotaWindow, now_ms: MonotonicMs, limit: Option<f64>) -> i32 {
     rate.record(window, now_ms, 1.0);
     let time_ms = limit.map_or(0, |limit| rate.throttle_time_ms(window, now_ms, limit));
     time_ms.min(window.sample_ms())

@@ -2,9 +2,10 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering;
 
 use super::{ClientQuotas, QuotaClient, QuotaType};
+use kavka_io::clock::{AtomicMonotonicMs, MonotonicMs};
 use kavka_protocol::{ApiError, ErrorCode};
 
 pub struct MutationQuota {
@@ -13,7 +14,7 @@ pub struct MutationQuota {
     client_id: String,
     /// Old clients do not know THROTTLING_QUOTA_EXCEEDED. They are never refused, but only throttled.
     is_strict: bool,
-    throttled_until_ms: AtomicI64,
+    throttled_until_ms: AtomicMonotonicMs,
 }
 
 impl MutationQuota {
@@ -23,7 +24,7 @@ impl MutationQuota {
             user: client.user.to_owned(),
             client_id: client.client_id.to_owned(),
             is_strict,
-            throttled_until_ms: AtomicI64::new(0),
+            throttled_until_ms: AtomicMonotonicMs::new(MonotonicMs::START),
         }
     }
 

@@ -7,6 +7,7 @@ use super::client_quota::ClientQuota;
 use super::rate::SampledRate;
 use super::sensors::{GENERATION_MS, GENERATION_SENSORS_MAX};
 use super::*;
+use kavka_io::clock::MonotonicMs;
 use kavka_metadata::client_quotas::{CLIENT_ID, ClientQuotasImage, PRODUCER_BYTE_RATE, USER};
 
 const APP: QuotaClient<'static> = client("writer", "app");
@@ -57,16 +58,20 @@ fn each_level_wins_over_all_later_ones() {
 fn users_share_the_quota_of_a_client_id_but_not_that_of_the_default_user() {
     for (rule, throttle_time_ms) in [(("", "app", 100.0), 10_000), (("*", "", 100.0), 0)] {
         let mut quota = quota(&[rule]);
-        assert_eq!(quota.record(0, APP, 1000.0), 0);
-        assert_eq!(quota.record(0, client("reader", "app"), 1000.0), throttle_time_ms);
+        assert_eq!(quota.record(MonotonicMs::at(0), APP, 1000.0), 0);
+        assert_eq!(
+            quota.record(MonotonicMs::at(0), client("reader", "app"), 1000.0),
+            throttle_time_ms
+        );
     }
 }
 
 #[test]
 fn burst_counts_until_it_has_left_the_window() {
     let (window, mut rate) = (QuotaWindow::default(), SampledRate::default());
-    rate.record(window, 0, 1500.0);
-    let times = [0, 400, 5400, 10_999, 11_000].map(|now_ms| rate.throttle_time_ms(window, now_ms, 100.0));
+    rate.record(window, MonotonicMs::at(0), 1500.0);
+    let times = [0, 400, 5400, 10_999, 11_000]
+        .map(|now_ms| rate.throttle_time_ms(window, MonotonicMs::at(now_ms), 100.0));
     assert_eq!(times, [5000, 4600, 4600, 4001, 0]);
 }
 
@@ -75,7 +80,7 @@ fn client_that_pauses_as_told_gets_its_rate() {
     let mut quota = quota(&[("writer", "", 1000.0)]);
     let mut now_ms = 0;
     for _ in 0..10_000 {
-        now_ms += 1 + i64::from(quota.record(now_ms, APP, 100.0));
+        now_ms += 1 + i64::from(quota.record(MonotonicMs::at(now_ms), APP, 100.0));
     }
     assert!((900_000..1_100_000).contains(&now_ms), "{now_ms}");
 }
@@ -83,40 +88,56 @@ fn client_that_pauses_as_told_gets_its_rate() {
 #[test]
 fn strict_mutation_is_refused_while_the_bucket_is_in_debt() {
     let mut quota = quota(&[("writer", "", 10.0)]);
-    assert_eq!(quota.record_mutation(0, APP, 160.0, true), Ok(0));
-    assert_eq!(quota.record_mutation(1000, APP, 1.0, true), Err(4000));
-    assert_eq!(quota.record_mutation(1000, APP, 10.0, false), Ok(5000));
-    assert_eq!(quota.record_mutation(6000, APP, 1.0, true), Ok(0));
+    assert_eq!(quota.record_mutation(MonotonicMs::at(0), APP, 160.0, true), Ok(0));
+    assert_eq!(
+        quota.record_mutation(MonotonicMs::at(1000), APP, 1.0, true),
+        Err(4000)
+    );
+    assert_eq!(
+        quota.record_mutation(MonotonicMs::at(1000), APP, 10.0, false),
+        Ok(5000)
+    );
+    assert_eq!(
+        quota.record_mutation(MonotonicMs::at(6000), APP, 1.0, true),
+        Ok(0)
+    );
     // A long rest fills the bucket with one window's worth and no more.
-    assert_eq!(quota.record_mutation(600_000, APP, 120.0, false), Ok(1000));
+    assert_eq!(
+        quota.record_mutation(MonotonicMs::at(600_000), APP, 120.0, false),
+        Ok(1000)
+    );
 }
 
 #[test]
 fn invented_ids_take_bounded_memory_and_an_active_client_stays_known() {
     let mut quota = quota(&[("", "*", 100.0)]);
-    quota.record(0, APP, 2000.0);
+    quota.record(MonotonicMs::at(0), APP, 2000.0);
     for number in 0..3 * GENERATION_SENSORS_MAX {
-        quota.record(0, client("writer", &number.to_string()), 1.0);
+        quota.record(MonotonicMs::at(0), client("writer", &number.to_string()), 1.0);
         if number.is_multiple_of(10_000) {
-            assert_eq!(quota.record(0, APP, 0.0), 10_000);
+            assert_eq!(quota.record(MonotonicMs::at(0), APP, 0.0), 10_000);
         }
     }
-    assert!(quota.readings(0).len() <= 2 * GENERATION_SENSORS_MAX);
-    quota.readings(3_600_000);
+    assert!(quota.readings(MonotonicMs::at(0)).len() <= 2 * GENERATION_SENSORS_MAX);
+    quota.readings(MonotonicMs::at(3_600_000));
     assert_eq!(
-        quota.record(7_200_000, client("writer", &"x".repeat(30_000)), 2000.0),
+        quota.record(
+            MonotonicMs::at(7_200_000),
+            client("writer", &"x".repeat(30_000)),
+            2000.0
+        ),
         10_000
     );
-    assert!(quota.readings(7_200_000).is_empty());
+    assert!(quota.readings(MonotonicMs::at(7_200_000)).is_empty());
 }
 
 #[test]
 fn idle_client_is_forgotten_after_one_to_two_expiration_times() {
     let mut brief = ClientQuota::new(QuotaWindow::default(), 20_000, RandomState::new());
     brief.rules = quota(&[("", "*", 100.0)]).rules;
-    brief.record(0, APP, 1.0);
-    assert_eq!(brief.readings(20_000).len(), 1);
-    assert!(brief.readings(40_000).is_empty());
+    brief.record(MonotonicMs::at(0), APP, 1.0);
+    assert_eq!(brief.readings(MonotonicMs::at(20_000)).len(), 1);
+    assert!(brief.readings(MonotonicMs::at(40_000)).is_empty());
 }
 
 #[test]
@@ -126,11 +147,11 @@ fn protected_listener_has_only_its_own_limit() {
     rates.total_limit = Some(2.0);
     rates.listener_limits.insert("INTERNAL".to_owned(), 4.0);
     assert_eq!(
-        [(); 5].map(|()| rates.record(0, "INTERNAL", true)),
+        [(); 5].map(|()| rates.record(MonotonicMs::at(0), "INTERNAL", true)),
         [0, 0, 0, 0, 250]
     );
     assert_eq!(
-        [(); 5].map(|()| rates.record(0, "CLIENTS", false)),
+        [(); 5].map(|()| rates.record(MonotonicMs::at(0), "CLIENTS", false)),
         [0, 0, 500, 1000, 1000]
     );
 }
@@ -143,8 +164,8 @@ fn refused_address_does_not_use_up_the_rate_of_others() {
     rates.total_limit = Some(4.0);
     rates.address_limits = [(None, 1.0), (Some(address(2)), 2.0)].into();
     let outcomes = [1, 1, 1, 2, 2, 2, 3].map(|last| {
-        assert_eq!(rates.record(0, "CLIENTS", false), 0);
-        rates.admit(0, "CLIENTS", false, address(last))
+        assert_eq!(rates.record(MonotonicMs::at(0), "CLIENTS", false), 0);
+        rates.admit(MonotonicMs::at(0), "CLIENTS", false, address(last))
     });
     assert_eq!(
         outcomes,

@@ -4,6 +4,8 @@
 
 use std::collections::VecDeque;
 
+use kavka_io::clock::MonotonicMs;
+
 /// The time over which use is measured: a number of samples of equal length.
 #[derive(Debug, Clone, Copy)]
 pub struct QuotaWindow {
@@ -46,8 +48,8 @@ impl Default for QuotaWindow {
 
 #[derive(Debug)]
 struct RateSample {
-    start_ms: i64,
-    last_event_ms: i64,
+    start_ms: MonotonicMs,
+    last_event_ms: MonotonicMs,
     sum: f64,
     events: f64,
 }
@@ -60,7 +62,7 @@ pub(super) struct SampledRate {
 
 impl SampledRate {
     /// A negative value takes back what was recorded.
-    pub(super) fn record(&mut self, window: QuotaWindow, now_ms: i64, value: f64) {
+    pub(super) fn record(&mut self, window: QuotaWindow, now_ms: MonotonicMs, value: f64) {
         if let Some(current) = self.samples.back_mut()
             && now_ms - current.start_ms < window.sample_ms
         {
@@ -81,18 +83,18 @@ impl SampledRate {
         });
     }
 
-    pub(super) fn per_second(&self, window: QuotaWindow, now_ms: i64) -> f64 {
+    pub(super) fn per_second(&self, window: QuotaWindow, now_ms: MonotonicMs) -> f64 {
         self.sum(window, now_ms) * 1000.0 / self.elapsed_ms(window, now_ms)
     }
 
     /// Without a value in the window this is NaN, as in Kafka.
-    pub(super) fn average(&self, window: QuotaWindow, now_ms: i64) -> f64 {
+    pub(super) fn average(&self, window: QuotaWindow, now_ms: MonotonicMs) -> f64 {
         let events: f64 = self.within(window, now_ms).map(|sample| sample.events).sum();
         self.sum(window, now_ms) / events
     }
 
     /// Returns the pause after which the rate would be down to `limit`.
-    pub(super) fn throttle_time_ms(&self, window: QuotaWindow, now_ms: i64, limit: f64) -> i32 {
+    pub(super) fn throttle_time_ms(&self, window: QuotaWindow, now_ms: MonotonicMs, limit: f64) -> i32 {
         // The recorded use would be within the limit if it were spread over this time.
         let needed_ms = self.sum(window, now_ms) * 1000.0 / limit;
         // A shortcut for most clients: `elapsed_ms` is never below `shortest_ms`, so the result would be 0.
@@ -102,18 +104,18 @@ impl SampledRate {
         (needed_ms - self.elapsed_ms(window, now_ms)).max(0.0).round() as i32
     }
 
-    fn within(&self, window: QuotaWindow, now_ms: i64) -> impl Iterator<Item = &RateSample> {
+    fn within(&self, window: QuotaWindow, now_ms: MonotonicMs) -> impl Iterator<Item = &RateSample> {
         let samples = self.samples.iter();
         samples.skip_while(move |sample| now_ms - sample.last_event_ms >= window.whole_ms())
     }
 
-    fn sum(&self, window: QuotaWindow, now_ms: i64) -> f64 {
+    fn sum(&self, window: QuotaWindow, now_ms: MonotonicMs) -> f64 {
         self.within(window, now_ms).map(|sample| sample.sum).sum()
     }
 
     /// A short history is filled up with whole empty samples. For example, 2.3 seconds count as 10.3 in a
     /// window of eleven samples of one second.
-    fn elapsed_ms(&self, window: QuotaWindow, now_ms: i64) -> f64 {
+    fn elapsed_ms(&self, window: QuotaWindow, now_ms: MonotonicMs) -> f64 {
         let oldest = self.within(window, now_ms).next();
         let elapsed_ms = oldest.map_or(0, |sample| now_ms - sample.start_ms);
         let filled_ms = window.shortest_ms().saturating_add(elapsed_ms % window.sample_ms);
@@ -125,11 +127,11 @@ impl SampledRate {
 #[derive(Debug, Default)]
 pub(super) struct TokenBucket {
     /// The tokens that were left by the last use, and its time.
-    last_use: Option<(f64, i64)>,
+    last_use: Option<(f64, MonotonicMs)>,
 }
 
 impl TokenBucket {
-    pub(super) fn tokens(&self, window: QuotaWindow, now_ms: i64, limit: f64) -> f64 {
+    pub(super) fn tokens(&self, window: QuotaWindow, now_ms: MonotonicMs, limit: f64) -> f64 {
         let refill = |ms: i64| ms as f64 / 1000.0 * limit;
         let burst = refill(window.whole_ms());
         self.last_use.map_or(burst, |(tokens, at_ms)| {
@@ -137,12 +139,12 @@ impl TokenBucket {
         })
     }
 
-    pub(super) fn take(&mut self, window: QuotaWindow, now_ms: i64, limit: f64, tokens: f64) {
+    pub(super) fn take(&mut self, window: QuotaWindow, now_ms: MonotonicMs, limit: f64, tokens: f64) {
         self.last_use = Some((self.tokens(window, now_ms, limit) - tokens, now_ms));
     }
 
     /// Returns the time until the bucket is out of debt.
-    pub(super) fn throttle_time_ms(&self, window: QuotaWindow, now_ms: i64, limit: f64) -> i32 {
+    pub(super) fn throttle_time_ms(&self, window: QuotaWindow, now_ms: MonotonicMs, limit: f64) -> i32 {
         let debt = -self.tokens(window, now_ms, limit);
         (debt / limit * 1000.0).max(0.0).round() as i32
     }

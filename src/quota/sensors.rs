@@ -6,6 +6,8 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 
+use kavka_io::clock::MonotonicMs;
+
 /// A generation ends with this many sensors.
 pub(super) const GENERATION_SENSORS_MAX: usize = 25_000;
 /// By default a generation also ends after the time for which Kafka keeps an idle sensor.
@@ -35,7 +37,7 @@ impl Hasher for Prehashed {
 pub(super) struct Sensors<K, V, S = RandomState> {
     current: HashMap<K, V, S>,
     previous: HashMap<K, V, S>,
-    began_ms: i64,
+    began_ms: MonotonicMs,
     generation_ms: i64,
 }
 
@@ -50,26 +52,31 @@ impl<K, V, S: Default> Sensors<K, V, S> {
         Self {
             current: HashMap::default(),
             previous: HashMap::default(),
-            began_ms: 0,
+            began_ms: MonotonicMs::START,
             generation_ms,
         }
     }
 }
 
 impl<K: Hash + Eq, V, S: BuildHasher + Default> Sensors<K, V, S> {
-    pub(super) fn get_or_create(&mut self, now_ms: i64, key: K, create: impl FnOnce() -> V) -> &mut V {
+    pub(super) fn get_or_create(
+        &mut self,
+        now_ms: MonotonicMs,
+        key: K,
+        create: impl FnOnce() -> V,
+    ) -> &mut V {
         self.expire(now_ms);
         let entry = self.current.entry(key);
         entry.or_insert_with_key(|key| self.previous.remove(key).unwrap_or_else(create))
     }
 
-    pub(super) fn all(&mut self, now_ms: i64) -> impl Iterator<Item = (&K, &V)> {
+    pub(super) fn all(&mut self, now_ms: MonotonicMs) -> impl Iterator<Item = (&K, &V)> {
         self.expire(now_ms);
         self.current.iter().chain(&self.previous)
     }
 
     /// Begins a new generation if the current one is full or old, which drops the previous one.
-    fn expire(&mut self, now_ms: i64) {
+    fn expire(&mut self, now_ms: MonotonicMs) {
         if self.current.len() >= GENERATION_SENSORS_MAX || now_ms - self.began_ms >= self.generation_ms {
             self.previous = std::mem::take(&mut self.current);
             self.began_ms = now_ms;

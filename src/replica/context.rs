@@ -20,7 +20,7 @@ use crate::{PartitionKey, ReplicaError, ReplicaManagerConfig};
 use kavka_concepts::copy_append::MARK_KEY;
 use kavka_config::KafkaConfig;
 pub use kavka_config::support::RACK_AWARE_SELECTOR;
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_log::{LogManager, TopicPartition};
 use kavka_metadata::lifecycle::log_report_board::LogReportBoard;
 use kavka_metadata::{ConfigResource, MetadataCache};
@@ -94,7 +94,7 @@ pub(crate) struct ReplicationContext {
     /// The partitions in which something has happened, so that the next periodic check looks at them.
     pub check_list: CheckList,
     /// The directories in which the last check has found a write that hangs, and since when it does.
-    pub stalled_dirs: Mutex<BTreeMap<Arc<Path>, i64>>,
+    pub stalled_dirs: Mutex<BTreeMap<Arc<Path>, MonotonicMs>>,
     pub leader_throttle: Mutex<ReplicationThrottle>,
     pub follower_throttle: Mutex<ReplicationThrottle>,
     /// What heartbeats tell the controller about the logs of partitions that have no leader.
@@ -145,7 +145,7 @@ impl ReplicationContext {
     }
 
     /// Monotonic time: a jump of the wall clock must not shrink every ISR.
-    pub fn now_ms(&self) -> i64 {
+    pub fn now_ms(&self) -> MonotonicMs {
         self.clock.monotonic_ms()
     }
 

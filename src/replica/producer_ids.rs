@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use crate::isr::replica_state::UNKNOWN_BROKER_EPOCH;
 use kavka_client::{ControllerChannel, warn_if_denied};
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_metadata::MetadataCache;
 use kavka_protocol::messages::AllocateProducerIdsRequest;
 use kavka_protocol::{ApiError, ApiKey};
@@ -55,7 +55,7 @@ struct Blocks {
     next: Option<ProducerIdBlock>,
     is_in_flight: bool,
     /// No request is sent before this monotonic time.
-    backoff_until_ms: i64,
+    backoff_until_ms: MonotonicMs,
     dropped_below: i64,
 }
 
@@ -121,7 +121,7 @@ impl ProducerIdManager {
     pub fn new(allocator: Arc<dyn ProducerIdAllocator>, clock: Arc<dyn Clock>) -> Arc<Self> {
         let state = Mutex::new(Blocks {
             // The first request need not wait, whatever the clock shows.
-            backoff_until_ms: i64::MIN,
+            backoff_until_ms: MonotonicMs::MIN,
             ..Blocks::default()
         });
         Arc::new(Self {

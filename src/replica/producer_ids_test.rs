@@ -12,8 +12,8 @@ impl Clock for TestClock {
     fn now_ms(&self) -> i64 {
         self.0.load(Ordering::SeqCst)
     }
-    fn monotonic_ms(&self) -> i64 {
-        self.0.load(Ordering::SeqCst)
+    fn monotonic_ms(&self) -> MonotonicMs {
+        MonotonicMs::at(self.0.load(Ordering::SeqCst))
     }
 }
 

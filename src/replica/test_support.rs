@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::{
     FetchParams, FetchPartition, ReplicaManager, ReplicaManagerConfig, TopicIdPartition, TopicLogConfig,
 };
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::sim_disk::SimDisk;
 use kavka_io::stalling_disk::StallingDisk;
 use kavka_log::{FetchIsolation, LogConfig, LogManager, LogManagerConfig, TopicPartition};
@@ -48,10 +48,10 @@ impl TestClock {
 
 impl Clock for TestClock {
     fn now_ms(&self) -> i64 {
-        1_700_000_000_000 + self.monotonic_ms() + self.jumped_ms.load(Ordering::SeqCst)
+        1_700_000_000_000 + self.monotonic_ms().since_start() + self.jumped_ms.load(Ordering::SeqCst)
     }
-    fn monotonic_ms(&self) -> i64 {
-        self.monotonic_ms.load(Ordering::SeqCst)
+    fn monotonic_ms(&self) -> MonotonicMs {
+        MonotonicMs::at(self.monotonic_ms.load(Ordering::SeqCst))
     }
 }
 

@@ -3,6 +3,8 @@
 //! A broker has one throttle for what it sends as a leader and one for what it fetches as a follower. All
 //! traffic of throttled replicas counts, but only replicas outside the ISR are held back.
 
+use kavka_io::clock::MonotonicMs;
+
 const USUAL_CREDIT_MS: i64 = 1_000;
 
 #[derive(Debug)]
@@ -36,23 +38,25 @@ impl ReplicationThrottle {
         }
     }
 
-    pub fn record(&mut self, now_ms: i64, bytes: usize) {
+    pub fn record(&mut self, now_ms: MonotonicMs, bytes: usize) {
         let Some(rate) = self.bytes_per_second else { return };
-        let start_ms = self.exceeded_until_ms.max((now_ms - self.credit_ms) as f64);
+        let start_ms = self
+            .exceeded_until_ms
+            .max((now_ms - self.credit_ms).since_start() as f64);
         let duration_ms = bytes as f64 * 1_000.0 / rate.max(1) as f64;
-        let window_end_ms = now_ms.saturating_add(self.window_ms) as f64;
+        let window_end_ms = now_ms.saturating_add(self.window_ms).since_start() as f64;
         self.exceeded_until_ms = (start_ms + duration_ms).min(window_end_ms);
     }
 
     /// Like `is_exceeded`, for a leader. A fetch that it holds back sleeps for as long as the follower has
     /// chosen, so the credit grows to make up for that.
-    pub(crate) fn holds_back_fetch(&mut self, now_ms: i64, max_wait_ms: u64) -> bool {
+    pub(crate) fn holds_back_fetch(&mut self, now_ms: MonotonicMs, max_wait_ms: u64) -> bool {
         self.credit_ms = self.credit_ms.max(self.window_ms.min(max_wait_ms as i64));
         self.is_exceeded(now_ms)
     }
 
-    pub fn is_exceeded(&self, now_ms: i64) -> bool {
-        self.exceeded_until_ms > now_ms as f64
+    pub fn is_exceeded(&self, now_ms: MonotonicMs) -> bool {
+        self.exceeded_until_ms > now_ms.since_start() as f64
     }
 }
 
@@ -74,10 +78,10 @@ mod throttle_test {
             let (mut throttle, mut now_ms, mut bytes) = (ReplicationThrottle::new(11_000), 0, 0);
             throttle.set_rate(Some(1_000));
             while now_ms <= 100_000 {
-                if throttle.holds_back_fetch(now_ms, wait_ms) {
+                if throttle.holds_back_fetch(MonotonicMs::at(now_ms), wait_ms) {
                     now_ms += wait_ms as i64;
                 } else {
-                    throttle.record(now_ms, 100);
+                    throttle.record(MonotonicMs::at(now_ms), 100);
                     bytes += 100;
                 }
             }

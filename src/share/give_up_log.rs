@@ -3,6 +3,7 @@
 
 use super::share_partition::SharePartition;
 use super::window::{GiveUpReason, GivenUp};
+use kavka_io::clock::MonotonicMs;
 use kavka_telemetry::{info, log_limiter::LogLimiter, warn};
 
 const LINES_PER_MINUTE: u32 = 1000;
@@ -21,7 +22,7 @@ impl GiveUpLog {
         }
     }
 
-    pub(super) fn write(&self, source: &SharePartition, records: &GivenUp, now_ms: i64) {
+    pub(super) fn write(&self, source: &SharePartition, records: &GivenUp, now_ms: MonotonicMs) {
         let is_rejected = records.reason == GiveUpReason::Rejected;
         let limiter = if is_rejected {
             &self.rejections

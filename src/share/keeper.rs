@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kavka_io::clock::MonotonicMs;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -333,11 +334,11 @@ impl Keeper {
     }
 
     /// Ends the overdue locks, and sets the time at which the keeper looks for them again.
-    fn expire_locks(&self, state: &mut State, now_ms: i64) {
+    fn expire_locks(&self, state: &mut State, now_ms: MonotonicMs) {
         // Records that were never sent are taken back first, so that their expiry counts no delivery.
         state.take_back(|unsent| unsent.lock_deadline_ms <= now_ms);
         let Some(window) = &mut state.window else { return };
-        let next_expiry_ms = |window: &Window| window.next_expiry_ms().unwrap_or(i64::MAX);
+        let next_expiry_ms = |window: &Window| window.next_expiry_ms().unwrap_or(MonotonicMs::MAX);
         state.lock_check_ms = state.lock_check_ms.min(next_expiry_ms(window));
         if now_ms < state.lock_check_ms {
             return;

@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kavka_io::clock::MonotonicMs;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
@@ -70,7 +71,7 @@ pub(super) struct UnsentRange {
     /// Identifies the answer that they were acquired for. It is not their delivery count.
     pub delivery: u64,
     pub holder: Holder,
-    pub lock_deadline_ms: i64,
+    pub lock_deadline_ms: MonotonicMs,
     pub range: AcquiredRange,
 }
 
@@ -87,11 +88,11 @@ pub(super) struct State {
     /// The acknowledgements that wait to hear whether the next write has stored them.
     pub unconfirmed: Vec<oneshot::Sender<Outcome>>,
     /// When the keeper looks for expired locks next.
-    pub lock_check_ms: i64,
+    pub lock_check_ms: MonotonicMs,
     /// A task is copying records that were given up to the group's dead-letter topic.
     pub is_writing_letters: bool,
     /// While the writing of dead letters fails: the monotonic time of the first failure, and the last cause.
-    pub letter_obstacle: Option<(i64, DeadLetterObstacle)>,
+    pub letter_obstacle: Option<(MonotonicMs, DeadLetterObstacle)>,
     /// The fetches, by the order of their arrival.
     pub waiting: BTreeMap<u64, WaitingFetch>,
     pub unsent: Vec<UnsentRange>,
@@ -208,7 +209,7 @@ impl SharePartition {
         holder: Holder,
         acknowledgements: Vec<Acknowledgement>,
         rules: &Rules,
-        now_ms: i64,
+        now_ms: MonotonicMs,
     ) -> Confirmation {
         // This closes the share partition if its leader epoch is over.
         let _ = self.leader_offsets();
@@ -280,7 +281,7 @@ mod share_partition_test {
             offsets: 0..1,
             is_deliverable: true,
         };
-        window.acquire(&mut acquisition, (0, &[batch]), &RULES, 0);
+        window.acquire(&mut acquisition, (0, &[batch]), &RULES, MonotonicMs::START);
         let range = acquisition.ranges[0].clone();
         let mut state = State {
             window: Some(window),
@@ -288,13 +289,13 @@ mod share_partition_test {
             unsent: vec![UnsentRange {
                 delivery: 0,
                 holder,
-                lock_deadline_ms: 100,
+                lock_deadline_ms: MonotonicMs::at(100),
                 range,
             }],
             ..State::default()
         };
         state.take_back(|_| true);
         // No lock is left whose expiry would store the delivery count.
-        assert_eq!(state.window.unwrap().expire(i64::MAX, &RULES), 0);
+        assert_eq!(state.window.unwrap().expire(MonotonicMs::MAX, &RULES), 0);
     }
 }

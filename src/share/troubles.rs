@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kavka_io::clock::MonotonicMs;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
@@ -33,7 +34,7 @@ pub(super) struct TopicLosses {
     /// That partition's state epoch at the time. A reset of the group raises it.
     state_epoch: i32,
     /// The beginning of each bucket with the number of its records, the oldest first.
-    buckets: VecDeque<(i64, u64)>,
+    buckets: VecDeque<(MonotonicMs, u64)>,
 }
 
 /// The losses by group and topic id.
@@ -41,7 +42,7 @@ pub(super) type RecentLosses = BTreeMap<(StrBytes, Uuid), TopicLosses>;
 
 impl TopicLosses {
     /// Returns false if no loss is left.
-    fn forget_old(&mut self, now_ms: i64) -> bool {
+    fn forget_old(&mut self, now_ms: MonotonicMs) -> bool {
         self.buckets.retain(|(time_ms, _)| now_ms - time_ms < MEMORY_MS);
         !self.buckets.is_empty()
     }

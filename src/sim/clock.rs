@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 
 const WALL_CLOCK_START_MS: i64 = 1_700_000_000_000;
 
@@ -25,8 +25,9 @@ impl DriftingClock {
     }
 
     /// The time of the simulation at which this clock reaches `monotonic_ms`. The division rounds up.
-    pub fn simulation_ms(&self, monotonic_ms: i64) -> i64 {
+    pub fn simulation_ms(&self, monotonic_ms: MonotonicMs) -> i64 {
         monotonic_ms
+            .since_start()
             .saturating_mul(100)
             .saturating_add(self.speed_percent - 1)
             / self.speed_percent
@@ -35,10 +36,10 @@ impl DriftingClock {
 
 impl Clock for DriftingClock {
     fn now_ms(&self) -> i64 {
-        WALL_CLOCK_START_MS + self.monotonic_ms()
+        WALL_CLOCK_START_MS + self.monotonic_ms().since_start()
     }
 
-    fn monotonic_ms(&self) -> i64 {
-        self.monotonic_ms.load(Ordering::Relaxed)
+    fn monotonic_ms(&self) -> MonotonicMs {
+        MonotonicMs::at(self.monotonic_ms.load(Ordering::Relaxed))
     }
 }

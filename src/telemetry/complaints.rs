@@ -14,7 +14,7 @@ use tracing::field::Field;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
-use kavka_io::clock::{Clock, SystemClock};
+use kavka_io::clock::{Clock, MonotonicMs, SystemClock};
 
 const TEXT_CHARS_MAX: usize = 600;
 /// An error counts for this long, even if it was logged only once.
@@ -133,14 +133,14 @@ fn with_cause<T>(id: u64, work: impl FnOnce() -> T) -> T {
 /// The lines of one place in the source, or of one cause.
 struct Series {
     latest: Complaint,
-    first_ms: i64,
-    last_ms: i64,
+    first_ms: MonotonicMs,
+    last_ms: MonotonicMs,
     /// The time between its last two times.
     pause_ms: i64,
 }
 
 impl Series {
-    fn of(latest: Complaint, earlier: Option<Self>, now_ms: i64) -> Self {
+    fn of(latest: Complaint, earlier: Option<Self>, now_ms: MonotonicMs) -> Self {
         let Some(earlier) = earlier else {
             return Self {
                 latest,
@@ -160,7 +160,7 @@ impl Series {
 
     /// A line that came every 2 s counts until it has stayed away for 13 s, and one that came every minute
     /// for 100 s.
-    fn goes_on(&self, now_ms: i64) -> bool {
+    fn goes_on(&self, now_ms: MonotonicMs) -> bool {
         let silence_ms = now_ms - self.last_ms;
         let is_repeated = self.latest.times >= TIMES_MIN && self.last_ms - self.first_ms >= SPAN_MIN_MS;
         (is_repeated && silence_ms <= self.pause_ms * 3 / 2 + SPAN_MIN_MS)
@@ -180,7 +180,7 @@ impl Lines {
         by_cause: BTreeMap::new(),
     };
 
-    fn add(&mut self, place: &'static str, cause: u64, line: Complaint, now_ms: i64) {
+    fn add(&mut self, place: &'static str, cause: u64, line: Complaint, now_ms: MonotonicMs) {
         if cause == 0 {
             let earlier = self.by_place.remove(place);
             let earlier = earlier.filter(|series| now_ms - series.last_ms <= PAUSE_MAX_MS);
@@ -191,7 +191,7 @@ impl Lines {
         }
     }
 
-    fn present(&self, now_ms: i64) -> Vec<Complaint> {
+    fn present(&self, now_ms: MonotonicMs) -> Vec<Complaint> {
         let repeated = self.by_place.values().filter(|series| series.goes_on(now_ms));
         let complaints = self.by_cause.values().chain(repeated).map(|series| Complaint {
             age_ms: now_ms - series.first_ms,

@@ -13,9 +13,9 @@ fn counts(is_error: bool, seconds: &[i64], now: i64) -> bool {
             times: 1,
             age_ms: 0,
         };
-        lines.add("here", 0, line, second * 1000);
+        lines.add("here", 0, line, MonotonicMs::at(second * 1000));
     }
-    !lines.present(now * 1000).is_empty()
+    !lines.present(MonotonicMs::at(now * 1000)).is_empty()
 }
 
 #[test]

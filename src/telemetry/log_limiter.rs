@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use parking_lot::Mutex;
 
-use kavka_io::clock::{Clock, SystemClock};
+use kavka_io::clock::{Clock, MonotonicMs, SystemClock};
 
 const LINES_PER_SECOND: u32 = 10;
 
@@ -18,7 +18,7 @@ pub struct LogLimiter {
 #[derive(Debug)]
 struct LineCounts {
     /// An interval begins with its first line.
-    interval_end_ms: i64,
+    interval_end_ms: MonotonicMs,
     lines: u32,
     left_out: u64,
 }
@@ -33,7 +33,7 @@ impl LogLimiter {
     /// Admits `lines_max` lines in each interval.
     pub const fn new(lines_max: u32, interval_ms: i64) -> Self {
         let counts = LineCounts {
-            interval_end_ms: i64::MIN,
+            interval_end_ms: MonotonicMs::MIN,
             lines: 0,
             left_out: 0,
         };
@@ -45,7 +45,7 @@ impl LogLimiter {
     }
 
     /// If a line may be logged now, returns how many were left out since the last one. The time is monotonic.
-    pub fn admit(&self, now_ms: i64) -> Option<u64> {
+    pub fn admit(&self, now_ms: MonotonicMs) -> Option<u64> {
         let mut state = self.state.lock();
         if now_ms >= state.interval_end_ms {
             state.interval_end_ms = now_ms.saturating_add(self.interval_ms);
@@ -73,16 +73,18 @@ mod log_limiter_test {
     #[test]
     fn lines_beyond_the_limit_are_counted_and_told_in_the_next_second() {
         let limiter = LogLimiter::default();
-        let admitted = (0..25).filter(|_| limiter.admit(5_000).is_some()).count();
+        let admitted = (0..25)
+            .filter(|_| limiter.admit(MonotonicMs::at(5_000)).is_some())
+            .count();
         assert_eq!(admitted, LINES_PER_SECOND as usize);
-        assert_eq!(limiter.admit(6_000), Some(15));
-        assert_eq!(limiter.admit(6_001), Some(0));
+        assert_eq!(limiter.admit(MonotonicMs::at(6_000)), Some(15));
+        assert_eq!(limiter.admit(MonotonicMs::at(6_001)), Some(0));
     }
 
     #[test]
     fn single_lines_are_a_whole_interval_apart() {
         let limiter = LogLimiter::new(1, 10_000);
-        let admitted = [9_999, 10_000, 19_998, 19_999].map(|now_ms| limiter.admit(now_ms));
+        let admitted = [9_999, 10_000, 19_998, 19_999].map(|now_ms| limiter.admit(MonotonicMs::at(now_ms)));
         assert_eq!(admitted, [Some(0), None, None, Some(2)]);
     }
 }

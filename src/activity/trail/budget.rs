@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use kavka_io::clock::MonotonicMs;
+
 const DAY_MS: f64 = 86_400_000.0;
 /// Further payers share one account.
 const ACCOUNTS_MAX: usize = 10_000;
@@ -16,11 +18,11 @@ pub(super) enum Overdrawn {
 #[derive(Default)]
 struct Account {
     spent: f64,
-    at_ms: i64,
+    at_ms: MonotonicMs,
 }
 
 impl Account {
-    fn spent_at(&mut self, now_ms: i64, per_day: f64) -> f64 {
+    fn spent_at(&mut self, now_ms: MonotonicMs, per_day: f64) -> f64 {
         self.spent = (self.spent - (now_ms - self.at_ms) as f64 / DAY_MS * per_day).max(0.0);
         self.at_ms = now_ms;
         self.spent
@@ -46,7 +48,13 @@ impl AuditBudget {
     }
 
     /// The event may fill the budgets up to so many `eighths`.
-    pub fn spend(&mut self, payer: &str, bytes: usize, eighths: u64, now_ms: i64) -> Result<(), Overdrawn> {
+    pub fn spend(
+        &mut self,
+        payer: &str,
+        bytes: usize,
+        eighths: u64,
+        now_ms: MonotonicMs,
+    ) -> Result<(), Overdrawn> {
         let has_account = self.users.len() < ACCOUNTS_MAX || self.users.contains_key(payer);
         let user = self
             .users
@@ -70,7 +78,7 @@ impl AuditBudget {
         Ok(())
     }
 
-    pub fn close_idle_accounts(&mut self, now_ms: i64) {
+    pub fn close_idle_accounts(&mut self, now_ms: MonotonicMs) {
         self.users
             .retain(|_, account| account.spent_at(now_ms, self.user_per_day) > 0.0);
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_telemetry::complaints::Cause;
 use kavka_telemetry::warn;
 
@@ -22,7 +22,7 @@ pub(super) struct Losses {
 struct LossCount {
     events: u64,
     unlogged_reason: Option<String>,
-    logged_ms: i64,
+    logged_ms: MonotonicMs,
 }
 
 impl Losses {

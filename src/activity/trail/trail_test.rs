@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use kavka_io::clock::MonotonicMs;
+
 use super::budget::{AuditBudget, Overdrawn};
 use super::recent::RecentEvents;
 use super::*;
@@ -61,13 +63,24 @@ fn budgets_leave_room_for_changes_and_for_quiet_users_and_come_back() {
             .find_map(|count| Some((count, budget.spend(user, 1, eighths, now_ms).err()?)))
             .unwrap()
     };
-    assert_eq!(flood("a", 4, 0), (1600, Overdrawn::User));
-    assert_eq!(flood("a", 8, 0), (1600, Overdrawn::User));
-    assert_eq!([flood("b", 8, 0).0, flood("c", 8, 0).0], [3200; 2]);
-    assert_eq!(flood("quiet", 4, 0), (100, Overdrawn::Node));
-    let by_many: i32 = (0..100).map(|user| flood(&user.to_string(), 8, 0).0).sum();
+    assert_eq!(flood("a", 4, MonotonicMs::at(0)), (1600, Overdrawn::User));
+    assert_eq!(flood("a", 8, MonotonicMs::at(0)), (1600, Overdrawn::User));
+    assert_eq!(
+        [
+            flood("b", 8, MonotonicMs::at(0)).0,
+            flood("c", 8, MonotonicMs::at(0)).0
+        ],
+        [3200; 2]
+    );
+    assert_eq!(flood("quiet", 4, MonotonicMs::at(0)), (100, Overdrawn::Node));
+    let by_many: i32 = (0..100)
+        .map(|user| flood(&user.to_string(), 8, MonotonicMs::at(0)).0)
+        .sum();
     assert_eq!(by_many, 3100);
-    assert_eq!(flood("a", 8, DAY_MS / 2), (1600, Overdrawn::User));
+    assert_eq!(
+        flood("a", 8, MonotonicMs::at(DAY_MS / 2)),
+        (1600, Overdrawn::User)
+    );
 }
 
 #[test]
@@ -113,11 +126,14 @@ fn changes_that_may_change_nothing_displace_no_deletion() {
     recent.add(deletion.clone(), 50_000);
     for number in 1..200 {
         let idle = event("app", "alter configs", number, number);
-        let _ = budget.spend("app", 1, eighths_for(&idle), 0);
+        let _ = budget.spend("app", 1, eighths_for(&idle), MonotonicMs::at(0));
         recent.add(idle, 50_000);
     }
     assert_eq!(**recent.events().next().unwrap(), deletion);
-    assert_eq!(budget.spend("app", 1, eighths_for(&deletion), 0), Ok(()));
+    assert_eq!(
+        budget.spend("app", 1, eighths_for(&deletion), MonotonicMs::at(0)),
+        Ok(())
+    );
 }
 
 #[test]

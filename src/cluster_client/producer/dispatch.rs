@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use kavka_io::clock::MonotonicMs;
 use tokio::sync::mpsc;
 
 use super::ProducerSettings;
@@ -26,12 +27,12 @@ const LAST_VERSION_OF_TRANSACTIONS_V1: i16 = 11;
 const SECOND_ATTEMPT_DELAY_MS: i64 = 200;
 /// `dispatch` and its steps return the time at which to call `dispatch` again. They return this if only an
 /// event, such as a response, can bring more work.
-const NEVER: i64 = i64::MAX;
+const NEVER: MonotonicMs = MonotonicMs::MAX;
 
 impl Producer {
     /// Sends what is due, and returns when to dispatch again. If `lingers` is false, no batch waits for
     /// `linger.ms`.
-    pub(super) fn dispatch(&mut self, now_ms: i64, lingers: bool) -> i64 {
+    pub(super) fn dispatch(&mut self, now_ms: MonotonicMs, lingers: bool) -> MonotonicMs {
         let mut by_leader = BTreeMap::<i32, Vec<usize>>::new();
         let (mut due_ms, mut lacks_leader) = (NEVER, false);
         for (partition, queue) in self.queues.iter().enumerate().filter(|(_, it)| it.len() > 0) {
@@ -61,7 +62,7 @@ impl Producer {
     }
 
     /// Opens a link to the broker unless there is one. During a backoff, it returns the backoff's end.
-    fn connect(&mut self, id: i32, now_ms: i64) -> i64 {
+    fn connect(&mut self, id: i32, now_ms: MonotonicMs) -> MonotonicMs {
         let settings = &self.settings;
         let broker = self.brokers.entry(id).or_insert_with(|| Broker {
             shipments: None,
@@ -69,7 +70,7 @@ impl Producer {
             has_refused: false,
             has_unconfirmed: false,
             in_flight: VecDeque::new(),
-            reconnect_ms: 0,
+            reconnect_ms: MonotonicMs::START,
             backoff: Backoff::new(settings.reconnect_backoff_ms, settings.reconnect_backoff_max_ms),
             first_partition: 0,
         });
@@ -108,7 +109,7 @@ impl Producer {
 
     /// Hands requests to the broker's link while batches are due. Returns the time at which the next batch is
     /// due, or `NEVER` while the broker can take no request.
-    fn ship(&mut self, id: i32, partitions: &[usize], now_ms: i64, lingers: bool) -> i64 {
+    fn ship(&mut self, id: i32, partitions: &[usize], now_ms: MonotonicMs, lingers: bool) -> MonotonicMs {
         // Batches wait for a connection, so that a broker that is down does not use up their retries.
         let Some(broker) = self.brokers.get_mut(&id).filter(|broker| broker.is_connected) else {
             return NEVER;
@@ -159,7 +160,7 @@ impl Producer {
 
     /// Answers the batches of the broker's oldest request in flight. `response` is `None` with `acks=0`, and
     /// then says only that the request was written.
-    pub(super) fn on_response(&mut self, id: i32, response: Option<ProduceResponse>, now_ms: i64) {
+    pub(super) fn on_response(&mut self, id: i32, response: Option<ProduceResponse>, now_ms: MonotonicMs) {
         let Some(broker) = self.brokers.get_mut(&id) else {
             return;
         };
@@ -192,7 +193,7 @@ impl Producer {
         }
     }
 
-    pub(super) fn on_disconnected(&mut self, id: i32, error: &ClusterError, now_ms: i64) {
+    pub(super) fn on_disconnected(&mut self, id: i32, error: &ClusterError, now_ms: MonotonicMs) {
         self.distrust_metadata();
         let Some(broker) = self.brokers.get_mut(&id) else {
             return;
@@ -231,7 +232,7 @@ fn take_batches(
     partitions: &[usize],
     first_partition: &mut usize,
     settings: &ProducerSettings,
-    now_ms: i64,
+    now_ms: MonotonicMs,
 ) -> ClusterResult<Vec<(usize, Bytes)>> {
     let start = partitions.partition_point(|partition| *partition < *first_partition);
     let (earlier, later) = partitions.split_at(start);
@@ -286,11 +287,11 @@ mod dispatch_test {
         for id in 0..2 {
             let mut queue = Queue::new(id as usize, &producer.settings);
             queue.set_leader(Some(id), 0);
-            queue.append(&record.sized(), &producer.settings, || 0);
+            queue.append(&record.sized(), &producer.settings, || MonotonicMs::START);
             producer.queues.push(queue);
             producer.addresses.insert(id, Address::new("127.0.0.1", 1));
         }
-        producer.dispatch(0, true);
+        producer.dispatch(MonotonicMs::START, true);
         producer
     }
 
@@ -307,10 +308,10 @@ mod dispatch_test {
         ] {
             let mut producer = producer_with_a_record_for_each_of_two_leaders();
             for is_second in [false, true] {
-                producer.on_disconnected(1, &error, 0);
+                producer.on_disconnected(1, &error, MonotonicMs::START);
                 let mut outcomes = Vec::new();
                 for queue in &mut producer.queues {
-                    queue.settle(&producer.settings, 0, &mut outcomes);
+                    queue.settle(&producer.settings, MonotonicMs::START, &mut outcomes);
                 }
                 let found: Vec<_> = outcomes.into_iter().map(|it| (it.partition, it.result)).collect();
                 let expected = (is_refusal && is_second).then(|| (1, Err(error.clone())));

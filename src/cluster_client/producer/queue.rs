@@ -16,6 +16,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use kavka_io::clock::MonotonicMs;
 
 use super::ProducerSettings;
 use super::batch::{Batch, Identity, SizedRecord};
@@ -51,8 +52,8 @@ enum Stage {
 struct Entry {
     batch: Batch,
     stage: Stage,
-    created_ms: i64,
-    not_before_ms: i64,
+    created_ms: MonotonicMs,
+    not_before_ms: MonotonicMs,
     sequence: Option<i32>,
     /// True if no other batch was in flight when this one was last sent.
     was_first: bool,
@@ -64,12 +65,12 @@ struct Entry {
 }
 
 impl Entry {
-    fn new(batch: Batch, created_ms: i64) -> Self {
+    fn new(batch: Batch, created_ms: MonotonicMs) -> Self {
         Self {
             batch,
             stage: Stage::Waiting,
             created_ms,
-            not_before_ms: 0,
+            not_before_ms: MonotonicMs::START,
             sequence: None,
             was_first: false,
             may_be_stored: false,
@@ -102,7 +103,7 @@ pub(super) struct Queue {
     /// True if the batch before the oldest was given up, but may still arrive.
     gap_may_close: bool,
     /// When the latest batch was acknowledged. An error from the broker clears it.
-    acknowledged_ms: Option<i64>,
+    acknowledged_ms: Option<MonotonicMs>,
     /// The latest reason why the partition makes no progress.
     pub(super) obstacle: Option<ClusterError>,
 }
@@ -152,7 +153,9 @@ impl Queue {
         }
         if leader != self.leader {
             // A retry with the new leader need not wait for its backoff.
-            self.entries.iter_mut().for_each(|entry| entry.not_before_ms = 0);
+            self.entries
+                .iter_mut()
+                .for_each(|entry| entry.not_before_ms = MonotonicMs::START);
         }
         (self.leader, self.leader_epoch) = (leader, leader_epoch);
     }
@@ -182,7 +185,7 @@ impl Queue {
         &mut self,
         record: &SizedRecord<'_>,
         settings: &ProducerSettings,
-        now_ms: impl FnOnce() -> i64,
+        now_ms: impl FnOnce() -> MonotonicMs,
     ) -> usize {
         let added = match self.append_to_newest_batch(record) {
             Some(added) => added,
@@ -209,7 +212,7 @@ impl Queue {
         &mut self,
         record: &SizedRecord<'_>,
         settings: &ProducerSettings,
-        now_ms: impl FnOnce() -> i64,
+        now_ms: impl FnOnce() -> MonotonicMs,
     ) -> usize {
         let mut batch = Batch::new(settings);
         // After a batch that was more than half full, this one gets all its memory at once. Growing by
@@ -229,9 +232,9 @@ impl Queue {
     pub(super) fn next(
         &self,
         settings: &ProducerSettings,
-        now_ms: i64,
+        now_ms: MonotonicMs,
         lingers: bool,
-    ) -> Option<(i64, usize)> {
+    ) -> Option<(MonotonicMs, usize)> {
         // The next batch is the one behind those in flight. It is not sent while an older one waits for a
         // retry.
         let entry = self.entries.get(self.in_flight)?;
@@ -248,13 +251,13 @@ impl Queue {
         let can_grow = is_newest && entry.batch.size < self.batch_size;
         let lingered_ms = match lingers && can_grow {
             true => entry.created_ms + settings.linger_ms,
-            false => 0,
+            false => MonotonicMs::START,
         };
         Some((entry.not_before_ms.max(lingered_ms), entry.batch.size))
     }
 
     /// True if a batch may follow those that are in flight.
-    fn may_add_to_flight(&self, settings: &ProducerSettings, now_ms: i64) -> bool {
+    fn may_add_to_flight(&self, settings: &ProducerSettings, now_ms: MonotonicMs) -> bool {
         if self.sent_to != self.leader || self.in_flight >= settings.max_in_flight {
             return false;
         }
@@ -286,7 +289,12 @@ impl Queue {
 
     /// Notes the response to the oldest batch in flight, or why there is none. A missing response has the
     /// code `NetworkException`.
-    pub(super) fn answer(&mut self, result: ClusterResult<()>, settings: &ProducerSettings, now_ms: i64) {
+    pub(super) fn answer(
+        &mut self,
+        result: ClusterResult<()>,
+        settings: &ProducerSettings,
+        now_ms: MonotonicMs,
+    ) {
         let Some(entry) = self.entries.iter_mut().find(|it| it.stage == Stage::InFlight) else {
             return;
         };
@@ -319,14 +327,19 @@ impl Queue {
     }
 
     /// When the oldest batch runs out of time. One in flight waits for the end of its request.
-    pub(super) fn expiry_ms(&self, settings: &ProducerSettings) -> Option<i64> {
+    pub(super) fn expiry_ms(&self, settings: &ProducerSettings) -> Option<MonotonicMs> {
         let oldest = self.entries.front().filter(|it| it.stage == Stage::Waiting)?;
         Some(oldest.created_ms + settings.delivery_timeout_ms)
     }
 
     /// Finishes the oldest batches that were acknowledged, have failed for good or have expired. It stops at
     /// one that is in flight or waits to be sent.
-    pub(super) fn settle(&mut self, settings: &ProducerSettings, now_ms: i64, outcomes: &mut Vec<Outcome>) {
+    pub(super) fn settle(
+        &mut self,
+        settings: &ProducerSettings,
+        now_ms: MonotonicMs,
+        outcomes: &mut Vec<Outcome>,
+    ) {
         while let Some(oldest) = self.entries.front_mut().filter(|it| it.stage != Stage::InFlight) {
             // Taking the answer out leaves the batch waiting, which is what a retry needs.
             let result = match std::mem::replace(&mut oldest.stage, Stage::Waiting) {
@@ -455,7 +468,7 @@ impl Queue {
     }
 
     /// Why the oldest batch is still here, if it was begun at `time_ms` or earlier and something has failed.
-    pub(super) fn obstacle_since(&self, time_ms: i64) -> Option<ClusterError> {
+    pub(super) fn obstacle_since(&self, time_ms: MonotonicMs) -> Option<ClusterError> {
         if self.entries.front()?.created_ms > time_ms {
             return None;
         }

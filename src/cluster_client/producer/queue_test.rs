@@ -12,7 +12,7 @@ use kavka_record::{BatchHeader, crc_is_valid, records_of};
 struct Client {
     queue: Queue,
     settings: ProducerSettings,
-    now_ms: i64,
+    now_ms: MonotonicMs,
     appended: u32,
     outcomes: Vec<Outcome>,
 }
@@ -26,7 +26,7 @@ impl Client {
         Self {
             queue,
             settings,
-            now_ms: 0,
+            now_ms: MonotonicMs::at(0),
             appended: 0,
             outcomes: Vec::new(),
         }

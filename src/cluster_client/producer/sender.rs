@@ -25,7 +25,7 @@ use super::{NewRecord, ProducerSettings};
 use crate::delays::SLOW;
 use crate::{Cluster, ClusterError, ClusterResult, Metadata};
 use kavka_client::{Address, Backoff};
-use kavka_io::clock::{Clock, SystemClock};
+use kavka_io::clock::{Clock, MonotonicMs, SystemClock};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::ProduceResponse;
 use kavka_record::RECORD_BATCH_OVERHEAD;
@@ -42,7 +42,7 @@ const QUIET_MS: i64 = 1000;
 /// A producer with nothing due sleeps for an hour at a time.
 const PAUSE_MS_MAX: i64 = 3_600_000;
 /// A deadline or a due time that does not come.
-const NEVER: i64 = i64::MAX;
+const NEVER: MonotonicMs = MonotonicMs::MAX;
 /// The values of `lingers`, which says whether a batch that can still grow waits for `linger.ms`.
 const WITH_LINGER: bool = true;
 const WITHOUT_LINGER: bool = false;
@@ -76,7 +76,7 @@ pub(super) struct Broker {
     pub(super) has_unconfirmed: bool,
     /// The partitions of each request in flight.
     pub(super) in_flight: VecDeque<Vec<usize>>,
-    pub(super) reconnect_ms: i64,
+    pub(super) reconnect_ms: MonotonicMs,
     pub(super) backoff: Backoff,
     /// The next request begins with this partition, so that `max.request.size` starves none.
     pub(super) first_partition: usize,
@@ -87,8 +87,8 @@ pub(super) struct Broker {
 struct Refresh {
     is_running: bool,
     is_wanted: bool,
-    ended_ms: i64,
-    not_before_ms: i64,
+    ended_ms: MonotonicMs,
+    not_before_ms: MonotonicMs,
     backoff: Backoff,
     failure: Option<ClusterError>,
 }
@@ -136,8 +136,8 @@ impl Producer {
             refresh: Refresh {
                 is_running: false,
                 is_wanted: false,
-                ended_ms: 0,
-                not_before_ms: 0,
+                ended_ms: MonotonicMs::START,
+                not_before_ms: MonotonicMs::START,
                 backoff: REFRESH_BACKOFF,
                 failure: None,
             },
@@ -277,7 +277,7 @@ impl Producer {
         self.check()
     }
 
-    async fn wait_for_topic(&mut self, deadline_ms: i64) -> ClusterResult<()> {
+    async fn wait_for_topic(&mut self, deadline_ms: MonotonicMs) -> ClusterResult<()> {
         while !self.knows_topic() {
             let (now_ms, failure) = (self.clock.monotonic_ms(), self.refresh.failure.as_ref());
             if let Some(refusal) = failure.filter(|error| !error.code().is_retriable())
@@ -315,7 +315,7 @@ impl Producer {
     }
 
     /// One round: sends what is due, waits for an event or until `deadline_ms`, and collects the outcomes.
-    async fn work(&mut self, lingers: bool, deadline_ms: i64) {
+    async fn work(&mut self, lingers: bool, deadline_ms: MonotonicMs) {
         let now_ms = self.clock.monotonic_ms();
         self.ask_coordinator();
         let next_dispatch_ms = self.dispatch(now_ms, lingers);
@@ -341,7 +341,7 @@ impl Producer {
 
     /// Each queue finishes or retries its answered and expired batches. A failure ends a transactional
     /// producer.
-    fn collect_outcomes(&mut self, now_ms: i64) {
+    fn collect_outcomes(&mut self, now_ms: MonotonicMs) {
         let first_new = self.outcomes.len();
         for queue in &mut self.queues {
             queue.settle(&self.settings, now_ms, &mut self.outcomes);
@@ -358,7 +358,7 @@ impl Producer {
     }
 
     /// Tells the user about the first partition whose records have been failing for a while.
-    fn note_delay(&self, now_ms: i64) {
+    fn note_delay(&self, now_ms: MonotonicMs) {
         let slow_since_ms = now_ms - SLOW.as_millis() as i64;
         let mut queues = self.queues.iter().enumerate();
         let stuck = queues.find_map(|(index, queue)| Some((index, queue.obstacle_since(slow_since_ms)?)));
@@ -368,7 +368,7 @@ impl Producer {
         }
     }
 
-    fn handle(&mut self, event: Event, now_ms: i64) {
+    fn handle(&mut self, event: Event, now_ms: MonotonicMs) {
         match event {
             Event::Metadata(result) => self.on_metadata(result, now_ms),
             Event::Identity(result) => self.on_identity(result),
@@ -380,7 +380,7 @@ impl Producer {
         }
     }
 
-    fn on_metadata(&mut self, result: ClusterResult<Metadata>, now_ms: i64) {
+    fn on_metadata(&mut self, result: ClusterResult<Metadata>, now_ms: MonotonicMs) {
         let failure = match result {
             Ok(metadata) => self.apply_metadata(&metadata).err(),
             Err(error) => Some(error),
@@ -427,7 +427,7 @@ impl Producer {
     }
 
     /// Starts a request for metadata if one is due. Returns the time at which it has more to do.
-    fn refresh_metadata(&mut self, now_ms: i64) -> i64 {
+    fn refresh_metadata(&mut self, now_ms: MonotonicMs) -> MonotonicMs {
         let refresh = &mut self.refresh;
         if refresh.is_running {
             return NEVER;

@@ -10,6 +10,7 @@ use super::{Browser, secret};
 use crate::history::Samples;
 use kavka_cluster_client::{ClientSettings, Cluster};
 use kavka_collections::stable_sort::StableSort;
+use kavka_io::clock::MonotonicMs;
 use kavka_security::sasl::secrets_are_equal;
 
 pub(super) const LIFETIME_MS: i64 = 12 * 3_600_000;
@@ -42,11 +43,11 @@ pub(crate) struct Session {
     browser: Option<Browser>,
     settings: ClientSettings,
     /// The client, with the time at which it was made.
-    client: RefCell<Option<(i64, Cluster)>>,
+    client: RefCell<Option<(MonotonicMs, Cluster)>>,
     /// The sentences that wait to be shown on a next page, each with its random number.
     notices: RefCell<VecDeque<(u64, String)>>,
-    began_ms: i64,
-    last_used_ms: Cell<i64>,
+    began_ms: MonotonicMs,
+    last_used_ms: Cell<MonotonicMs>,
 }
 
 impl Session {
@@ -54,7 +55,7 @@ impl Session {
         user: Option<String>,
         browser: Option<Browser>,
         settings: ClientSettings,
-        now_ms: i64,
+        now_ms: MonotonicMs,
     ) -> io::Result<Self> {
         Ok(Self {
             user,
@@ -71,7 +72,7 @@ impl Session {
         })
     }
 
-    fn cluster(&self, now_ms: i64) -> Cluster {
+    fn cluster(&self, now_ms: MonotonicMs) -> Cluster {
         self.drop_old_client(now_ms);
         let mut client = self.client.borrow_mut();
         let (_made_ms, cluster) = client.get_or_insert_with(|| (now_ms, self.new_client()));
@@ -83,7 +84,7 @@ impl Session {
         Cluster::new(self.settings.clone())
     }
 
-    pub(crate) fn drop_old_client(&self, now_ms: i64) {
+    pub(crate) fn drop_old_client(&self, now_ms: MonotonicMs) {
         self.client
             .borrow_mut()
             .take_if(|(made_ms, _)| now_ms - *made_ms >= CLIENT_LIFETIME_MS);
@@ -106,7 +107,7 @@ impl Session {
         notices.remove(index).map(|(_, text)| text)
     }
 
-    fn has_expired(&self, now_ms: i64) -> bool {
+    fn has_expired(&self, now_ms: MonotonicMs) -> bool {
         now_ms - self.began_ms >= LIFETIME_MS || now_ms - self.last_used_ms.get() >= IDLE_MS_MAX
     }
 }
@@ -131,7 +132,7 @@ impl Sessions {
     }
 
     /// Finds the session of a cookie, and notes that it was used now.
-    pub(super) fn find(&self, cookie: &str, browser: Browser, now_ms: i64) -> Option<Rc<Session>> {
+    pub(super) fn find(&self, cookie: &str, browser: Browser, now_ms: MonotonicMs) -> Option<Rc<Session>> {
         let all = self.0.borrow();
         let mut living = all
             .iter()
@@ -143,7 +144,7 @@ impl Sessions {
 
     /// Returns the session's client, which is made if need be. If too many sessions have one, the session
     /// that has been idle longest gives up its own.
-    pub(crate) fn cluster_of(&self, session: &Session, now_ms: i64) -> Cluster {
+    pub(crate) fn cluster_of(&self, session: &Session, now_ms: MonotonicMs) -> Cluster {
         let all = self.0.borrow();
         let with_client = || all.iter().filter(|each| each.client.borrow().is_some());
         if session.client.borrow().is_none()
@@ -164,7 +165,7 @@ impl Sessions {
     }
 
     /// Forgets the passwords and tokens of expired sessions, and closes old connections.
-    pub(crate) fn tidy(&self, now_ms: i64) {
+    pub(crate) fn tidy(&self, now_ms: MonotonicMs) {
         let mut all = self.0.borrow_mut();
         all.retain(|each| !each.has_expired(now_ms));
         all.iter().for_each(|each| each.drop_old_client(now_ms));
@@ -182,8 +183,16 @@ mod sessions_test {
 
     fn log_in(sessions: &Sessions, user: &str, now_ms: i64) -> String {
         let settings = ClientSettings::without_bootstrap(Connector::new("", Duration::ZERO), Duration::ZERO);
-        let session = Rc::new(Session::new(Some(user.to_owned()), Some(HERE), settings, now_ms).unwrap());
-        sessions.cluster_of(&session, now_ms);
+        let session = Rc::new(
+            Session::new(
+                Some(user.to_owned()),
+                Some(HERE),
+                settings,
+                MonotonicMs::at(now_ms),
+            )
+            .unwrap(),
+        );
+        sessions.cluster_of(&session, MonotonicMs::at(now_ms));
         sessions.add(session.clone());
         session.cookie.clone()
     }
@@ -192,13 +201,16 @@ mod sessions_test {
     fn session_ends_when_idle_and_when_old() {
         let sessions = Sessions::default();
         let [idle, busy] = ["a", "b"].map(|user| log_in(&sessions, user, 0));
-        assert!(sessions.find("", HERE, 0).is_none() && sessions.find(&idle, HERE, IDLE_MS_MAX).is_none());
+        assert!(
+            sessions.find("", HERE, MonotonicMs::START).is_none()
+                && sessions.find(&idle, HERE, MonotonicMs::at(IDLE_MS_MAX)).is_none()
+        );
         let mut times = (0..).map(|step| step * IDLE_MS_MAX / 2);
         assert_eq!(
-            times.find(|now_ms| sessions.find(&busy, HERE, *now_ms).is_none()),
+            times.find(|now_ms| sessions.find(&busy, HERE, MonotonicMs::at(*now_ms)).is_none()),
             Some(LIFETIME_MS)
         );
-        sessions.tidy(LIFETIME_MS);
+        sessions.tidy(MonotonicMs::at(LIFETIME_MS));
         assert!(sessions.0.borrow().is_empty());
     }
 
@@ -207,7 +219,10 @@ mod sessions_test {
         let sessions = Sessions::default();
         let other = log_in(&sessions, "other", 0);
         let own = Vec::from_iter((1..300).map(|now_ms| log_in(&sessions, "own", now_ms)));
-        assert!(sessions.find(&other, HERE, 300).is_some() && sessions.find(&own[0], HERE, 300).is_none());
+        assert!(
+            sessions.find(&other, HERE, MonotonicMs::at(300)).is_some()
+                && sessions.find(&own[0], HERE, MonotonicMs::at(300)).is_none()
+        );
         assert_eq!(sessions.0.borrow().len(), SESSIONS_OF_A_USER_MAX + 1);
         (0..300).for_each(|index| drop(log_in(&sessions, &index.to_string(), 400)));
         assert_eq!(sessions.0.borrow().len(), SESSIONS_MAX);

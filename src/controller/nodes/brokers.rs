@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+use kavka_io::clock::MonotonicMs;
 use uuid::Uuid;
 
 use super::heartbeats::{BrokerControlState, BrokerIdAndEpoch, HeartbeatReport};
@@ -134,7 +135,7 @@ impl ControllerState {
     /// True until the broker's session times out. A broker that probes have found dead holds its session
     /// until it is fenced, which may be later. The fencing waits until the brokers that share an ISR or an
     /// ELR with the dead one have shown that they are alive.
-    fn holds_session(&self, broker: &BrokerRegistration, now_ms: i64) -> bool {
+    fn holds_session(&self, broker: &BrokerRegistration, now_ms: MonotonicMs) -> bool {
         if let Some(heartbeats) = &self.heartbeats
             && heartbeats.has_valid_session(broker.id, broker.epoch, now_ms)
         {
@@ -329,14 +330,14 @@ impl ControllerState {
     }
 
     /// Extends the session, even if the request later fails or times out.
-    pub fn note_heartbeat(&mut self, now_ms: i64, broker_id: i32, broker_epoch: i64) {
+    pub fn note_heartbeat(&mut self, now_ms: MonotonicMs, broker_id: i32, broker_epoch: i64) {
         if let Some(heartbeats) = &mut self.heartbeats {
             heartbeats.update_contact_time(broker_id, broker_epoch, now_ms);
         }
     }
 
     /// One broker whose session has expired.
-    pub fn expired_broker(&self, now_ms: i64) -> Option<BrokerIdAndEpoch> {
+    pub fn expired_broker(&self, now_ms: MonotonicMs) -> Option<BrokerIdAndEpoch> {
         self.heartbeats.as_ref()?.first_expired(now_ms)
     }
 

@@ -1,3 +1,4 @@
+use kavka_io::clock::MonotonicMs;
 use uuid::Uuid;
 
 use crate::test_support::*;
@@ -64,10 +65,10 @@ fn other_cluster_is_refused() {
 #[test]
 fn other_incarnation_is_refused_while_the_session_lives_and_taken_after_it() {
     let mut fixture = Fixture::with_brokers(1);
-    fixture.now_ms = 9000;
+    fixture.now_ms = MonotonicMs::at(9000);
     let error = fixture.register(&registration(1, 2)).unwrap_err();
     assert_eq!(error.code, ErrorCode::DuplicateBrokerRegistration);
-    fixture.now_ms = 9001;
+    fixture.now_ms = MonotonicMs::at(9001);
     fixture.register(&registration(1, 2)).unwrap();
     assert!(fixture.state.image().cluster.broker(1).unwrap().fenced);
 }
@@ -272,7 +273,7 @@ fn sole_replica_in_controlled_shutdown_stays_eligible_and_leads_again_after_a_cl
 fn sole_replica_that_crashed_leads_again_by_an_unclean_election() {
     let mut fixture = Fixture::with_brokers(1);
     fixture.create_topic("foo", 1, 1);
-    fixture.now_ms = 100_000;
+    fixture.now_ms = MonotonicMs::at(100_000);
     let (records, epoch) = fixture.register_with_records(&registration(1, 2)).unwrap();
     assert_eq!(
         names(&records),
@@ -306,7 +307,7 @@ fn sole_replica_that_crashed_leads_again_by_an_unclean_election() {
 fn request_too_old_to_say_so_counts_as_a_crash() {
     let mut fixture = Fixture::with_brokers(1);
     fixture.create_topic("foo", 1, 1);
-    fixture.now_ms = 100_000;
+    fixture.now_ms = MonotonicMs::at(100_000);
     fixture.context.api_version = 2;
     let mut request = registration(1, 2);
     request.previous_broker_epoch = fixture.state.image().cluster.broker_epoch(1).unwrap();
@@ -337,11 +338,11 @@ fn ended_session_fences_and_moves_leaderships() {
     fixture.create_topic("foo", 1, 2);
     let leader = fixture.partition("foo", 0).leader;
     let follower = 3 - leader;
-    fixture.now_ms = 5000;
+    fixture.now_ms = MonotonicMs::at(5000);
     let request = fixture.heartbeat_request(follower);
     fixture.heartbeat(request).unwrap();
-    assert_eq!(fixture.state.expired_broker(9000), None);
-    let (stale, epoch) = fixture.state.expired_broker(9001).unwrap();
+    assert_eq!(fixture.state.expired_broker(MonotonicMs::at(9000)), None);
+    let (stale, epoch) = fixture.state.expired_broker(MonotonicMs::at(9001)).unwrap();
     assert_eq!(stale, leader);
     let records = fixture
         .run(|state, _, _| Ok(state.fence_stale_broker(stale, epoch)))
@@ -355,7 +356,7 @@ fn ended_session_fences_and_moves_leaderships() {
         ]
     );
     assert_eq!(fixture.partition("foo", 0).leader, follower);
-    assert_eq!(fixture.state.expired_broker(9001), None);
+    assert_eq!(fixture.state.expired_broker(MonotonicMs::at(9001)), None);
     // An epoch that is over fences nobody.
     let outcome = fixture.state.fence_stale_broker(follower, 0);
     assert!(outcome.records.is_empty());
@@ -420,7 +421,7 @@ fn broker_of_this_process_need_not_wait_for_the_session_of_its_crashed_self() {
     fixture.state.deactivate();
     fixture.state.config.own_broker_incarnation = Some(own);
     assert_eq!(fixture.state.node_id(), 1);
-    fixture.state.activate(0);
+    fixture.state.activate(MonotonicMs::at(0));
     let mut request = registration(1, 77);
     request.incarnation_id = own;
     fixture.register(&request).unwrap();

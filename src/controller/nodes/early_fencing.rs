@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use super::heartbeats::{BrokerIdAndEpoch, Death};
 use crate::state::ControllerState;
+use kavka_io::clock::MonotonicMs;
 use kavka_metadata::BrokerRegistration;
 use kavka_metadata::lifecycle::incarnation;
 use kavka_protocol::messages::BrokerRegistrationRequest;
@@ -89,7 +90,7 @@ impl ControllerState {
     /// A known directory id suggests a restart, but proves nothing: a cloned disk has the same one.
     pub(super) fn restarted_broker(
         &self,
-        now_ms: i64,
+        now_ms: MonotonicMs,
         request: &BrokerRegistrationRequest,
     ) -> Option<&Arc<BrokerRegistration>> {
         let old = self.image().cluster.broker(request.broker_id.0)?;
@@ -105,7 +106,7 @@ impl ControllerState {
     /// True if the request may replace `old` although the session of that registration still runs.
     pub(super) fn may_replace_early(
         &self,
-        now_ms: i64,
+        now_ms: MonotonicMs,
         old: &BrokerRegistration,
         request: &BrokerRegistrationRequest,
     ) -> bool {
@@ -135,7 +136,7 @@ impl ControllerState {
     /// and the request looks like its restart, or if the same process registers again.
     fn may_replace_fenced(
         &self,
-        now_ms: i64,
+        now_ms: MonotonicMs,
         old: &BrokerRegistration,
         request: &BrokerRegistrationRequest,
     ) -> bool {

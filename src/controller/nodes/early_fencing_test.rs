@@ -1,5 +1,6 @@
 use crate::nodes::liveness::listeners_of;
 use crate::test_support::*;
+use kavka_io::clock::MonotonicMs;
 use kavka_metadata::lifecycle::incarnation;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::BrokerRegistrationRequest;
@@ -24,7 +25,7 @@ impl Fixture {
             .heartbeats
             .as_mut()
             .unwrap()
-            .note_closed_connection(key, i64::MAX);
+            .note_closed_connection(key, MonotonicMs::MAX);
     }
 
     fn find_dead(&mut self, broker_id: i32, has_refused: bool) {
@@ -75,9 +76,12 @@ fn silent_peer_is_fenced_first_and_a_fetch_of_its_next_process_does_not_count() 
     fixture.fetch(2);
     fixture.fetch(3);
     assert_eq!(fixture.fence_dead(), NOBODY);
-    fixture.now_ms = 9001;
+    fixture.now_ms = MonotonicMs::at(9001);
     assert!(fixture.is_duplicate(&kavka_registration(1, 999)));
-    assert_eq!(fixture.state.expired_broker(9001), Some(fixture.key_of(2)));
+    assert_eq!(
+        fixture.state.expired_broker(MonotonicMs::at(9001)),
+        Some(fixture.key_of(2))
+    );
     fixture.fence(2);
     assert_eq!(fixture.fence_dead(), [1]);
 }
@@ -159,7 +163,7 @@ fn broker_of_this_process_keeps_the_order_of_deaths_too() {
     let restart = kavka_registration(1, 999);
     fixture.state.deactivate();
     fixture.state.config.own_broker_incarnation = Some(restart.incarnation_id);
-    fixture.state.activate(0);
+    fixture.state.activate(MonotonicMs::at(0));
     fixture.find_dead(1, true);
     fixture.unfence(3);
     assert_eq!(fixture.fence_dead(), NOBODY);

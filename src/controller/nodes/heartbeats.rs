@@ -19,6 +19,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kavka_collections::stable_sort::StableSort;
+use kavka_io::clock::MonotonicMs;
 
 pub type BrokerIdAndEpoch = (i32, i64);
 
@@ -37,7 +38,7 @@ enum SessionConnection {
 
 #[derive(Debug, Clone)]
 struct BrokerSession {
-    last_contact_ms: i64,
+    last_contact_ms: MonotonicMs,
     connection: SessionConnection,
     /// Set if the broker was found dead. Its next heartbeat clears it.
     death: Option<Death>,
@@ -153,7 +154,7 @@ impl Heartbeats {
             .is_some_and(|broker| broker.controlled_shutdown_offset.is_some())
     }
 
-    pub fn update_contact_time(&mut self, broker_id: i32, broker_epoch: i64, now_ms: i64) {
+    pub fn update_contact_time(&mut self, broker_id: i32, broker_epoch: i64, now_ms: MonotonicMs) {
         self.set_session((broker_id, broker_epoch), now_ms, SessionConnection::Open);
         self.note_life(broker_id);
     }
@@ -210,11 +211,16 @@ impl Heartbeats {
     }
 
     /// Gives a whole session to a broker that was unfenced under the previous controller.
-    pub fn inherit_session(&mut self, broker: BrokerIdAndEpoch, now_ms: i64) {
+    pub fn inherit_session(&mut self, broker: BrokerIdAndEpoch, now_ms: MonotonicMs) {
         self.set_session(broker, now_ms, SessionConnection::NotSeen);
     }
 
-    fn set_session(&mut self, broker: BrokerIdAndEpoch, last_contact_ms: i64, connection: SessionConnection) {
+    fn set_session(
+        &mut self,
+        broker: BrokerIdAndEpoch,
+        last_contact_ms: MonotonicMs,
+        connection: SessionConnection,
+    ) {
         let session = BrokerSession {
             last_contact_ms,
             connection,
@@ -224,7 +230,7 @@ impl Heartbeats {
     }
 
     /// Does nothing if a later heartbeat has come over another connection.
-    pub fn note_closed_connection(&mut self, broker: BrokerIdAndEpoch, last_heartbeat_ms: i64) {
+    pub fn note_closed_connection(&mut self, broker: BrokerIdAndEpoch, last_heartbeat_ms: MonotonicMs) {
         if let Some(session) = self.sessions.get_mut(&broker)
             && session.last_contact_ms <= last_heartbeat_ms
         {
@@ -246,7 +252,7 @@ impl Heartbeats {
     }
 
     /// True if the broker is connected, or has not had the time to connect to this controller yet.
-    pub fn may_be_connected(&self, broker: BrokerIdAndEpoch, now_ms: i64) -> bool {
+    pub fn may_be_connected(&self, broker: BrokerIdAndEpoch, now_ms: MonotonicMs) -> bool {
         self.sessions
             .get(&broker)
             .is_some_and(|session| match session.connection {
@@ -256,7 +262,7 @@ impl Heartbeats {
             })
     }
 
-    pub fn has_valid_session(&self, broker_id: i32, broker_epoch: i64, now_ms: i64) -> bool {
+    pub fn has_valid_session(&self, broker_id: i32, broker_epoch: i64, now_ms: MonotonicMs) -> bool {
         let session = self.sessions.get(&(broker_id, broker_epoch));
         session.is_some_and(|session| now_ms <= session.last_contact_ms + self.session_timeout_ms)
     }
@@ -264,7 +270,7 @@ impl Heartbeats {
     /// The session that has expired first, so that brokers are fenced in the order of their deaths. A broker
     /// that was found dead but is still unfenced is passed over: it waits for a silent peer, which must be
     /// fenced first even if its last heartbeat happened to be the later one.
-    pub fn first_expired(&self, now_ms: i64) -> Option<BrokerIdAndEpoch> {
+    pub fn first_expired(&self, now_ms: MonotonicMs) -> Option<BrokerIdAndEpoch> {
         let is_unfenced = |id: i32| self.brokers.get(&id).is_some_and(|broker| !broker.fenced);
         let sessions = self.sessions.iter().filter(|((id, _), session)| {
             let waits_for_peers = session.death.is_some() && is_unfenced(*id);

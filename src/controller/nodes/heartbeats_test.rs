@@ -9,6 +9,7 @@ fn report(current_metadata_offset: i64, want_fence: bool, want_shut_down: bool) 
 }
 
 use BrokerControlState::{ControlledShutdown, Fenced, ShutdownNow, Unfenced};
+use kavka_io::clock::MonotonicMs;
 
 #[test]
 fn fenced_broker_is_unfenced_only_when_it_has_read_its_registration() {
@@ -85,14 +86,14 @@ fn unfenced_broker_without_leaderships_may_go_at_once() {
 #[test]
 fn session_expires_after_the_timeout_and_once() {
     let mut heartbeats = Heartbeats::new(9000);
-    heartbeats.update_contact_time(1, 7, 1000);
-    assert!(heartbeats.has_valid_session(1, 7, 10_000));
-    assert!(!heartbeats.has_valid_session(1, 8, 10_000));
-    assert_eq!(heartbeats.first_expired(10_000), None);
-    assert!(!heartbeats.has_valid_session(1, 7, 10_001));
-    assert_eq!(heartbeats.first_expired(10_001), Some((1, 7)));
+    heartbeats.update_contact_time(1, 7, MonotonicMs::at(1000));
+    assert!(heartbeats.has_valid_session(1, 7, MonotonicMs::at(10_000)));
+    assert!(!heartbeats.has_valid_session(1, 8, MonotonicMs::at(10_000)));
+    assert_eq!(heartbeats.first_expired(MonotonicMs::at(10_000)), None);
+    assert!(!heartbeats.has_valid_session(1, 7, MonotonicMs::at(10_001)));
+    assert_eq!(heartbeats.first_expired(MonotonicMs::at(10_001)), Some((1, 7)));
     heartbeats.end_session((1, 7));
-    assert_eq!(heartbeats.first_expired(10_001), None);
+    assert_eq!(heartbeats.first_expired(MonotonicMs::at(10_001)), None);
 }
 
 #[test]
@@ -109,18 +110,18 @@ fn fencing_ends_controlled_shutdown() {
 #[test]
 fn sessions_expire_in_the_order_of_their_last_contacts() {
     let mut heartbeats = Heartbeats::new(9000);
-    heartbeats.update_contact_time(2, 7, 100);
-    heartbeats.update_contact_time(1, 7, 200);
-    assert_eq!(heartbeats.first_expired(20_000), Some((2, 7)));
+    heartbeats.update_contact_time(2, 7, MonotonicMs::at(100));
+    heartbeats.update_contact_time(1, 7, MonotonicMs::at(200));
+    assert_eq!(heartbeats.first_expired(MonotonicMs::at(20_000)), Some((2, 7)));
 }
 
 #[test]
 fn broker_is_disconnected_until_its_first_heartbeat_and_when_its_connection_has_closed() {
     let mut heartbeats = Heartbeats::new(9000);
-    (1..=3).for_each(|id| heartbeats.inherit_session((id, 7), 0));
+    (1..=3).for_each(|id| heartbeats.inherit_session((id, 7), MonotonicMs::at(0)));
     assert_eq!(heartbeats.disconnected().count(), 3);
-    (1..=3).for_each(|id| heartbeats.update_contact_time(id, 7, 100));
+    (1..=3).for_each(|id| heartbeats.update_contact_time(id, 7, MonotonicMs::at(100)));
     assert_eq!(heartbeats.disconnected().count(), 0);
-    heartbeats.note_closed_connection((2, 7), 100);
+    heartbeats.note_closed_connection((2, 7), MonotonicMs::at(100));
     assert_eq!(heartbeats.disconnected().collect::<Vec<_>>(), [(2, 7)]);
 }

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use kavka_io::clock::MonotonicMs;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
@@ -55,7 +56,7 @@ const FENCING_PATIENCE: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub struct HeartbeatConnection {
     /// The sender and the time of the last heartbeat. A broker that registers again keeps its connection.
-    pub(crate) last_heartbeat: Mutex<(BrokerIdAndEpoch, i64)>,
+    pub(crate) last_heartbeat: Mutex<(BrokerIdAndEpoch, MonotonicMs)>,
     pub(crate) events: mpsc::Sender<ControllerEvent>,
 }
 

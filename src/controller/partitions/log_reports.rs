@@ -11,6 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kavka_io::clock::MonotonicMs;
 use uuid::Uuid;
 
 use super::elections::{BrokerChange, PartitionRef};
@@ -28,7 +29,7 @@ use kavka_raft::VersionedRecord;
 struct ReceivedReport {
     report: LogReport,
     /// When it first arrived. A broker repeats its report with its heartbeats.
-    since_ms: i64,
+    since_ms: MonotonicMs,
     /// Its broker has repeated it for a whole session timeout. Live brokers that have not reported by then
     /// are taken to be unable to.
     is_old: bool,
@@ -44,7 +45,7 @@ impl LogReports {
     }
 
     /// Replaces an earlier report of the same log. If that still counts, its time of arrival is kept.
-    fn store(&mut self, image: &MetadataImage, report: LogReport, now_ms: i64, session_ms: i64) {
+    fn store(&mut self, image: &MetadataImage, report: LogReport, now_ms: MonotonicMs, session_ms: i64) {
         let key = (report.topic_id, report.partition);
         let of_broker = self.0.entry(report.broker_id).or_default();
         let since_ms = match of_broker.get(&key) {
@@ -136,7 +137,7 @@ impl ControllerState {
     /// Stores the reports of one heartbeat, and returns the elections that are now possible.
     pub(crate) fn take_log_reports(
         &mut self,
-        now_ms: i64,
+        now_ms: MonotonicMs,
         (sender_id, sender_epoch): BrokerIdAndEpoch,
         reports: Vec<LogReport>,
     ) -> Vec<VersionedRecord> {
@@ -234,7 +235,7 @@ impl ControllerState {
         }
     }
 
-    pub(super) fn first_report_ms(&self, found: PartitionRef<'_>) -> Option<i64> {
+    pub(super) fn first_report_ms(&self, found: PartitionRef<'_>) -> Option<MonotonicMs> {
         let present = self.present_logs(found);
         present.received.iter().map(|received| received.since_ms).min()
     }

@@ -5,6 +5,7 @@ use crate::partitions::partition_change::Election;
 use crate::partitions::waiting_partitions::WaitWarnings;
 use crate::settings::configs::{ResourceAlteration, ResourceChanges};
 use crate::test_support::*;
+use kavka_io::clock::MonotonicMs;
 use kavka_metadata::lifecycle::log_report::LogReport;
 use kavka_metadata::{ConfigResource, LeaderRecoveryState};
 
@@ -109,7 +110,9 @@ fn eligible_leader_replica_outranks_an_intact_last_leader() {
     }
     fixture.start_kavka_broker(1);
     assert_eq!(fixture.report_intact(1, 100), -1);
-    let warning = WaitWarnings::default().next(0, &fixture.state).unwrap();
+    let warning = WaitWarnings::default()
+        .next(MonotonicMs::at(0), &fixture.state)
+        .unwrap();
     assert!(warning.contains("brokers [2]"), "{warning}");
     fixture.unfence(2);
     assert_eq!(fixture.partition("t", 0).leader, 2);
@@ -156,13 +159,16 @@ fn wait_is_named_and_ends_by_an_unclean_election_or_by_unregistering_the_broker(
         fixture
     };
     let (mut fixture, mut warnings) = (waiting(), WaitWarnings::default());
-    let warning = warnings.next(0, &fixture.state).unwrap();
+    let warning = warnings.next(MonotonicMs::at(0), &fixture.state).unwrap();
     assert!(
         warning.contains("t-0") && warning.contains("brokers [3]"),
         "{warning}"
     );
-    assert_eq!(warnings.next(5000, &fixture.state), None);
-    assert_eq!(warnings.next(60_000, &fixture.state), Some(warning));
+    assert_eq!(warnings.next(MonotonicMs::at(5000), &fixture.state), None);
+    assert_eq!(
+        warnings.next(MonotonicMs::at(60_000), &fixture.state),
+        Some(warning)
+    );
     let partition = fixture.state.partitions_where(|_| true).next().unwrap();
     let record = fixture.state.elect(partition, Election::Unclean).unwrap();
     fixture.write(&[record]);

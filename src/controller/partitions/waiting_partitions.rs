@@ -6,6 +6,7 @@ use super::elections::PartitionRef;
 use super::log_reports::is_comparable;
 use crate::state::ControllerState;
 use kavka_concepts::node_report::{Partition, TroubleKind};
+use kavka_io::clock::MonotonicMs;
 use kavka_metadata::{MetadataImage, PartitionRegistration};
 
 /// A warning is repeated after this long, and whenever the missing brokers change.
@@ -34,7 +35,7 @@ impl ControllerState {
     }
 
     /// Each wait, with the monotonic time of the first report of a log, if there is one.
-    pub(crate) fn waits(&self) -> Vec<(Option<i64>, TroubleKind)> {
+    pub(crate) fn waits(&self) -> Vec<(Option<MonotonicMs>, TroubleKind)> {
         let mut waits = Vec::new();
         for waiting in self.partitions_where(|partition| is_waiting(self.image(), partition)) {
             let (topic, index, _) = waiting;
@@ -53,13 +54,13 @@ impl ControllerState {
 pub(crate) struct WaitWarnings {
     /// The brokers that were missing at the last check.
     missing: BTreeSet<i32>,
-    repeat_at_ms: i64,
+    repeat_at_ms: MonotonicMs,
 }
 
 impl WaitWarnings {
     /// Returns the warning that is due, and notes that it was given. There is none until some broker has
     /// reported a log: while all replicas are down, the cause is plain.
-    pub fn next(&mut self, now_ms: i64, state: &ControllerState) -> Option<String> {
+    pub fn next(&mut self, now_ms: MonotonicMs, state: &ControllerState) -> Option<String> {
         let (mut missing, mut count, mut example) = (BTreeSet::new(), 0, None);
         if !state.log_reports.is_empty() {
             for waiting in state.partitions_where(|partition| is_waiting(state.image(), partition)) {

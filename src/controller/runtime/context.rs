@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use kavka_io::clock::MonotonicMs;
 use kavka_protocol::ApiError;
 use kavka_quota::MutationQuota;
 
@@ -12,7 +13,7 @@ pub struct ControllerContext {
     /// The client's principal, even if a broker forwarded the request.
     pub principal: Arc<str>,
     /// A request that is still queued at this monotonic time fails with REQUEST_TIMED_OUT.
-    pub deadline_ms: Option<i64>,
+    pub deadline_ms: Option<MonotonicMs>,
 }
 
 impl ControllerContext {

@@ -22,7 +22,7 @@ use crate::settings::configs::{RequestRoute, ResourceAlteration};
 use crate::state::{ControllerResult, ControllerState, Inputs};
 use kavka_concepts::trouble_list::TroubleList;
 use kavka_config::KafkaConfig;
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_metadata::MetadataImage;
 use kavka_metadata::lifecycle::log_report::LogReport;
 use kavka_protocol::messages::{
@@ -110,7 +110,7 @@ pub struct ControllerService {
 /// broker.
 #[derive(Default)]
 struct Contacts {
-    heartbeat_times: BTreeMap<BrokerIdAndEpoch, i64>,
+    heartbeat_times: BTreeMap<BrokerIdAndEpoch, MonotonicMs>,
     metadata_fetchers: BTreeSet<i32>,
 }
 
@@ -155,7 +155,7 @@ impl ControllerTask {
         mut raft_events: mpsc::Receiver<ControllerEvent>,
         mut requests: mpsc::Receiver<ControllerEvent>,
     ) {
-        let mut deadline_ms: Option<i64> = None;
+        let mut deadline_ms: Option<MonotonicMs> = None;
         loop {
             let wait_ms = deadline_ms.map(|at_ms| (at_ms - self.clock.monotonic_ms()).max(0));
             let event = tokio::select! {

@@ -13,7 +13,7 @@ use crate::state::{ControllerResult, ControllerState, Inputs};
 use crate::test_support::*;
 use kavka_client::Connector;
 use kavka_config::KafkaConfig;
-use kavka_io::clock::SystemClock;
+use kavka_io::clock::{MonotonicMs, SystemClock};
 use kavka_metadata::lifecycle::broker_lifecycle_manager::BrokerLifecycleManager;
 use kavka_metadata::lifecycle::broker_lifecycle_manager::ChannelFuture;
 use kavka_metadata::{
@@ -490,7 +490,7 @@ fn heartbeat_that_waits_past_its_deadline_behind_long_work_keeps_the_session() {
         let waiting = service.clone();
         let heartbeat = tokio::spawn(async move {
             let context = ControllerContext {
-                deadline_ms: Some(-1),
+                deadline_ms: Some(MonotonicMs::at(-1)),
                 ..context()
             };
             let request = kavka_protocol::messages::BrokerHeartbeatRequest {
@@ -558,7 +558,7 @@ fn request_past_its_deadline_is_not_decided() {
         raft.lead(1);
         broker(&service).await;
         let context = ControllerContext {
-            deadline_ms: Some(-1),
+            deadline_ms: Some(MonotonicMs::at(-1)),
             ..context()
         };
         let error = service.create_topics(&context, create("foo")).await.unwrap_err();

@@ -21,7 +21,7 @@ use crate::partitions::waiting_partitions::WaitWarnings;
 use crate::state::{
     ControllerEffect, ControllerResult, ControllerState, ControllerStateConfig, Inputs, MAX_RECORDS_PER_BATCH,
 };
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_metadata::lifecycle::log_report::LogReport;
 use kavka_metadata::{MetadataDelta, MetadataProvenance};
 use kavka_protocol::records::metadata::NoOpRecord;
@@ -45,7 +45,7 @@ pub enum ControllerEvent {
     /// The connection that carried the broker's heartbeat of that time has closed.
     BrokerDisconnected {
         broker: BrokerIdAndEpoch,
-        last_heartbeat_ms: i64,
+        last_heartbeat_ms: MonotonicMs,
     },
     /// The listeners of the broker that used to accept connections no longer answer.
     BrokerUnreachable(BrokerIdAndEpoch),
@@ -70,7 +70,7 @@ pub struct ControllerOperation(Work);
 
 enum Work {
     Request {
-        deadline_ms: Option<i64>,
+        deadline_ms: Option<MonotonicMs>,
         decide: Decide,
     },
     /// This node has learned something that is not in the metadata log. Nobody waits for a response.
@@ -83,7 +83,7 @@ impl ControllerOperation {
     }
 
     pub fn new<T: Send + 'static>(
-        deadline_ms: Option<i64>,
+        deadline_ms: Option<MonotonicMs>,
         decide: impl FnOnce(&ControllerState, &mut Inputs<'_>) -> Result<ControllerResult<T>, ApiError>
         + Send
         + 'static,
@@ -143,7 +143,7 @@ pub struct ControllerWorker {
     /// Responses with the offset that must be committed first, in ascending order.
     deferred: VecDeque<(i64, Respond)>,
     /// Each task with the monotonic time at which it is due. A standby has none.
-    timers: Vec<(i64, PeriodicTask)>,
+    timers: Vec<(MonotonicMs, PeriodicTask)>,
     pub(super) counters: ControllerCounters,
     wait_warnings: WaitWarnings,
     has_failed: bool,
@@ -186,7 +186,7 @@ impl ControllerWorker {
 
     /// Extends a broker's session. The caller calls this for each heartbeat that arrives, and also submits
     /// the heartbeat as a request.
-    pub fn note_heartbeat(&mut self, (broker_id, broker_epoch): BrokerIdAndEpoch, at_ms: i64) {
+    pub fn note_heartbeat(&mut self, (broker_id, broker_epoch): BrokerIdAndEpoch, at_ms: MonotonicMs) {
         self.state.note_heartbeat(at_ms, broker_id, broker_epoch);
     }
 
@@ -230,7 +230,7 @@ impl ControllerWorker {
     }
 
     /// Handles one event and returns the monotonic time at which a [`ControllerEvent::Tick`] is due.
-    pub fn turn(&mut self, event: ControllerEvent) -> Option<i64> {
+    pub fn turn(&mut self, event: ControllerEvent) -> Option<MonotonicMs> {
         match event {
             ControllerEvent::Commit(batches) => self.handle_commit(&batches),
             ControllerEvent::Snapshot(snapshot) => self.load_snapshot(snapshot),
@@ -430,7 +430,7 @@ impl ControllerWorker {
         ApiError::new(ErrorCode::NotController, message)
     }
 
-    fn handle_request(&mut self, deadline_ms: Option<i64>, decide: Decide) {
+    fn handle_request(&mut self, deadline_ms: Option<MonotonicMs>, decide: Decide) {
         let now_ms = self.clock.monotonic_ms();
         if deadline_ms.is_some_and(|deadline_ms| deadline_ms < now_ms) {
             self.counters.operations_timed_out += 1;
@@ -569,7 +569,7 @@ impl ControllerWorker {
     }
 
     /// Returns the delay until the task's next run.
-    fn run_task(&mut self, task: PeriodicTask, now_ms: i64) -> i64 {
+    fn run_task(&mut self, task: PeriodicTask, now_ms: MonotonicMs) -> i64 {
         let interval_ms = self.interval_ms(task);
         let records: Vec<VersionedRecord> = match task {
             PeriodicTask::WriteNoOp if self.state.has_uncommitted_records() => return interval_ms,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kavka_io::clock::MonotonicMs;
 use uuid::Uuid;
 
 use super::classic::group::ClassicGroup;
@@ -116,9 +117,12 @@ impl Fixture {
     pub fn apply<T>(&mut self, outcome: GroupOutcome<T>) -> T {
         for effect in outcome.effects {
             match effect {
-                Effect::Schedule { after_ms, event } => self.timers.schedule(self.now_ms + after_ms, event),
+                Effect::Schedule { after_ms, event } => self
+                    .timers
+                    .schedule(MonotonicMs::at(self.now_ms + after_ms), event),
                 Effect::ScheduleIfAbsent { after_ms, event } => {
-                    self.timers.schedule_if_absent(self.now_ms + after_ms, event);
+                    self.timers
+                        .schedule_if_absent(MonotonicMs::at(self.now_ms + after_ms), event);
                 }
                 Effect::Cancel(event) => self.timers.cancel(&event.key()),
                 Effect::Reply(token, reply) => {
@@ -176,9 +180,14 @@ impl Fixture {
     /// Lets time pass, timer by timer.
     pub fn sleep(&mut self, ms: i64) {
         let end = self.now_ms + ms;
-        while let Some(deadline) = self.timers.next_deadline_ms().filter(|deadline| *deadline <= end) {
+        while let Some(deadline) = self
+            .timers
+            .next_deadline_ms()
+            .map(MonotonicMs::since_start)
+            .filter(|deadline| *deadline <= end)
+        {
             self.now_ms = self.now_ms.max(deadline);
-            while let Some(event) = self.timers.pop_due(self.now_ms) {
+            while let Some(event) = self.timers.pop_due(MonotonicMs::at(self.now_ms)) {
                 let context = self.context();
                 let outcome = self.shard.on_timer(&context, event);
                 self.apply(outcome);

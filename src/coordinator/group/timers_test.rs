@@ -11,6 +11,7 @@ use super::shard::groups::MemberClaim;
 use super::shard::timers::GroupTimer;
 use crate::runtime::timer::TimerQueue;
 use crate::runtime::{Effect, OperationContext, TimerEvent, Token};
+use kavka_io::clock::MonotonicMs;
 use kavka_protocol::messages::{ConsumerGroupHeartbeatRequest, GroupId, JoinGroupResponse};
 use kavka_protocol::{ErrorCode, StrBytes};
 
@@ -137,7 +138,8 @@ impl Timers {
             match effect {
                 Effect::Schedule { after_ms, event } => {
                     self.scheduled += 1;
-                    self.queue.schedule(self.now_ms + after_ms, Counted(event));
+                    self.queue
+                        .schedule(MonotonicMs::at(self.now_ms + after_ms), Counted(event));
                 }
                 other => panic!("{other:?}"),
             }
@@ -187,7 +189,10 @@ fn heartbeats_of_ten_thousand_groups_leave_their_timers_where_they_are() {
         entries += if round == 0 { 0 } else { ENTRIES.get() };
         timers.now_ms += HEARTBEAT_INTERVAL_MS;
         LOOKUPS.set(0);
-        assert!(timers.queue.pop_due(timers.now_ms).is_none(), "nobody was silent");
+        assert!(
+            timers.queue.pop_due(MonotonicMs::at(timers.now_ms)).is_none(),
+            "nobody was silent"
+        );
         visits += LOOKUPS.get();
     }
     assert_eq!(timers.scheduled, MEMBERS * ROUNDS as u64);
@@ -197,6 +202,6 @@ fn heartbeats_of_ten_thousand_groups_leave_their_timers_where_they_are() {
     let sessions = (ROUNDS * HEARTBEAT_INTERVAL_MS / SHORTEST_SESSION_MS) as u64;
     assert!(visits <= MEMBERS * sessions, "{visits} visits");
     // And once everybody is silent, everybody is found.
-    let silent = std::iter::from_fn(|| timers.queue.pop_due(timers.now_ms + 100_000));
+    let silent = std::iter::from_fn(|| timers.queue.pop_due(MonotonicMs::at(timers.now_ms + 100_000)));
     assert_eq!(silent.count() as u64, MEMBERS);
 }

@@ -25,7 +25,7 @@ use super::shard::{
     TransactionalAppend,
 };
 use super::timer::{TimerEvent, TimerQueue};
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_log::{TopicPartition, TransactionCheck};
 use kavka_metadata::MetadataImage;
 use kavka_protocol::ErrorCode;
@@ -68,7 +68,7 @@ struct CommitWaiter<S: CoordinatorShard> {
 /// Waiters that succeed when the high watermark reaches `offset`, or time out at `deadline_ms`.
 struct AwaitingCommit<S: CoordinatorShard> {
     offset: i64,
-    deadline_ms: i64,
+    deadline_ms: MonotonicMs,
     waiting: Vec<CommitWaiter<S>>,
 }
 
@@ -243,7 +243,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
     }
 
     /// The monotonic time at which `on_time` should be called next.
-    pub fn next_deadline_ms(&self) -> Option<i64> {
+    pub fn next_deadline_ms(&self) -> Option<MonotonicMs> {
         let write_timeout = self.deferred.front().map(|first| first.deadline_ms);
         match (write_timeout, self.timers.next_deadline_ms()) {
             (Some(write_timeout), Some(timer)) => Some(write_timeout.min(timer)),

@@ -253,10 +253,10 @@ struct ManualClock(AtomicI64);
 
 impl Clock for ManualClock {
     fn now_ms(&self) -> i64 {
-        self.monotonic_ms() + 1_000_000
+        self.monotonic_ms().since_start() + 1_000_000
     }
-    fn monotonic_ms(&self) -> i64 {
-        self.0.load(Ordering::SeqCst)
+    fn monotonic_ms(&self) -> MonotonicMs {
+        MonotonicMs::at(self.0.load(Ordering::SeqCst))
     }
 }
 
@@ -545,7 +545,7 @@ fn operation_that_is_not_committed_in_time_is_given_up() {
     let answered = Answered::default();
     harness.write(&answered, "a", set("x", 1));
     harness.settle().unwrap();
-    assert_eq!(harness.context.next_deadline_ms(), Some(5000));
+    assert_eq!(harness.context.next_deadline_ms(), Some(MonotonicMs::at(5000)));
     harness.clock.0.store(5000, Ordering::SeqCst);
     harness.context.on_time();
     harness.settle().unwrap();
@@ -587,7 +587,7 @@ fn timer_writes_like_an_operation() {
     let answered = Answered::default();
     harness.write(&answered, "a", outcome);
     harness.settle().unwrap();
-    assert_eq!(harness.context.next_deadline_ms(), Some(10));
+    assert_eq!(harness.context.next_deadline_ms(), Some(MonotonicMs::at(10)));
     harness.clock.0.store(10, Ordering::SeqCst);
     harness.context.on_time();
     harness.settle().unwrap();

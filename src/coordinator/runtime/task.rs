@@ -27,7 +27,7 @@ use super::loader::{LoadError, LoadResult, load};
 use super::log::{PartitionLog, error_code};
 use super::shard::{CoordinatorShard, TopicChanges};
 use crate::futures::without_panic;
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::threads;
 use kavka_log::TopicPartition;
 use kavka_metadata::{MetadataCache, MetadataImage};
@@ -162,7 +162,7 @@ impl PartitionListener for CoordinatorTerm {
 /// logs one line for all their loads.
 pub(super) struct LoadSummary {
     topic: Arc<str>,
-    started_ms: i64,
+    started_ms: MonotonicMs,
     clock: Arc<dyn Clock>,
     partitions: AtomicU64,
     records: AtomicU64,
@@ -417,7 +417,7 @@ impl<S: CoordinatorShard> PartitionTask<S> {
     }
 
     /// Waits for an operation, a wake-up or the deadline. Adds the next turn's operations to `arrived`.
-    async fn wait_for_work(&mut self, deadline_ms: Option<i64>, arrived: &mut Vec<ShardEvent<S>>) {
+    async fn wait_for_work(&mut self, deadline_ms: Option<MonotonicMs>, arrived: &mut Vec<ShardEvent<S>>) {
         let wait = deadline_ms.map_or(IDLE_WAIT, |deadline_ms| {
             Duration::from_millis((deadline_ms - self.environment.clock.monotonic_ms()).max(0) as u64)
         });

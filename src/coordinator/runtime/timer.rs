@@ -10,6 +10,8 @@ use std::collections::{BinaryHeap, HashMap};
 use std::fmt::Debug;
 use std::hash::Hash;
 
+use kavka_io::clock::MonotonicMs;
+
 use super::Effect;
 
 /// The heap is not rebuilt for this few stale entries.
@@ -43,16 +45,16 @@ pub trait TimerEvent: Clone + Debug + Send + 'static {
 
 #[derive(Debug)]
 struct ScheduledTimer<T> {
-    deadline_ms: i64,
+    deadline_ms: MonotonicMs,
     /// Deadline of the timer's entry in the heap; never after `deadline_ms`.
-    queued_ms: i64,
+    queued_ms: MonotonicMs,
     event: T,
 }
 
 #[derive(Debug)]
 pub struct TimerQueue<T: TimerEvent> {
     timers: HashMap<T::Key, ScheduledTimer<T>>,
-    heap: BinaryHeap<Reverse<(i64, T::Key)>>,
+    heap: BinaryHeap<Reverse<(MonotonicMs, T::Key)>>,
 }
 
 impl<T: TimerEvent> Default for TimerQueue<T> {
@@ -66,7 +68,7 @@ impl<T: TimerEvent> Default for TimerQueue<T> {
 
 impl<T: TimerEvent> TimerQueue<T> {
     /// Replaces a timer with the same key.
-    pub fn schedule(&mut self, deadline_ms: i64, event: T) {
+    pub fn schedule(&mut self, deadline_ms: MonotonicMs, event: T) {
         let key = event.key();
         match self.timers.get_mut(&key) {
             Some(timer) if timer.queued_ms <= deadline_ms => {
@@ -87,7 +89,7 @@ impl<T: TimerEvent> TimerQueue<T> {
     }
 
     /// Leaves a timer with the same key as it is.
-    pub fn schedule_if_absent(&mut self, deadline_ms: i64, event: T) {
+    pub fn schedule_if_absent(&mut self, deadline_ms: MonotonicMs, event: T) {
         if !self.timers.contains_key(&event.key()) {
             self.schedule(deadline_ms, event);
         }
@@ -116,12 +118,12 @@ impl<T: TimerEvent> TimerQueue<T> {
     }
 
     /// No timer is due before this time. The time can be too early, if its timer was postponed or cancelled.
-    pub fn next_deadline_ms(&self) -> Option<i64> {
+    pub fn next_deadline_ms(&self) -> Option<MonotonicMs> {
         self.heap.peek().map(|Reverse((deadline, _))| *deadline)
     }
 
     /// Takes the next timer that is due.
-    pub fn pop_due(&mut self, now_ms: i64) -> Option<T> {
+    pub fn pop_due(&mut self, now_ms: MonotonicMs) -> Option<T> {
         while self.next_deadline_ms()? <= now_ms {
             let Reverse((queued_ms, key)) = self.heap.pop()?;
             match self.timers.get_mut(&key) {

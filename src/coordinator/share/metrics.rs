@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kavka_io::clock::MonotonicMs;
 use parking_lot::Mutex;
 
 use kavka_metrics::Page;
@@ -34,8 +35,8 @@ pub(super) struct ShareCoordinatorMetrics {
 }
 
 impl ShareCoordinatorMetrics {
-    pub fn record_write(&self, now_ms: i64, latency: Duration) {
-        let index = now_ms / WINDOW_MS;
+    pub fn record_write(&self, now_ms: MonotonicMs, latency: Duration) {
+        let index = now_ms.since_start() / WINDOW_MS;
         let mut writes = self.writes.lock();
         writes.total += 1;
         let window = &mut writes.windows[usize::from(index % 2 != 0)];
@@ -55,7 +56,7 @@ impl ShareCoordinatorMetrics {
     }
 
     /// `states` has the state of each partition that this node coordinates.
-    pub fn collect(&self, page: &mut Page, now_ms: i64, states: &BTreeMap<i32, &str>) {
+    pub fn collect(&self, page: &mut Page, now_ms: MonotonicMs, states: &BTreeMap<i32, &str>) {
         collect_partition_counts(page, states);
         self.collect_writes(page, now_ms);
         let mut pruned = self.pruned_offsets.lock();
@@ -64,12 +65,12 @@ impl ShareCoordinatorMetrics {
         collect_pruned_offsets(page, &pruned);
     }
 
-    fn collect_writes(&self, page: &mut Page, now_ms: i64) {
+    fn collect_writes(&self, page: &mut Page, now_ms: MonotonicMs) {
         let (total, windows) = {
             let writes = self.writes.lock();
             (writes.total, writes.windows)
         };
-        let previous_index = now_ms / WINDOW_MS - 1;
+        let previous_index = now_ms.since_start() / WINDOW_MS - 1;
         let recent = || windows.iter().filter(|window| window.index >= previous_index);
         let writes: u64 = recent().map(|window| window.count).sum();
         let sum: Duration = recent().map(|window| window.sum).sum();

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::task::Poll;
 
 use bytes::Bytes;
+use kavka_io::clock::MonotonicMs;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
@@ -35,8 +36,8 @@ impl Clock for TestClock {
     fn now_ms(&self) -> i64 {
         1_000_000 + self.0.load(Ordering::SeqCst)
     }
-    fn monotonic_ms(&self) -> i64 {
-        self.0.load(Ordering::SeqCst)
+    fn monotonic_ms(&self) -> MonotonicMs {
+        MonotonicMs::at(self.0.load(Ordering::SeqCst))
     }
 }
 
@@ -647,7 +648,7 @@ async fn broker_adds_no_partition_while_the_former_coordinator_may_still_answer(
             image = Arc::new(delta.apply(MetadataProvenance::EMPTY));
             let elected = delta.topics_delta().local_changes(1).elected_leaders;
             let mut succession = fixture.service.succession.lock();
-            succession.on_elected(&elected, delta.previous(), &image, 0);
+            succession.on_elected(&elected, delta.previous(), &image, MonotonicMs::at(0));
         }
         assert_eq!(fixture.add(producer(0)).await, expected);
         fixture.clock.0.store(2000, Ordering::SeqCst);

@@ -13,6 +13,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use super::TRANSACTION_STATE_TOPIC;
+use kavka_io::clock::MonotonicMs;
 use kavka_metadata::{MetadataImage, PartitionInfo};
 use kavka_protocol::ErrorCode;
 
@@ -26,9 +27,9 @@ pub(super) const QUESTION_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Predecessor {
     pub broker_id: i32,
-    wait_until_ms: i64,
+    wait_until_ms: MonotonicMs,
     /// All questions since this time have failed.
-    failing_since_ms: Option<i64>,
+    failing_since_ms: Option<MonotonicMs>,
 }
 
 #[derive(Default)]
@@ -43,7 +44,7 @@ impl Succession {
         elected_leaders: &[PartitionInfo],
         previous: &MetadataImage,
         image: &MetadataImage,
-        now_ms: i64,
+        now_ms: MonotonicMs,
     ) {
         let of_the_topic = |elected: &&PartitionInfo| &*elected.topic == TRANSACTION_STATE_TOPIC;
         for elected in elected_leaders.iter().filter(of_the_topic) {
@@ -65,7 +66,7 @@ impl Succession {
     }
 
     /// The former coordinator that must still be asked before a transaction begins in this partition.
-    pub(super) fn pending(&self, partition: i32, now_ms: i64) -> Option<Predecessor> {
+    pub(super) fn pending(&self, partition: i32, now_ms: MonotonicMs) -> Option<Predecessor> {
         let predecessor = self.predecessors.get(&partition).copied();
         predecessor.filter(|predecessor| now_ms < predecessor.wait_until_ms)
     }
@@ -77,7 +78,7 @@ impl Succession {
         partition: i32,
         asked: Predecessor,
         answer: Option<ErrorCode>,
-        now_ms: i64,
+        now_ms: MonotonicMs,
     ) -> bool {
         let Some(predecessor) = self.predecessors.get_mut(&partition) else {
             return false;
@@ -114,13 +115,15 @@ mod succession_test {
     fn failed_question_ends_the_wait_only_after_a_second() {
         let asked = Predecessor {
             broker_id: 2,
-            wait_until_ms: RESIGNATION_MS,
+            wait_until_ms: MonotonicMs::at(RESIGNATION_MS),
             failing_since_ms: None,
         };
         let waits_after = |answers: &[(ErrorCode, i64)]| {
             let mut succession = Succession::default();
             succession.predecessors.insert(0, asked);
-            (answers.iter()).all(|&(answer, now_ms)| succession.on_answer(0, asked, Some(answer), now_ms))
+            (answers.iter()).all(|&(answer, now_ms)| {
+                succession.on_answer(0, asked, Some(answer), MonotonicMs::at(now_ms))
+            })
         };
         let failed = ErrorCode::NetworkException;
         assert!(waits_after(&[(failed, 2_000), (failed, 2_900)]));

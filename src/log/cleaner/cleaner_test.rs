@@ -883,10 +883,22 @@ fn threads_clean_by_themselves_and_end_with_the_manager() {
 #[test]
 fn throttle_waits_for_what_was_charged_above_the_rate() {
     let throttle = IoThrottle::new(1000.0);
-    assert_eq!(throttle.charge(500, 10_000), Duration::from_millis(500));
-    assert_eq!(throttle.charge(500, 10_000), Duration::from_millis(1000));
-    assert_eq!(throttle.charge(100, 20_000), Duration::from_millis(100));
-    assert_eq!(IoThrottle::new(f64::MAX).charge(u64::MAX, 0), Duration::ZERO);
+    assert_eq!(
+        throttle.charge(500, MonotonicMs::at(10_000)),
+        Duration::from_millis(500)
+    );
+    assert_eq!(
+        throttle.charge(500, MonotonicMs::at(10_000)),
+        Duration::from_millis(1000)
+    );
+    assert_eq!(
+        throttle.charge(100, MonotonicMs::at(20_000)),
+        Duration::from_millis(100)
+    );
+    assert_eq!(
+        IoThrottle::new(f64::MAX).charge(u64::MAX, MonotonicMs::at(0)),
+        Duration::ZERO
+    );
 }
 
 // ---- the internal topics

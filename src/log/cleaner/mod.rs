@@ -22,6 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use kavka_io::clock::MonotonicMs;
 use parking_lot::{Condvar, Mutex};
 
 use self::manager::LogCleanerManager;
@@ -100,7 +101,7 @@ pub(crate) struct Cleaner {
     /// A change that has come before the threads were started. This is locked after `settings`.
     early_change: Mutex<Option<LogCleanerConfig>>,
     /// The monotonic time of the last regular check.
-    checked_ms: Mutex<Option<i64>>,
+    checked_ms: Mutex<Option<MonotonicMs>>,
     /// The indexes of the cleaning threads that have not ended. This is locked after `settings`.
     live_indexes: Mutex<BTreeSet<usize>>,
 }
@@ -190,7 +191,7 @@ struct CleanerThread {
     /// The cleaner's `changes` at the last turn.
     seen_changes: u64,
     /// The monotonic time at which the present back-off began.
-    idle_since_ms: Option<i64>,
+    idle_since_ms: Option<MonotonicMs>,
 }
 
 impl Worker for CleanerThread {
@@ -206,7 +207,7 @@ impl Worker for CleanerThread {
         let clock = &manager.context.clock;
         // A change only sets the length of the back-off anew, because that is the time to undo a typo.
         if has_changed && let Some(since_ms) = self.idle_since_ms {
-            let left_ms = backoff_ms.saturating_sub(clock.monotonic_ms().abs_diff(since_ms));
+            let left_ms = backoff_ms.saturating_sub((clock.monotonic_ms() - since_ms).unsigned_abs());
             return Some(Duration::from_millis(left_ms));
         }
         manager.confirm_compaction_if_due(backoff_ms);
@@ -285,7 +286,7 @@ impl LogManager {
     fn confirm_compaction_if_due(&self, backoff_ms: u64) {
         let mut checked_ms = self.cleaner.checked_ms.lock();
         let now_ms = self.context.clock.monotonic_ms();
-        if checked_ms.is_none_or(|checked_ms| now_ms.abs_diff(checked_ms) >= backoff_ms) {
+        if checked_ms.is_none_or(|checked_ms| (now_ms - checked_ms).unsigned_abs() >= backoff_ms) {
             *checked_ms = Some(now_ms);
             self.logs.load().values().for_each(|log| log.confirm_compaction());
         }

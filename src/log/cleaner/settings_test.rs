@@ -274,7 +274,10 @@ fn new_buffer_size_reaches_a_throttled_cleaning() {
 #[test]
 fn rate_that_is_negative_or_no_number_does_not_throttle() {
     for rate in [-1.0, f64::NAN] {
-        assert_eq!(IoThrottle::new(rate).charge(1000, NOW), Duration::ZERO);
+        assert_eq!(
+            IoThrottle::new(rate).charge(1000, MonotonicMs::at(NOW)),
+            Duration::ZERO
+        );
     }
 }
 

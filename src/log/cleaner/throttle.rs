@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 
 /// A callback that gets the number of bytes just read or written. It may sleep, and it returns false to stop
 /// the work.
@@ -47,11 +47,11 @@ impl IoThrottle {
     }
 
     /// Counts the bytes, and returns how long the caller must wait, which is a day at most.
-    pub fn charge(&self, bytes: u64, now_ms: i64) -> Duration {
+    pub fn charge(&self, bytes: u64, now_ms: MonotonicMs) -> Duration {
         let mut budget = self.budget.lock();
         let cost_ms = bytes as f64 / budget.bytes_per_second * 1000.0;
-        budget.free_at_ms = budget.free_at_ms.max(now_ms as f64) + cost_ms;
-        let wait_seconds = (budget.free_at_ms - now_ms as f64) / 1000.0;
+        budget.free_at_ms = budget.free_at_ms.max(now_ms.since_start() as f64) + cost_ms;
+        let wait_seconds = (budget.free_at_ms - now_ms.since_start() as f64) / 1000.0;
         // Kafka accepts a rate of NaN, which limits nothing.
         Duration::try_from_secs_f64(wait_seconds.clamp(0.0, WAIT_SECONDS_MAX)).unwrap_or_default()
     }

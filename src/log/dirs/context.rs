@@ -73,7 +73,7 @@ impl LogContext {
         Arc::new(Self {
             cache: OpenFileCache::new(Arc::clone(&disk), config.max_open_files),
             random_state: AtomicU64::new(clock.now_ms() as u64),
-            monotonic_origin_ms: AtomicI64::new(clock.now_ms() - clock.monotonic_ms()),
+            monotonic_origin_ms: AtomicI64::new(clock.now_ms() - clock.monotonic_ms().since_start()),
             boot_id: disk.boot_id(),
             disk,
             clock,
@@ -144,13 +144,13 @@ impl LogContext {
     /// Once a batch of 15:00 is replicated, it goes on from there.
     pub fn without_jump(&self, now_ms: i64) -> i64 {
         let origin_ms = self.monotonic_origin_ms.load(Ordering::Relaxed);
-        now_ms.min(origin_ms.saturating_add(self.clock.monotonic_ms()))
+        now_ms.min(origin_ms.saturating_add(self.clock.monotonic_ms().since_start()))
     }
 
     /// A follower calls this for the batches that it appends. Their time has been reached elsewhere, so
     /// `without_jump` may go that far from now on.
     pub fn on_replicated_timestamp(&self, timestamp_ms: i64) {
-        let origin_ms = timestamp_ms.saturating_sub(self.clock.monotonic_ms());
+        let origin_ms = timestamp_ms.saturating_sub(self.clock.monotonic_ms().since_start());
         // All fetchers come here, and the value rarely rises. Reading first spares them a contended write.
         if origin_ms > self.monotonic_origin_ms.load(Ordering::Relaxed) {
             self.monotonic_origin_ms.fetch_max(origin_ms, Ordering::Relaxed);

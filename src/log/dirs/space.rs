@@ -8,14 +8,14 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
 use super::LogDir;
 use crate::{LogError, Reserve};
 use kavka_concepts::node_report::Shortage;
-use kavka_io::clock::Clock;
+use kavka_io::clock::{AtomicMonotonicMs, Clock};
 use kavka_io::disk::{DiskSpace, OpenMode, is_no_space};
 use kavka_telemetry::{error, info};
 
@@ -43,7 +43,7 @@ pub(super) struct SpaceGate {
     shortage: Mutex<Shortage>,
     /// Held during a probe of a full directory, because two trials would use the same files.
     probing: Mutex<()>,
-    next_probe_ms: AtomicI64,
+    next_probe_ms: AtomicMonotonicMs,
     /// `kavka.log.min.free.bytes`: with less free space the directory counts as full.
     min_free_bytes: AtomicU64,
     /// The size of the `Reserve`: a file that is deleted on a full disk, so that the metadata log can still

@@ -13,6 +13,7 @@ use super::{ManagedDir, in_parallel};
 use crate::checkpoint::{HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT, RECOVERY_POINT_CHECKPOINT};
 use crate::dirs::LogDir;
 use crate::{LogError, LogManager, UnifiedLog};
+use kavka_io::clock::MonotonicMs;
 use kavka_io::threads::{self, Worker};
 use kavka_telemetry::warn;
 
@@ -68,7 +69,7 @@ struct ScheduledTask {
     task: LogTask,
     interval_ms: i64,
     /// The time of the next run, on the monotonic clock.
-    next_ms: i64,
+    next_ms: MonotonicMs,
 }
 
 struct TaskSchedule {
@@ -76,7 +77,7 @@ struct TaskSchedule {
 }
 
 impl TaskSchedule {
-    fn new(intervals: &BackgroundIntervals, producer_check_ms: i64, now_ms: i64) -> Self {
+    fn new(intervals: &BackgroundIntervals, producer_check_ms: i64, now_ms: MonotonicMs) -> Self {
         let delay_ms = intervals.initial_delay_ms;
         let first_run_in = |wait_ms: i64, task: LogTask, interval_ms: i64| ScheduledTask {
             task,
@@ -114,7 +115,7 @@ impl TaskSchedule {
     }
 
     /// Returns the tasks that are due, and schedules their next runs.
-    fn take_due(&mut self, now_ms: i64) -> Vec<LogTask> {
+    fn take_due(&mut self, now_ms: MonotonicMs) -> Vec<LogTask> {
         let mut due = Vec::new();
         for scheduled in &mut self.tasks {
             if scheduled.next_ms <= now_ms {
@@ -139,9 +140,9 @@ impl TaskSchedule {
         }
     }
 
-    fn next_ms(&self) -> i64 {
+    fn next_ms(&self) -> MonotonicMs {
         let times = self.tasks.iter().map(|scheduled| scheduled.next_ms);
-        times.min().unwrap_or(i64::MAX)
+        times.min().unwrap_or(MonotonicMs::MAX)
     }
 }
 

@@ -21,23 +21,23 @@ fn passes_come_due_after_the_delay_and_their_interval_and_again() {
         log_start_offset_checkpoint_ms: 60,
         high_watermark_checkpoint_ms: 1000,
     };
-    let mut schedule = TaskSchedule::new(&intervals, i64::MAX, 1000);
-    assert_eq!(schedule.next_ms(), 1010);
-    assert_eq!(schedule.take_due(1009), []);
+    let mut schedule = TaskSchedule::new(&intervals, i64::MAX, MonotonicMs::at(1000));
+    assert_eq!(schedule.next_ms(), MonotonicMs::at(1010));
+    assert_eq!(schedule.take_due(MonotonicMs::at(1009)), []);
     assert_eq!(
-        schedule.take_due(1010),
+        schedule.take_due(MonotonicMs::at(1010)),
         [LogTask::Retention, LogTask::Checkpoint(HIGH_WATERMARK_CHECKPOINT)]
     );
-    assert_eq!(schedule.next_ms(), 1070);
+    assert_eq!(schedule.next_ms(), MonotonicMs::at(1070));
     assert_eq!(
-        schedule.take_due(1070),
+        schedule.take_due(MonotonicMs::at(1070)),
         [
             LogTask::Checkpoint(RECOVERY_POINT_CHECKPOINT),
             LogTask::Checkpoint(LOG_START_OFFSET_CHECKPOINT)
         ]
     );
     assert_eq!(
-        schedule.take_due(1200),
+        schedule.take_due(MonotonicMs::at(1200)),
         [
             LogTask::Retention,
             LogTask::Checkpoint(RECOVERY_POINT_CHECKPOINT),
@@ -45,7 +45,7 @@ fn passes_come_due_after_the_delay_and_their_interval_and_again() {
         ]
     );
     assert_eq!(
-        schedule.take_due(1260),
+        schedule.take_due(MonotonicMs::at(1260)),
         [
             LogTask::Checkpoint(RECOVERY_POINT_CHECKPOINT),
             LogTask::Checkpoint(LOG_START_OFFSET_CHECKPOINT)
@@ -159,7 +159,7 @@ fn scrub_of_a_directory_goes_on_while_another_one_stalls() {
         let segments = log.segments();
         segments[..2]
             .iter()
-            .all(|segment| segment.scrubbed_ms.load(Ordering::Relaxed) != i64::MIN)
+            .all(|segment| segment.scrubbed_ms.load(Ordering::Relaxed) != MonotonicMs::MIN)
     };
     wait_until("the fast directory is read", || is_read(&dirs.fast));
     wait_until("the slow directory hangs", || dirs.disk.hanging() > 0);
@@ -204,7 +204,7 @@ fn interval_that_is_not_positive_does_not_make_the_thread_spin() {
         high_watermark_checkpoint_ms: -1,
         ..BackgroundIntervals::default()
     };
-    let mut schedule = TaskSchedule::new(&intervals, i64::MAX, 0);
-    schedule.take_due(0);
-    assert_eq!(schedule.next_ms(), 100);
+    let mut schedule = TaskSchedule::new(&intervals, i64::MAX, MonotonicMs::at(0));
+    schedule.take_due(MonotonicMs::at(0));
+    assert_eq!(schedule.next_ms(), MonotonicMs::at(100));
 }

@@ -47,7 +47,7 @@ use super::dirs::LogDir;
 use super::dirs::context::LogContext;
 use super::{LogConfig, LogError, Reserve, TopicPartition, UnifiedLog, checkpoint};
 use kavka_collections::shared_map::SharedMap;
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::disk::{Disk, DiskLock, is_no_space};
 use kavka_io::threads::{Thread, run_on_threads};
 use kavka_telemetry::info;
@@ -163,7 +163,7 @@ pub struct LogManager {
     /// Records are missing, and the controller may still believe that the last shutdown was clean.
     has_unreported_loss: AtomicBool,
     /// The logs that the start has found missing or shorter than they were, with the monotonic time of that.
-    shortened: Mutex<BTreeMap<TopicPartition, i64>>,
+    shortened: Mutex<BTreeMap<TopicPartition, MonotonicMs>>,
     /// When each topic was deleted in which the cluster keeps its own state.
     deleted_topics: Mutex<deleted_topics::DeletionTimes>,
     background: Mutex<Vec<Thread>>,

@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use kavka_io::clock::MonotonicMs;
+
 const MINUTE_MS: i64 = 60_000;
 const SAMPLES_MIN: usize = 11;
 const SAMPLES_MAX: usize = 61;
@@ -10,10 +12,10 @@ const SPAN_MIN_MS: i64 = 3 * MINUTE_MS;
 
 /// The usable bytes at each minute of the last hour, with the time of the monotonic clock.
 #[derive(Debug, Default)]
-pub(super) struct SpaceTrend(VecDeque<(i64, u64)>);
+pub(super) struct SpaceTrend(VecDeque<(MonotonicMs, u64)>);
 
 impl SpaceTrend {
-    pub(super) fn note(&mut self, usable_bytes: u64, now_ms: i64) {
+    pub(super) fn note(&mut self, usable_bytes: u64, now_ms: MonotonicMs) {
         if self
             .0
             .back()
@@ -50,7 +52,7 @@ mod space_trend_test {
     fn forecasts(usable: impl Iterator<Item = u64>) -> Vec<Option<i64>> {
         let mut trend = SpaceTrend::default();
         let after = (0..).zip(usable).map(|(minute, usable)| {
-            trend.note(usable * MINUTE_MS as u64, minute * MINUTE_MS);
+            trend.note(usable * MINUTE_MS as u64, MonotonicMs::at(minute * MINUTE_MS));
             Some(trend.full_in_ms()? / MINUTE_MS)
         });
         after.collect()

@@ -9,6 +9,7 @@ use super::space_trend::SpaceTrend;
 use crate::{LogManager, TopicPartition};
 use kavka_concepts::node_report::TroubleKind;
 use kavka_concepts::trouble_list::TroubleList;
+use kavka_io::clock::MonotonicMs;
 use kavka_io::disk::DiskSpace;
 use kavka_metrics::Page;
 
@@ -17,14 +18,14 @@ const DAY_MS: i64 = 86_400_000;
 /// What the periodic work last saw of a directory. The times are from the monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct DirCondition {
-    full_since_ms: Option<i64>,
-    failed_since_ms: Option<i64>,
+    full_since_ms: Option<MonotonicMs>,
+    failed_since_ms: Option<MonotonicMs>,
     space: Option<DiskSpace>,
     trend: SpaceTrend,
 }
 
 /// Keeps the time at which a trouble was first seen, for as long as it lasts.
-fn update_since(since_ms: &mut Option<i64>, has_trouble: bool, now_ms: i64) {
+fn update_since(since_ms: &mut Option<MonotonicMs>, has_trouble: bool, now_ms: MonotonicMs) {
     if !has_trouble {
         *since_ms = None;
     } else if since_ms.is_none() {

@@ -24,9 +24,10 @@ pub(super) mod transaction_index;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use kavka_io::clock::{AtomicMonotonicMs, MonotonicMs};
 use parking_lot::Mutex;
 
 use self::batch_scanner::{PlacedBatch, ScanError};
@@ -48,7 +49,7 @@ use kavka_record::BatchHeader;
 const PREALLOCATE_FROM: u64 = 1024 * 1024;
 const PREALLOCATE_MAX: u64 = 16 * 1024 * 1024;
 
-const NEVER_SCRUBBED: i64 = i64::MIN;
+const NEVER_SCRUBBED: MonotonicMs = MonotonicMs::MIN;
 
 /// A log's segments in the order of their base offsets. The last one is the active segment.
 pub(crate) type Segments = Vec<Arc<LogSegment>>;
@@ -105,7 +106,7 @@ pub struct LogSegment {
     state: Mutex<SegmentState>,
     /// When the scrub, the background search for damage, last read the segment, on the monotonic clock;
     /// `NEVER_SCRUBBED` if it has not.
-    pub scrubbed_ms: AtomicI64,
+    pub scrubbed_ms: AtomicMonotonicMs,
 }
 
 impl LogSegment {
@@ -127,7 +128,7 @@ impl LogSegment {
                 created_ms: files.now_ms(),
                 ..SegmentState::default()
             }),
-            scrubbed_ms: AtomicI64::new(NEVER_SCRUBBED),
+            scrubbed_ms: AtomicMonotonicMs::new(NEVER_SCRUBBED),
         }
     }
 

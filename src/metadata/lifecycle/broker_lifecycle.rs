@@ -9,6 +9,7 @@
 //!
 //! All times are monotonic. At most one request is in flight.
 
+use kavka_io::clock::MonotonicMs;
 use uuid::Uuid;
 
 use super::incarnation;
@@ -65,7 +66,7 @@ pub enum Action {
     Register(Box<BrokerRegistrationRequest>),
     Heartbeat(Box<BrokerHeartbeatRequest>),
     /// Nothing is due before this time, unless an event comes first.
-    WaitUntil(i64),
+    WaitUntil(MonotonicMs),
     WaitForAnswer,
     /// The first registration took too long: the node ends.
     GiveUp,
@@ -83,12 +84,12 @@ pub struct BrokerLifecycle {
     cordoned_log_dirs: Vec<Uuid>,
     in_flight: bool,
     /// When the next request is due.
-    next_ms: i64,
+    next_ms: MonotonicMs,
     /// Something changed while a request was in flight, so a heartbeat follows its response at once.
     next_is_immediate: bool,
     failures: u32,
-    give_up_ms: i64,
-    last_response_ms: i64,
+    give_up_ms: MonotonicMs,
+    last_response_ms: MonotonicMs,
     /// The controller waits to hear how far this broker has read the metadata.
     is_offset_awaited: bool,
     /// These count the offline directories in the last heartbeat sent and in the last one answered.
@@ -105,7 +106,7 @@ pub struct BrokerLifecycle {
 }
 
 impl BrokerLifecycle {
-    pub fn new(config: BrokerLifecycleConfig, now_ms: i64) -> Self {
+    pub fn new(config: BrokerLifecycleConfig, now_ms: MonotonicMs) -> Self {
         Self {
             give_up_ms: now_ms + config.initial_registration_timeout_ms,
             config,
@@ -150,7 +151,7 @@ impl BrokerLifecycle {
     }
 
     /// Returns what to do now. A request that is returned counts as sent.
-    pub fn next_action(&mut self, now_ms: i64, published_offset: i64) -> Action {
+    pub fn next_action(&mut self, now_ms: MonotonicMs, published_offset: i64) -> Action {
         // When a whole cluster is stopped, the last nodes have no quorum to hand their partitions to. Apache
         // Kafka then waits five minutes and is usually killed, which costs it the clean shutdown.
         // Here the broker stops waiting when the controller has been silent for half a session.
@@ -190,7 +191,7 @@ impl BrokerLifecycle {
     }
 
     /// Resets everything, under a new incarnation id. Only the state of the log directories stays.
-    fn start_over_as_unclean(&mut self, now_ms: i64) {
+    fn start_over_as_unclean(&mut self, now_ms: MonotonicMs) {
         let mut config = self.config.clone();
         config.incarnation_id = incarnation::successor(config.incarnation_id);
         config.previous_broker_epoch = NO_BROKER_EPOCH;
@@ -228,7 +229,7 @@ impl BrokerLifecycle {
     }
 
     /// A good answer is the broker epoch.
-    pub fn on_registration_answer(&mut self, now_ms: i64, answer: Result<i64, ApiError>) {
+    pub fn on_registration_answer(&mut self, now_ms: MonotonicMs, answer: Result<i64, ApiError>) {
         self.in_flight = false;
         match answer {
             Ok(broker_epoch) => {
@@ -245,7 +246,11 @@ impl BrokerLifecycle {
         }
     }
 
-    pub fn on_heartbeat_answer(&mut self, now_ms: i64, answer: Result<BrokerHeartbeatResponse, ApiError>) {
+    pub fn on_heartbeat_answer(
+        &mut self,
+        now_ms: MonotonicMs,
+        answer: Result<BrokerHeartbeatResponse, ApiError>,
+    ) {
         self.in_flight = false;
         // Until the first heartbeat, a late registration of the previous process can replace this one's. The
         // controller then refuses this epoch, and the broker has to register again.
@@ -293,20 +298,20 @@ impl BrokerLifecycle {
     }
 
     /// The broker asks to stay fenced until it has loaded its logs and calls this.
-    pub fn set_ready_to_unfence(&mut self, now_ms: i64) {
+    pub fn set_ready_to_unfence(&mut self, now_ms: MonotonicMs) {
         self.ready_to_unfence = true;
         self.send_heartbeat_now(now_ms);
     }
 
     /// This broker has acted on more of the metadata log.
-    pub fn on_published(&mut self, now_ms: i64) {
+    pub fn on_published(&mut self, now_ms: MonotonicMs) {
         if self.is_waiting_for_metadata() {
             self.send_heartbeat_now(now_ms);
         }
     }
 
     /// Looks at the registrations in the metadata that this broker has just acted on.
-    pub fn on_image(&mut self, now_ms: i64, image: &MetadataImage) {
+    pub fn on_image(&mut self, now_ms: MonotonicMs, image: &MetadataImage) {
         let Some(own) = image
             .cluster
             .broker(self.config.broker_id)
@@ -336,12 +341,12 @@ impl BrokerLifecycle {
 
     /// The connection to the controller has closed, which the controller may take for a crash of this broker.
     /// So the next request is due at once.
-    pub fn on_channel_interrupted(&mut self, now_ms: i64) {
+    pub fn on_channel_interrupted(&mut self, now_ms: MonotonicMs) {
         self.failures = 0;
         self.next_ms = now_ms;
     }
 
-    pub fn add_offline_log_dir(&mut self, now_ms: i64, directory: Uuid) {
+    pub fn add_offline_log_dir(&mut self, now_ms: MonotonicMs, directory: Uuid) {
         if !self.offline_log_dirs.contains(&directory) {
             self.offline_log_dirs.push(directory);
             self.send_heartbeat_now(now_ms);
@@ -349,14 +354,14 @@ impl BrokerLifecycle {
     }
 
     /// The controller hears of a change at once, so that it places no further replicas here (KIP-1066).
-    pub(super) fn set_cordoned_log_dirs(&mut self, now_ms: i64, directories: &[Uuid]) {
+    pub(super) fn set_cordoned_log_dirs(&mut self, now_ms: MonotonicMs, directories: &[Uuid]) {
         if self.cordoned_log_dirs != directories {
             self.cordoned_log_dirs = directories.to_vec();
             self.send_heartbeat_now(now_ms);
         }
     }
 
-    pub fn begin_controlled_shutdown(&mut self, now_ms: i64) {
+    pub fn begin_controlled_shutdown(&mut self, now_ms: MonotonicMs) {
         match self.state {
             BrokerState::Running => {
                 self.state = BrokerState::PendingControlledShutdown;
@@ -374,7 +379,7 @@ impl BrokerLifecycle {
         self.state = BrokerState::ShuttingDown;
     }
 
-    pub(super) fn send_heartbeat_now(&mut self, now_ms: i64) {
+    pub(super) fn send_heartbeat_now(&mut self, now_ms: MonotonicMs) {
         if self.in_flight {
             self.next_is_immediate = true;
         } else if self.is_registered {
@@ -382,7 +387,7 @@ impl BrokerLifecycle {
         }
     }
 
-    fn schedule(&mut self, now_ms: i64, wait_ms: i64) {
+    fn schedule(&mut self, now_ms: MonotonicMs, wait_ms: i64) {
         self.next_ms = if self.next_is_immediate {
             now_ms
         } else {
@@ -391,7 +396,7 @@ impl BrokerLifecycle {
         self.next_is_immediate = false;
     }
 
-    fn schedule_after_failure(&mut self, now_ms: i64) {
+    fn schedule_after_failure(&mut self, now_ms: MonotonicMs) {
         let doubled =
             FAILURE_BACKOFF_MIN_MS.saturating_mul(1_i64 << self.failures.min(BACKOFF_DOUBLINGS_MAX));
         self.failures += 1;

@@ -15,7 +15,7 @@ use super::broker_lifecycle::{Action, BrokerLifecycle, BrokerLifecycleConfig, Br
 use super::log_report_board::LogReportBoard;
 use crate::{MetadataDelta, MetadataImage, MetadataPublisher};
 use kavka_client::warn_if_denied;
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
@@ -287,7 +287,7 @@ impl Task {
 
     /// A heartbeat carries only one page of the reports on leaderless logs. If more are left, the next
     /// heartbeat follows without a pause.
-    fn attach_log_reports(&mut self, request: &mut BrokerHeartbeatRequest, now_ms: i64) {
+    fn attach_log_reports(&mut self, request: &mut BrokerHeartbeatRequest, now_ms: MonotonicMs) {
         let Some(page) = self.log_reports.next_page() else {
             return;
         };

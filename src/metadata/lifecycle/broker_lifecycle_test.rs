@@ -1,5 +1,6 @@
 use std::sync::Arc;
 
+use kavka_io::clock::MonotonicMs;
 use uuid::Uuid;
 
 use super::{Action, BrokerLifecycle, BrokerLifecycleConfig, BrokerState};
@@ -45,27 +46,30 @@ fn heartbeat(action: Action) -> BrokerHeartbeatRequest {
 }
 
 fn registered() -> BrokerLifecycle {
-    let mut lifecycle = BrokerLifecycle::new(config(), 0);
-    assert!(matches!(lifecycle.next_action(0, -1), Action::Register(_)));
-    lifecycle.on_registration_answer(5, Ok(7));
+    let mut lifecycle = BrokerLifecycle::new(config(), MonotonicMs::at(0));
+    assert!(matches!(
+        lifecycle.next_action(MonotonicMs::at(0), -1),
+        Action::Register(_)
+    ));
+    lifecycle.on_registration_answer(MonotonicMs::at(5), Ok(7));
     lifecycle
 }
 
 fn running() -> BrokerLifecycle {
     let mut lifecycle = registered();
-    heartbeat(lifecycle.next_action(5, 7));
-    lifecycle.on_heartbeat_answer(6, Ok(answer(true, true, false)));
-    lifecycle.set_ready_to_unfence(7);
-    heartbeat(lifecycle.next_action(7, 7));
-    lifecycle.on_heartbeat_answer(8, Ok(answer(true, false, false)));
+    heartbeat(lifecycle.next_action(MonotonicMs::at(5), 7));
+    lifecycle.on_heartbeat_answer(MonotonicMs::at(6), Ok(answer(true, true, false)));
+    lifecycle.set_ready_to_unfence(MonotonicMs::at(7));
+    heartbeat(lifecycle.next_action(MonotonicMs::at(7), 7));
+    lifecycle.on_heartbeat_answer(MonotonicMs::at(8), Ok(answer(true, false, false)));
     assert_eq!(lifecycle.state(), BrokerState::Running);
     lifecycle
 }
 
 #[test]
 fn start_registers_with_sorted_directories_and_previous_epoch() {
-    let mut lifecycle = BrokerLifecycle::new(config(), 0);
-    let Action::Register(request) = lifecycle.next_action(0, -1) else {
+    let mut lifecycle = BrokerLifecycle::new(config(), MonotonicMs::at(0));
+    let Action::Register(request) = lifecycle.next_action(MonotonicMs::at(0), -1) else {
         panic!("no registration");
     };
     assert_eq!(request.broker_id.0, 1);
@@ -79,122 +83,161 @@ fn start_registers_with_sorted_directories_and_previous_epoch() {
             Uuid::from_u128(300)
         ]
     );
-    assert_eq!(lifecycle.next_action(1, -1), Action::WaitForAnswer);
+    assert_eq!(
+        lifecycle.next_action(MonotonicMs::at(1), -1),
+        Action::WaitForAnswer
+    );
 }
 
 #[test]
 fn failed_registration_backs_off_and_gives_up_in_the_end() {
-    let mut lifecycle = BrokerLifecycle::new(config(), 0);
-    assert!(matches!(lifecycle.next_action(0, -1), Action::Register(_)));
-    lifecycle.on_registration_answer(0, Err(ErrorCode::NotController.into()));
-    assert_eq!(lifecycle.next_action(0, -1), Action::WaitUntil(100));
-    assert!(matches!(lifecycle.next_action(100, -1), Action::Register(_)));
-    lifecycle.on_registration_answer(100, Err(ErrorCode::DuplicateBrokerRegistration.into()));
-    assert_eq!(lifecycle.next_action(100, -1), Action::WaitUntil(300));
-    assert_eq!(lifecycle.next_action(60_000, -1), Action::GiveUp);
+    let mut lifecycle = BrokerLifecycle::new(config(), MonotonicMs::at(0));
+    assert!(matches!(
+        lifecycle.next_action(MonotonicMs::at(0), -1),
+        Action::Register(_)
+    ));
+    lifecycle.on_registration_answer(MonotonicMs::at(0), Err(ErrorCode::NotController.into()));
+    assert_eq!(
+        lifecycle.next_action(MonotonicMs::at(0), -1),
+        Action::WaitUntil(MonotonicMs::at(100))
+    );
+    assert!(matches!(
+        lifecycle.next_action(MonotonicMs::at(100), -1),
+        Action::Register(_)
+    ));
+    lifecycle.on_registration_answer(
+        MonotonicMs::at(100),
+        Err(ErrorCode::DuplicateBrokerRegistration.into()),
+    );
+    assert_eq!(
+        lifecycle.next_action(MonotonicMs::at(100), -1),
+        Action::WaitUntil(MonotonicMs::at(300))
+    );
+    assert_eq!(lifecycle.next_action(MonotonicMs::at(60_000), -1), Action::GiveUp);
 }
 
 #[test]
 fn starting_heartbeats_soon_again_until_caught_up() {
     let mut lifecycle = registered();
-    let request = heartbeat(lifecycle.next_action(5, 3));
+    let request = heartbeat(lifecycle.next_action(MonotonicMs::at(5), 3));
     assert!(request.want_fence && !request.want_shut_down);
     assert_eq!((request.broker_epoch, request.current_metadata_offset), (7, 3));
-    lifecycle.on_heartbeat_answer(6, Ok(answer(false, true, false)));
+    lifecycle.on_heartbeat_answer(MonotonicMs::at(6), Ok(answer(false, true, false)));
     assert_eq!(lifecycle.state(), BrokerState::Starting);
-    assert_eq!(lifecycle.next_action(6, 3), Action::WaitUntil(16));
+    assert_eq!(
+        lifecycle.next_action(MonotonicMs::at(6), 3),
+        Action::WaitUntil(MonotonicMs::at(16))
+    );
     // Published metadata is worth a heartbeat before the interval is over.
-    lifecycle.on_published(8);
-    heartbeat(lifecycle.next_action(8, 7));
-    lifecycle.on_heartbeat_answer(9, Ok(answer(true, true, false)));
+    lifecycle.on_published(MonotonicMs::at(8));
+    heartbeat(lifecycle.next_action(MonotonicMs::at(8), 7));
+    lifecycle.on_heartbeat_answer(MonotonicMs::at(9), Ok(answer(true, true, false)));
     assert_eq!(lifecycle.state(), BrokerState::Recovery);
 }
 
 #[test]
 fn ready_broker_asks_to_be_unfenced_at_once_and_runs() {
     let mut lifecycle = running();
-    assert_eq!(lifecycle.next_action(8, 9), Action::WaitUntil(2008));
-    let request = heartbeat(lifecycle.next_action(2008, 9));
+    assert_eq!(
+        lifecycle.next_action(MonotonicMs::at(8), 9),
+        Action::WaitUntil(MonotonicMs::at(2008))
+    );
+    let request = heartbeat(lifecycle.next_action(MonotonicMs::at(2008), 9));
     assert!(!request.want_fence);
 }
 
 #[test]
 fn ready_while_a_heartbeat_is_in_flight_is_said_right_after() {
     let mut lifecycle = registered();
-    heartbeat(lifecycle.next_action(5, 7));
-    lifecycle.set_ready_to_unfence(6);
-    assert_eq!(lifecycle.next_action(6, 7), Action::WaitForAnswer);
-    lifecycle.on_heartbeat_answer(7, Ok(answer(true, true, false)));
-    assert!(!heartbeat(lifecycle.next_action(7, 7)).want_fence);
+    heartbeat(lifecycle.next_action(MonotonicMs::at(5), 7));
+    lifecycle.set_ready_to_unfence(MonotonicMs::at(6));
+    assert_eq!(
+        lifecycle.next_action(MonotonicMs::at(6), 7),
+        Action::WaitForAnswer
+    );
+    lifecycle.on_heartbeat_answer(MonotonicMs::at(7), Ok(answer(true, true, false)));
+    assert!(!heartbeat(lifecycle.next_action(MonotonicMs::at(7), 7)).want_fence);
 }
 
 #[test]
 fn running_broker_shuts_down_when_the_controller_allows() {
     let mut lifecycle = running();
-    lifecycle.begin_controlled_shutdown(100);
+    lifecycle.begin_controlled_shutdown(MonotonicMs::at(100));
     assert_eq!(lifecycle.state(), BrokerState::PendingControlledShutdown);
-    let request = heartbeat(lifecycle.next_action(100, 9));
+    let request = heartbeat(lifecycle.next_action(MonotonicMs::at(100), 9));
     assert!(request.want_shut_down && !request.want_fence);
-    lifecycle.on_heartbeat_answer(101, Ok(answer(true, false, false)));
-    assert_eq!(lifecycle.next_action(101, 9), Action::WaitUntil(151));
-    heartbeat(lifecycle.next_action(151, 9));
-    lifecycle.on_heartbeat_answer(152, Ok(answer(true, false, false)));
-    assert_eq!(lifecycle.next_action(152, 9), Action::WaitUntil(202));
-    heartbeat(lifecycle.next_action(202, 9));
-    lifecycle.on_heartbeat_answer(203, Ok(answer(true, true, true)));
+    lifecycle.on_heartbeat_answer(MonotonicMs::at(101), Ok(answer(true, false, false)));
+    assert_eq!(
+        lifecycle.next_action(MonotonicMs::at(101), 9),
+        Action::WaitUntil(MonotonicMs::at(151))
+    );
+    heartbeat(lifecycle.next_action(MonotonicMs::at(151), 9));
+    lifecycle.on_heartbeat_answer(MonotonicMs::at(152), Ok(answer(true, false, false)));
+    assert_eq!(
+        lifecycle.next_action(MonotonicMs::at(152), 9),
+        Action::WaitUntil(MonotonicMs::at(202))
+    );
+    heartbeat(lifecycle.next_action(MonotonicMs::at(202), 9));
+    lifecycle.on_heartbeat_answer(MonotonicMs::at(203), Ok(answer(true, true, true)));
     assert_eq!(lifecycle.state(), BrokerState::ShuttingDown);
-    assert_eq!(lifecycle.next_action(203, 9), Action::Stop);
+    assert_eq!(lifecycle.next_action(MonotonicMs::at(203), 9), Action::Stop);
 }
 
 #[test]
 fn controlled_shutdown_ends_when_no_controller_answers() {
     let mut lifecycle = running();
-    lifecycle.begin_controlled_shutdown(1000);
-    heartbeat(lifecycle.next_action(1000, 9));
-    assert_eq!(lifecycle.next_action(5499, 9), Action::WaitForAnswer);
-    assert_eq!(lifecycle.next_action(5500, 9), Action::Stop);
+    lifecycle.begin_controlled_shutdown(MonotonicMs::at(1000));
+    heartbeat(lifecycle.next_action(MonotonicMs::at(1000), 9));
+    assert_eq!(
+        lifecycle.next_action(MonotonicMs::at(5499), 9),
+        Action::WaitForAnswer
+    );
+    assert_eq!(lifecycle.next_action(MonotonicMs::at(5500), 9), Action::Stop);
 }
 
 #[test]
 fn interrupted_channel_gets_a_heartbeat_at_once() {
     let mut lifecycle = running();
-    lifecycle.on_channel_interrupted(50);
-    heartbeat(lifecycle.next_action(50, 9));
+    lifecycle.on_channel_interrupted(MonotonicMs::at(50));
+    heartbeat(lifecycle.next_action(MonotonicMs::at(50), 9));
 }
 
 #[test]
 fn broker_that_never_ran_shuts_down_without_asking() {
     let mut lifecycle = registered();
-    lifecycle.begin_controlled_shutdown(6);
+    lifecycle.begin_controlled_shutdown(MonotonicMs::at(6));
     assert_eq!(lifecycle.state(), BrokerState::ShuttingDown);
 }
 
 #[test]
 fn failed_heartbeat_keeps_the_state_and_backs_off() {
     let mut lifecycle = running();
-    heartbeat(lifecycle.next_action(2008, 9));
-    lifecycle.on_heartbeat_answer(2009, Err(ErrorCode::StaleBrokerEpoch.into()));
+    heartbeat(lifecycle.next_action(MonotonicMs::at(2008), 9));
+    lifecycle.on_heartbeat_answer(MonotonicMs::at(2009), Err(ErrorCode::StaleBrokerEpoch.into()));
     assert_eq!(lifecycle.state(), BrokerState::Running);
-    assert_eq!(lifecycle.next_action(2009, 9), Action::WaitUntil(2109));
+    assert_eq!(
+        lifecycle.next_action(MonotonicMs::at(2009), 9),
+        Action::WaitUntil(MonotonicMs::at(2109))
+    );
 }
 
 #[test]
 fn offline_directory_is_said_at_once_and_from_then_on() {
     let mut lifecycle = running();
-    lifecycle.add_offline_log_dir(50, Uuid::from_u128(300));
-    let request = heartbeat(lifecycle.next_action(50, 9));
+    lifecycle.add_offline_log_dir(MonotonicMs::at(50), Uuid::from_u128(300));
+    let request = heartbeat(lifecycle.next_action(MonotonicMs::at(50), 9));
     assert_eq!(request.offline_log_dirs, vec![Uuid::from_u128(300)]);
-    lifecycle.on_heartbeat_answer(51, Ok(answer(true, false, false)));
-    let request = heartbeat(lifecycle.next_action(2051, 9));
+    lifecycle.on_heartbeat_answer(MonotonicMs::at(51), Ok(answer(true, false, false)));
+    let request = heartbeat(lifecycle.next_action(MonotonicMs::at(2051), 9));
     assert_eq!(request.offline_log_dirs, vec![Uuid::from_u128(300)]);
 }
 
 #[test]
 fn only_a_starting_broker_registers_again_when_its_epoch_is_stale() {
     for (mut lifecycle, registers) in [(registered(), true), (running(), false)] {
-        heartbeat(lifecycle.next_action(5000, 7));
-        lifecycle.on_heartbeat_answer(5001, Err(ErrorCode::StaleBrokerEpoch.into()));
-        let action = lifecycle.next_action(9000, 7);
+        heartbeat(lifecycle.next_action(MonotonicMs::at(5000), 7));
+        lifecycle.on_heartbeat_answer(MonotonicMs::at(5001), Err(ErrorCode::StaleBrokerEpoch.into()));
+        let action = lifecycle.next_action(MonotonicMs::at(9000), 7);
         assert_eq!(matches!(action, Action::Register(_)), registers);
     }
 }
@@ -202,11 +245,14 @@ fn only_a_starting_broker_registers_again_when_its_epoch_is_stale() {
 #[test]
 fn unclean_registration_follows_the_request_in_flight_and_starts_over() {
     let mut lifecycle = registered();
-    heartbeat(lifecycle.next_action(5, 7));
+    heartbeat(lifecycle.next_action(MonotonicMs::at(5), 7));
     lifecycle.register_as_unclean();
-    assert_eq!(lifecycle.next_action(6, 7), Action::WaitForAnswer);
-    lifecycle.on_heartbeat_answer(6, Ok(answer(true, true, false)));
-    let Action::Register(request) = lifecycle.next_action(6, 7) else {
+    assert_eq!(
+        lifecycle.next_action(MonotonicMs::at(6), 7),
+        Action::WaitForAnswer
+    );
+    lifecycle.on_heartbeat_answer(MonotonicMs::at(6), Ok(answer(true, true, false)));
+    let Action::Register(request) = lifecycle.next_action(MonotonicMs::at(6), 7) else {
         panic!("expected a registration");
     };
     assert_eq!(request.previous_broker_epoch, -1);
@@ -217,11 +263,14 @@ fn unclean_registration_follows_the_request_in_flight_and_starts_over() {
 #[test]
 fn change_of_the_cordoned_directories_is_reported_at_once() {
     let (mut lifecycle, cordoned) = (running(), vec![Uuid::from_u128(200)]);
-    lifecycle.set_cordoned_log_dirs(9, &[]);
-    assert!(matches!(lifecycle.next_action(9, 7), Action::WaitUntil(_)));
-    lifecycle.set_cordoned_log_dirs(10, &cordoned);
+    lifecycle.set_cordoned_log_dirs(MonotonicMs::at(9), &[]);
+    assert!(matches!(
+        lifecycle.next_action(MonotonicMs::at(9), 7),
+        Action::WaitUntil(_)
+    ));
+    lifecycle.set_cordoned_log_dirs(MonotonicMs::at(10), &cordoned);
     assert_eq!(
-        heartbeat(lifecycle.next_action(10, 7)).cordoned_log_dirs,
+        heartbeat(lifecycle.next_action(MonotonicMs::at(10), 7)).cordoned_log_dirs,
         Some(cordoned)
     );
 }
@@ -244,11 +293,17 @@ fn refused_registration_of_the_directories_holds_up_no_heartbeat() {
     delta.replay(&MetadataRecord::from(level)).unwrap();
     let image = delta.apply(MetadataProvenance::EMPTY);
     for now_ms in [10_000, 20_000] {
-        lifecycle.on_image(now_ms, &image);
-        assert!(matches!(lifecycle.next_action(now_ms, 0), Action::Register(_)));
-        lifecycle.on_registration_answer(now_ms, Err(ErrorCode::InvalidRegistration.into()));
-        lifecycle.on_image(now_ms, &image);
-        heartbeat(lifecycle.next_action(now_ms + 2000, 0));
-        lifecycle.on_heartbeat_answer(now_ms + 2000, Ok(answer(true, false, false)));
+        lifecycle.on_image(MonotonicMs::at(now_ms), &image);
+        assert!(matches!(
+            lifecycle.next_action(MonotonicMs::at(now_ms), 0),
+            Action::Register(_)
+        ));
+        lifecycle.on_registration_answer(
+            MonotonicMs::at(now_ms),
+            Err(ErrorCode::InvalidRegistration.into()),
+        );
+        lifecycle.on_image(MonotonicMs::at(now_ms), &image);
+        heartbeat(lifecycle.next_action(MonotonicMs::at(now_ms + 2000), 0));
+        lifecycle.on_heartbeat_answer(MonotonicMs::at(now_ms + 2000), Ok(answer(true, false, false)));
     }
 }

@@ -180,7 +180,10 @@ impl Copier<'_> {
     }
 
     fn topic_reports(&self) -> BTreeMap<String, TopicReport> {
-        let (state, now_ms) = (self.mirror.state(), self.mirror.clock.monotonic_ms());
+        let (state, now_ms) = (
+            self.mirror.state(),
+            self.mirror.clock.monotonic_ms().since_start(),
+        );
         let last = state.reports.get(&self.mirror.settings.name);
         let reports = self.mirror.copied_topics(&state).into_keys().map(|name| {
             let (mut report, mut is_known) = (TopicReport::default(), None);

@@ -23,7 +23,7 @@ use self::metrics::{LoginCounters, LoginEvent};
 use super::connection::{ConnectionEnd, ServedConnection};
 use super::sendfile::write_frame;
 use kavka_api::{ApiError, ResponseFrame};
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_protocol::{ApiKey, ErrorCode};
 use kavka_security::sasl::SaslServer;
 
@@ -99,9 +99,9 @@ impl fmt::Debug for ListenerLogin {
 pub(super) struct ExpiringSession {
     listener: Arc<ListenerLogin>,
     session: SaslSession,
-    expires_ms: i64,
+    expires_ms: MonotonicMs,
     /// The earliest time of the next re-authentication.
-    renewable_from_ms: i64,
+    renewable_from_ms: MonotonicMs,
 }
 
 impl ExpiringSession {
@@ -266,7 +266,7 @@ impl ServedConnection {
         &mut self,
         listener: &Arc<ListenerLogin>,
         session: SaslSession,
-        renewed_ms: Option<i64>,
+        renewed_ms: Option<MonotonicMs>,
     ) -> Result<(), ConnectionEnd> {
         // The first login replaces the connection's principal. A re-authentication keeps the user's name, so
         // the principal then differs only if the client changes between a password and a delegation token.
@@ -288,7 +288,7 @@ impl ServedConnection {
         let renewable_from_ms = match renewed_ms {
             Some(at_ms) => at_ms + REAUTHENTICATION_INTERVAL_MIN_MS,
             // The first re-authentication may come at any time.
-            None => i64::MIN,
+            None => MonotonicMs::MIN,
         };
         self.session = session.lifetime_ms.map(|lifetime_ms| {
             Box::new(ExpiringSession {

@@ -16,6 +16,7 @@ use super::rpc::{
 };
 use super::voters::ReplicaKey;
 use crate::{OffsetAndEpoch, RaftEndpoint};
+use kavka_io::clock::MonotonicMs;
 use kavka_protocol::ErrorCode;
 
 /// Higher epochs from other nodes are refused. No cluster has had so many elections, and a stored epoch near
@@ -109,18 +110,18 @@ impl RaftNode {
         }
     }
 
-    pub(super) fn fetch_deadline_ms(&self) -> i64 {
+    pub(super) fn fetch_deadline_ms(&self) -> MonotonicMs {
         self.now.monotonic_ms + self.config.fetch_timeout_ms.max(1)
     }
 
-    fn draw_election_deadline_ms(&mut self) -> i64 {
+    fn draw_election_deadline_ms(&mut self) -> MonotonicMs {
         let timeout_ms = self.config.election_timeout_ms.max(1);
         self.now.monotonic_ms + timeout_ms + self.random_below(timeout_ms)
     }
 
     /// When this node stands early: after the voters with lower ids, plus a random time whose range doubles
     /// with each lost round.
-    fn draw_early_election_ms(&mut self) -> i64 {
+    fn draw_early_election_ms(&mut self) -> MonotonicMs {
         let ids = self.quorum.last_voters().ids();
         let voters_ahead = ids
             .filter(|id| *id < self.local.id && Some(*id) != self.leader_id)
@@ -158,16 +159,16 @@ impl RaftNode {
     }
 
     /// When `on_role_timer` is due. `i64::MAX` means never.
-    pub(super) fn role_timer_ms(&self) -> i64 {
+    pub(super) fn role_timer_ms(&self) -> MonotonicMs {
         if self.shutting_down {
-            return i64::MAX;
+            return MonotonicMs::MAX;
         }
         match &self.role {
             // Check-quorum: a leader resigns if no majority has fetched for 1.5 fetch timeouts.
             QuorumRole::Leader(state) => state
                 .majority_contact_ms()
                 .saturating_add(self.config.fetch_timeout_ms * 3 / 2),
-            QuorumRole::Unattached | QuorumRole::Follower(_) if !self.may_stand() => i64::MAX,
+            QuorumRole::Unattached | QuorumRole::Follower(_) if !self.may_stand() => MonotonicMs::MAX,
             _ => self.role_deadline_ms,
         }
     }

@@ -14,6 +14,7 @@ use super::rpc::{
 use super::voters::VoterSet;
 use crate::BOOTSTRAP_SNAPSHOT_ID;
 use crate::files::control::ControlRecord;
+use kavka_io::clock::MonotonicMs;
 use kavka_protocol::ErrorCode;
 
 /// When so many fetches wait, further ones are answered at once.
@@ -24,7 +25,7 @@ const UNKNOWN_HIGH_WATERMARK: i64 = -1;
 pub(super) struct ParkedFetch {
     token: ResponseToken,
     request: MetadataFetch,
-    pub(crate) deadline_ms: i64,
+    pub(crate) deadline_ms: MonotonicMs,
 }
 
 /// Decides what a replica needs whose log ends at `offset` with a record of `epoch`.

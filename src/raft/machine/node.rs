@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kavka_io::clock::MonotonicMs;
 
 use super::leader::ParkedFetch;
 use super::outbox::{Lane, Outbox, RequestPurpose};
@@ -24,7 +25,7 @@ use kavka_protocol::ErrorCode;
 /// Both clocks at the moment of a step.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Now {
-    pub monotonic_ms: i64,
+    pub monotonic_ms: MonotonicMs,
     pub wall_ms: i64,
 }
 
@@ -132,9 +133,9 @@ pub struct RaftNode {
     pub(crate) leader_endpoints: Vec<RaftEndpoint>,
     pub(crate) role: QuorumRole,
     /// When the fetch timer or the election timer of the role expires.
-    pub(super) role_deadline_ms: i64,
+    pub(super) role_deadline_ms: MonotonicMs,
     /// When Kafka's timeouts would start an election. kavka may start one earlier (`election.rs`).
-    pub(super) regular_election_ms: i64,
+    pub(super) regular_election_ms: MonotonicMs,
     /// The rounds of votes that this node has lost since it last had a working leader.
     pub(super) lost_rounds: u32,
     /// The highest high watermark that this node has known since its start, in any epoch.
@@ -165,8 +166,8 @@ impl RaftNode {
             leader_id: None,
             leader_endpoints: Vec::new(),
             role: QuorumRole::Unattached,
-            role_deadline_ms: i64::MAX,
-            regular_election_ms: 0,
+            role_deadline_ms: MonotonicMs::MAX,
+            regular_election_ms: MonotonicMs::START,
             lost_rounds: 0,
             high_watermark: None,
             parked: Vec::new(),
@@ -209,7 +210,7 @@ impl RaftNode {
     }
 
     /// When the next `Tick` and `SendRequests` are due.
-    pub fn next_deadline_ms(&self) -> i64 {
+    pub fn next_deadline_ms(&self) -> MonotonicMs {
         let mut earliest_ms = self.role_timer_ms().min(self.outbox.next_deadline_ms());
         for fetch in &self.parked {
             earliest_ms = earliest_ms.min(fetch.deadline_ms);

@@ -117,7 +117,7 @@ fn voter_of_three() -> RaftNode {
 
 fn at(ms: i64) -> Now {
     Now {
-        monotonic_ms: ms,
+        monotonic_ms: MonotonicMs::at(ms),
         wall_ms: 1_000_000 + ms,
     }
 }
@@ -230,7 +230,7 @@ fn start_of_sole_voter_on_empty_log_leads_at_once_with_one_persist_and_writes_vo
             },
         ]
     );
-    assert_eq!(node.next_deadline_ms(), i64::MAX);
+    assert_eq!(node.next_deadline_ms(), MonotonicMs::MAX);
     assert_eq!(node.quorum.last_voters_offset(), Some(2));
 }
 
@@ -330,13 +330,13 @@ fn start_of_voter_of_three_that_led_is_resigned_and_then_asks_for_votes() {
             },
         ]
     );
-    let deadline = node.next_deadline_ms();
+    let deadline = node.next_deadline_ms().since_start();
     assert!((15..30).contains(&deadline), "{deadline}");
     assert_eq!(node.step(at(deadline - 1), Input::Tick, &log), []);
     let outputs = node.step(at(deadline), Input::Tick, &log);
     assert_eq!(outputs[0], Output::Persist(elected(3, None, None)));
 
-    let deadline = node.next_deadline_ms();
+    let deadline = node.next_deadline_ms().since_start();
     assert_eq!(node.step(at(deadline), Input::Tick, &log), []);
     let mut requests = sent(&mut node, deadline, &log);
     requests.retain(
@@ -347,7 +347,7 @@ fn start_of_voter_of_three_that_led_is_resigned_and_then_asks_for_votes() {
         [9094, 9095]
     );
     // No answers: back to waiting, without a new epoch.
-    let deadline = node.next_deadline_ms();
+    let deadline = node.next_deadline_ms().since_start();
     node.step(at(deadline), Input::Tick, &log);
     assert_eq!(node.role.name(), "unattached");
     assert_eq!(node.epoch, 3);
@@ -362,7 +362,7 @@ fn start_of_follower_follows_the_stored_leader_and_keeps_its_vote() {
     assert_eq!(outputs[0], Output::Persist(stored));
     assert_eq!(node.role.name(), "follower");
     assert_eq!(node.leader_endpoints, [endpoint(9094)]);
-    assert_eq!(node.next_deadline_ms(), 2000);
+    assert_eq!(node.next_deadline_ms(), MonotonicMs::at(2000));
 }
 
 #[test]
@@ -370,7 +370,7 @@ fn start_of_observer_waits_for_nothing() {
     let mut node = formatted([voter(2, Some(OTHER_DIRECTORY), 9094)]);
     node.step(at(0), Input::Start(ElectionState::default()), &TestLog::default());
     assert_eq!(node.role.name(), "unattached");
-    assert_eq!(node.next_deadline_ms(), i64::MAX);
+    assert_eq!(node.next_deadline_ms(), MonotonicMs::MAX);
 }
 
 #[test]
@@ -404,7 +404,7 @@ fn high_watermark_needs_a_record_of_the_epoch_on_a_majority() {
         voter(2, Some(OTHER_DIRECTORY), 2),
         voter(3, Some(OBSERVER.directory_id.unwrap()), 3),
     ]);
-    let mut state = LeaderState::new(local(), 10, &voters, 0);
+    let mut state = LeaderState::new(local(), 10, &voters, MonotonicMs::at(0));
     state.appended(12);
     assert!(!state.flushed(11), "alone");
     let second = ReplicaKey::new(2, OTHER_DIRECTORY);
@@ -436,10 +436,10 @@ fn resign_closes_the_epoch_and_a_sole_voter_leads_again_two_epochs_later() {
             },
         ]
     );
-    let deadline = node.next_deadline_ms();
+    let deadline = node.next_deadline_ms().since_start();
     let outputs = node.step(at(deadline), Input::Tick, &log);
     assert_eq!(outputs[0], Output::Persist(elected(2, None, None)));
-    let deadline = node.next_deadline_ms();
+    let deadline = node.next_deadline_ms().since_start();
     let outputs = node.step(at(deadline), Input::Tick, &log);
     assert_eq!(outputs[0], Output::Persist(elected(3, Some(1), None)));
 }
@@ -502,7 +502,7 @@ fn fetch_at_the_end_waits_for_an_append_or_the_high_watermark_or_its_deadline() 
     let (mut node, mut log) = leader();
     let wait = request_of(RaftRequest::Fetch(fetch(3, 1)));
     assert_eq!(node.step(at(0), wait.clone(), &log), []);
-    assert_eq!(node.next_deadline_ms(), 500);
+    assert_eq!(node.next_deadline_ms(), MonotonicMs::at(500));
     log.end = 4;
     assert_eq!(
         node.step(at(1), Input::Appended { end_offset: 4 }, &log),
@@ -545,7 +545,7 @@ fn fetch_at_the_end_waits_for_an_append_or_the_high_watermark_or_its_deadline() 
             fetch_answer(4, FetchContent::RecordsFrom(4))
         )]
     );
-    assert_eq!(node.next_deadline_ms(), i64::MAX);
+    assert_eq!(node.next_deadline_ms(), MonotonicMs::MAX);
 }
 
 #[test]
@@ -780,7 +780,7 @@ fn vote_asked_of_a_leader_for_a_later_epoch_ends_its_own_and_is_granted_once() {
         [vote_answer(ErrorCode::None, nobody, false)]
     );
     // Nobody came: it leads again by itself.
-    let deadline = node.next_deadline_ms();
+    let deadline = node.next_deadline_ms().since_start();
     let outputs = node.step(at(deadline), Input::Tick, &log);
     assert_eq!(outputs[0], Output::Persist(elected(5, Some(1), None)));
 }
@@ -932,13 +932,13 @@ fn begin_quorum_epoch_of_a_later_epoch_makes_a_follower() {
         node.step(at(10), request_of(RaftRequest::EndQuorumEpoch(end.clone())), &log),
         [quorum_epoch_answer(ErrorCode::None, leader)]
     );
-    assert_eq!(node.next_deadline_ms(), 1010);
+    assert_eq!(node.next_deadline_ms(), MonotonicMs::at(1010));
     let first = EndEpoch {
         preferred_candidates: vec![local()],
         ..end
     };
     node.step(at(10), request_of(RaftRequest::EndQuorumEpoch(first)), &log);
-    assert_eq!(node.next_deadline_ms(), 10);
+    assert_eq!(node.next_deadline_ms(), MonotonicMs::at(10));
 }
 
 #[test]
@@ -1092,7 +1092,7 @@ fn broker_is_an_observer_even_if_the_voter_set_names_it() {
     node.step(at(0), Input::Start(ElectionState::default()), &TestLog::default());
     assert_eq!(
         (node.role.name(), node.next_deadline_ms()),
-        ("unattached", i64::MAX)
+        ("unattached", MonotonicMs::MAX)
     );
 }
 

@@ -8,6 +8,8 @@
 
 use std::collections::BTreeMap;
 
+use kavka_io::clock::MonotonicMs;
+
 use super::rpc::RequestId;
 use crate::RaftEndpoint;
 
@@ -43,7 +45,7 @@ const RETRIES_PER_BACKOFF_STEP: i64 = 10;
 struct LaneState {
     in_flight: Option<RequestId>,
     /// When the request in flight times out, or else when the pause ends.
-    busy_until_ms: i64,
+    busy_until_ms: MonotonicMs,
     /// How often the lane has backed off. A success does not reset this: only `clear` and `forget` do.
     retries: i64,
 }
@@ -53,7 +55,7 @@ pub struct Outbox {
     lanes: BTreeMap<Lane, LaneState>,
     next_id: u64,
     /// The earliest time at which a request that this round has held back may be sent.
-    wake_ms: Option<i64>,
+    wake_ms: Option<MonotonicMs>,
 }
 
 impl Outbox {
@@ -73,13 +75,13 @@ impl Outbox {
     }
 
     /// Asks for another round at `time_ms` at the latest.
-    pub fn wake_at(&mut self, time_ms: i64) {
-        self.wake_ms = Some(self.wake_ms.unwrap_or(i64::MAX).min(time_ms));
+    pub fn wake_at(&mut self, time_ms: MonotonicMs) {
+        self.wake_ms = Some(self.wake_ms.unwrap_or(MonotonicMs::MAX).min(time_ms));
     }
 
     /// Sends nothing itself. If the lane is free, it notes a request as in flight and returns its id.
     /// Otherwise it notes when to try again.
-    pub fn try_send(&mut self, lane: &Lane, now_ms: i64, timeout_ms: i64) -> Option<RequestId> {
+    pub fn try_send(&mut self, lane: &Lane, now_ms: MonotonicMs, timeout_ms: i64) -> Option<RequestId> {
         let state = self.lanes.entry(lane.clone()).or_default();
         if state.in_flight.is_some() || state.busy_until_ms > now_ms {
             let busy_until_ms = state.busy_until_ms;
@@ -99,32 +101,32 @@ impl Outbox {
             .iter_mut()
             .find(|(_, state)| state.in_flight == Some(id))?;
         state.in_flight = None;
-        state.busy_until_ms = 0;
+        state.busy_until_ms = MonotonicMs::START;
         Some(lane.clone())
     }
 
-    pub fn pause_until(&mut self, lane: &Lane, time_ms: i64) {
+    pub fn pause_until(&mut self, lane: &Lane, time_ms: MonotonicMs) {
         self.lanes.entry(lane.clone()).or_default().busy_until_ms = time_ms;
     }
 
-    pub fn back_off(&mut self, lane: &Lane, now_ms: i64, retry_backoff_ms: i64) {
+    pub fn back_off(&mut self, lane: &Lane, now_ms: MonotonicMs, retry_backoff_ms: i64) {
         let state = self.lanes.entry(lane.clone()).or_default();
         state.retries += 1;
         let factor = (1 + state.retries / RETRIES_PER_BACKOFF_STEP).min(BACKOFF_FACTOR_MAX);
         state.busy_until_ms = now_ms + retry_backoff_ms.max(1) * factor;
     }
 
-    pub fn timed_out(&self, now_ms: i64) -> Vec<RequestId> {
+    pub fn timed_out(&self, now_ms: MonotonicMs) -> Vec<RequestId> {
         let due = self.lanes.values().filter(|state| state.busy_until_ms <= now_ms);
         due.filter_map(|state| state.in_flight).collect()
     }
 
-    pub fn next_deadline_ms(&self) -> i64 {
+    pub fn next_deadline_ms(&self) -> MonotonicMs {
         let in_flight = self.lanes.values().filter(|state| state.in_flight.is_some());
         in_flight
             .map(|state| state.busy_until_ms)
             .chain(self.wake_ms)
             .min()
-            .unwrap_or(i64::MAX)
+            .unwrap_or(MonotonicMs::MAX)
     }
 }

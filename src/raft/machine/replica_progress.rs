@@ -11,6 +11,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kavka_io::clock::MonotonicMs;
+
 use super::rpc::ReplicaStatus;
 use super::voters::{ReplicaKey, VoterSet};
 
@@ -26,7 +28,7 @@ pub struct LeaderState {
     /// this set to the log.
     pub reported_voters: Arc<VoterSet>,
     /// When the voters last changed. That counts as a fetch of a majority, so new voters have time to fetch.
-    voters_changed_ms: i64,
+    voters_changed_ms: MonotonicMs,
     pub high_watermark: Option<i64>,
     local: ReplicaKey,
     flushed_end_offset: Option<i64>,
@@ -41,7 +43,7 @@ struct ReplicaProgress {
     key: ReplicaKey,
     end_offset: Option<i64>,
     /// The monotonic time of the last Fetch or FetchSnapshot.
-    contact_ms: Option<i64>,
+    contact_ms: Option<MonotonicMs>,
     last_fetch_timestamp: i64,
     /// Where the leader's log ended at the replica's last fetch, or -1 before the first one.
     last_fetch_leader_log_end_offset: i64,
@@ -87,7 +89,7 @@ impl ReplicaProgress {
 }
 
 impl LeaderState {
-    pub fn new(local: ReplicaKey, epoch_start_offset: i64, voters: &VoterSet, now_ms: i64) -> Self {
+    pub fn new(local: ReplicaKey, epoch_start_offset: i64, voters: &VoterSet, now_ms: MonotonicMs) -> Self {
         let mut state = Self {
             epoch_start_offset,
             reported_voters: Arc::default(),
@@ -103,7 +105,7 @@ impl LeaderState {
         state
     }
 
-    pub fn note_contact(&mut self, replica: ReplicaKey, now_ms: i64) {
+    pub fn note_contact(&mut self, replica: ReplicaKey, now_ms: MonotonicMs) {
         if let Some(voter) = self.voters.get_mut(&replica.id)
             && voter.key.matches(&replica)
         {
@@ -111,25 +113,25 @@ impl LeaderState {
         }
     }
 
-    pub fn contact_ms(&self, voter_id: i32) -> Option<i64> {
+    pub fn contact_ms(&self, voter_id: i32) -> Option<MonotonicMs> {
         self.voters.get(&voter_id)?.contact_ms
     }
 
-    /// The latest time since which a majority of the voters has fetched. It is `i64::MAX` for a sole voter.
-    pub fn majority_contact_ms(&self) -> i64 {
+    /// The latest time since which a majority of the voters has fetched. It is `MAX` for a sole voter.
+    pub fn majority_contact_ms(&self) -> MonotonicMs {
         // The leader is always in contact with itself.
-        let own_contact_ms = Some(i64::MAX);
+        let own_contact_ms = Some(MonotonicMs::MAX);
         let contact_ms = self.reached_by_majority(own_contact_ms, |voter| voter.contact_ms);
-        contact_ms.unwrap_or(i64::MIN).max(self.voters_changed_ms)
+        contact_ms.unwrap_or(MonotonicMs::MIN).max(self.voters_changed_ms)
     }
 
     /// The largest value that a majority of the voters has reached. The leader counts only if it is a voter.
     /// `own` is its value, and `value` gives that of another voter.
-    fn reached_by_majority(
+    fn reached_by_majority<T: Copy + Ord>(
         &self,
-        own: Option<i64>,
-        value: fn(&ReplicaProgress) -> Option<i64>,
-    ) -> Option<i64> {
+        own: Option<T>,
+        value: fn(&ReplicaProgress) -> Option<T>,
+    ) -> Option<T> {
         let of_voter = |voter: &ReplicaProgress| {
             if voter.key.matches(&self.local) {
                 own
@@ -168,7 +170,7 @@ impl LeaderState {
     }
 
     /// A replica keeps its progress when it becomes a voter or an observer.
-    pub fn update_voters(&mut self, voters: &VoterSet, now_ms: i64) {
+    pub fn update_voters(&mut self, voters: &VoterSet, now_ms: MonotonicMs) {
         self.voters_changed_ms = now_ms;
         let mut old_voters = std::mem::take(&mut self.voters);
         for node in voters.nodes() {

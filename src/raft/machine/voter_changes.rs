@@ -13,9 +13,10 @@ use super::rpc::{AddVoter, RaftRequest, RaftResponse, RemoveVoter, SendFailure, 
 use super::voters::{ReplicaKey, VoterNode, VoterSet};
 use crate::RaftEndpoint;
 use crate::files::control::ControlRecord;
+use kavka_io::clock::MonotonicMs;
 use kavka_protocol::{ApiError, ErrorCode};
 
-const NO_DEADLINE: i64 = i64::MAX;
+const NO_DEADLINE: MonotonicMs = MonotonicMs::MAX;
 
 /// The one change that the leader is working on.
 #[derive(Debug)]
@@ -23,7 +24,7 @@ pub(crate) struct VoterChange {
     /// The request, until it is answered.
     token: Option<ResponseToken>,
     /// When the request times out. It is `NO_DEADLINE` if no request waits.
-    pub(crate) deadline_ms: i64,
+    pub(crate) deadline_ms: MonotonicMs,
     stage: VoterChangeStage,
 }
 
@@ -274,7 +275,7 @@ impl RaftNode {
         Ok(())
     }
 
-    fn write_voters(&mut self, voters: VoterSet, token: Option<ResponseToken>, deadline_ms: i64) {
+    fn write_voters(&mut self, voters: VoterSet, token: Option<ResponseToken>, deadline_ms: MonotonicMs) {
         self.voter_change = Some(VoterChange {
             token,
             deadline_ms,

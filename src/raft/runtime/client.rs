@@ -27,7 +27,7 @@ use crate::{
     RaftListener, VersionedRecord,
 };
 use kavka_client::{Connector, ControllerNode, Traffic};
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::disk::Disk;
 use kavka_io::threads::{self, Thread};
 use kavka_log::UnifiedLog;
@@ -202,7 +202,7 @@ impl RaftClient {
     }
 
     /// While this node has no contact with an active controller: since when, on the monotonic clock.
-    pub fn contact_lost_ms(&self) -> Option<i64> {
+    pub fn contact_lost_ms(&self) -> Option<MonotonicMs> {
         self.shared.status.lock().contact_lost_ms
     }
 

@@ -178,7 +178,7 @@ impl Clock for CountingClock {
         self.system.now_ms()
     }
 
-    fn monotonic_ms(&self) -> i64 {
+    fn monotonic_ms(&self) -> MonotonicMs {
         self.looks.fetch_add(1, Ordering::Relaxed);
         self.system.monotonic_ms()
     }

@@ -1,5 +1,7 @@
 //! Hands snapshots, committed batches and leader changes to the listeners, each at its own pace.
 
+use kavka_io::clock::MonotonicMs;
+
 use crate::files::metadata_log::MetadataLog;
 use crate::machine::node::LogView;
 use crate::{CommittedBatch, LeaderAndEpoch, RaftError, RaftListener};
@@ -59,7 +61,7 @@ impl CommitDelivery {
     }
 
     /// When to look again at the listeners that were left out because of their backlog.
-    pub(crate) fn retry_ms(&self, now_ms: i64) -> Option<i64> {
+    pub(crate) fn retry_ms(&self, now_ms: MonotonicMs) -> Option<MonotonicMs> {
         self.has_left_out_listener.then_some(now_ms + BACKLOG_POLL_MS)
     }
 

@@ -33,7 +33,7 @@ use crate::machine::rpc::{OutgoingRequest, RaftRequest, RaftResponse, RequestId,
 use crate::machine::voters::{QuorumHistory, ReplicaKey, VoterNode, VoterSet};
 use crate::{RaftClient, RaftConfig, RaftEndpoint, RaftError, RaftListener};
 use kavka_client::{Address, ControllerNode};
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::disk::Disk;
 use kavka_io::threads::Worker;
 use kavka_log::UnifiedLog;
@@ -76,15 +76,15 @@ pub struct RaftDriver {
     download: Option<PartialSnapshot>,
     /// The batches that a full disk has refused, with their end offsets. They are tried again at `retry_ms`.
     unwritten: VecDeque<(Bytes, i64)>,
-    retry_ms: Option<i64>,
+    retry_ms: Option<MonotonicMs>,
     /// The output that a full disk has refused, and those after it.
     blocked: VecDeque<Output>,
-    blocked_since_ms: Option<i64>,
+    blocked_since_ms: Option<MonotonicMs>,
     /// Since when fetched data has been invalid, or has found no room.
-    replication_failing_since_ms: Option<i64>,
+    replication_failing_since_ms: Option<MonotonicMs>,
     is_flush_needed: bool,
-    next_retention_ms: i64,
-    shutdown_deadline_ms: Option<i64>,
+    next_retention_ms: MonotonicMs,
+    shutdown_deadline_ms: Option<MonotonicMs>,
 }
 
 impl RaftDriver {
@@ -178,7 +178,7 @@ impl RaftDriver {
 
     /// Does all work that is due. Returns the monotonic time of the next turn, or `None` when a shutdown is
     /// complete. Every call to the [`RaftClient`] makes a turn due at once. An error is fatal.
-    pub fn turn(&mut self, send: &mut dyn FnMut(OutgoingRequest)) -> Result<Option<i64>, RaftError> {
+    pub fn turn(&mut self, send: &mut dyn FnMut(OutgoingRequest)) -> Result<Option<MonotonicMs>, RaftError> {
         if let Some(stored) = self.stored.take() {
             self.step(Input::Start(stored))?;
         }
@@ -239,7 +239,7 @@ impl RaftDriver {
     }
 
     /// A shutdown waits until a resigned leader has informed the other voters, but not beyond its deadline.
-    fn is_shutdown_complete(&self, now_ms: i64) -> bool {
+    fn is_shutdown_complete(&self, now_ms: MonotonicMs) -> bool {
         self.shutdown_deadline_ms
             .is_some_and(|deadline_ms| deadline_ms <= now_ms || !self.node.is_handing_over())
     }

@@ -7,6 +7,7 @@ use crate::machine::roles::{LeaderContact, QuorumRole};
 use crate::machine::rpc::CurrentLeader;
 use crate::machine::voters::{QuorumHistory, VoterSet};
 use crate::{LeaderAndEpoch, OffsetAndEpoch};
+use kavka_io::clock::MonotonicMs;
 use kavka_metrics::Page;
 
 /// Whether this node takes part in a working quorum. The id of the leader does not say so: as in Kafka, a
@@ -22,7 +23,7 @@ pub enum QuorumContact {
 pub(super) struct QuorumStatus {
     pub(crate) contact: QuorumContact,
     /// While there is no contact: since when, on the monotonic clock. `update` sets it.
-    pub(crate) contact_lost_ms: Option<i64>,
+    pub(crate) contact_lost_ms: Option<MonotonicMs>,
     pub(crate) leader: LeaderAndEpoch,
     /// The leader as responses name it, even if it has resigned.
     pub(crate) named_leader: CurrentLeader,

@@ -1,5 +1,7 @@
 //! The rates and latencies among raft's metrics. As in Kafka, they cover the last 30 to 60 seconds. Pure.
 
+use kavka_io::clock::MonotonicMs;
+
 use crate::machine::node::RaftNode;
 use crate::machine::roles::QuorumRole;
 
@@ -20,8 +22,8 @@ struct SampleWindow {
 struct RecentSamples([SampleWindow; 2]);
 
 impl RecentSamples {
-    fn record(&mut self, now_ms: i64, value: i64) {
-        let index = now_ms / WINDOW_MS;
+    fn record(&mut self, now_ms: MonotonicMs, value: i64) {
+        let index = now_ms.since_start() / WINDOW_MS;
         let window = &mut self.0[index as usize % 2];
         if window.index != index {
             *window = SampleWindow {
@@ -34,35 +36,36 @@ impl RecentSamples {
         window.max = window.max.max(value);
     }
 
-    fn values(&self, now_ms: i64, field: fn(&SampleWindow) -> i64) -> impl Iterator<Item = f64> {
-        let is_recent =
-            move |window: &&SampleWindow| window.count > 0 && window.index + 1 >= now_ms / WINDOW_MS;
+    fn values(&self, now_ms: MonotonicMs, field: fn(&SampleWindow) -> i64) -> impl Iterator<Item = f64> {
+        let is_recent = move |window: &&SampleWindow| {
+            window.count > 0 && window.index + 1 >= now_ms.since_start() / WINDOW_MS
+        };
         self.0
             .iter()
             .filter(is_recent)
             .map(move |window| field(window) as f64)
     }
 
-    fn sum(&self, now_ms: i64) -> f64 {
+    fn sum(&self, now_ms: MonotonicMs) -> f64 {
         self.values(now_ms, |window| window.sum).sum()
     }
 
     /// Average and maximum are NaN without samples, as in Kafka.
-    fn average(&self, now_ms: i64) -> f64 {
+    fn average(&self, now_ms: MonotonicMs) -> f64 {
         self.sum(now_ms) / self.values(now_ms, |window| window.count).sum::<f64>()
     }
 
-    fn max(&self, now_ms: i64) -> f64 {
+    fn max(&self, now_ms: MonotonicMs) -> f64 {
         self.values(now_ms, |window| window.max).fold(f64::NAN, f64::max)
     }
 
-    fn per_second(&self, now_ms: i64) -> f64 {
+    fn per_second(&self, now_ms: MonotonicMs) -> f64 {
         // The samples cover the window before and the past part of this one. The clock's first window has
         // none before it, and counts as one whole window.
-        let covered_ms = if now_ms < WINDOW_MS {
+        let covered_ms = if now_ms.since_start() < WINDOW_MS {
             WINDOW_MS
         } else {
-            WINDOW_MS + now_ms % WINDOW_MS
+            WINDOW_MS + now_ms.since_start() % WINDOW_MS
         };
         self.sum(now_ms) * 1000.0 / covered_ms as f64
     }
@@ -75,8 +78,8 @@ pub(super) struct QuorumTimings {
     commit_latency_ms: RecentSamples,
     election_latency_ms: RecentSamples,
     /// The end offset and the time of a write that waits for its commit. One write is timed at a time.
-    timed_write: Option<(i64, i64)>,
-    election_start_ms: Option<i64>,
+    timed_write: Option<(i64, MonotonicMs)>,
+    election_start_ms: Option<MonotonicMs>,
 }
 
 impl QuorumTimings {
@@ -116,7 +119,7 @@ impl QuorumTimings {
         }
     }
 
-    pub(super) fn gauges(&self, now_ms: i64) -> [(&'static str, f64); 6] {
+    pub(super) fn gauges(&self, now_ms: MonotonicMs) -> [(&'static str, f64); 6] {
         [
             ("append-records-rate", self.appended_records.per_second(now_ms)),
             ("fetch-records-rate", self.fetched_records.per_second(now_ms)),

@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use kavka_io::clock::MonotonicMs;
 
 use super::response::{LeaderAnswer, LeaderResponse};
 use super::session::ClientSession;
@@ -63,7 +64,7 @@ pub enum FetcherAction {
     /// Send it and report to `on_list_offsets_response` or `on_request_failed`.
     ListOffsets(ListOffsetsRequest),
     /// Do nothing until this time, or until a partition is added.
-    Wait { until_ms: Option<i64> },
+    Wait { until_ms: Option<MonotonicMs> },
 }
 
 #[derive(Debug, Clone)]
@@ -111,7 +112,7 @@ enum FetchPhase {
         leader_end: Option<i64>,
     },
     Paused {
-        until_ms: i64,
+        until_ms: MonotonicMs,
     },
 }
 
@@ -140,19 +141,19 @@ pub struct ReplicaFetcher {
     session: ClientSession,
     throttled: BTreeSet<PartitionKey>,
     out_of_range: BTreeSet<PartitionKey>,
-    paused: BTreeSet<(i64, PartitionKey)>,
+    paused: BTreeSet<(MonotonicMs, PartitionKey)>,
     /// The partitions whose update is still being applied. A further update waits in `updates`.
     detached: BTreeSet<PartitionKey>,
     has_new_partitions: bool,
-    burst_until_ms: i64,
+    burst_until_ms: MonotonicMs,
     /// The last fetch may wait on the leader for longer than `SHORT_WAIT_MS`.
     is_long_fetch: bool,
     responses: u64,
     request_failures: u32,
-    no_request_before_ms: i64,
+    no_request_before_ms: MonotonicMs,
     /// The last response has refused a partition that keeps failing.
     was_refused_again: bool,
-    no_reconnect_before_ms: i64,
+    no_reconnect_before_ms: MonotonicMs,
     /// The memory of earlier actions, which `reuse` has got back.
     spare_request: Option<Box<FetchRequest>>,
     spare_updates: Vec<LogUpdate>,
@@ -171,13 +172,13 @@ impl ReplicaFetcher {
             paused: BTreeSet::new(),
             detached: BTreeSet::new(),
             has_new_partitions: false,
-            burst_until_ms: 0,
+            burst_until_ms: MonotonicMs::START,
             is_long_fetch: false,
             responses: 0,
             request_failures: 0,
-            no_request_before_ms: 0,
+            no_request_before_ms: MonotonicMs::START,
             was_refused_again: false,
-            no_reconnect_before_ms: 0,
+            no_reconnect_before_ms: MonotonicMs::START,
             spare_request: None,
             spare_updates: Vec::new(),
         }
@@ -246,7 +247,7 @@ impl ReplicaFetcher {
     /// old address.
     ///
     /// A true result also resets the session, and the next one comes only after `RECONNECT_INTERVAL_MS`.
-    pub(crate) fn should_reconnect(&mut self, now_ms: i64) -> bool {
+    pub(crate) fn should_reconnect(&mut self, now_ms: MonotonicMs) -> bool {
         let keeps_failing = |partition: &FollowedPartition| partition.failures >= FAILURES_TO_REPORT;
         let was_refused_again = std::mem::take(&mut self.was_refused_again);
         let should = was_refused_again
@@ -261,7 +262,7 @@ impl ReplicaFetcher {
 
     pub fn next_action(
         &mut self,
-        now_ms: i64,
+        now_ms: MonotonicMs,
         broker_epoch: i64,
         is_throttle_exceeded: bool,
     ) -> FetcherAction {
@@ -269,7 +270,7 @@ impl ReplicaFetcher {
             self.has_new_partitions = false;
             self.burst_until_ms = now_ms + BURST_MS;
             // A new partition suggests that the leader was just elected and is alive, so the backoff ends.
-            (self.request_failures, self.no_request_before_ms) = (0, 0);
+            (self.request_failures, self.no_request_before_ms) = (0, MonotonicMs::START);
         }
         self.end_due_pauses(now_ms);
         if self.updates.keys().any(|key| !self.detached.contains(key)) {
@@ -286,7 +287,7 @@ impl ReplicaFetcher {
         if is_throttle_exceeded {
             // All pauses end together, in all fetchers. Otherwise the first to return could take the whole
             // rate.
-            let until_ms = (now_ms / THROTTLE_PAUSE_MS + 1) * THROTTLE_PAUSE_MS;
+            let until_ms = now_ms - now_ms.since_start() % THROTTLE_PAUSE_MS + THROTTLE_PAUSE_MS;
             for key in std::mem::take(&mut self.throttled) {
                 self.set_phase(key, FetchPhase::Paused { until_ms });
             }
@@ -301,7 +302,7 @@ impl ReplicaFetcher {
         FetcherAction::Fetch(self.fetch_request(now_ms, broker_epoch, resume_ms))
     }
 
-    fn end_due_pauses(&mut self, now_ms: i64) {
+    fn end_due_pauses(&mut self, now_ms: MonotonicMs) {
         while let Some(&(until_ms, key)) = self.paused.first()
             && until_ms <= now_ms
         {
@@ -346,7 +347,12 @@ impl ReplicaFetcher {
     }
 
     /// The fetch waits on the leader at most until `resume_ms`, when the next paused partition is due.
-    fn fetch_request(&mut self, now_ms: i64, broker_epoch: i64, resume_ms: Option<i64>) -> Box<FetchRequest> {
+    fn fetch_request(
+        &mut self,
+        now_ms: MonotonicMs,
+        broker_epoch: i64,
+        resume_ms: Option<MonotonicMs>,
+    ) -> Box<FetchRequest> {
         let mut wait_ms = i64::from(self.config.wait_max_ms);
         if let Some(resume_ms) = resume_ms {
             wait_ms = wait_ms.min(resume_ms - now_ms);
@@ -373,7 +379,7 @@ impl ReplicaFetcher {
     /// Returns the errors that are worth a log line.
     pub fn on_fetch_response(
         &mut self,
-        now_ms: i64,
+        now_ms: MonotonicMs,
         response: FetchResponse,
     ) -> Vec<(TopicIdPartition, ErrorCode)> {
         self.on_response(now_ms, &mut response.into())
@@ -382,7 +388,7 @@ impl ReplicaFetcher {
     /// Like `on_fetch_response`. It takes the partitions out of `response`.
     pub(super) fn on_response(
         &mut self,
-        now_ms: i64,
+        now_ms: MonotonicMs,
         response: &mut LeaderResponse,
     ) -> Vec<(TopicIdPartition, ErrorCode)> {
         let answers = response.partitions.drain(..);
@@ -406,7 +412,11 @@ impl ReplicaFetcher {
     }
 
     /// Returns the partition's error if that is worth a log line.
-    fn on_answer(&mut self, now_ms: i64, data: LeaderAnswer) -> Option<(TopicIdPartition, ErrorCode)> {
+    fn on_answer(
+        &mut self,
+        now_ms: MonotonicMs,
+        data: LeaderAnswer,
+    ) -> Option<(TopicIdPartition, ErrorCode)> {
         let key = data.key;
         let partition = self.partitions.get_mut(&key)?;
         if partition.phase != FetchPhase::Fetching {
@@ -472,7 +482,7 @@ impl ReplicaFetcher {
         request
     }
 
-    pub fn on_list_offsets_response(&mut self, now_ms: i64, response: &ListOffsetsResponse) {
+    pub fn on_list_offsets_response(&mut self, now_ms: MonotonicMs, response: &ListOffsetsResponse) {
         let mut offsets = BTreeMap::new();
         for topic in &response.topics {
             for partition in &topic.partitions {
@@ -510,7 +520,7 @@ impl ReplicaFetcher {
     /// `position` is `None` if the update failed. Returns true if that is worth a log line.
     pub fn on_log_updated(
         &mut self,
-        now_ms: i64,
+        now_ms: MonotonicMs,
         update: &LogUpdate,
         position: Option<FollowerPosition>,
     ) -> bool {
@@ -551,7 +561,7 @@ impl ReplicaFetcher {
     }
 
     /// Returns true if this is worth a log line.
-    pub fn on_request_failed(&mut self, now_ms: i64) -> bool {
+    pub fn on_request_failed(&mut self, now_ms: MonotonicMs) -> bool {
         self.session.reset();
         self.no_request_before_ms = now_ms + self.config.backoff_after(self.request_failures);
         self.request_failures = self.request_failures.saturating_add(1);
@@ -563,7 +573,7 @@ impl ReplicaFetcher {
     }
 
     /// Pauses the partition. Returns true once for a series of failures.
-    fn back_off(&mut self, now_ms: i64, key: PartitionKey) -> bool {
+    fn back_off(&mut self, now_ms: MonotonicMs, key: PartitionKey) -> bool {
         let Some(partition) = self.partitions.get_mut(&key) else {
             return false;
         };

@@ -24,7 +24,7 @@ fn next_fetch_with_throttle(
     is_exceeded: bool,
 ) -> Option<FetchRequest> {
     loop {
-        match fetcher.next_action(now_ms, 7, is_exceeded) {
+        match fetcher.next_action(MonotonicMs::at(now_ms), 7, is_exceeded) {
             FetcherAction::UpdateLogs(updates) => {
                 for update in updates {
                     let fetch_offset = update.fetch_offset.map_or(0, |offset| offset + 1);
@@ -34,7 +34,7 @@ fn next_fetch_with_throttle(
                         log_start_offset: 0,
                         is_throttled: update.partition.topic_partition.partition >= FIRST_THROTTLED,
                     };
-                    fetcher.on_log_updated(now_ms, &update, Some(position));
+                    fetcher.on_log_updated(MonotonicMs::at(now_ms), &update, Some(position));
                 }
             }
             FetcherAction::Fetch(request) => return Some(*request),
@@ -71,7 +71,7 @@ fn in_session() -> ReplicaFetcher {
     let mut fetcher = ReplicaFetcher::new(2, ReplicationConfig::default().fetcher);
     (0..3).for_each(|index| fetcher.add(partition(index), 0));
     assert_eq!(offsets(&next_fetch(&mut fetcher, 0).unwrap()).len(), 3);
-    fetcher.on_fetch_response(0, response(&[]));
+    fetcher.on_fetch_response(MonotonicMs::at(0), response(&[]));
     let request = next_fetch(&mut fetcher, NOW).unwrap();
     assert_eq!(
         (request.session_id, request.session_epoch, request.max_wait_ms),
@@ -84,7 +84,10 @@ fn in_session() -> ReplicaFetcher {
 fn incremental_fetch_names_only_what_changed() {
     let mut fetcher = in_session();
     fetcher.remove(partition(2).key());
-    fetcher.on_fetch_response(NOW, response(&[(1, ErrorCode::None), (2, ErrorCode::None)]));
+    fetcher.on_fetch_response(
+        MonotonicMs::at(NOW),
+        response(&[(1, ErrorCode::None), (2, ErrorCode::None)]),
+    );
     let request = next_fetch(&mut fetcher, NOW).unwrap();
     assert_eq!(offsets(&request), [(1, 1)].into());
     assert_eq!(request.forgotten_topics_data[0].partitions, [2]);
@@ -97,7 +100,10 @@ fn session_error_leads_to_a_full_fetch() {
         (ErrorCode::InvalidFetchSessionEpoch, SESSION_ID),
     ] {
         let mut fetcher = in_session();
-        fetcher.on_fetch_response(NOW, FetchResponse::default().with_error_code(error.code()));
+        fetcher.on_fetch_response(
+            MonotonicMs::at(NOW),
+            FetchResponse::default().with_error_code(error.code()),
+        );
         assert!(next_fetch(&mut fetcher, NOW).is_none());
         let request = next_fetch(&mut fetcher, NOW + FIRST_BACKOFF_MS).unwrap();
         assert_eq!(
@@ -111,7 +117,10 @@ fn session_error_leads_to_a_full_fetch() {
 fn response_to_a_fetch_of_the_previous_epoch_is_dropped() {
     let mut fetcher = in_session();
     fetcher.add(partition(1), 1);
-    fetcher.on_fetch_response(NOW, response(&[(0, ErrorCode::None), (1, ErrorCode::None)]));
+    fetcher.on_fetch_response(
+        MonotonicMs::at(NOW),
+        response(&[(0, ErrorCode::None), (1, ErrorCode::None)]),
+    );
     assert_eq!(
         offsets(&next_fetch(&mut fetcher, NOW).unwrap()),
         [(0, 1), (1, 0), (2, 0)].into()
@@ -138,10 +147,13 @@ fn new_partition_ends_a_long_fetch_but_not_the_short_ones_after_it() {
 fn refused_partition_is_retried_soon_and_the_others_do_not_wait_longer() {
     let (mut fetcher, mut now_ms) = (in_session(), NOW);
     for pause_ms in [5, 10, 20, 40] {
-        fetcher.on_fetch_response(now_ms, response(&[(1, ErrorCode::UnknownLeaderEpoch)]));
+        fetcher.on_fetch_response(
+            MonotonicMs::at(now_ms),
+            response(&[(1, ErrorCode::UnknownLeaderEpoch)]),
+        );
         assert_eq!(next_fetch(&mut fetcher, now_ms).unwrap().max_wait_ms, pause_ms);
         now_ms += i64::from(pause_ms);
-        fetcher.on_fetch_response(now_ms, response(&[]));
+        fetcher.on_fetch_response(MonotonicMs::at(now_ms), response(&[]));
         assert_eq!(
             offsets(&next_fetch(&mut fetcher, now_ms).unwrap()),
             [(1, 0)].into()
@@ -156,8 +168,8 @@ fn fetcher_connects_anew_now_and_then_while_every_partition_is_refused() {
         let errors = Vec::from_iter(refused.map(|index| (index, ErrorCode::NotLeaderOrFollower)));
         for now_ms in (1..=30).map(|second| NOW + 1_000 * second) {
             next_fetch(&mut fetcher, now_ms).unwrap();
-            fetcher.on_fetch_response(now_ms, response(&errors));
-            reconnects += i32::from(fetcher.should_reconnect(now_ms));
+            fetcher.on_fetch_response(MonotonicMs::at(now_ms), response(&errors));
+            reconnects += i32::from(fetcher.should_reconnect(MonotonicMs::at(now_ms)));
         }
         assert_eq!(reconnects, expected);
     }
@@ -169,7 +181,7 @@ fn throttled_partitions_take_turns_with_a_session_and_without() {
         let (mut fetcher, mut served) = (in_session(), BTreeSet::new());
         (0..20).for_each(|index| fetcher.add(partition(FIRST_THROTTLED + index), 0));
         for now_ms in (1..=4).map(|round| NOW + round * THROTTLE_PAUSE_MS) {
-            fetcher.on_fetch_response(now_ms, response(&[]).with_session_id(session_id));
+            fetcher.on_fetch_response(MonotonicMs::at(now_ms), response(&[]).with_session_id(session_id));
             // The first five partitions with a backlog fill the response, and exceed the throttle.
             let request = next_fetch(&mut fetcher, now_ms).unwrap();
             let asked = request.topics.iter().flat_map(|topic| &topic.partitions);
@@ -179,7 +191,7 @@ fn throttled_partitions_take_turns_with_a_session_and_without() {
                 (data.records, data.high_watermark) = (Some("records".into()), 1_000);
                 served.insert(data.partition_index);
             }
-            fetcher.on_fetch_response(now_ms, answer.with_session_id(session_id));
+            fetcher.on_fetch_response(MonotonicMs::at(now_ms), answer.with_session_id(session_id));
             next_fetch_with_throttle(&mut fetcher, now_ms, true).unwrap();
         }
         assert_eq!(served.len(), 20, "{served:?}");

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use kavka_io::clock::MonotonicMs;
 use tokio::task::JoinSet;
 
 use super::response::LeaderResponse;
@@ -96,8 +97,9 @@ impl FetcherTask {
     }
 
     /// Waits until this time, until a partition is added, or until a detached update has ended.
-    async fn wait(&self, until_ms: Option<i64>, updater: &mut LogUpdater) {
-        let pause = |until_ms: i64| Duration::from_millis((until_ms - self.now_ms()).max(0).unsigned_abs());
+    async fn wait(&self, until_ms: Option<MonotonicMs>, updater: &mut LogUpdater) {
+        let pause =
+            |until_ms: MonotonicMs| Duration::from_millis((until_ms - self.now_ms()).max(0).unsigned_abs());
         tokio::select! {
             biased;
             () = self.handle.partition_added.notified() => {}
@@ -117,7 +119,7 @@ impl FetcherTask {
         fetcher.next_action(now_ms, broker_epoch, is_exceeded)
     }
 
-    fn now_ms(&self) -> i64 {
+    fn now_ms(&self) -> MonotonicMs {
         self.manager.context.now_ms()
     }
 

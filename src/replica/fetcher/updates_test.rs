@@ -4,6 +4,7 @@ use super::*;
 use crate::fetcher::FetcherAction;
 use crate::test_brokers::{BROKER_EPOCH, Brokers, serve_fetch};
 use crate::test_support::*;
+use kavka_io::clock::MonotonicMs;
 use kavka_io::stalling_disk::StallingCall;
 use kavka_record::{BatchBuilder, BatchOptions};
 
@@ -22,11 +23,11 @@ fn following(names: &[impl AsRef<str>]) -> (Brokers, LogUpdater) {
 fn next_updates(brokers: &Brokers, updater: &LogUpdater, produce: impl Fn(&Fixture)) -> Vec<LogUpdate> {
     let (leader, mut fetcher) = (brokers.node(1), updater.handle.fetcher.lock());
     loop {
-        match fetcher.next_action(0, BROKER_EPOCH, false) {
+        match fetcher.next_action(MonotonicMs::at(0), BROKER_EPOCH, false) {
             FetcherAction::UpdateLogs(updates) => return updates,
             FetcherAction::Fetch(request) => {
                 produce(leader);
-                fetcher.on_fetch_response(0, serve_fetch(&leader.manager, &request));
+                fetcher.on_fetch_response(MonotonicMs::at(0), serve_fetch(&leader.manager, &request));
             }
             action => panic!("{action:?}"),
         }

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 use crate::PartitionKey;
 use crate::isr::replica_state::{IsrDecision, IsrProposal};
+use kavka_io::clock::MonotonicMs;
 use kavka_metadata::partition::LeaderRecoveryState;
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
@@ -28,7 +29,7 @@ const PROPOSALS_PER_REQUEST_MAX: usize = 5_000;
 pub struct AlterPartitionQueue {
     unsent: BTreeMap<PartitionKey, IsrProposal>,
     in_flight: BTreeMap<PartitionKey, IsrProposal>,
-    not_before_ms: i64,
+    not_before_ms: MonotonicMs,
     failures: u64,
 }
 
@@ -43,14 +44,14 @@ impl AlterPartitionQueue {
     }
 
     /// The time from which `next_request` returns a request.
-    pub fn due_ms(&self) -> Option<i64> {
+    pub fn due_ms(&self) -> Option<MonotonicMs> {
         (self.in_flight.is_empty() && !self.unsent.is_empty()).then_some(self.not_before_ms)
     }
 
     /// A request of the newest version. It is in flight until `on_response` is called.
     pub fn next_request(
         &mut self,
-        now_ms: i64,
+        now_ms: MonotonicMs,
         broker_id: i32,
         broker_epoch: i64,
     ) -> Option<AlterPartitionRequest> {
@@ -101,7 +102,7 @@ impl AlterPartitionQueue {
     /// Returns the proposals that are decided. `response` is `None` if the request failed or timed out.
     pub fn on_response(
         &mut self,
-        now_ms: i64,
+        now_ms: MonotonicMs,
         response: Option<&AlterPartitionResponse>,
     ) -> Vec<(PartitionKey, IsrProposal, IsrDecision)> {
         let mut decided = Vec::new();
@@ -151,7 +152,7 @@ impl AlterPartitionQueue {
     }
 
     /// A newer proposal for the same partition takes precedence.
-    fn retry(&mut self, now_ms: i64, key: PartitionKey, proposal: IsrProposal) {
+    fn retry(&mut self, now_ms: MonotonicMs, key: PartitionKey, proposal: IsrProposal) {
         self.unsent.entry(key).or_insert(proposal);
         self.not_before_ms = now_ms + RETRY_BACKOFF_MS;
     }

@@ -194,12 +194,17 @@ fn proposals_made_during_a_request_share_the_next_one_and_replace_retries() {
     };
     let mut queue = AlterPartitionQueue::default();
     queue.submit((id(0), 0), proposal(1));
-    assert!(queue.next_request(0, 1, 7).is_some());
+    assert!(queue.next_request(MonotonicMs::at(0), 1, 7).is_some());
     queue.submit((id(0), 0), proposal(2));
     queue.submit((id(0), 1), proposal(3));
-    assert!(queue.next_request(0, 1, 7).is_none());
-    queue.on_response(0, None);
-    let request = for_version(queue.next_request(RETRY_BACKOFF_MS, 1, 7).unwrap(), 2);
+    assert!(queue.next_request(MonotonicMs::at(0), 1, 7).is_none());
+    queue.on_response(MonotonicMs::at(0), None);
+    let request = for_version(
+        queue
+            .next_request(MonotonicMs::at(RETRY_BACKOFF_MS), 1, 7)
+            .unwrap(),
+        2,
+    );
     let sent: Vec<_> = request.topics[0]
         .partitions
         .iter()

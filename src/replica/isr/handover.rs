@@ -19,6 +19,8 @@
 //! "A session" is a length of time here: this node's `broker.session.timeout.ms`. It says how long a trouble
 //! is borne, and nothing about when the controller fences a broker.
 
+use kavka_io::clock::MonotonicMs;
+
 /// A replica with a full disk does not fetch for this long. While it still has all records, an Apache Kafka
 /// leader would take it back into the ISR and then wait for it.
 const FETCH_PAUSE_MS: i64 = 3_000;
@@ -108,17 +110,17 @@ enum HandoverPhase {
     #[default]
     Serving,
     DiskFull {
-        since_ms: i64,
+        since_ms: MonotonicMs,
     },
     Stalled,
     HandingOver {
-        deadline_ms: i64,
+        deadline_ms: MonotonicMs,
     },
     Leaving {
-        deadline_ms: i64,
+        deadline_ms: MonotonicMs,
     },
     Repairing {
-        deadline_ms: i64,
+        deadline_ms: MonotonicMs,
     },
     /// It has asked to return, and waits until the metadata shows that.
     Returning,
@@ -127,12 +129,12 @@ enum HandoverPhase {
 /// A pause that is twice as long each time, up to `REPAIR_BACKOFF_MS`.
 #[derive(Debug, Default)]
 struct DoublingPause {
-    until_ms: i64,
+    until_ms: MonotonicMs,
     length_ms: i64,
 }
 
 impl DoublingPause {
-    fn begin(&mut self, now_ms: i64, first_length_ms: i64) {
+    fn begin(&mut self, now_ms: MonotonicMs, first_length_ms: i64) {
         self.length_ms = (2 * self.length_ms).clamp(first_length_ms, REPAIR_BACKOFF_MS);
         self.until_ms = now_ms + self.length_ms;
     }
@@ -144,7 +146,7 @@ struct ObservedWrite {
     /// The log's start offset, recovery point and end offset. They change when the write gets ahead.
     offsets: [i64; 3],
     /// When these offsets were first seen.
-    since_ms: i64,
+    since_ms: MonotonicMs,
 }
 
 #[derive(Debug, Default)]
@@ -172,7 +174,12 @@ impl Handover {
 
     /// Is called periodically with the log's offsets while a write is in progress, and otherwise with `None`.
     /// It remembers the offsets, and returns true once they have stayed the same for a session.
-    pub fn has_stalled(&mut self, now_ms: i64, write: Option<[i64; 3]>, session_timeout_ms: i64) -> bool {
+    pub fn has_stalled(
+        &mut self,
+        now_ms: MonotonicMs,
+        write: Option<[i64; 3]>,
+        session_timeout_ms: i64,
+    ) -> bool {
         if write != self.write.map(|observed| observed.offsets) {
             self.write = write.map(|offsets| ObservedWrite {
                 offsets,
@@ -184,7 +191,7 @@ impl Handover {
     }
 
     /// Called periodically. If there are several troubles, the first arm that matches decides.
-    pub fn check(&mut self, now_ms: i64, health: &ReplicaHealth) -> Option<HandoverAction> {
+    pub fn check(&mut self, now_ms: MonotonicMs, health: &ReplicaHealth) -> Option<HandoverAction> {
         use HandoverPhase::{DiskFull, HandingOver, Leaving, Repairing, Returning, Serving, Stalled};
         let can_leave = health.has_leader && health.other_isr_members > 0;
         let can_hand_over = can_leave && health.is_leader;
@@ -264,7 +271,7 @@ impl Handover {
         !matches!(self.phase, HandoverPhase::Serving | HandoverPhase::Returning)
     }
 
-    pub fn may_fetch(&self, now_ms: i64) -> bool {
+    pub fn may_fetch(&self, now_ms: MonotonicMs) -> bool {
         match self.phase {
             HandoverPhase::DiskFull { since_ms } => now_ms >= since_ms + FETCH_PAUSE_MS,
             phase => !matches!(phase, HandoverPhase::Stalled | HandoverPhase::Leaving { .. }),
@@ -275,18 +282,18 @@ impl Handover {
         matches!(self.phase, HandoverPhase::Repairing { .. })
     }
 
-    pub fn on_repair_progress(&mut self, now_ms: i64) {
+    pub fn on_repair_progress(&mut self, now_ms: MonotonicMs) {
         if let HandoverPhase::Repairing { deadline_ms } = &mut self.phase {
             *deadline_ms = now_ms + PROGRESS_TIMEOUT_MS;
         }
     }
 
-    pub fn on_repair_failed(&mut self, now_ms: i64) {
+    pub fn on_repair_failed(&mut self, now_ms: MonotonicMs) {
         self.repair_pause.until_ms = now_ms + REPAIR_BACKOFF_MS;
         self.end_repair();
     }
 
-    pub fn on_repair_without_space(&mut self, now_ms: i64) {
+    pub fn on_repair_without_space(&mut self, now_ms: MonotonicMs) {
         self.repair_pause.begin(now_ms, FIRST_REPAIR_PAUSE_MS);
         self.end_repair();
     }

@@ -38,7 +38,7 @@ fn after_withdrawal(health: ReplicaHealth) -> Handover {
     let mut handover = Handover::default();
     handover.on_append_without_space();
     assert!(matches!(
-        handover.check(0, &health),
+        handover.check(MonotonicMs::at(0), &health),
         Some(HandoverAction::Withdraw { .. })
     ));
     handover
@@ -66,7 +66,7 @@ fn replica_that_the_partition_needs_stays() {
     ] {
         let mut handover = Handover::default();
         handover.on_append_without_space();
-        assert_eq!(handover.check(0, &health), None, "{health:?}");
+        assert_eq!(handover.check(MonotonicMs::at(0), &health), None, "{health:?}");
     }
 }
 
@@ -97,11 +97,11 @@ fn leader_bears_any_trouble_until_its_successor_shows_life() {
         handover.on_append_without_space();
         for now_ms in [0, REPAIR_BACKOFF_MS] {
             assert_eq!(
-                handover.check(now_ms, &leader(false)),
+                handover.check(MonotonicMs::at(now_ms), &leader(false)),
                 Some(HandoverAction::AskSuccessor)
             );
         }
-        let action = handover.check(REPAIR_BACKOFF_MS, &leader(true));
+        let action = handover.check(MonotonicMs::at(REPAIR_BACKOFF_MS), &leader(true));
         assert!(
             matches!(action, Some(HandoverAction::Withdraw { .. })),
             "{trouble:?}"
@@ -111,7 +111,11 @@ fn leader_bears_any_trouble_until_its_successor_shows_life() {
 
 #[test]
 fn full_replica_returns_when_it_has_space_or_the_partition_has_no_leader() {
-    assert_eq!(Handover::default().check(0, &FULL), None, "nothing was refused");
+    assert_eq!(
+        Handover::default().check(MonotonicMs::at(0), &FULL),
+        None,
+        "nothing was refused"
+    );
     for health in [
         HEALTHY,
         ReplicaHealth {
@@ -120,23 +124,23 @@ fn full_replica_returns_when_it_has_space_or_the_partition_has_no_leader() {
         },
     ] {
         let mut handover = after_withdrawal(FULL);
-        assert_eq!(handover.check(1, &withdrawn(FULL)), None);
+        assert_eq!(handover.check(MonotonicMs::at(1), &withdrawn(FULL)), None);
         assert_eq!(
-            handover.check(2, &withdrawn(health)),
+            handover.check(MonotonicMs::at(2), &withdrawn(health)),
             Some(HandoverAction::Return)
         );
-        assert_eq!(handover.check(3, &HEALTHY), None);
+        assert_eq!(handover.check(MonotonicMs::at(3), &HEALTHY), None);
     }
 }
 
 #[test]
 fn damaged_replica_is_repaired_only_while_nobody_relies_on_it() {
     let mut handover = after_withdrawal(DAMAGED);
-    assert_eq!(handover.check(1, &DAMAGED), None);
+    assert_eq!(handover.check(MonotonicMs::at(1), &DAMAGED), None);
     assert!(!handover.is_repairing(), "it is still in the ISR");
     for now_ms in [2, 4] {
         assert_eq!(
-            handover.check(now_ms, &withdrawn(DAMAGED)),
+            handover.check(MonotonicMs::at(now_ms), &withdrawn(DAMAGED)),
             Some(HandoverAction::StartRepair)
         );
         assert!(handover.is_repairing());
@@ -145,17 +149,20 @@ fn damaged_replica_is_repaired_only_while_nobody_relies_on_it() {
             ..DAMAGED
         };
         assert!(matches!(
-            handover.check(now_ms + 1, &taken_back),
+            handover.check(MonotonicMs::at(now_ms + 1), &taken_back),
             Some(HandoverAction::Withdraw { .. })
         ));
         assert!(!handover.is_repairing());
     }
-    handover.check(6, &withdrawn(DAMAGED));
-    handover.on_repair_progress(PROGRESS_TIMEOUT_MS);
-    assert_eq!(handover.check(PROGRESS_TIMEOUT_MS + 6, &withdrawn(DAMAGED)), None);
+    handover.check(MonotonicMs::at(6), &withdrawn(DAMAGED));
+    handover.on_repair_progress(MonotonicMs::at(PROGRESS_TIMEOUT_MS));
+    assert_eq!(
+        handover.check(MonotonicMs::at(PROGRESS_TIMEOUT_MS + 6), &withdrawn(DAMAGED)),
+        None
+    );
     handover.on_repaired();
     assert_eq!(
-        handover.check(PROGRESS_TIMEOUT_MS + 7, &withdrawn(HEALTHY)),
+        handover.check(MonotonicMs::at(PROGRESS_TIMEOUT_MS + 7), &withdrawn(HEALTHY)),
         Some(HandoverAction::Return)
     );
 }
@@ -163,26 +170,30 @@ fn damaged_replica_is_repaired_only_while_nobody_relies_on_it() {
 #[test]
 fn repair_is_put_off_when_the_leader_cannot_deliver_the_range() {
     let mut handover = after_withdrawal(DAMAGED);
-    handover.check(0, &withdrawn(DAMAGED));
+    handover.check(MonotonicMs::at(0), &withdrawn(DAMAGED));
     assert_eq!(
-        handover.check(PROGRESS_TIMEOUT_MS, &withdrawn(DAMAGED)),
+        handover.check(MonotonicMs::at(PROGRESS_TIMEOUT_MS), &withdrawn(DAMAGED)),
         Some(HandoverAction::Return)
     );
     for _ in 0..2 {
-        assert_eq!(handover.check(REPAIR_BACKOFF_MS, &DAMAGED), None);
+        assert_eq!(handover.check(MonotonicMs::at(REPAIR_BACKOFF_MS), &DAMAGED), None);
     }
-    assert!(handover.check(2 * REPAIR_BACKOFF_MS, &DAMAGED).is_some());
+    assert!(
+        handover
+            .check(MonotonicMs::at(2 * REPAIR_BACKOFF_MS), &DAMAGED)
+            .is_some()
+    );
 }
 
 #[test]
 fn replica_fetches_again_if_its_withdrawal_never_shows_in_the_metadata() {
     let mut handover = after_withdrawal(DAMAGED);
-    assert!(!handover.may_fetch(0));
+    assert!(!handover.may_fetch(MonotonicMs::at(0)));
     assert_eq!(
-        handover.check(PROGRESS_TIMEOUT_MS, &DAMAGED),
+        handover.check(MonotonicMs::at(PROGRESS_TIMEOUT_MS), &DAMAGED),
         Some(HandoverAction::Return)
     );
-    assert!(handover.may_fetch(PROGRESS_TIMEOUT_MS));
+    assert!(handover.may_fetch(MonotonicMs::at(PROGRESS_TIMEOUT_MS)));
 }
 
 #[test]
@@ -203,13 +214,16 @@ fn replica_returns_from_any_trouble_when_the_partition_has_no_leader() {
         },
     ] {
         let mut handover = after_withdrawal(health);
-        handover.check(1, &withdrawn(health));
+        handover.check(MonotonicMs::at(1), &withdrawn(health));
         let leaderless = ReplicaHealth {
             has_leader: false,
             is_leader: false,
             ..withdrawn(health)
         };
-        assert_eq!(handover.check(2, &leaderless), Some(HandoverAction::Return));
+        assert_eq!(
+            handover.check(MonotonicMs::at(2), &leaderless),
+            Some(HandoverAction::Return)
+        );
     }
 }
 
@@ -225,10 +239,10 @@ fn damaged_leader_that_is_elected_again_hands_over_ever_more_rarely() {
             is_leader: true,
             ..follower
         };
-        if handover.check(1_000 * second, &leader).is_some() {
+        if handover.check(MonotonicMs::at(1_000 * second), &leader).is_some() {
             seconds.push(second);
             assert_eq!(
-                handover.check(1_000 * second, &follower),
+                handover.check(MonotonicMs::at(1_000 * second), &follower),
                 Some(HandoverAction::Return)
             );
         }
@@ -256,8 +270,8 @@ fn silent_followers_must_show_life_after_a_session() {
 fn repair_that_found_the_disk_full_is_tried_again_soon_and_ever_more_rarely() {
     let is_tried = |failures: usize, now_ms: i64| {
         let mut handover = Handover::default();
-        (0..failures).for_each(|_| handover.on_repair_without_space(0));
-        handover.check(now_ms, &DAMAGED).is_some()
+        (0..failures).for_each(|_| handover.on_repair_without_space(MonotonicMs::at(0)));
+        handover.check(MonotonicMs::at(now_ms), &DAMAGED).is_some()
     };
     assert!(!is_tried(1, 9_999) && is_tried(1, 10_000));
     assert!(!is_tried(2, 19_999) && is_tried(2, 20_000));

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use crate::ReplicaError;
 use crate::sessions::idle_fetches::{IdleFetches, IdleFetchesGuard, LastRequestTime};
+use kavka_io::clock::MonotonicMs;
 use kavka_log::LogOffsetMetadata;
 use kavka_metadata::partition::directory_id;
 use kavka_metadata::{ClusterImage, NO_LEADER, PartitionRegistration};
@@ -132,7 +133,12 @@ impl PartitionState {
     }
 
     /// Applies metadata in which this broker is the leader.
-    pub fn lead(&mut self, registration: &Arc<PartitionRegistration>, log_end_offset: i64, now_ms: i64) {
+    pub fn lead(
+        &mut self,
+        registration: &Arc<PartitionRegistration>,
+        log_end_offset: i64,
+        now_ms: MonotonicMs,
+    ) {
         let previous_epoch = self.leader_epoch();
         // A follower that has left the ISR must catch up again before the high watermark waits for it.
         // Otherwise producers would stall while a restarted broker copies what it has missed.
@@ -162,7 +168,7 @@ impl PartitionState {
     }
 
     /// Drops the followers that are no replicas any more, and adds the missing ones.
-    fn match_followers_to(&mut self, registration: &PartitionRegistration, now_ms: i64) {
+    fn match_followers_to(&mut self, registration: &PartitionRegistration, now_ms: MonotonicMs) {
         self.followers
             .retain(|follower| registration.replicas.contains(&follower.replica_id));
         for &id in &registration.replicas {
@@ -255,7 +261,7 @@ impl PartitionState {
     }
 
     /// True if a follower that the controller could elect has not fetched from this leader since `since_ms`.
-    pub fn has_silent_successor(&self, since_ms: i64) -> bool {
+    pub fn has_silent_successor(&self, since_ms: MonotonicMs) -> bool {
         self.followers.iter().any(|follower| {
             let id = follower.replica_id;
             (self.is_in_maximal_isr(id) || self.registration.elr.contains(&id))
@@ -298,7 +304,7 @@ impl PartitionState {
         log_end_offset: i64,
         min_insync_replicas: i32,
         cluster: &ClusterImage,
-        now_ms: i64,
+        now_ms: MonotonicMs,
     ) -> Option<i64> {
         let (mut last_heard_ms, mut has_witness) = (None, false);
         for follower in self
@@ -350,7 +356,7 @@ impl PartitionState {
         log_end: LogOffsetMetadata,
         min_insync_replicas: i32,
         cluster: &ClusterImage,
-        now_ms: i64,
+        now_ms: MonotonicMs,
     ) -> Option<LogOffsetMetadata> {
         if self.is_under_min_isr(min_insync_replicas) {
             return None;
@@ -404,7 +410,7 @@ impl PartitionState {
 
     /// A silent follower that has all records does not lag, unless a confirmation waits for it. If it stayed
     /// in the ISR then, the round would never be confirmed on a partition that gets no writes.
-    fn lags(&self, follower: &FollowerProgress, log_end_offset: i64, now_ms: i64) -> bool {
+    fn lags(&self, follower: &FollowerProgress, log_end_offset: i64, now_ms: MonotonicMs) -> bool {
         let is_awaited = follower.confirmed_round < self.confirmation_round;
         match is_awaited {
             true => !follower.was_caught_up_lately(now_ms, self.lag_time_max_ms),
@@ -422,7 +428,7 @@ impl PartitionState {
     }
 
     /// Proposes to remove the followers that have not caught up within `replica.lag.time.max.ms`.
-    pub fn propose_shrink(&mut self, log_end_offset: i64, now_ms: i64) -> Option<IsrProposal> {
+    pub fn propose_shrink(&mut self, log_end_offset: i64, now_ms: MonotonicMs) -> Option<IsrProposal> {
         let stays = |id: &i32| {
             self.follower(*id)
                 .is_none_or(|follower| !self.lags(follower, log_end_offset, now_ms))
@@ -510,7 +516,7 @@ impl PartitionState {
 /// The time of a follower's fetch, and the leader's log end offset at that time.
 #[derive(Debug, Clone, Copy)]
 struct FetchSeen {
-    time_ms: i64,
+    time_ms: MonotonicMs,
     leader_end_offset: i64,
 }
 
@@ -526,7 +532,7 @@ pub struct FollowerProgress {
     pub sent_high_watermark: i64,
     last_fetch: Option<FetchSeen>,
     /// The last time at which it had all of the leader's records.
-    last_caught_up_ms: Option<i64>,
+    last_caught_up_ms: Option<MonotonicMs>,
     /// Its idle fetches. The last of them counts as its last fetch, and as a time at which it was caught up.
     idle_fetches: Option<Arc<IdleFetches>>,
     /// How often it has been sent the records at `log_end`.
@@ -536,11 +542,11 @@ pub struct FollowerProgress {
     /// The latest round that it has confirmed, by fetching again after a response of that round.
     pub(crate) confirmed_round: u64,
     /// When this leader first knew of it as a follower.
-    pub(crate) known_since_ms: i64,
+    pub(crate) known_since_ms: MonotonicMs,
 }
 
 impl FollowerProgress {
-    fn new(replica_id: i32, now_ms: i64) -> Self {
+    fn new(replica_id: i32, now_ms: MonotonicMs) -> Self {
         Self {
             replica_id,
             broker_epoch: UNKNOWN_BROKER_EPOCH,
@@ -559,20 +565,20 @@ impl FollowerProgress {
     }
 
     /// `caught_up_ms` is the time at which the follower then counts as last caught up, if any.
-    fn forget_fetches(&mut self, caught_up_ms: Option<i64>) {
+    fn forget_fetches(&mut self, caught_up_ms: Option<MonotonicMs>) {
         (self.last_caught_up_ms, self.last_fetch, self.idle_fetches) = (caught_up_ms, None, None);
     }
 
-    fn last_idle_fetch_ms(&self) -> Option<i64> {
+    fn last_idle_fetch_ms(&self) -> Option<MonotonicMs> {
         self.idle_fetches.as_ref().map(|fetches| fetches.last_ms())
     }
 
-    fn last_fetch_ms(&self) -> Option<i64> {
+    fn last_fetch_ms(&self) -> Option<MonotonicMs> {
         let read_ms = self.last_fetch.map(|fetch| fetch.time_ms);
         read_ms.max(self.last_idle_fetch_ms())
     }
 
-    fn caught_up_ms(&self) -> Option<i64> {
+    fn caught_up_ms(&self) -> Option<MonotonicMs> {
         self.last_caught_up_ms.max(self.last_idle_fetch_ms())
     }
 
@@ -609,7 +615,12 @@ impl FollowerProgress {
     /// Under steady load a follower is never at the log end when it fetches. So it also counts as caught up
     /// at the time of its previous fetch, if it now has all that the leader had then. For example, if the log
     /// ended at 100 at the previous fetch, a fetch from 100 is enough, even if the log now ends at 120.
-    pub fn record_fetch(&mut self, fetch_offset: LogOffsetMetadata, leader_end_offset: i64, now_ms: i64) {
+    pub fn record_fetch(
+        &mut self,
+        fetch_offset: LogOffsetMetadata,
+        leader_end_offset: i64,
+        now_ms: MonotonicMs,
+    ) {
         self.settle_idle_fetches();
         if let Some(previous) = self.last_fetch
             && fetch_offset.message_offset >= previous.leader_end_offset
@@ -637,11 +648,11 @@ impl FollowerProgress {
         self.deliveries >= DELIVERIES_TO_SUSPECT && self.deliveries.is_power_of_two()
     }
 
-    fn is_caught_up(&self, leader_end_offset: i64, now_ms: i64, lag_time_max_ms: i64) -> bool {
+    fn is_caught_up(&self, leader_end_offset: i64, now_ms: MonotonicMs, lag_time_max_ms: i64) -> bool {
         leader_end_offset == self.log_end.message_offset || self.was_caught_up_lately(now_ms, lag_time_max_ms)
     }
 
-    fn was_caught_up_lately(&self, now_ms: i64, lag_time_max_ms: i64) -> bool {
+    fn was_caught_up_lately(&self, now_ms: MonotonicMs, lag_time_max_ms: i64) -> bool {
         self.caught_up_ms()
             .is_some_and(|time_ms| now_ms - time_ms <= lag_time_max_ms)
     }

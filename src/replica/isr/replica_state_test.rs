@@ -18,7 +18,7 @@ fn registration(replicas: &[i32], isr: &[i32], epoch: i32) -> Arc<PartitionRegis
 /// A leader whose epoch 5 began at offset 5. Followers may lag for 500 ms.
 fn state(replicas: &[i32], isr: &[i32]) -> PartitionState {
     let mut state = PartitionState::new(500);
-    state.lead(&registration(replicas, isr, 5), 5, 0);
+    state.lead(&registration(replicas, isr, 5), 5, MonotonicMs::at(0));
     state
 }
 
@@ -50,7 +50,7 @@ fn candidate(state: &PartitionState, min_isr: i32, end: i64, followers: &[(i32, 
         state.follower_mut(*id).unwrap().log_end = at(*offset);
     }
     state
-        .decide_high_watermark(at(end), min_isr, &cluster(), 0)
+        .decide_high_watermark(at(end), min_isr, &cluster(), MonotonicMs::at(0))
         .map(|decided| decided.message_offset)
 }
 
@@ -115,7 +115,10 @@ fn high_watermark_stalls_under_min_isr() {
 #[test]
 fn high_watermark_waits_for_a_replica_that_is_about_to_join() {
     let mut state = state(&[1, 2], &[1]);
-    state.follower_mut(2).unwrap().record_fetch(at(30), 30, 0);
+    state
+        .follower_mut(2)
+        .unwrap()
+        .record_fetch(at(30), 30, MonotonicMs::at(0));
     assert_eq!(candidate(&state, 1, 42, &[]), Some(30));
 }
 
@@ -126,7 +129,7 @@ fn pending_expansion_counts_until_metadata_of_a_newer_partition_epoch() {
     assert!(state.propose_expansion(2, 30, &cluster()).is_some());
     assert_eq!((state.isr(), state.maximal_isr_size()), (&[1][..], 2));
     for (epoch, high_watermark) in [(5, 30), (6, 42)] {
-        state.lead(&registration(&[1, 2], &[1], epoch), 42, 0);
+        state.lead(&registration(&[1, 2], &[1], epoch), 42, MonotonicMs::at(0));
         assert_eq!(candidate(&state, 1, 42, &[]), Some(high_watermark));
     }
 }
@@ -136,7 +139,7 @@ fn follower_joins_only_with_the_epoch_start_and_a_high_watermark_that_the_log_la
     let mut state = state(&[1, 2], &[1]);
     state.follower_mut(2).unwrap().log_end = at(4);
     assert!(state.propose_expansion(2, 0, &cluster()).is_none());
-    state.decide_high_watermark(at(42), 1, &cluster(), 0);
+    state.decide_high_watermark(at(42), 1, &cluster(), MonotonicMs::at(0));
     state.follower_mut(2).unwrap().log_end = at(30);
     assert!(state.propose_expansion(2, 30, &cluster()).is_none());
 }
@@ -144,27 +147,27 @@ fn follower_joins_only_with_the_epoch_start_and_a_high_watermark_that_the_log_la
 #[test]
 fn pending_shrink_still_waits_for_the_removed_one() {
     let mut state = state(&[1, 2], &[1, 2]);
-    assert!(state.propose_shrink(42, 501).is_some());
+    assert!(state.propose_shrink(42, MonotonicMs::at(501)).is_some());
     assert_eq!(candidate(&state, 1, 42, &[(2, 30)]), Some(30));
-    assert!(state.propose_shrink(42, 502).is_none());
+    assert!(state.propose_shrink(42, MonotonicMs::at(502)).is_none());
 }
 
 #[test]
 fn follower_is_caught_up_now_at_the_end_and_at_its_last_fetch_where_it_reached_the_end_of_then() {
-    let mut follower = FollowerProgress::new(2, 0);
+    let mut follower = FollowerProgress::new(2, MonotonicMs::at(0));
 
-    assert!(!follower.is_caught_up(100, 2_000, 500));
+    assert!(!follower.is_caught_up(100, MonotonicMs::at(2_000), 500));
 
-    follower.record_fetch(at(50), 100, 2_000);
+    follower.record_fetch(at(50), 100, MonotonicMs::at(2_000));
     assert_eq!(follower.last_caught_up_ms, None);
     // It reached 100, which was all at 2,000; by now there are 120.
-    follower.record_fetch(at(100), 120, 3_000);
-    assert_eq!(follower.last_caught_up_ms, Some(2_000));
-    follower.record_fetch(at(120), 120, 4_000);
-    assert_eq!(follower.last_caught_up_ms, Some(4_000));
-    assert!(follower.is_caught_up(200, 4_500, 500));
-    assert!(!follower.is_caught_up(200, 4_501, 500));
-    assert!(follower.is_caught_up(120, 99_999, 500));
+    follower.record_fetch(at(100), 120, MonotonicMs::at(3_000));
+    assert_eq!(follower.last_caught_up_ms, Some(MonotonicMs::at(2_000)));
+    follower.record_fetch(at(120), 120, MonotonicMs::at(4_000));
+    assert_eq!(follower.last_caught_up_ms, Some(MonotonicMs::at(4_000)));
+    assert!(follower.is_caught_up(200, MonotonicMs::at(4_500), 500));
+    assert!(!follower.is_caught_up(200, MonotonicMs::at(4_501), 500));
+    assert!(follower.is_caught_up(120, MonotonicMs::at(99_999), 500));
 }
 
 #[test]
@@ -172,10 +175,14 @@ fn new_epoch_counts_isr_members_as_caught_up_and_others_as_never() {
     for (epoch, offset) in [(6, 10), (7, -1)] {
         let mut state = state(&[1, 2, 3], &[1, 2, 3]);
         state.follower_mut(2).unwrap().log_end = at(10);
-        state.lead(&registration(&[1, 2, 3], &[1, 2], epoch), 50, 1_000);
+        state.lead(
+            &registration(&[1, 2, 3], &[1, 2], epoch),
+            50,
+            MonotonicMs::at(1_000),
+        );
         assert_eq!(
             [2, 3].map(|id| state.follower(id).unwrap().last_caught_up_ms),
-            [Some(1_000), None]
+            [Some(MonotonicMs::at(1_000)), None]
         );
         assert_eq!(
             state.follower(2).unwrap().log_end,
@@ -188,13 +195,19 @@ fn new_epoch_counts_isr_members_as_caught_up_and_others_as_never() {
 #[test]
 fn high_watermark_does_not_wait_for_a_follower_that_returns_far_behind() {
     let mut state = state(&[1, 2], &[1, 2]);
-    state.follower_mut(2).unwrap().record_fetch(at(5), 5, 0);
+    state
+        .follower_mut(2)
+        .unwrap()
+        .record_fetch(at(5), 5, MonotonicMs::at(0));
     let shrunk = PartitionRegistration {
         isr: vec![1],
         partition_epoch: 6,
         ..state.registration().clone()
     };
-    state.lead(&Arc::new(shrunk), 5, 0);
-    state.follower_mut(2).unwrap().record_fetch(at(5), 42, 0);
+    state.lead(&Arc::new(shrunk), 5, MonotonicMs::at(0));
+    state
+        .follower_mut(2)
+        .unwrap()
+        .record_fetch(at(5), 42, MonotonicMs::at(0));
     assert_eq!(candidate(&state, 1, 42, &[]), Some(42));
 }

@@ -18,10 +18,11 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use kavka_io::clock::{AtomicMonotonicMs, MonotonicMs};
 use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
 
@@ -88,7 +89,7 @@ struct Move {
     is_cancelled: AtomicBool,
     has_failed: AtomicBool,
     /// The monotonic time before which a move that has failed is not tried again.
-    retry_ms: AtomicI64,
+    retry_ms: AtomicMonotonicMs,
     progress: Mutex<Progress>,
 }
 
@@ -285,7 +286,7 @@ impl ReplicaManager {
             has_caught_up: AtomicBool::new(false),
             is_cancelled: AtomicBool::new(false),
             has_failed: AtomicBool::new(false),
-            retry_ms: AtomicI64::new(i64::MIN),
+            retry_ms: AtomicMonotonicMs::new(MonotonicMs::MIN),
             progress: Mutex::default(),
         });
         state.moves.insert(topic_partition, Arc::clone(&started));
@@ -533,7 +534,7 @@ impl ReplicaManager {
 
     /// Counts copied bytes, and returns the pause that keeps the moves below their rate, an hour at most.
     fn charge_to_move_rate(&self, bytes: usize) -> Duration {
-        let now_ms = self.clock.monotonic_ms() as f64;
+        let now_ms = self.clock.monotonic_ms().since_start() as f64;
         let mut state = self.moves.state.lock();
         let rate = self.rate_of_moves();
         if state.bytes_per_second != rate {
@@ -604,7 +605,7 @@ impl Moves {
 
     /// Takes a move whose wait for the controller has ended. A swap frees the old disk and ends the double
     /// writes, so it waits neither for another move's copy nor for its pause.
-    fn begin_urgent_step(&self, now_ms: i64) -> Option<Arc<Move>> {
+    fn begin_urgent_step(&self, now_ms: MonotonicMs) -> Option<Arc<Move>> {
         let mut state = self.state.lock();
         if state.is_stopping {
             return None;

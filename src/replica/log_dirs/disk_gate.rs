@@ -27,8 +27,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicI64, AtomicUsize};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
-use kavka_io::clock::Clock;
+use kavka_io::clock::{AtomicMonotonicMs, Clock, MonotonicMs};
 use kavka_io::striped::Striped;
 use kavka_io::threads;
 use kavka_record::effort::Effort;
@@ -65,10 +65,10 @@ pub fn take_long_work_time() -> Duration {
 
 /// When work in a directory, or in any slot, last got ahead or began after a pause.
 #[derive(Debug, Default)]
-struct Progress(AtomicI64);
+struct Progress(AtomicMonotonicMs);
 
 impl Progress {
-    fn record(&self, now_ms: i64) {
+    fn record(&self, now_ms: MonotonicMs) {
         if self.0.load(SeqCst) < now_ms {
             self.0.fetch_max(now_ms, SeqCst);
         }
@@ -76,13 +76,13 @@ impl Progress {
 
     /// Called before work begins. If nothing is at work, it records progress, because a pause is no stall.
     /// `is_working` looks at all slots, so it is asked only if it matters.
-    fn record_if_idle(&self, now_ms: i64, is_working: impl FnOnce() -> bool) {
+    fn record_if_idle(&self, now_ms: MonotonicMs, is_working: impl FnOnce() -> bool) {
         if self.0.load(SeqCst) < now_ms && !is_working() {
             self.record(now_ms);
         }
     }
 
-    fn is_stuck(&self, now_ms: i64) -> bool {
+    fn is_stuck(&self, now_ms: MonotonicMs) -> bool {
         now_ms - self.0.load(SeqCst) > STUCK_MS
     }
 }

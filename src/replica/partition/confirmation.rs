@@ -8,6 +8,8 @@
 
 use std::time::Duration;
 
+use kavka_io::clock::MonotonicMs;
+
 use super::Partition;
 use crate::ReplicaError;
 
@@ -43,7 +45,7 @@ impl Partition {
     /// fetch may just be waiting here, for as long as its own `replica.fetch.wait.max.ms` says. So a round of
     /// confirmation ends that wait first.
     #[doc(hidden)]
-    pub async fn has_lost_touch_since(&self, since_ms: i64) -> bool {
+    pub async fn has_lost_touch_since(&self, since_ms: MonotonicMs) -> bool {
         match self.leader_state() {
             Ok(mut state) if state.has_silent_successor(since_ms) => state.begin_confirmation(),
             _ => return false,

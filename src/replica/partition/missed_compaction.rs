@@ -11,6 +11,7 @@
 //! throttle. And it holds only for one leader, because each replica cleans by itself.
 
 use bytes::Bytes;
+use kavka_io::clock::MonotonicMs;
 
 use kavka_record::{BatchHeader, Batches};
 
@@ -79,16 +80,16 @@ pub(super) fn may_hide_deletions(log_bytes: u64, age_ms: i64, delete_retention_m
 #[derive(Debug, Default)]
 pub(super) struct FirstCopy {
     /// The leader, and the time of its last response.
-    source: Option<(i32, i64)>,
+    source: Option<(i32, MonotonicMs)>,
     attempts: u32,
     /// The high watermark that the copy has to reach next, and the time at which the leader had it.
-    goal: Option<(i64, i64)>,
+    goal: Option<(i64, MonotonicMs)>,
     /// How long it took to reach the first goal, which is to copy the whole log.
     whole_log_ms: Option<i64>,
 }
 
 impl FirstCopy {
-    pub fn begin(&mut self, leader: i32, now_ms: i64) {
+    pub fn begin(&mut self, leader: i32, now_ms: MonotonicMs) {
         (self.source, self.goal, self.whole_log_ms) = (Some((leader, now_ms)), None, None);
     }
 
@@ -102,7 +103,7 @@ impl FirstCopy {
     }
 
     /// Notes how far the copy has come, after `on_response`.
-    pub fn on_progress(&mut self, end_offset: i64, high_watermark: i64, now_ms: i64) {
+    pub fn on_progress(&mut self, end_offset: i64, high_watermark: i64, now_ms: MonotonicMs) {
         let (offset, since_ms) = *self.goal.get_or_insert((high_watermark, now_ms));
         if end_offset >= offset {
             self.whole_log_ms.get_or_insert(now_ms - since_ms);
@@ -111,7 +112,7 @@ impl FirstCopy {
     }
 
     /// Notes a response. Returns true if it continues the copy without a long pause or lag.
-    pub fn on_response(&mut self, leader: i32, now_ms: i64, delete_retention_ms: i64) -> bool {
+    pub fn on_response(&mut self, leader: i32, now_ms: MonotonicMs, delete_retention_ms: i64) -> bool {
         let pause_ms_max = (delete_retention_ms / 2).max(PAUSE_MS_MIN << self.attempts);
         // To begin anew is no help against a lag that is shorter than a copy of the whole log.
         let lags = (self.goal.zip(self.whole_log_ms))
@@ -159,10 +160,14 @@ mod missed_compaction_test {
         // The copy gets one record every 100 ms, and the leader this many in a second.
         for (written_a_second, goes_on) in [(5, true), (20, false)] {
             let mut copy = FirstCopy::default();
-            copy.begin(1, 0);
+            copy.begin(1, MonotonicMs::START);
             let has_gone_on = (0..200).all(|step| {
-                let is_first_copy = copy.on_response(1, step * 100, 1000);
-                copy.on_progress(step, 50 + step * written_a_second / 10, step * 100);
+                let is_first_copy = copy.on_response(1, MonotonicMs::at(step * 100), 1000);
+                copy.on_progress(
+                    step,
+                    50 + step * written_a_second / 10,
+                    MonotonicMs::at(step * 100),
+                );
                 is_first_copy
             });
             assert_eq!(has_gone_on, goes_on);
@@ -179,9 +184,9 @@ mod missed_compaction_test {
         ] {
             let mut copy = FirstCopy::default();
             (0..attempts).for_each(|_| copy.on_new_attempt());
-            copy.begin(1, 0);
-            assert_eq!(copy.on_response(leader, pause_ms, 0), goes_on);
-            assert_eq!(copy.on_response(1, pause_ms, 0), goes_on);
+            copy.begin(1, MonotonicMs::START);
+            assert_eq!(copy.on_response(leader, MonotonicMs::at(pause_ms), 0), goes_on);
+            assert_eq!(copy.on_response(1, MonotonicMs::at(pause_ms), 0), goes_on);
         }
     }
 }

@@ -10,26 +10,28 @@
 //! append between them, the last one that counts is that at 10.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering;
 
-const NOT_ENDED: i64 = i64::MAX;
+use kavka_io::clock::{AtomicMonotonicMs, MonotonicMs};
+
+const NOT_ENDED: MonotonicMs = MonotonicMs::MAX;
 
 /// When the newest request of a session arrived, on the monotonic clock.
 #[derive(Debug)]
-pub(crate) struct LastRequestTime(AtomicI64);
+pub(crate) struct LastRequestTime(AtomicMonotonicMs);
 
 impl Default for LastRequestTime {
     fn default() -> Self {
-        Self(AtomicI64::new(i64::MIN))
+        Self(AtomicMonotonicMs::new(MonotonicMs::MIN))
     }
 }
 
 impl LastRequestTime {
-    pub fn advance(&self, now_ms: i64) {
+    pub fn advance(&self, now_ms: MonotonicMs) {
         self.0.fetch_max(now_ms, Ordering::AcqRel);
     }
 
-    fn ms(&self) -> i64 {
+    fn ms(&self) -> MonotonicMs {
         self.0.load(Ordering::Acquire)
     }
 }
@@ -38,7 +40,7 @@ impl LastRequestTime {
 #[derive(Debug)]
 pub(crate) struct IdleFetches {
     session: Arc<LastRequestTime>,
-    ended_ms: AtomicI64,
+    ended_ms: AtomicMonotonicMs,
 }
 
 impl IdleFetches {
@@ -46,13 +48,13 @@ impl IdleFetches {
     pub fn begin(session: &Arc<LastRequestTime>) -> (Arc<Self>, IdleFetchesGuard) {
         let fetches = Arc::new(Self {
             session: session.clone(),
-            ended_ms: AtomicI64::new(NOT_ENDED),
+            ended_ms: AtomicMonotonicMs::new(NOT_ENDED),
         });
         (fetches.clone(), IdleFetchesGuard(fetches))
     }
 
     /// The time of the last request that counts.
-    pub fn last_ms(&self) -> i64 {
+    pub fn last_ms(&self) -> MonotonicMs {
         // Whoever sees the time of a later request must also see the end, so the time is loaded first.
         let session_ms = self.session.ms();
         session_ms.min(self.ended_ms.load(Ordering::Acquire))

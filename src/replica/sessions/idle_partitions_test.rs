@@ -3,6 +3,7 @@
 use std::pin::{Pin, pin};
 use std::task::{Context, Waker};
 
+use kavka_io::clock::MonotonicMs;
 use tokio::time::Instant;
 
 use super::*;
@@ -59,7 +60,7 @@ fn is_pending(future: Pin<&mut impl Future>) -> bool {
 
 fn has_fetched_since(fixture: &Fixture, topic: &str, since_ms: i64) -> bool {
     let partition = fixture.manager.get_partition(&topic_partition(topic)).unwrap();
-    !partition.state().has_silent_successor(since_ms)
+    !partition.state().has_silent_successor(MonotonicMs::at(since_ms))
 }
 
 #[tokio::test(start_paused = true)]

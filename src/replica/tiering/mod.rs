@@ -59,7 +59,7 @@ use super::{ClusterLinks, PartitionKey, ProducerIdAllocator, ReplicaError, Repli
 use kavka_client::ClientError;
 use kavka_config::CurrentConfig;
 use kavka_config::tiering::TierPolicy;
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_log::LogError;
 use kavka_metadata::MetadataCache;
 use kavka_protocol::ApiError;
@@ -131,7 +131,7 @@ enum JobKind {
 
 pub(crate) struct Tiering {
     parts: TieringParts,
-    began_ms: i64,
+    began_ms: MonotonicMs,
     catalogs: catalogs::Catalogs,
     /// Each partition has at most one job of a kind.
     jobs: Mutex<BTreeSet<(PartitionKey, JobKind)>>,

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
+use kavka_io::clock::MonotonicMs;
 use parking_lot::Mutex;
 
 use super::{JobKind, Tiering};
@@ -27,11 +28,11 @@ struct Backlog {
     bytes: u64,
     /// A mark is an end offset and a time, and the oldest comes first. With `(10, 1000)` and `(20, 2000)`,
     /// the uncopied records below 10 have waited since 1000, and those from 10 to 19 since 2000.
-    marks: VecDeque<(i64, i64)>,
+    marks: VecDeque<(i64, MonotonicMs)>,
 }
 
 impl Backlog {
-    fn update(&mut self, waiting: Range<i64>, now_ms: i64) {
+    fn update(&mut self, waiting: Range<i64>, now_ms: MonotonicMs) {
         self.marks.retain(|(end, _)| *end > waiting.start);
         if self.marks.back().is_none_or(|(end, _)| *end < waiting.end) {
             let mut since_ms = now_ms;
@@ -54,7 +55,7 @@ struct Loss {
     /// before and behind them.
     failed: Range<i64>,
     cause: String,
-    since_ms: i64,
+    since_ms: MonotonicMs,
 }
 
 #[derive(Debug, Default)]
@@ -217,13 +218,13 @@ mod troubles_test {
     #[test]
     fn backlog_is_as_old_as_its_oldest_segment() {
         let mut backlog = Backlog::default();
-        backlog.update(0..10, 1000);
-        backlog.update(0..20, 2000);
-        assert_eq!(backlog.marks.front(), Some(&(10, 1000)));
-        backlog.update(10..20, 3000);
-        assert_eq!(backlog.marks, [(20, 2000)]);
-        (21..1000).for_each(|end| backlog.update(10..end, 4000));
+        backlog.update(0..10, MonotonicMs::at(1000));
+        backlog.update(0..20, MonotonicMs::at(2000));
+        assert_eq!(backlog.marks.front(), Some(&(10, MonotonicMs::at(1000))));
+        backlog.update(10..20, MonotonicMs::at(3000));
+        assert_eq!(backlog.marks, [(20, MonotonicMs::at(2000))]);
+        (21..1000).for_each(|end| backlog.update(10..end, MonotonicMs::at(4000)));
         assert_eq!(backlog.marks.len(), MARKS_MAX);
-        assert_eq!(backlog.marks.back(), Some(&(999, 4000)));
+        assert_eq!(backlog.marks.back(), Some(&(999, MonotonicMs::at(4000))));
     }
 }

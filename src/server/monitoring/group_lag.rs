@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kavka_io::clock::MonotonicMs;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
@@ -78,7 +79,7 @@ fn note_ends(
     histories: &mut HashMap<TopicPartition, EndHistory>,
     commits: &[(OffsetKey, i64)],
     ends: &Ends<'_>,
-    now_ms: i64,
+    now_ms: MonotonicMs,
 ) {
     let mut lowest_offsets = HashMap::new();
     for (key, committed) in commits.iter().filter(|(_, committed)| *committed >= 0) {

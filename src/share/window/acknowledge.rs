@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::runs::{Lock, RecordState, Run, Storage};
 use super::{Cause, GiveUpReason, Holder, Rules, Window};
+use kavka_io::clock::MonotonicMs;
 use kavka_protocol::{ApiError, ErrorCode};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,7 +105,7 @@ impl Window {
         holder: Holder,
         acknowledgements: &[Acknowledgement],
         rules: &Rules,
-        now_ms: i64,
+        now_ms: MonotonicMs,
     ) -> Result<bool, ApiError> {
         let parts = self.checked_parts(holder, acknowledgements, rules)?;
         let awaits_write = parts.iter().any(|(_, kind)| *kind != AcknowledgeType::Renew)

@@ -8,6 +8,8 @@
 
 use std::ops::Range;
 
+use kavka_io::clock::MonotonicMs;
+
 use super::runs::{Lock, RecordState, Status};
 use super::{Holder, Rules, Window, length_of};
 
@@ -158,7 +160,7 @@ impl Window {
         acquisition: &mut Acquisition,
         (from, batches): (i64, &[BatchSpan]),
         rules: &Rules,
-        now_ms: i64,
+        now_ms: MonotonicMs,
     ) {
         let Some(last) = batches.last() else { return };
         self.runs.extend_to(last.offsets.end);

@@ -36,6 +36,7 @@ pub use acknowledge::Acknowledgement;
 pub(crate) use acquire::AcquiredRange;
 pub(super) use acquire::{Acquisition, BatchSpan};
 pub(super) use given_up::{GiveUpReason, GivenUp};
+use kavka_io::clock::MonotonicMs;
 pub(super) use runs::RecordState;
 use runs::{Lock, Run, Runs, Storage};
 use writes::Progress;
@@ -103,13 +104,13 @@ impl Window {
         delivered.filter(|run| !run.status.state.is_finished())
     }
 
-    pub(super) fn next_expiry_ms(&self) -> Option<i64> {
+    pub(super) fn next_expiry_ms(&self) -> Option<MonotonicMs> {
         let locks = self.runs.iter().filter_map(|run| run.status.lock());
         locks.map(|lock| lock.deadline_ms).min()
     }
 
     /// Releases the records whose locks have run out, and returns their number.
-    pub(super) fn expire(&mut self, now_ms: i64, rules: &Rules) -> i64 {
+    pub(super) fn expire(&mut self, now_ms: MonotonicMs, rules: &Rules) -> i64 {
         self.note_last_deliveries(GiveUpReason::LockExpired, rules, |lock| {
             lock.deadline_ms <= now_ms
         });
@@ -136,7 +137,7 @@ impl Window {
             {
                 // The member has acknowledged this record, but that is not stored yet. If the write fails,
                 // the lock that is kept here comes back, and it must then be expired.
-                lock.deadline_ms = i64::MIN;
+                lock.deadline_ms = MonotonicMs::MIN;
             }
         });
     }

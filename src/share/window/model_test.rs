@@ -23,7 +23,7 @@ const NEW: Status = Status {
 struct Model {
     random: Rng,
     rules: Rules,
-    now_ms: i64,
+    now_ms: MonotonicMs,
     log: Vec<BatchSpan>,
     log_start: i64,
     window: Window,
@@ -62,7 +62,7 @@ impl Model {
         Self {
             random,
             rules,
-            now_ms: 0,
+            now_ms: MonotonicMs::at(0),
             log,
             log_start: 0,
             window: Window::load(0, &[], &rules),
@@ -259,7 +259,7 @@ impl Model {
             if let Storage::Due(Some(lock)) | Storage::Sent(Some(lock)) = &mut status.storage
                 && lock.holder == holder
             {
-                lock.deadline_ms = i64::MIN;
+                lock.deadline_ms = MonotonicMs::MIN;
             }
         }
     }

@@ -7,13 +7,15 @@
 
 use std::ops::Range;
 
+use kavka_io::clock::MonotonicMs;
+
 use super::{Cause, Holder, Rules};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Lock {
     /// The member that has acquired the record.
     pub holder: Holder,
-    pub deadline_ms: i64,
+    pub deadline_ms: MonotonicMs,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -23,7 +23,7 @@ pub(super) fn read(
     window: &mut Window,
     acquisition: &mut Acquisition,
     log: &[BatchSpan],
-    (rules, now_ms): (&Rules, i64),
+    (rules, now_ms): (&Rules, MonotonicMs),
 ) -> Option<(i64, BatchSpan)> {
     let from = window.wanted_by(acquisition, rules)?.start;
     let batch = log.iter().find(|batch| batch.offsets.end > from)?;
@@ -53,7 +53,14 @@ impl Fixture {
     /// Returns the first offset, the last offset and the delivery count of each range.
     fn fetch(&mut self, holder: Holder, max_records: i64, is_exact: bool) -> Vec<(i64, i64, i16)> {
         let mut acquisition = Acquisition::new(holder, max_records, 0, is_exact);
-        while read(&mut self.window, &mut acquisition, &self.log, (&self.rules, 0)).is_some() {}
+        while read(
+            &mut self.window,
+            &mut acquisition,
+            &self.log,
+            (&self.rules, MonotonicMs::at(0)),
+        )
+        .is_some()
+        {}
         let as_sent =
             |range: &AcquiredRange| (range.offsets.start, range.offsets.end - 1, range.delivery_count);
         acquisition.ranges.iter().map(as_sent).collect()
@@ -69,7 +76,9 @@ impl Fixture {
         if !Acknowledgement::are_well_formed(&all, true) {
             return Err(ErrorCode::InvalidRequest);
         }
-        let outcome = self.window.acknowledge(holder, &all, &self.rules, 50);
+        let outcome = self
+            .window
+            .acknowledge(holder, &all, &self.rules, MonotonicMs::at(50));
         outcome.map_err(|error| error.code)
     }
 
@@ -104,7 +113,8 @@ fn modes_round_up_to_batches_or_keep_to_the_limit() {
 fn ranges_end_with_a_batch_once_they_have_the_batch_size() {
     let mut it = Fixture::with_batches_of(10, 5);
     let mut acquisition = Acquisition::new(A, 100, 15, false);
-    it.window.acquire(&mut acquisition, (0, &it.log), &RULES, 0);
+    it.window
+        .acquire(&mut acquisition, (0, &it.log), &RULES, MonotonicMs::at(0));
     let ranges = Vec::from_iter(acquisition.ranges.into_iter().map(|range| range.offsets));
     assert_eq!(ranges, [0..20, 20..40, 40..50]);
 }
@@ -149,7 +159,7 @@ fn records_that_are_given_up_are_noted_with_their_reasons() {
     }
     it.acknowledge(A, &[(2, 2, &[RELEASE])]).unwrap();
     it.window.release_all(B, &it.rules);
-    it.window.expire(100, &it.rules);
+    it.window.expire(MonotonicMs::at(100), &it.rules);
     it.window.skip_below(8);
     let noted = it.window.take_given_up().into_iter();
     assert_eq!(
@@ -222,10 +232,10 @@ fn failed_write_gives_the_lock_back_unless_its_session_has_ended() {
     it.window.begin_write().unwrap();
     it.window.release_all(B, &RULES);
     it.window.end_write(false);
-    assert_eq!(it.window.expire(0, &RULES), 10);
+    assert_eq!(it.window.expire(MonotonicMs::at(0), &RULES), 10);
     assert_eq!(it.acknowledge(A, &[(0, 9, &[RENEW])]), Ok(false));
     assert_eq!(it.store().batches, [stored(10, 19, 0, 1)]);
-    assert_eq!(it.window.next_expiry_ms(), Some(150));
+    assert_eq!(it.window.next_expiry_ms(), Some(MonotonicMs::at(150)));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use tokio::task::LocalSet;
 use tokio::time::{Instant, sleep_until};
 
 use crate::isolation::{now_ms, set_position};
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::sim_network::{HostId, SimHost, SimNetwork};
 use kavka_io::sim_threads::SimThreads;
 
@@ -154,11 +154,11 @@ struct ProcessClock {
 
 impl Clock for ProcessClock {
     fn now_ms(&self) -> i64 {
-        let simulation_ms = self.began.simulation_ms + self.monotonic_ms();
+        let simulation_ms = self.began.simulation_ms + self.monotonic_ms().since_start();
         WALL_CLOCK_START_MS + simulation_ms + self.wall_offset_ms.load(Ordering::Relaxed)
     }
 
-    fn monotonic_ms(&self) -> i64 {
-        self.began.instant.elapsed().as_millis() as i64
+    fn monotonic_ms(&self) -> MonotonicMs {
+        MonotonicMs::at(self.began.instant.elapsed().as_millis() as i64)
     }
 }

@@ -245,7 +245,7 @@ async fn run(call: &Call) -> ToolResult {
         let _ = test.producer.abort_transaction().await;
         return Err(error);
     }
-    let now_ms = test.clock.monotonic_ms();
+    let now_ms = test.clock.monotonic_ms().since_start();
     call.out.line(&test.stats.summary(now_ms));
     if let Some(steady) = &mut test.steady_stats {
         call.out.line(&steady.summary(now_ms));
@@ -355,7 +355,7 @@ impl Test<'_> {
         // A rate of -1 makes this time negative, so nothing waits.
         let due_ms = (number as f64 * 1000.0 / self.plan.records_per_second) as i64;
         loop {
-            let now_ms = self.clock.monotonic_ms();
+            let now_ms = self.clock.monotonic_ms().since_start();
             if now_ms >= due_ms {
                 return now_ms;
             }
@@ -378,7 +378,7 @@ impl Test<'_> {
         // With `acks=0`, this warns if a closed connection may have cost records.
         self.losses.add_possible(&mut self.producer);
         for outcome in self.producer.outcomes() {
-            let now_ms = self.clock.monotonic_ms();
+            let now_ms = self.clock.monotonic_ms().since_start();
             let waiting = self.unacknowledged.entry(outcome.partition).or_default();
             let records = waiting.drain(..outcome.count.min(waiting.len()));
             if let Err(error) = &outcome.result {
@@ -404,7 +404,7 @@ impl Test<'_> {
 
     fn print_metrics(&self, client_id: &str) {
         let sent = self.plan.records as f64 - self.losses.count as f64;
-        let seconds = self.clock.monotonic_ms().max(1) as f64 / 1000.0;
+        let seconds = self.clock.monotonic_ms().since_start().max(1) as f64 / 1000.0;
         let metrics = [
             ("batch-size-avg", self.batch_bytes as f64 / self.batches as f64),
             ("record-error-total", self.losses.count as f64),

@@ -4,6 +4,7 @@
 //! nothing. It derives the state, the nonce and PKCE's verifier from the browser's cookie with a secret key.
 
 use aws_lc_rs::{digest, hmac};
+use kavka_io::clock::MonotonicMs;
 
 use crate::gate::Browser;
 use kavka_security::sasl::oauthbearer::jwt::encode;
@@ -21,9 +22,9 @@ pub(super) struct SignOnAttempt<'a> {
 }
 
 /// `query` names the page that the user wants, and must be URL-encoded.
-pub(super) fn cookie_value(now_ms: i64, random: &str, query: &str) -> String {
+pub(super) fn cookie_value(now_ms: MonotonicMs, random: &str, query: &str) -> String {
     let query = if query.len() > QUERY_BYTES_MAX { "" } else { query };
-    format!("{now_ms}:{random}:{query}")
+    format!("{}:{random}:{query}", now_ms.since_start())
 }
 
 impl SignOnAttempt<'_> {
@@ -49,10 +50,10 @@ impl SignOnAttempt<'_> {
     }
 
     /// The right state also proves that this console has made the cookie.
-    pub(super) fn is_answered_by(&self, state: &str, now_ms: i64) -> bool {
+    pub(super) fn is_answered_by(&self, state: &str, now_ms: MonotonicMs) -> bool {
         let began_ms = self.cookie.split(':').next().and_then(|text| text.parse().ok());
         secrets_are_equal(self.state().as_bytes(), state.as_bytes())
-            && began_ms.is_some_and(|began_ms| now_ms.saturating_sub(began_ms) < LIFETIME_MS)
+            && began_ms.is_some_and(|began_ms| now_ms.saturating_sub(MonotonicMs::at(began_ms)) < LIFETIME_MS)
     }
 
     pub(super) fn query(&self) -> &str {
@@ -67,14 +68,17 @@ mod attempt_test {
     #[test]
     fn state_fits_one_console_one_browser_and_one_cookie_for_a_while() {
         let [key, other_key] = [b"a", b"b"].map(|bytes| hmac::Key::new(hmac::HMAC_SHA256, bytes));
-        let cookie = cookie_value(5, "random", "to=topics");
+        let cookie = cookie_value(MonotonicMs::at(5), "random", "to=topics");
         let own = SignOnAttempt {
             key: &key,
             browser: Browser::OnThisMachine,
             cookie: &cookie,
         };
         let state = own.state();
-        assert!(own.is_answered_by(&state, LIFETIME_MS) && !own.is_answered_by(&state, LIFETIME_MS + 5));
+        assert!(
+            own.is_answered_by(&state, MonotonicMs::at(LIFETIME_MS))
+                && !own.is_answered_by(&state, MonotonicMs::at(LIFETIME_MS + 5))
+        );
         assert_eq!(own.query(), "to=topics");
         assert!(![own.state(), own.nonce(), own.challenge()].contains(&own.verifier()));
         for other in [
@@ -92,7 +96,7 @@ mod attempt_test {
             },
             SignOnAttempt { cookie: "", ..own },
         ] {
-            assert!(!other.is_answered_by(&state, 6));
+            assert!(!other.is_answered_by(&state, MonotonicMs::at(6)));
         }
     }
 }

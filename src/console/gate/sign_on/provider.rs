@@ -8,6 +8,7 @@ use std::time::Duration;
 use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use kavka_io::clock::MonotonicMs;
 use serde_json::Value;
 use tokio::sync::watch;
 use ureq::http::{Response, Uri};
@@ -96,7 +97,7 @@ pub(crate) struct IdentityProvider {
     allows_insecure: bool,
     pub(super) attempt_key: hmac::Key,
     /// The last discovery, with the time of the monotonic clock at which it was made.
-    pub(super) discovered: watch::Sender<Option<(i64, Discovery)>>,
+    pub(super) discovered: watch::Sender<Option<(MonotonicMs, Discovery)>>,
 }
 
 impl IdentityProvider {

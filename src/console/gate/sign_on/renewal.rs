@@ -14,7 +14,7 @@ use super::provider::{Discovery, IdentityProvider, IssuedTokens, SignOnError};
 use crate::gate::Session;
 use crate::reply::{ConsoleResult, Problem, ProblemKind};
 use crate::server::Console;
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_telemetry::info;
 
 /// A token is renewed this long before it expires, which is longer than a page may take, but not before half
@@ -28,8 +28,8 @@ pub(crate) struct SessionTokens {
     discovery: Discovery,
     pub(super) access: watch::Sender<String>,
     refresh: RefCell<Option<String>>,
-    renew_at_ms: Cell<i64>,
-    expires_ms: Cell<i64>,
+    renew_at_ms: Cell<MonotonicMs>,
+    expires_ms: Cell<MonotonicMs>,
     /// True if a broker has named the session's user as the principal of the access token.
     pub(crate) is_principal_known: Cell<bool>,
     /// A provider may take a second use of a refresh token for theft, so one renewal runs at a time.
@@ -41,7 +41,7 @@ impl SessionTokens {
         provider: Arc<IdentityProvider>,
         discovery: Discovery,
         mut issued: IssuedTokens,
-        asked_ms: i64,
+        asked_ms: MonotonicMs,
     ) -> Self {
         let tokens = Self {
             provider,
@@ -57,7 +57,7 @@ impl SessionTokens {
         tokens
     }
 
-    fn use_access_token(&self, issued: IssuedTokens, asked_ms: i64) {
+    fn use_access_token(&self, issued: IssuedTokens, asked_ms: MonotonicMs) {
         let expires_ms = asked_ms.saturating_add(issued.lifetime_ms);
         self.access.send_replace(issued.access);
         self.expires_ms.set(expires_ms);

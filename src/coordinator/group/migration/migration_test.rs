@@ -1,6 +1,7 @@
 //! Groups that change their protocol while they are in use.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use kavka_io::clock::MonotonicMs;
 
 use crate::group::config::{GroupConfig, MigrationPolicy};
 use crate::group::consumer_fixture_test::*;
@@ -547,7 +548,8 @@ fn timer_that_cannot_fence_a_member_fires_again() {
     fixture.apply(outcome);
     assert_eq!(fixture.group().len(), 4);
     let now_ms = fixture.now_ms;
-    let due: Vec<GroupTimer> = std::iter::from_fn(|| fixture.timers.pop_due(now_ms + 500)).collect();
+    let due: Vec<GroupTimer> =
+        std::iter::from_fn(|| fixture.timers.pop_due(MonotonicMs::at(now_ms + 500))).collect();
     assert!(due.contains(&timer), "{due:?}");
 }
 

@@ -4,6 +4,7 @@ use crate::group::fixture_test::*;
 use crate::runtime::CoordinatorShard;
 use crate::runtime::driver::driver_test::MemoryLog;
 use crate::runtime::loader::load;
+use kavka_io::clock::MonotonicMs;
 use kavka_log::TopicPartition;
 use kavka_record::{BatchBuilder, BatchOptions};
 
@@ -21,7 +22,9 @@ fn with_expired_offsets() -> Fixture {
     commit_many(&mut fixture, "large", 0..2500);
     (0..700).for_each(|number| commit_many(&mut fixture, &format!("small-{number}"), 0..1));
     fixture.now_ms += fixture.shard.config.offsets_retention_ms;
-    fixture.timers.schedule(fixture.now_ms, GroupTimer::Expiration);
+    fixture
+        .timers
+        .schedule(MonotonicMs::at(fixture.now_ms), GroupTimer::Expiration);
     fixture
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use bytes::Bytes;
+use kavka_io::clock::MonotonicMs;
 use serde_json::Value;
 
 use crate::group::consumer::group::ConsumerGroup;
@@ -377,7 +378,7 @@ fn timers_of_a_group_that_could_not_be_made_do_not_touch_the_next_of_its_name() 
     fixture.fail = None;
     fixture.commit_offsets(&commit("group", "t", 0, 5), true).unwrap();
     let mut timers = std::mem::take(&mut fixture.timers);
-    let mut left = std::iter::from_fn(|| timers.pop_due(i64::MAX)).map(|timer| timer.key());
+    let mut left = std::iter::from_fn(|| timers.pop_due(MonotonicMs::MAX)).map(|timer| timer.key());
     assert!(left.all(|key| matches!(key, GroupTimer::Classic(_, ClassicTimer::Session(_)))));
     // Whatever timer is left of an earlier phase, it finds another now.
     let group_id = text("group");

@@ -17,6 +17,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use kavka_io::clock::MonotonicMs;
 
 use super::RaftDriver;
 use crate::RaftError;
@@ -115,7 +116,7 @@ impl RaftDriver {
 
     /// Ends a turn in which an output is blocked. Until there is room, this node knows no leader and refuses
     /// all requests. Returns when to try again, or `None` if the node is shutting down.
-    pub(super) fn end_turn_on_full_disk(&mut self) -> Result<Option<i64>, RaftError> {
+    pub(super) fn end_turn_on_full_disk(&mut self) -> Result<Option<MonotonicMs>, RaftError> {
         // This drops the channels of the waiting requests, so their handlers stop waiting.
         self.unanswered.clear();
         self.publish_no_leader();

@@ -17,7 +17,7 @@ use super::super::world::World;
 use crate::isolation::note;
 use kavka_client::{Address, Connector};
 use kavka_cluster_client::ClientSettings;
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::sim_network::{HostId, SimHost, SimStream};
 use kavka_registry::{
     ApiRequest, ApiResponse, ForwardFailure, Forwarder, Identity, Permissions, Registry, RegistrySettings,
@@ -85,7 +85,7 @@ impl Clock for TelltaleClock {
         self.clock.now_ms()
     }
 
-    fn monotonic_ms(&self) -> i64 {
+    fn monotonic_ms(&self) -> MonotonicMs {
         self.clock.monotonic_ms()
     }
 }
