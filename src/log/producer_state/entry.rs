@@ -197,7 +197,9 @@ impl ProducerStateEntry {
         if is_next || batch.producer_epoch != self.producer_epoch {
             return None;
         }
-        let is_before_oldest = (0..oldest.first_sequence()).contains(&batch.base_sequence);
+        // Sequences wrap, so the half of them that ends at the oldest batch counts as before it.
+        let distance = decrement_sequence(oldest.first_sequence(), batch.base_sequence);
+        let is_before_oldest = batch.base_sequence >= 0 && (1..=i32::MAX / 2).contains(&distance);
         // If all five batches are remembered, the client cannot be retrying an older one.
         let may_be_forgotten = is_before_oldest && self.batches().count() < NUM_BATCHES_TO_RETAIN;
         may_be_forgotten.then(|| oldest.first_offset())

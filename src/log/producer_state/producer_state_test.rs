@@ -158,6 +158,19 @@ fn one_of_the_last_five_batches_again_is_a_duplicate() {
 }
 
 #[test]
+fn batch_from_before_the_wrap_of_the_sequence_may_be_a_forgotten_one() {
+    let mut state = state();
+    append_as(&mut state, &data(0, 0, 20, 5), None, AppendOrigin::Replication).unwrap();
+    let entry = state.entry(PID).unwrap();
+    let forgotten_below = |sequence| entry.forgotten_below(&data(0, sequence, 0, 1));
+    assert_eq!(forgotten_below(i32::MAX - 9), Some(20));
+    assert_eq!(forgotten_below(i32::MAX), Some(20));
+    for sequence in [-1, 0, 3, 5, 10] {
+        assert_eq!(forgotten_below(sequence), None, "{sequence}");
+    }
+}
+
+#[test]
 fn open_transaction_holds_the_first_unstable_offset_until_its_marker_is_replicated() {
     let mut state = state();
     append(&mut state, &txn_data(0, 0, 10, 3)).unwrap();
