@@ -20,6 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::{ManagedDir, set_log};
+use crate::checkpoint::PARTITION_METADATA;
 use crate::cleaner::manager::checkpoint_cleaned;
 use crate::dirs::deferred::Deletion;
 use crate::dirs::folder::Folder;
@@ -145,6 +146,10 @@ impl LogManager {
         let name = Folder::future_name(topic_partition, self.random_id());
         let config = (*current.config()).clone();
         let future = self.create_log(&dir, &name, topic_partition.clone(), current.topic_id(), config)?;
+        // A start takes a lost id from the directory's list, which may name a later topic by then.
+        let files = future.files();
+        files.sync_file(&files.path(PARTITION_METADATA))?;
+        files.sync_folder()?;
         // The empty copy begins where the segments of the current log do.
         future.restart_like(current)?;
         set_log(&self.future_logs, topic_partition, Some(&future));

@@ -136,6 +136,19 @@ fn copy_is_found_again_after_a_start() {
 }
 
 #[test]
+fn copy_keeps_its_topic_id_in_a_power_loss() {
+    for seed in 0..20 {
+        let (disk, _manager, _, future) = copied();
+        let path = future.dir().join("partition.metadata");
+        let text = disk.read(&path).unwrap();
+        disk.sync_dir(Path::new("/")).unwrap();
+        disk.sync_dir(Path::new("/b")).unwrap();
+        disk.lose_power(seed);
+        assert_eq!(disk.read(&path).ok(), Some(text), "seed {seed}");
+    }
+}
+
+#[test]
 fn copy_takes_nothing_from_checkpoints_of_an_earlier_log_in_its_directory() {
     let (disk, manager, current, future) = copied();
     drop((manager, current, future));

@@ -10,7 +10,7 @@ use std::sync::{Arc, LazyLock};
 use uuid::Uuid;
 
 use crate::ReplicaManager;
-use kavka_log::{LogError, LogStanding, TopicPartition, UnifiedLog};
+use kavka_log::{Folder, FolderKind, LogError, LogStanding, TopicPartition, UnifiedLog};
 use kavka_metadata::partition::directory_id;
 use kavka_metadata::{MetadataDelta, MetadataImage, PartitionRegistration};
 use kavka_raft::{MetadataRecord, RaftClient};
@@ -107,11 +107,23 @@ impl ReplicaManager {
             // partition.
             (_, None) => self.log_manager().is_only_folder(log),
         };
+        // The copy of a move lies elsewhere. It counts if its directory has noted this very topic.
+        let is_copy = || {
+            let folder = log
+                .dir()
+                .file_name()
+                .and_then(|name| Folder::parse(name.to_str()?));
+            folder.is_some_and(|folder| folder.kind == FolderKind::Future)
+                && log
+                    .log_dir()
+                    .noted_topic_id(topic)
+                    .is_ok_and(|id| id == Some(topic_id))
+        };
         // An epoch that this topic has not reached yet must come from an earlier topic.
         let has_plausible_epochs = log
             .latest_epoch()
             .is_none_or(|epoch| epoch <= registration.leader_epoch);
-        if !is_here || !has_plausible_epochs || !log.could_have_topic_id(topic_id) {
+        if !(is_here || is_copy()) || !has_plausible_epochs || !log.could_have_topic_id(topic_id) {
             return None;
         }
         warn!(
@@ -235,6 +247,28 @@ mod log_placement_test {
     use kavka_io::disk::Disk;
     use kavka_metadata::{MetadataProvenance, MetadataPublisher};
     use kavka_protocol::records::metadata::RemoveTopicRecord;
+
+    #[test]
+    fn copy_of_a_move_gets_its_lost_topic_id_back() {
+        let (dirs, id) = (["/a", "/b"], Uuid::from_u128(100));
+        let mut records = topic("t", id, &[NODE], &[NODE]);
+        if let [_, MetadataRecord::Partition(partition)] = &mut records[..] {
+            partition.directories = vec![crate::test_support::directory_id(0)];
+        }
+        let fixture = Fixture::on_dirs(Arc::default(), Arc::default(), &dirs);
+        fixture.publish(&records);
+        fixture.fill("t", b"value");
+        let logs = fixture.manager.log_manager();
+        let log = logs.get(&TopicPartition::new("t", 0)).unwrap();
+        let copy = logs.create_future(&log, Path::new("/b")).unwrap().dir();
+        let (disk, clock) = fixture.stopped();
+        disk.remove_file(&copy.join("partition.metadata")).unwrap();
+
+        let fixture = Fixture::on_dirs(disk, clock, &dirs);
+        fixture.publish(&records);
+        let future = fixture.manager.log_manager().future(log.topic_partition());
+        assert_eq!(future.and_then(|future| future.topic_id()), Some(id));
+    }
 
     #[test]
     fn running_broker_deletes_a_removed_log_but_keeps_one_that_a_snapshot_lacks() {
