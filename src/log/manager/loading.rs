@@ -297,7 +297,10 @@ impl LogManager {
         }
         match standing {
             LogStanding::Assigned => {}
-            LogStanding::Removed => return self.delete_removed(&log),
+            LogStanding::Removed => {
+                let was_clean = dir.had_clean_shutdown && folder.kind == FolderKind::Current;
+                return self.delete_removed(&log, was_clean && offsets.recovery_point == 0);
+            }
             LogStanding::Unknown => return self.keep_as_stray(&log),
         }
         let had_reached = offsets.recovery_point.max(offsets.high_watermark);

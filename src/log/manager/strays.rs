@@ -2,7 +2,7 @@
 //!
 //! The log is deleted only if the metadata proves that its topic was deleted or its partition was moved.
 //! Otherwise the log may be the last copy of records whose metadata was lost. It then stays for ever as a
-//! `-stray` folder, and a metric shows its size.
+//! `-stray` folder, and a metric shows its size. So does a removed log whose folder somebody has put back.
 //!
 //! To delete a log, `set_aside_without_sync` renames its folder to `-delete`. The files go later.
 
@@ -34,7 +34,14 @@ impl LogManager {
             && !self.dismissed.lock().contains(log.topic_partition())
     }
 
-    pub(super) fn delete_removed(&self, log: &UnifiedLog) -> Result<(), LogError> {
+    /// `is_unlisted` says that the last shutdown was clean and left no recovery point for this log.
+    pub(super) fn delete_removed(&self, log: &UnifiedLog, is_unlisted: bool) -> Result<(), LogError> {
+        let noted_id = log.log_dir().noted_topic_id(&log.topic_partition().topic)?;
+        let has_successor = noted_id.is_some() && noted_id != log.topic_id();
+        // This node has deleted the log already, so somebody has saved its folder and put it back.
+        if (is_unlisted || has_successor) && log.log_end_offset() > log.log_start_offset() {
+            return self.keep_as_stray(log);
+        }
         info!(
             "{} was deleted or moved to other brokers while this node was away, so its log is deleted",
             log.topic_partition()
@@ -90,5 +97,65 @@ impl LogManager {
         let mut strays = self.strays.lock().clone();
         strays.retain(|folder, _| folder.parent() == Some(log_dir) && self.disk().exists(folder));
         strays.values().sum()
+    }
+}
+
+#[cfg(test)]
+mod strays_test {
+    use std::sync::Arc;
+
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::log_manager_test::{TestClock, batch, open_manager};
+    use crate::{AppendOrigin, LogConfig, TopicPartition};
+    use kavka_io::disk::Disk;
+    use kavka_io::sim_disk::SimDisk;
+
+    const NOW: i64 = 1_700_000_000_000;
+    const FOLDER: &str = "/data/t-0";
+
+    /// Starts a manager whose metadata has removed topic 1, lets it create a topic, and stops it.
+    fn run(disk: &Arc<SimDisk>, created: Option<u128>) {
+        let manager = open_manager(disk.clone(), TestClock::at(NOW), &["/data".into()]);
+        manager
+            .load_logs_by_standing(&|_| LogConfig::default(), &|_| LogStanding::Removed)
+            .unwrap();
+        if let Some(id) = created.map(Uuid::from_u128) {
+            let name = TopicPartition::new("t", 0);
+            let log = manager.get_or_create_in(&name, Some(id), LogConfig::default(), None);
+            log.unwrap()
+                .append_as_leader(&batch(3, 10, NOW), 0, AppendOrigin::Client, NOW)
+                .unwrap();
+        }
+        manager.shutdown(1).unwrap();
+    }
+
+    fn has_folder(disk: &SimDisk, suffix: &str) -> bool {
+        let names = disk.list(Path::new("/data")).unwrap();
+        names
+            .iter()
+            .any(|(name, _)| name.to_string_lossy().ends_with(suffix))
+    }
+
+    #[test]
+    fn removed_log_is_deleted_only_if_it_was_here_at_the_shutdown() {
+        let disk = Arc::new(SimDisk::new());
+        run(&disk, Some(1));
+        run(&disk, None);
+        assert!(!has_folder(&disk, "-stray") && !has_folder(&disk, "t-0"));
+
+        for recreated in [None, Some(2)] {
+            let disk = Arc::new(SimDisk::new());
+            run(&disk, Some(1));
+            disk.rename(Path::new(FOLDER), Path::new("/rescued")).unwrap();
+            run(&disk, recreated);
+            if recreated.is_some() {
+                disk.remove_dir_all(Path::new(FOLDER)).unwrap();
+            }
+            disk.rename(Path::new("/rescued"), Path::new(FOLDER)).unwrap();
+            run(&disk, None);
+            assert!(has_folder(&disk, "-stray"), "{recreated:?}");
+        }
     }
 }
