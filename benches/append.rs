@@ -93,7 +93,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         )?;
         let records = batch(count, size, clock.now_ms());
         measure_append(&format!("append, {name}"), &log, &records, &*clock);
-        manager.run_deletion(clock.now_ms());
+        manager.run_deletion(clock.monotonic_ms());
         for _ in 0..500 {
             log.append_as_leader(&records, 0, AppendOrigin::Client, clock.now_ms())?;
         }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kavka_io::clock::MonotonicMs;
 
 use super::log_manager_test::{TestClock, batch, config_with, open_manager};
 use super::*;
@@ -163,7 +164,7 @@ fn full_disk_refuses_appends_and_nothing_else_until_there_is_room() {
         "the files wait for their removal"
     );
     node.clock.advance(2_000);
-    node.manager.run_deletion(i64::MAX);
+    node.manager.run_deletion(MonotonicMs::MAX);
     node.disk.set_capacity(Some(node.disk.used() + 200_000));
     assert_eq!(node.append(&batch(3, 60, NOW), 0).unwrap().first_offset, end);
     node.check();
@@ -243,12 +244,12 @@ fn deletion_needs_no_room_for_other_names() {
     let mut bytes = vec![0; read.size_in_bytes()];
     assert_eq!(read.slices[0].file.read_at(&mut bytes, 0).unwrap(), bytes.len());
     node.clock.advance(2_000);
-    node.manager.run_deletion(i64::MAX);
+    node.manager.run_deletion(MonotonicMs::MAX);
     // A log that begins anew at the same offset keeps its files.
     node.disk.heal();
     node.log.truncate_fully_and_start_at(0, None).unwrap();
     node.append(&batch(1, 1, NOW), 0).unwrap();
-    node.manager.run_deletion(i64::MAX);
+    node.manager.run_deletion(MonotonicMs::MAX);
     node.check();
     node.disk
         .fail_from(SimOperation::Rename, 0, io::ErrorKind::StorageFull);
@@ -258,7 +259,7 @@ fn deletion_needs_no_room_for_other_names() {
     node.disk.heal();
     let log = node.manager.get_or_create(&tp(), None, config()).unwrap();
     assert_eq!(log.log_end_offset(), 0);
-    node.manager.run_deletion(i64::MAX);
+    node.manager.run_deletion(MonotonicMs::MAX);
     assert!(node.disk.exists(Path::new("/d/t-0")));
 }
 
@@ -501,7 +502,7 @@ fn workload(node: &Node) -> Run {
         ];
         run.errors.extend(results.into_iter().filter_map(Result::err));
         node.manager.run_roll_flushes();
-        node.manager.run_deletion(i64::MAX);
+        node.manager.run_deletion(MonotonicMs::MAX);
     }
     run
 }

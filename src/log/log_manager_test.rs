@@ -17,27 +17,32 @@ use kavka_io::sim_disk::{SimDisk, SimOperation};
 use kavka_io::stalling_disk::{StallingCall, StallingDisk};
 use kavka_record::{BatchBuilder, BatchOptions};
 
-/// A clock that stands until it is moved.
+/// A clock that stands until it is moved. The second number is how far the wall clock has jumped.
 #[derive(Debug)]
-pub(crate) struct TestClock(AtomicI64);
+pub(crate) struct TestClock(AtomicI64, AtomicI64);
 
 impl TestClock {
     pub fn at(now_ms: i64) -> Arc<Self> {
-        Arc::new(Self(AtomicI64::new(now_ms)))
+        Arc::new(Self(AtomicI64::new(now_ms), AtomicI64::new(0)))
     }
 
     pub fn advance(&self, by_ms: i64) {
         self.0.fetch_add(by_ms, Ordering::SeqCst);
     }
+
+    /// Moves the wall clock alone.
+    pub fn jump(&self, by_ms: i64) {
+        self.1.fetch_add(by_ms, Ordering::SeqCst);
+    }
 }
 
 impl Clock for TestClock {
     fn now_ms(&self) -> i64 {
-        self.0.load(Ordering::SeqCst)
+        self.0.load(Ordering::SeqCst) + self.1.load(Ordering::SeqCst)
     }
 
     fn monotonic_ms(&self) -> MonotonicMs {
-        MonotonicMs::at(self.now_ms())
+        MonotonicMs::at(self.0.load(Ordering::SeqCst))
     }
 }
 
@@ -176,8 +181,8 @@ fn async_delete_renames_at_once_and_removes_after_the_delay() {
     let refused = log.append_as_leader(&batch(1, 1, NOW), 0, AppendOrigin::Client, NOW);
     assert!(matches!(refused, Err(LogError::Closed { .. })));
 
-    let due = manager.run_deletion(NOW).unwrap();
-    assert_eq!(due, NOW + 60_000);
+    let due = manager.run_deletion(MonotonicMs::at(NOW)).unwrap();
+    assert_eq!(due, MonotonicMs::at(NOW + 60_000));
     clock.advance(60_000);
     assert_eq!(manager.run_deletion(due), None);
     assert!(!disk.exists(&log.dir()));

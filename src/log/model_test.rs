@@ -417,7 +417,7 @@ impl Model {
             84..=87 => self.check(),
             88..=89 => {
                 self.clock.advance(70_000);
-                self.manager.run_deletion(self.clock.now_ms());
+                self.manager.run_deletion(self.clock.monotonic_ms());
             }
             90..=91 => self.restart_cleanly(),
             92..=94 => self.kill(),
@@ -456,7 +456,7 @@ fn power_loss_leaves_what_flush_ms_and_rolls_made_durable() {
         let promised = model.end;
         if flushes_by_time {
             model.clock.advance(1_000);
-            model.manager.run_flush(model.clock.now_ms());
+            model.manager.run_flush(model.clock.monotonic_ms());
         } else {
             model.log.roll().unwrap();
             model.manager.run_roll_flushes();

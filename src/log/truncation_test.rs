@@ -3,6 +3,7 @@
 use std::{io, thread};
 
 use bytes::Bytes;
+use kavka_io::clock::MonotonicMs;
 
 use super::log_manager_test::config_with;
 use super::lost_data_test::{NOW, TestNode, file};
@@ -41,7 +42,7 @@ fn reads_flushes_and_the_scrub_are_not_misled_by_concurrent_truncations() {
                         log.roll().unwrap();
                     }
                 }
-                node.manager.run_deletion(i64::MAX);
+                node.manager.run_deletion(MonotonicMs::MAX);
             }
         });
         for offset in (0..30).cycle().take_while(|_| !follower.is_finished()) {

@@ -2,6 +2,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kavka_io::clock::MonotonicMs;
 
 use super::log_manager_test::{TestClock, batch, config_with, open_manager};
 use super::*;
@@ -401,7 +402,7 @@ fn truncate_below_the_first_segment_starts_anew_there() {
             .contains(&"00000000000000000100.log.deleted".to_owned())
     );
     fixture.clock.advance(60_000);
-    fixture.manager.run_deletion(NOW + 60_000);
+    fixture.manager.run_deletion(MonotonicMs::at(NOW + 60_000));
     assert!(
         !fixture.disk_names().iter().any(|name| name.contains("deleted")),
         "{:?}",

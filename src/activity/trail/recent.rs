@@ -75,7 +75,7 @@ impl RecentEvents {
         let is_repeat = !is_routine(&event) || note_offsets(&mut offsets, &event);
         let (mut place, mut due) = (1, Vec::new());
         match last {
-            Some(last) if is_repeat && now_ms - last.event.last_ms <= PAUSE_MS_MAX => place = last.place + 1,
+            Some(last) if is_repeat && !is_over(&last.event, now_ms) => place = last.place + 1,
             ended => due.extend(ended.and_then(|last| last.take_sum())),
         }
         let (mut unwritten_times, mut unwritten_since_ms) = (1, now_ms);
@@ -156,7 +156,7 @@ impl RecentEvents {
         let due = self.entries.values_mut().filter(|entry| {
             let age_ms = entry.unwritten_since_ms - entry.event.first_ms;
             now_ms >= entry.unwritten_since_ms + age_ms.clamp(SUM_INTERVAL_MS_MIN, SUM_INTERVAL_MS_MAX)
-                || now_ms > entry.event.last_ms + PAUSE_MS_MAX
+                || is_over(&entry.event, now_ms)
         });
         due.filter_map(|entry| entry.take_sum()).collect()
     }
@@ -165,6 +165,11 @@ impl RecentEvents {
     pub fn events(&self) -> impl Iterator<Item = &Arc<Change>> {
         self.entries.values().map(|entry| &entry.event)
     }
+}
+
+/// A pause ends a series, and so does a clock that is set back by as much.
+fn is_over(last: &Change, now_ms: i64) -> bool {
+    (now_ms - last.last_ms).abs() > PAUSE_MS_MAX
 }
 
 /// Returns true if the event only moves on in partitions that its series has had, as an application does.

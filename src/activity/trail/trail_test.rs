@@ -42,6 +42,17 @@ fn day_of_purges_takes_few_lines_whose_counts_add_up() {
 }
 
 #[test]
+fn sum_is_written_when_the_clock_is_set_back() {
+    let (mut recent, mut written) = (RecentEvents::default(), Vec::new());
+    for now_ms in (0..10).chain(-DAY_MS..10 - DAY_MS) {
+        written.extend(recent.add(event("app", DELETE_RECORDS, 0, 3 * DAY_MS + now_ms), 10_000));
+    }
+    assert!(written.iter().all(|sum| sum.first_ms <= sum.last_ms));
+    written.extend(recent.take_sums(DAY_MS));
+    assert_eq!(times(&written).iter().sum::<u64>(), 20);
+}
+
+#[test]
 fn flood_loses_no_sum_and_displaces_no_other_user() {
     let mut recent = RecentEvents::default();
     let mut written = recent.add(event("admin", "delete topic", 0, 0), 50_000);

@@ -140,7 +140,7 @@ fn open<'a>(
         uses_topic_ids: context.api_version >= FIRST_VERSION_WITH_TOPIC_IDS,
         requested: &fields.requested,
         forgotten: &fields.forgotten,
-        now_ms: context.now_ms,
+        now_ms: context.broker.clock.monotonic_ms(),
     };
     let sender = FetchSender {
         principal: &context.principal,
@@ -205,7 +205,7 @@ fn respond<T>(
         count_reads(context, fetch);
     }
     // Only now is the session updated, because a throttled response is empty and must not count as sent.
-    let finished = fetch.finish(is_throttled, context.broker.clock.now_ms());
+    let finished = fetch.finish(is_throttled);
     if let Err(error) = finished {
         return encode(&without_partitions(session_error(error), fetch.session_id()));
     }

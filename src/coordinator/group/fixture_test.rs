@@ -68,6 +68,8 @@ impl GroupShard {
 pub struct Fixture {
     pub shard: GroupShard,
     pub now_ms: i64,
+    /// How far the wall clock has jumped from `now_ms`.
+    pub jumped_ms: i64,
     pub timers: TimerQueue<GroupTimer>,
     /// Every record that was appended, at its offset.
     pub log: Vec<GroupRecord>,
@@ -93,6 +95,7 @@ impl Fixture {
         Self {
             shard,
             now_ms: 1_000_000,
+            jumped_ms: 0,
             timers: TimerQueue::default(),
             log: Vec::new(),
             committed: 0,
@@ -108,7 +111,8 @@ impl Fixture {
 
     pub fn context(&self) -> OperationContext {
         OperationContext {
-            now_ms: self.now_ms,
+            now_ms: self.now_ms + self.jumped_ms,
+            monotonic_ms: MonotonicMs::at(self.now_ms),
             next_offset: self.log.len() as i64,
         }
     }

@@ -128,6 +128,7 @@ impl Timers {
     fn context(&self) -> OperationContext {
         OperationContext {
             now_ms: self.now_ms,
+            monotonic_ms: MonotonicMs::at(self.now_ms),
             next_offset: 0,
         }
     }

@@ -173,6 +173,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
         self.shard.set_time(now_ms);
         OperationContext {
             now_ms,
+            monotonic_ms: self.clock.monotonic_ms(),
             next_offset: self.next,
         }
     }

@@ -8,6 +8,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kavka_io::clock::MonotonicMs;
 use uuid::Uuid;
 
 use super::timer::TimerEvent;
@@ -59,6 +60,7 @@ pub struct TransactionEnd {
 #[derive(Debug, Clone, Copy)]
 pub struct OperationContext {
     pub now_ms: i64,
+    pub monotonic_ms: MonotonicMs,
     /// Offset that the operation's first record will have.
     pub next_offset: i64,
 }

@@ -1,5 +1,6 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use kavka_io::clock::MonotonicMs;
 use serde_json::Value;
 
 use super::*;
@@ -109,6 +110,7 @@ impl Fixture {
     fn context(&self) -> OperationContext {
         OperationContext {
             now_ms: self.now_ms,
+            monotonic_ms: MonotonicMs::at(self.now_ms),
             next_offset: self.log.len() as i64,
         }
     }

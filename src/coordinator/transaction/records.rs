@@ -128,6 +128,7 @@ fn metadata_of(transactional_id: &StrBytes, value: TransactionLogValue) -> Optio
             _ => partitions.collect(),
         },
         start_timestamp_ms: value.transaction_start_timestamp_ms,
+        began_ms: None,
         last_update_timestamp_ms: value.transaction_last_update_timestamp_ms,
         client_version: TransactionVersion::from_level(value.client_transaction_version),
     })

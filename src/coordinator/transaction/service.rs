@@ -331,7 +331,7 @@ impl TransactionCoordinatorService {
     }
 
     async fn abort_timed_out_in(&self, partition: i32) {
-        let now_ms = self.clock.now_ms();
+        let now_ms = self.clock.monotonic_ms();
         let late = self
             .runtime
             .read(partition, move |shard, _committed| shard.timed_out(now_ms));

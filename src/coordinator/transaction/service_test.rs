@@ -29,12 +29,13 @@ use kavka_replica::{
 /// Leads the only partition of `__transaction_state`.
 const EPOCH: i32 = 3;
 
+/// The time that has passed, and how far the wall clock has jumped.
 #[derive(Default)]
-struct TestClock(AtomicI64);
+struct TestClock(AtomicI64, AtomicI64);
 
 impl Clock for TestClock {
     fn now_ms(&self) -> i64 {
-        1_000_000 + self.0.load(Ordering::SeqCst)
+        1_000_000 + self.0.load(Ordering::SeqCst) + self.1.load(Ordering::SeqCst)
     }
     fn monotonic_ms(&self) -> MonotonicMs {
         MonotonicMs::at(self.0.load(Ordering::SeqCst))
@@ -426,6 +427,38 @@ async fn decided_transaction_goes_on_where_the_next_coordinator_loads_it() {
     *fixture.partitions.refuses_all.lock().unwrap() = false;
     fixture.until(TransactionState::CompleteCommit).await;
     assert_eq!(fixture.markers().last(), Some(&(0, EPOCH + 2, true)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn transaction_gets_its_timeout_whatever_the_wall_clock_does() {
+    for (jump_ms, is_loaded) in [
+        (900_000, false),
+        (-900_000, false),
+        (900_000, true),
+        (-900_000, true),
+    ] {
+        let fixture = Fixture::new(2).await;
+        let is_open_after = async |ms| {
+            fixture.clock.0.fetch_add(ms, Ordering::SeqCst);
+            fixture.service.abort_timed_out_in(0).await;
+            fixture.service.describe(id()).await.unwrap().state == TransactionState::Ongoing
+        };
+        fixture.init().await.unwrap();
+        assert!(!is_open_after(100_000).await);
+        fixture.add(producer(0)).await.unwrap();
+        fixture.clock.1.store(jump_ms, Ordering::SeqCst);
+        if is_loaded {
+            fixture.service.runtime.resign(0, Some(EPOCH + 1));
+            fixture.service.runtime.elect([(0, EPOCH + 2)]);
+            fixture.until_loaded().await;
+        }
+        assert!(is_open_after(60_000).await, "{jump_ms} {is_loaded}");
+        // A further partition does not prolong it.
+        let more = [TopicPartition::new("u", 0)].into();
+        let added = (fixture.service).add_partitions(transaction(producer(0)), more, TransactionVersion::V2);
+        added.await.unwrap();
+        assert!(!is_open_after(1).await, "{jump_ms} {is_loaded}");
+    }
 }
 
 /// Unlike `yield_now`, which waits until no task is ready.

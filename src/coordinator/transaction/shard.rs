@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kavka_io::clock::MonotonicMs;
 
 use super::records::TransactionRecord;
 use super::transaction_state::{
@@ -95,6 +96,7 @@ pub struct TransactionShard {
     /// The id with which the next slice of the expiry begins. Between rounds it is the empty string,
     /// which sorts before every id.
     expiry_next: StrBytes,
+    loaded_ms: MonotonicMs,
 }
 
 impl TransactionShard {
@@ -104,6 +106,7 @@ impl TransactionShard {
             sink,
             transactions: TimelineMap::default(),
             expiry_next: StrBytes::new(),
+            loaded_ms: MonotonicMs::START,
         }
     }
 
@@ -209,8 +212,11 @@ impl TransactionShard {
     ) -> Result<TransactionOutcome<()>, ApiError> {
         let metadata = self.known(transactional_id)?;
         match metadata.add_partitions(producer, partitions, client_version, context.now_ms) {
-            TransactionDecision::Transition(next) => {
+            TransactionDecision::Transition(mut next) => {
                 check_recordable(client_version, server_version)?;
+                if metadata.state.is_idle() {
+                    next.began_ms = Some(context.monotonic_ms);
+                }
                 Ok(transition(next, server_version, ()))
             }
             TransactionDecision::Done => Ok(Outcome::of(())),
@@ -272,7 +278,7 @@ impl TransactionShard {
         server_version: TransactionVersion,
     ) -> Result<TransactionOutcome<Attempt<()>>, ApiError> {
         let metadata = self.known(transactional_id)?;
-        if metadata.producer() != producer || !metadata.is_timed_out(context.now_ms) {
+        if metadata.producer() != producer || !metadata.is_timed_out(self.loaded_ms, context.monotonic_ms) {
             return Ok(Outcome::of(Attempt::Ready(())));
         }
         match metadata.fence(server_version, new_producer_id, context.now_ms) {
@@ -318,11 +324,11 @@ fn next_producer(next: &TransactionMetadata) -> ProducerIdAndEpoch {
 }
 
 impl TransactionShard {
-    pub fn timed_out(&self, now_ms: i64) -> Vec<(StrBytes, ProducerIdAndEpoch)> {
+    pub fn timed_out(&self, now_ms: MonotonicMs) -> Vec<(StrBytes, ProducerIdAndEpoch)> {
         let late = self
             .transactions
             .iter()
-            .filter(|(_, metadata)| metadata.is_timed_out(now_ms));
+            .filter(|(_, metadata)| metadata.is_timed_out(self.loaded_ms, now_ms));
         late.map(|(id, metadata)| (id.clone(), metadata.producer()))
             .collect()
     }
@@ -408,9 +414,10 @@ impl CoordinatorShard for TransactionShard {
     /// Resumes the transactions that the previous coordinator decided but did not complete.
     fn on_loaded(
         &mut self,
-        _context: &OperationContext,
+        context: &OperationContext,
         _image: &Arc<MetadataImage>,
     ) -> TransactionOutcome<()> {
+        self.loaded_ms = context.monotonic_ms;
         let prepared = self
             .transactions
             .iter()

@@ -49,6 +49,7 @@ impl Fixture {
     fn context(&self, now_ms: i64) -> OperationContext {
         OperationContext {
             now_ms,
+            monotonic_ms: MonotonicMs::at(now_ms),
             next_offset: self.offset,
         }
     }
@@ -309,8 +310,11 @@ fn late_transaction_is_aborted_only_if_it_is_still_the_same() {
     fixture.init();
     fixture.add(producer(0));
     let late = NOW + 60_001;
-    assert_eq!(fixture.shard.timed_out(late), [(id(), producer(0))]);
-    assert!(fixture.shard.timed_out(late - 1).is_empty());
+    assert_eq!(
+        fixture.shard.timed_out(MonotonicMs::at(late)),
+        [(id(), producer(0))]
+    );
+    assert!(fixture.shard.timed_out(MonotonicMs::at(late - 1)).is_empty());
     let context = fixture.context(late);
     let abort = |producer| fixture.shard.abort_timed_out(&context, &id(), producer, None, V2);
     assert!(abort(producer(1)).unwrap().records.is_empty());

@@ -17,6 +17,7 @@ use super::shard::{
 };
 use super::transaction_state::{ProducerIdAndEpoch, TransactionVersion};
 use crate::runtime::shard::{CoordinatorShard, OperationContext};
+use kavka_io::clock::MonotonicMs;
 use kavka_log::producer_state::{MarkerRecord, ProducerState};
 use kavka_log::{
     AppendOrigin, LogError, LogOffsetMetadata, TopicPartition, TransactionCheck, VerificationGuard,
@@ -154,6 +155,7 @@ fn new_shard(sink: &Arc<Sink>) -> TransactionShard {
 fn context(now_ms: i64, next_offset: usize) -> OperationContext {
     OperationContext {
         now_ms,
+        monotonic_ms: MonotonicMs::at(now_ms),
         next_offset: next_offset as i64,
     }
 }
@@ -421,7 +423,7 @@ impl World {
     }
 
     fn abort_open_ones(&mut self) {
-        for (id, producer) in self.shard.timed_out(FAR_FUTURE_MS) {
+        for (id, producer) in self.shard.timed_out(MonotonicMs::at(FAR_FUTURE_MS)) {
             let new_id = Some(self.new_producer_id());
             let context = context(FAR_FUTURE_MS, self.log.len());
             let aborted = self

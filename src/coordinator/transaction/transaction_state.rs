@@ -24,6 +24,7 @@ use std::collections::BTreeSet;
 use self::TransactionDecision::{Done, NeedsProducerId, Refused, Transition};
 use self::TransactionState::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit};
 pub use crate::runtime::ProducerIdAndEpoch;
+use kavka_io::clock::MonotonicMs;
 use kavka_log::TopicPartition;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::{ErrorCode, StrBytes};
@@ -166,6 +167,8 @@ pub struct TransactionMetadata {
     pub partitions: BTreeSet<TopicPartition>,
     /// -1 if there has been no transaction since InitProducerId.
     pub start_timestamp_ms: i64,
+    /// When the open transaction began, if that was at this coordinator. It is not stored in the log.
+    pub began_ms: Option<MonotonicMs>,
     pub last_update_timestamp_ms: i64,
     pub client_version: TransactionVersion,
 }
@@ -184,6 +187,7 @@ impl TransactionMetadata {
             state: Empty,
             partitions: BTreeSet::new(),
             start_timestamp_ms: NO_TIMESTAMP,
+            began_ms: None,
             last_update_timestamp_ms: now_ms,
             client_version: TransactionVersion::V0,
         }
@@ -212,10 +216,12 @@ impl TransactionMetadata {
         is_epoch_exhausted(self.producer_epoch)
     }
 
-    pub fn is_timed_out(&self, now_ms: i64) -> bool {
+    /// A transaction that was loaded gets its whole timeout from `loaded_ms` on. Its stored start proves
+    /// nothing, because either the clock that wrote it or this node's clock may be wrong.
+    pub fn is_timed_out(&self, loaded_ms: MonotonicMs, now_ms: MonotonicMs) -> bool {
         self.state == Ongoing
             && self.timeout_ms != NO_TIMEOUT
-            && self.start_timestamp_ms.saturating_add(i64::from(self.timeout_ms)) < now_ms
+            && now_ms - self.began_ms.unwrap_or(loaded_ms) > i64::from(self.timeout_ms)
     }
 
     /// Accepts the current producer id, and the exhausted previous one, whose owner may have missed the

@@ -343,13 +343,14 @@ fn verification_in_each_state() {
 
 #[test]
 fn only_an_open_transaction_times_out() {
-    let late = STATES.map(|state| metadata(state, V0).is_timed_out(NOW));
+    let late =
+        STATES.map(|state| metadata(state, V0).is_timed_out(MonotonicMs::at(10), MonotonicMs::at(NOW)));
     assert_eq!(late, [false, true, false, false, false, false]);
-    assert!(!metadata(Ongoing, V0).is_timed_out(60_010));
-    assert!(metadata(Ongoing, V0).is_timed_out(60_011));
+    assert!(!metadata(Ongoing, V0).is_timed_out(MonotonicMs::at(10), MonotonicMs::at(60_010)));
+    assert!(metadata(Ongoing, V0).is_timed_out(MonotonicMs::at(10), MonotonicMs::at(60_011)));
     let mut two_phase = metadata(Ongoing, V0);
     two_phase.timeout_ms = i32::MAX;
-    assert!(!two_phase.is_timed_out(i64::MAX));
+    assert!(!two_phase.is_timed_out(MonotonicMs::at(10), MonotonicMs::at(i64::MAX)));
 }
 
 #[test]

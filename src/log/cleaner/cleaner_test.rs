@@ -752,7 +752,9 @@ fn cleaning_of_a_log_that_is_truncated_or_deleted_meanwhile_is_dropped() {
         }
         fixture.log.roll().unwrap();
         let manager = &fixture.manager.cleaner.manager;
-        let target = manager.grab_filthiest([&fixture.log].into_iter(), NOW).unwrap();
+        let target = manager
+            .grab_filthiest([&fixture.log].into_iter(), NOW, MonotonicMs::at(NOW))
+            .unwrap();
         let settings = PassSettings {
             read_bytes: 1,
             ..LogCleanerConfig::default().pass_settings()
@@ -792,7 +794,7 @@ fn segments_that_were_read_from_before_the_swap_stay_readable() {
     let (_, batch) = Batches::of_bytes(&Bytes::from(bytes)).next().unwrap().unwrap();
     assert_eq!(records_of(&batch).unwrap().count(), 2);
     assert_eq!(fixture.file_names(".log.deleted").len(), 1);
-    fixture.manager.run_deletion(NOW + 60_000);
+    fixture.manager.run_deletion(MonotonicMs::at(NOW + 60_000));
     assert_eq!(fixture.file_names(".deleted"), [""; 0]);
 }
 
@@ -942,7 +944,12 @@ fn cleanings_take_as_long_as_their_common_rate_says() {
     let mut total = 0;
     for _ in 0..2 {
         let logs = fixture.manager.logs.load_full();
-        let grabbed = fixture.manager.cleaner.manager.grab_filthiest(logs.values(), NOW);
+        let grabbed =
+            fixture
+                .manager
+                .cleaner
+                .manager
+                .grab_filthiest(logs.values(), NOW, MonotonicMs::at(NOW));
         let target = grabbed.unwrap();
         let mut pass = CleanerPass::new(&target, config.pass_settings(), NOW, &gate);
         pass.run().unwrap();

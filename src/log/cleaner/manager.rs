@@ -15,6 +15,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
+use kavka_io::clock::MonotonicMs;
 use parking_lot::{Condvar, Mutex};
 
 use super::pass::LogToClean;
@@ -29,15 +30,15 @@ use kavka_telemetry::warn;
 const ROLL_INTERVAL_MS: i64 = 60_000;
 
 /// An older queue is dropped, so that a log that fills quickly does not wait for a long round to end.
-const QUEUE_AGE_MS_MAX: u64 = 15_000;
+const QUEUE_AGE_MS_MAX: i64 = 15_000;
 
 #[derive(Debug, Default)]
 struct CleaningState {
     /// The logs that needed a cleaning at `queued_ms`, the next one last.
     queue: Vec<Weak<UnifiedLog>>,
-    queued_ms: i64,
+    queued_ms: MonotonicMs,
     /// When each log of the queue was first queued after its last cleaning.
-    waiting_since: HashMap<TopicPartition, i64>,
+    waiting_since: HashMap<TopicPartition, MonotonicMs>,
     /// Every second queue begins with the log that has waited longest, so that busy logs starve no other.
     begins_with_oldest: bool,
     /// The logs that are being cleaned. The value, here and in `uncleanable`, is how often the log had been
@@ -47,14 +48,14 @@ struct CleaningState {
     /// Logs that are being moved to another log directory.
     paused: HashSet<TopicPartition>,
     /// The log directories that a cleaning has found full, each with the end of its pause.
-    paused_dirs: HashMap<Arc<Path>, i64>,
+    paused_dirs: HashMap<Arc<Path>, MonotonicMs>,
     max_dirty_percent: i32,
-    last_run_ms: Option<i64>,
+    last_run_ms: Option<MonotonicMs>,
 }
 
 impl CleaningState {
     /// The most urgent of the `dirty` logs comes first.
-    fn set_queue(&mut self, dirty: &mut [LogToClean], now_ms: i64) {
+    fn set_queue(&mut self, dirty: &mut [LogToClean], now_ms: MonotonicMs) {
         let before = std::mem::take(&mut self.waiting_since);
         let since = |it: &LogToClean| before.get(it.log.topic_partition()).copied().unwrap_or(now_ms);
         self.begins_with_oldest = !self.begins_with_oldest;
@@ -102,19 +103,25 @@ impl LogCleanerManager {
         &self,
         logs: impl Iterator<Item = &'a Arc<UnifiedLog>>,
         now_ms: i64,
+        monotonic_ms: MonotonicMs,
     ) -> Option<LogToClean> {
         let mut state = self.state.lock();
-        state.last_run_ms = Some(now_ms);
-        state.paused_dirs.retain(|_, until_ms| now_ms < *until_ms);
+        state.last_run_ms = Some(monotonic_ms);
+        state.paused_dirs.retain(|_, until_ms| monotonic_ms < *until_ms);
         drop(state);
-        if let Some(target) = self.grab_queued(now_ms) {
+        if let Some(target) = self.grab_queued(now_ms, monotonic_ms) {
             return Some(target);
         }
-        self.fill_queue(logs, now_ms);
-        self.grab_queued(now_ms)
+        self.fill_queue(logs, now_ms, monotonic_ms);
+        self.grab_queued(now_ms, monotonic_ms)
     }
 
-    fn fill_queue<'a>(&self, logs: impl Iterator<Item = &'a Arc<UnifiedLog>>, now_ms: i64) {
+    fn fill_queue<'a>(
+        &self,
+        logs: impl Iterator<Item = &'a Arc<UnifiedLog>>,
+        now_ms: i64,
+        monotonic_ms: MonotonicMs,
+    ) {
         let (mut dirty, mut max_ratio) = (Vec::new(), 0.0);
         for log in logs {
             let Some(candidate) = self.prepare_candidate(log, now_ms) else {
@@ -131,22 +138,22 @@ impl LogCleanerManager {
         });
         let mut state = self.state.lock();
         state.max_dirty_percent = (100.0 * max_ratio) as i32;
-        state.set_queue(&mut dirty, now_ms);
+        state.set_queue(&mut dirty, monotonic_ms);
     }
 
     /// Returns `None` if the queue is empty or too old.
-    fn pop_queue(&self, now_ms: i64) -> Option<Weak<UnifiedLog>> {
+    fn pop_queue(&self, now_ms: MonotonicMs) -> Option<Weak<UnifiedLog>> {
         let mut state = self.state.lock();
-        if state.queued_ms.abs_diff(now_ms) > QUEUE_AGE_MS_MAX {
+        if now_ms - state.queued_ms > QUEUE_AGE_MS_MAX {
             return None;
         }
         state.queue.pop()
     }
 
     /// A queued log is examined again, because anything may have happened to it since.
-    fn grab_queued(&self, now_ms: i64) -> Option<LogToClean> {
+    fn grab_queued(&self, now_ms: i64, monotonic_ms: MonotonicMs) -> Option<LogToClean> {
         loop {
-            let Some(log) = self.pop_queue(now_ms)?.upgrade() else {
+            let Some(log) = self.pop_queue(monotonic_ms)?.upgrade() else {
                 continue;
             };
             let candidate = self.prepare_candidate(&log, now_ms);
@@ -188,7 +195,7 @@ impl LogCleanerManager {
     }
 
     /// The largest share of dirty bytes in percent at the last look at all logs, and the last pick's time.
-    pub fn last_run(&self) -> (i32, Option<i64>) {
+    pub fn last_run(&self) -> (i32, Option<MonotonicMs>) {
         let state = self.state.lock();
         (state.max_dirty_percent, state.last_run_ms)
     }
@@ -217,7 +224,7 @@ impl LogCleanerManager {
         }
     }
 
-    pub fn pause_dir_of(&self, log: &UnifiedLog, until_ms: i64) {
+    pub fn pause_dir_of(&self, log: &UnifiedLog, until_ms: MonotonicMs) {
         self.state.lock().paused_dirs.insert(log.parent_dir(), until_ms);
     }
 
@@ -320,7 +327,7 @@ fn roll_if_overdue(log: &UnifiedLog, now_ms: i64) -> Result<(), LogError> {
         log.setting(|config| config.max_compaction_lag_ms),
     );
     let overdue = overdue_timestamps(lag_ms, log.trusted_time_ms(now_ms));
-    if overdue.is_empty() || now_ms - active.created_ms() < lag_ms.min(ROLL_INTERVAL_MS) {
+    if overdue.is_empty() || log.files().monotonic_ms() - active.created_ms() < lag_ms.min(ROLL_INTERVAL_MS) {
         return Ok(());
     }
     let first = active.first_batch_timestamp();

@@ -332,7 +332,11 @@ impl LogManager {
         }
         let logs = self.logs.load_full();
         let now_ms = self.context.clock.now_ms();
-        let Some(target) = cleaner.manager.grab_filthiest(logs.values(), now_ms) else {
+        let monotonic_ms = self.context.clock.monotonic_ms();
+        let Some(target) = cleaner
+            .manager
+            .grab_filthiest(logs.values(), now_ms, monotonic_ms)
+        else {
             // Nothing is dirty, so there is time to write the checkpoints. Errors are ignored, because a
             // directory logs by itself that it is full or offline.
             for managed in &self.dirs {
@@ -380,7 +384,7 @@ impl LogManager {
             }
             Ok(Err(CleanError::NoSpace(error))) => {
                 warn!("{topic_partition}: compaction pauses for a minute: {error}");
-                let until_ms = clock.now_ms().saturating_add(NO_SPACE_BACKOFF_MS);
+                let until_ms = clock.monotonic_ms().saturating_add(NO_SPACE_BACKOFF_MS);
                 self.cleaner.manager.pause_dir_of(&target.log, until_ms);
             }
             Ok(Err(CleanError::Failed(error))) => {

@@ -46,7 +46,9 @@ fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
 /// Cleans the log, and calls `disturb` after the first batch. Returns whether the cleaning has finished.
 fn clean_amid(fixture: &Fixture, disturb: impl Fn()) -> bool {
     let manager = &fixture.manager.cleaner.manager;
-    let target = manager.grab_filthiest([&fixture.log].into_iter(), NOW).unwrap();
+    let target = manager
+        .grab_filthiest([&fixture.log].into_iter(), NOW, MonotonicMs::at(NOW))
+        .unwrap();
     let settings = PassSettings {
         read_bytes: 1,
         ..LogCleanerConfig::default().pass_settings()
@@ -151,7 +153,11 @@ fn segments_that_the_next_check_deletes_are_not_merged_with_younger_ones() {
     let manager = &fixture.manager.cleaner.manager;
     let is_picked = || {
         manager
-            .grab_filthiest([&fixture.log].into_iter(), NOW + 2000)
+            .grab_filthiest(
+                [&fixture.log].into_iter(),
+                NOW + 2000,
+                MonotonicMs::at(NOW + 2000),
+            )
             .is_some()
     };
     assert!(!is_picked());
@@ -184,7 +190,14 @@ fn picks_beside(config: LogConfig) -> Vec<String> {
     let manager = &fixture.manager.cleaner.manager;
     let pick = |minute: i64| {
         let logs = [&fixture.log, &other].into_iter();
-        let log = manager.grab_filthiest(logs, NOW + minute * 60_000).unwrap().log;
+        let log = manager
+            .grab_filthiest(
+                logs,
+                NOW + minute * 60_000,
+                MonotonicMs::at(NOW + minute * 60_000),
+            )
+            .unwrap()
+            .log;
         manager.done(&log, None).unwrap();
         log.topic_partition().topic.to_string()
     };

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use kavka_io::clock::MonotonicMs;
 use parking_lot::{Condvar, Mutex};
 
 use super::LogDir;
@@ -26,7 +27,7 @@ pub enum Deletion {
 #[derive(Debug, Default)]
 struct DeferredState {
     /// The deletions by their due times.
-    deletions: BTreeMap<i64, Vec<Deletion>>,
+    deletions: BTreeMap<MonotonicMs, Vec<Deletion>>,
     logs: Vec<Weak<UnifiedLog>>,
     /// The addresses of `logs`, so that none is queued twice.
     log_addresses: HashSet<usize>,
@@ -42,7 +43,7 @@ pub struct DeferredWork {
 }
 
 impl DeferredWork {
-    pub fn delete_at(&self, due_ms: i64, deletion: Deletion) {
+    pub fn delete_at(&self, due_ms: MonotonicMs, deletion: Deletion) {
         let mut state = self.state.lock();
         let first_due_ms = state.deletions.keys().next().copied();
         if first_due_ms.is_none_or(|first_ms| due_ms < first_ms) {
@@ -62,7 +63,7 @@ impl DeferredWork {
     }
 
     /// Removes the deletions that are due at `now_ms` or earlier, and returns them.
-    fn take_due_deletions(&self, now_ms: i64) -> BTreeMap<i64, Vec<Deletion>> {
+    fn take_due_deletions(&self, now_ms: MonotonicMs) -> BTreeMap<MonotonicMs, Vec<Deletion>> {
         let mut state = self.state.lock();
         let later = state.deletions.split_off(&now_ms.saturating_add(1));
         std::mem::replace(&mut state.deletions, later)
@@ -99,7 +100,7 @@ impl DeferredWork {
 
 impl LogDir {
     /// Deletes the files that are due, and returns when the next ones are.
-    pub fn run_deletions(&self, now_ms: i64) -> Option<i64> {
+    pub fn run_deletions(&self, now_ms: MonotonicMs) -> Option<MonotonicMs> {
         for deletion in self.deferred.take_due_deletions(now_ms).into_values().flatten() {
             // After a failure, also of an earlier deletion, the directory is offline and the rest is dropped.
             if !self.is_online() {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use kavka_io::clock::MonotonicMs;
 use parking_lot::Mutex;
 
 use super::LogDir;
@@ -128,6 +129,10 @@ impl PartitionFiles {
         self.context.clock.now_ms()
     }
 
+    pub fn monotonic_ms(&self) -> MonotonicMs {
+        self.context.clock.monotonic_ms()
+    }
+
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
@@ -214,7 +219,7 @@ impl PartitionFiles {
             result => result,
         };
         renamed.map_err(self.failed("renaming", segment))?;
-        let due_ms = self.now_ms().saturating_add(config.file_delete_delay_ms);
+        let due_ms = self.monotonic_ms().saturating_add(config.file_delete_delay_ms);
         let deletion = Deletion::Segment(Arc::clone(segment));
         self.log_dir.deferred.delete_at(due_ms, deletion);
         Ok(())

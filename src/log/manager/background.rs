@@ -47,7 +47,7 @@ impl Default for BackgroundIntervals {
     }
 }
 
-/// Deletions are due by the wall clock, which may jump ahead during a sleep. This bounds how late they are.
+/// The thread also measures the free space, so it takes a turn even if nothing is due.
 const SLEEP_MS_MAX: i64 = 60_000;
 
 /// This replaces an interval that is not positive, and for a shorter `flush.ms`, so that no thread spins.
@@ -134,9 +134,9 @@ impl TaskSchedule {
     fn plan_flush_of(&mut self, log: &UnifiedLog) {
         let is_unset = |it: &&mut ScheduledTask| it.task == LogTask::Flush && it.interval_ms == i64::MAX;
         if let Some(flush) = self.tasks.iter_mut().find(is_unset) {
-            let clock = &log.files().context.clock;
-            let wait_ms = log.ms_until_flush_check(clock.now_ms()).max(SHORT_INTERVAL_MS);
-            flush.next_ms = flush.next_ms.min(clock.monotonic_ms().saturating_add(wait_ms));
+            let now_ms = log.files().monotonic_ms();
+            let wait_ms = log.ms_until_flush_check(now_ms).max(SHORT_INTERVAL_MS);
+            flush.next_ms = flush.next_ms.min(now_ms.saturating_add(wait_ms));
         }
     }
 
@@ -163,10 +163,11 @@ impl Worker for DirWorker {
         }
         let (manager, managed) = (self.manager.upgrade()?, self.managed.upgrade()?);
         let next_deletion_ms = manager.run_due(&managed, &mut self.schedule);
-        let clock = &manager.context.clock;
-        let until_deletion = next_deletion_ms.map_or(i64::MAX, |due_ms| due_ms - clock.now_ms());
-        let until_task = self.schedule.next_ms().saturating_sub(clock.monotonic_ms());
-        let sleep_ms = until_deletion.min(until_task).clamp(1, SLEEP_MS_MAX);
+        let due_ms = self
+            .schedule
+            .next_ms()
+            .min(next_deletion_ms.unwrap_or(MonotonicMs::MAX));
+        let sleep_ms = (due_ms - manager.context.clock.monotonic_ms()).clamp(1, SLEEP_MS_MAX);
         Some(Duration::from_millis(sleep_ms.unsigned_abs()))
     }
 
@@ -201,8 +202,8 @@ impl LogManager {
         Ok(())
     }
 
-    /// Does the queued work and the tasks that are due. Returns the wall time of the next removal of files.
-    fn run_due(&self, dir: &ManagedDir, schedule: &mut TaskSchedule) -> Option<i64> {
+    /// Does the queued work and the tasks that are due. Returns the time of the next removal of files.
+    fn run_due(&self, dir: &ManagedDir, schedule: &mut TaskSchedule) -> Option<MonotonicMs> {
         let now_ms = self.context.clock.now_ms();
         maintain_logs(&dir.dir, |log| schedule.plan_flush_of(log));
         for task in schedule.take_due(self.context.clock.monotonic_ms()) {
@@ -215,14 +216,14 @@ impl LogManager {
                     .logs_in(&dir.dir)
                     .for_each(|log| log.remove_expired_producers(now_ms)),
                 LogTask::Flush => self.logs_in(&dir.dir).for_each(|log| {
-                    flush_if_due(&log, now_ms);
+                    flush_if_due(&log, self.context.clock.monotonic_ms());
                     schedule.plan_flush_of(&log);
                 }),
                 // An error is dropped, because the directory has already logged that it is full or offline.
                 LogTask::Checkpoint(name) => _ = self.checkpoint_dir(dir, name),
             }
         }
-        let next_deletion_ms = dir.dir.run_deletions(self.context.clock.now_ms());
+        let next_deletion_ms = dir.dir.run_deletions(self.context.clock.monotonic_ms());
         self.store_deleted_topics(dir);
         self.measure_space(dir);
         next_deletion_ms
@@ -243,7 +244,7 @@ impl LogManager {
     }
 
     /// Flushes the logs whose `flush.ms` has passed.
-    pub fn run_flush(&self, now_ms: i64) {
+    pub fn run_flush(&self, now_ms: MonotonicMs) {
         self.all_logs().iter().for_each(|log| flush_if_due(log, now_ms));
     }
 
@@ -255,7 +256,7 @@ impl LogManager {
     }
 
     /// Removes `-delete` folders and `.deleted` files that are due; returns when the next is due.
-    pub fn run_deletion(&self, now_ms: i64) -> Option<i64> {
+    pub fn run_deletion(&self, now_ms: MonotonicMs) -> Option<MonotonicMs> {
         let mut next_due = Vec::new();
         for managed in self.all_dirs() {
             if let Some(due_ms) = managed.dir.run_deletions(now_ms) {
@@ -282,7 +283,7 @@ impl LogManager {
     }
 }
 
-fn flush_if_due(log: &UnifiedLog, now_ms: i64) {
+fn flush_if_due(log: &UnifiedLog, now_ms: MonotonicMs) {
     if log.is_flush_due(now_ms) {
         warn_on_error(log, "a flush", log.flush());
     }

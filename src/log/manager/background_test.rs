@@ -4,9 +4,9 @@ use std::thread;
 
 use super::*;
 use crate::cleaner::manager::first_dirty_offset_of;
-use crate::log_manager_test::{batch, config_with, open_manager};
+use crate::log_manager_test::{TestClock, batch, config_with, open_manager};
 use crate::{AppendOrigin, LogConfig, TopicPartition};
-use kavka_io::clock::SystemClock;
+use kavka_io::clock::{Clock, SystemClock};
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::SimDisk;
 use kavka_io::stalling_disk::{StallingCall, StallingDisk};
@@ -51,6 +51,62 @@ fn passes_come_due_after_the_delay_and_their_interval_and_again() {
             LogTask::Checkpoint(LOG_START_OFFSET_CHECKPOINT)
         ]
     );
+}
+
+/// Asserts that `has_happened` after `start` and 60 s, and no sooner, however the wall clock jumps meanwhile.
+fn assert_takes_a_minute(
+    setting: &str,
+    start: impl Fn(&LogManager),
+    has_happened: impl Fn(&UnifiedLog, &SimDisk) -> bool,
+) {
+    for jump_ms in [3_600_000, -3_600_000] {
+        let (disk, clock) = (Arc::new(SimDisk::new()), TestClock::at(1_700_000_000_000));
+        let manager = open_manager(disk.clone(), clock.clone(), &[PathBuf::from("/d")]);
+        manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+        let (name, config) = (TopicPartition::new("t", 0), config_with(&[(setting, "60000")]));
+        let log = manager.get_or_create(&name, None, config).unwrap();
+        append_without_timestamp(&log);
+        let mut intervals = BackgroundIntervals::default();
+        (intervals.flush_check_ms, intervals.retention_check_ms) = (1, i64::MAX);
+        let mut schedule = TaskSchedule::new(&intervals, i64::MAX, clock.monotonic_ms());
+        // This takes the first check of retention, which comes whatever its interval is.
+        schedule.take_due(clock.monotonic_ms() + intervals.initial_delay_ms);
+        start(&manager);
+        clock.jump(jump_ms);
+        for (passed_ms, is_due) in [(59_999, false), (2, true)] {
+            clock.advance(passed_ms);
+            manager.run_due(&manager.dirs[0], &mut schedule);
+            assert_eq!(has_happened(&log, &disk), is_due, "{jump_ms}");
+        }
+    }
+}
+
+fn append_without_timestamp(log: &UnifiedLog) {
+    let now_ms = log.files().context.clock.now_ms();
+    log.append_as_leader(&batch(1, 1, -1), 0, AppendOrigin::Client, now_ms)
+        .unwrap();
+}
+
+#[test]
+fn jump_of_the_wall_clock_moves_no_flush() {
+    assert_takes_a_minute("flush.ms", |_| {}, |log, _| log.recovery_point() == 1);
+}
+
+#[test]
+fn jump_of_the_wall_clock_moves_no_removal_of_files() {
+    let delete = |manager: &LogManager| manager.async_delete(&TopicPartition::new("t", 0)).unwrap();
+    assert_takes_a_minute("file.delete.delay.ms", delete, |log, disk| {
+        !disk.exists(&log.dir())
+    });
+}
+
+#[test]
+fn jump_of_the_wall_clock_moves_no_roll_of_records_without_timestamps() {
+    let rolls = |log: &UnifiedLog, _: &SimDisk| {
+        append_without_timestamp(log);
+        log.segments().len() == 2
+    };
+    assert_takes_a_minute("segment.ms", |_| {}, rolls);
 }
 
 /// Two directories; a log of three segments in each, of which the first is due for retention.

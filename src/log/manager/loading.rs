@@ -272,7 +272,7 @@ impl LogManager {
                 let due_ms = self
                     .context
                     .clock
-                    .now_ms()
+                    .monotonic_ms()
                     .saturating_add(config.file_delete_delay_ms);
                 // The process may have been killed before it synced the folder's new name.
                 dir.dir.mark_deletion();

@@ -87,7 +87,7 @@ fn series_of_deletions_shares_one_sync_and_survives_a_power_loss() {
 fn power_loss_during_a_series_of_deletions_brings_back_only_whole_logs() {
     type NextStep = fn(&LogManager);
     let next_steps: [NextStep; 2] = [
-        |manager| _ = manager.run_deletion(NOW + 60_000),
+        |manager| _ = manager.run_deletion(MonotonicMs::at(NOW + 60_000)),
         |manager| _ = manager.get_or_create(&name(LOGS), None, config()).unwrap(),
     ];
     for next_step in next_steps {
@@ -200,7 +200,9 @@ fn round_of_cleanings_examines_all_logs_once_and_shares_rewrites_of_the_checkpoi
     let examined = Cell::new(0);
     let clean_next = |_| {
         let counted = logs.iter().inspect(|_| examined.set(examined.get() + 1));
-        let target = cleaner.grab_filthiest(counted, NOW).unwrap();
+        let target = cleaner
+            .grab_filthiest(counted, NOW, MonotonicMs::at(NOW))
+            .unwrap();
         cleaner.done(&target.log, Some(2)).unwrap();
     };
     (0..LOGS / 2).for_each(clean_next);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::cleaner::manager::examine_for_cleaning;
 use crate::{LogManager, UnifiedLog};
+use kavka_io::clock::MonotonicMs;
 use kavka_metrics::Page;
 
 const CLEANER_MANAGER: &str = "LogCleanerManager";
@@ -14,9 +15,8 @@ const MANAGER: &str = "LogManager";
 impl LogManager {
     /// This touches the disk only if a partition is uncleanable or a log is a stray.
     pub fn collect_metrics(&self, page: &mut Page) {
-        let now_ms = self.context.clock.now_ms();
-        self.collect_dir_metrics(page, now_ms);
-        self.collect_node_metrics(page, now_ms);
+        self.collect_dir_metrics(page, self.context.clock.now_ms());
+        self.collect_node_metrics(page, self.context.clock.monotonic_ms());
     }
 
     fn collect_dir_metrics(&self, page: &mut Page, now_ms: i64) {
@@ -74,7 +74,7 @@ impl LogManager {
         page.gauge(mbean, samples);
     }
 
-    fn collect_node_metrics(&self, page: &mut Page, now_ms: i64) {
+    fn collect_node_metrics(&self, page: &mut Page, now_ms: MonotonicMs) {
         let dirs = self.log_dirs();
         let offline = dirs.iter().filter(|dir| !self.is_log_dir_online(dir)).count();
         let cordoned = dirs.iter().filter(|dir| self.is_cordoned(dir)).count();

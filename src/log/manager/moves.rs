@@ -232,7 +232,7 @@ impl LogManager {
                 .map_err(|error| log.log_dir().fail(&path, "deleting", error));
         };
         log.log_dir().mark_deletion();
-        let due_ms = self.context.clock.now_ms().saturating_add(delay_ms);
+        let due_ms = self.context.clock.monotonic_ms().saturating_add(delay_ms);
         log.log_dir().deferred.delete_at(due_ms, Deletion::Folder(path));
         Ok(())
     }

@@ -2,6 +2,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use kavka_io::clock::MonotonicMs;
 use uuid::Uuid;
 
 use crate::cleaner::manager::first_dirty_offset_of;
@@ -484,7 +485,7 @@ fn flush_of_a_log_whose_folder_is_being_renamed_leaves_the_directory_online() {
         flush_ms: 0,
         ..LogConfig::default()
     });
-    manager.run_flush(NOW);
+    manager.run_flush(MonotonicMs::at(NOW));
     assert!(matches!(current.flush(), Err(LogError::Closed { .. })));
     assert!(!manager.has_offline_log_dirs());
 }

@@ -47,7 +47,7 @@ impl LogManager {
 
     pub fn discard_replacement(&self, replacement: &UnifiedLog) {
         replacement.mark_closed();
-        let (folder, now_ms) = (replacement.dir(), self.context.clock.now_ms());
+        let (folder, now_ms) = (replacement.dir(), self.context.clock.monotonic_ms());
         // A swap that fails half-way takes the directory offline. The folder is then left to the next start.
         if replacement.log_dir().is_online() {
             replacement

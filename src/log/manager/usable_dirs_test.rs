@@ -9,6 +9,7 @@ use crate::log_manager_test::{TestClock, batch, open_manager};
 use crate::{AppendOrigin, LogConfig, LogError, LogManager, TopicPartition, UnifiedLog};
 use kavka_concepts::node_report::{Shortage, TroubleKind};
 use kavka_concepts::trouble_list::TroubleList;
+use kavka_io::clock::MonotonicMs;
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::{SimDisk, SimOperation};
 
@@ -66,7 +67,7 @@ fn directory_without_inodes_is_full_until_retention_has_freed_some() {
         }
         assert!(log.maybe_increment_log_start_offset(9).unwrap());
         assert_eq!(log.delete_old_segments(NOW).unwrap(), 9);
-        manager.run_deletion(i64::MAX);
+        manager.run_deletion(MonotonicMs::MAX);
         assert!(shortages(&manager).is_empty());
         log.roll().unwrap();
         append(&log).unwrap();

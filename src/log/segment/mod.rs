@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use kavka_io::clock::{AtomicMonotonicMs, MonotonicMs};
+use kavka_io::clock::{AtomicMonotonicMs, Clock, MonotonicMs};
 use parking_lot::Mutex;
 
 use self::batch_scanner::{PlacedBatch, ScanError};
@@ -80,7 +80,7 @@ struct SegmentState {
     tail: FileTail,
     indexes: IndexState,
     bytes_since_index_entry: usize,
-    created_ms: i64,
+    created_ms: MonotonicMs,
     /// Both timestamps are `None` until they are first needed.
     first_batch_timestamp: Option<i64>,
     max_timestamp: Option<TimestampOffset>,
@@ -125,7 +125,7 @@ impl LogSegment {
             index_interval_bytes: config.index_interval_bytes.max(0) as usize,
             roll_jitter_ms: config.random_segment_jitter(files.context.random()),
             state: Mutex::new(SegmentState {
-                created_ms: files.now_ms(),
+                created_ms: files.monotonic_ms(),
                 ..SegmentState::default()
             }),
             scrubbed_ms: AtomicMonotonicMs::new(NEVER_SCRUBBED),
@@ -308,7 +308,12 @@ impl LogSegment {
     }
 
     /// True if this append must go to a new segment.
-    pub fn should_roll(&self, config: &LogConfig, append: &LogAppendInfo, now_ms: i64) -> io::Result<bool> {
+    pub fn should_roll(
+        &self,
+        config: &LogConfig,
+        append: &LogAppendInfo,
+        clock: &dyn Clock,
+    ) -> io::Result<bool> {
         let max_size = config.segment_size().max(0) as u64;
         if self.size() + append.valid_bytes as u64 > max_size || !self.fits(append.last_offset) {
             return Ok(true);
@@ -316,7 +321,7 @@ impl LogSegment {
         if self.size() > 0 {
             let age_ms = match self.first_batch_timestamp()? {
                 Some(first) if first >= 0 => append.max_timestamp.saturating_sub(first),
-                _ => now_ms - self.state.lock().created_ms,
+                _ => clock.monotonic_ms() - self.state.lock().created_ms,
             };
             // The cleaner takes only closed segments.
             let is_overdue = age_ms > config.max_compaction_lag_ms && config.is_compacted();
@@ -330,7 +335,7 @@ impl LogSegment {
     }
 
     /// When this process created or opened the segment.
-    pub(crate) fn created_ms(&self) -> i64 {
+    pub(crate) fn created_ms(&self) -> MonotonicMs {
         self.state.lock().created_ms
     }
 
@@ -377,7 +382,7 @@ impl LogSegment {
     }
 
     /// Durably removes everything from the result of `find_cut` on.
-    pub fn truncate(&self, (offset, position): (i64, u64), now_ms: i64) -> io::Result<()> {
+    pub fn truncate(&self, (offset, position): (i64, u64), now_ms: MonotonicMs) -> io::Result<()> {
         if position == 0 && !self.damaged_ranges().is_empty() {
             // The damage may be that the file is missing or belongs to another user, so it is made anew.
             self.log.remove()?;
@@ -400,7 +405,7 @@ impl LogSegment {
     }
 
     /// Drops what `state` knows about the batches that were cut off at `offset` and `position`.
-    fn forget_truncated(&self, offset: i64, position: u64, now_ms: i64) {
+    fn forget_truncated(&self, offset: i64, position: u64, now_ms: MonotonicMs) {
         let mut state = self.state.lock();
         // Only damage below the cut stays. The second term drops an empty range at the cut itself.
         state

@@ -414,7 +414,8 @@ impl UnifiedLog {
                 .map_err(self.files.failed("appending to", &segment))?;
             writer.file_checked_ms = now_ms;
         }
-        let should_roll = self.setting(|config| segment.should_roll(config, info, now_ms));
+        let should_roll =
+            self.setting(|config| segment.should_roll(config, info, &*self.files.context.clock));
         if should_roll.map_err(self.files.failed("reading", &segment))? {
             // Compaction may have left a gap before a follower's batch. The new segment begins before that
             // gap, because a gap between two segments looks like lost records to a recovery. Only if its

@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use kavka_io::clock::MonotonicMs;
 use parking_lot::MutexGuard;
 
 use super::WriterState;
@@ -40,12 +41,12 @@ impl UnifiedLog {
     }
 
     /// True if `flush.ms` has passed since the last flush.
-    pub(crate) fn is_flush_due(&self, now_ms: i64) -> bool {
+    pub(crate) fn is_flush_due(&self, now_ms: MonotonicMs) -> bool {
         now_ms.saturating_sub(self.last_flush_ms.load(Ordering::Acquire)) >= self.config().flush_ms
     }
 
     /// The time until a flush is due. If that has passed with nothing to flush, it is all of `flush.ms`.
-    pub(crate) fn ms_until_flush_check(&self, now_ms: i64) -> i64 {
+    pub(crate) fn ms_until_flush_check(&self, now_ms: MonotonicMs) -> i64 {
         let flush_ms = self.setting(|config| config.flush_ms);
         let passed_ms = now_ms.saturating_sub(self.last_flush_ms.load(Ordering::Acquire));
         match (0..flush_ms).contains(&passed_ms) {
@@ -100,7 +101,8 @@ impl UnifiedLog {
         if is_complete && self.truncations() == truncations {
             self.recovery_point.fetch_max(offset, Ordering::AcqRel);
         }
-        self.last_flush_ms.store(self.files.now_ms(), Ordering::Release);
+        self.last_flush_ms
+            .store(self.files.monotonic_ms(), Ordering::Release);
         Ok(())
     }
 

@@ -72,6 +72,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use kavka_io::clock::AtomicMonotonicMs;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use uuid::Uuid;
 
@@ -132,7 +133,7 @@ pub struct UnifiedLog {
     /// What the log has been told about its part in remote storage.
     tiers: TierState,
     recovery_point: AtomicI64,
-    last_flush_ms: AtomicI64,
+    last_flush_ms: AtomicMonotonicMs,
     /// See `set_cleaning_end`.
     cleaning_end: AtomicI64,
     epochs: RwLock<LeaderEpochCache>,
@@ -178,7 +179,7 @@ impl UnifiedLog {
     pub(super) fn from_recovered(loaded: RecoveredLog) -> Result<Arc<Self>, LogError> {
         let active = Arc::clone(&loaded.segments[loaded.segments.len() - 1]);
         let is_damaged = |segment: &Arc<LogSegment>| !segment.damaged_ranges().is_empty();
-        let now_ms = loaded.files.now_ms();
+        let (now_ms, monotonic_ms) = (loaded.files.now_ms(), loaded.files.monotonic_ms());
         let log = Arc::new_cyclic(|weak| UnifiedLog {
             settings: PartitionSettings::of(&loaded.files.context, &loaded.topic_partition, loaded.config),
             tiers: TierState::new(&loaded.topic_partition, loaded.files.has_tier_mark()),
@@ -192,7 +193,7 @@ impl UnifiedLog {
             first_unstable: Published::new(None),
             log_start_offset: AtomicI64::new(loaded.offsets.start),
             recovery_point: AtomicI64::new(loaded.recovery_point),
-            last_flush_ms: AtomicI64::new(now_ms),
+            last_flush_ms: AtomicMonotonicMs::new(monotonic_ms),
             cleaning_end: AtomicI64::new(0),
             epochs: RwLock::new(loaded.epochs),
             truncations: Arc::default(),

@@ -129,7 +129,7 @@ impl UnifiedLog {
             valid_bytes: plan.bytes,
             ..self.nothing_appended()
         };
-        self.setting(|config| active.should_roll(config, &append, self.files.now_ms()))
+        self.setting(|config| active.should_roll(config, &append, &*self.files.context.clock))
     }
 }
 

@@ -82,7 +82,7 @@ impl UnifiedLog {
         self.segments.store(Arc::new(segments[..=index].to_vec()));
         self.delete_newest_first(&mut writer, &segments[index + 1..], aside)?;
         new_active
-            .truncate((offset, position), files.now_ms())
+            .truncate((offset, position), files.monotonic_ms())
             .map_err(files.failed("truncating", new_active))?;
         self.change_epochs(&mut writer, |epochs| epochs.truncate_from_end(offset))?;
         self.finish_truncation(&mut writer, offset, high_watermark)?;

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kavka_io::clock::MonotonicMs;
 use parking_lot::Mutex;
 
 use super::records::{self, DecodedBatch, MAX_BATCH_SIZE_BYTES};
@@ -56,7 +57,7 @@ pub struct MetadataLog {
     dir: PathBuf,
     snapshots: Mutex<BTreeMap<OffsetAndEpoch, SnapshotFile>>,
     /// The `.deleted` files, each with the time at which it is due for removal.
-    forgotten: Mutex<Vec<(PathBuf, i64)>>,
+    forgotten: Mutex<Vec<(PathBuf, MonotonicMs)>>,
 }
 
 fn log_error(error: LogError) -> RaftError {
@@ -164,7 +165,7 @@ impl MetadataLog {
     /// Empties the log, so that it starts where the snapshot ends.
     pub fn restart_at_snapshot(&self, id: OffsetAndEpoch) -> Result<(), RaftError> {
         // The older snapshots count as forgotten long ago, so the next `clean` removes their files.
-        let long_ago_ms = i64::MIN;
+        let long_ago_ms = MonotonicMs::MIN;
         self.forget_snapshots_before(id, long_ago_ms)?;
         self.log
             .truncate_fully_and_start_at(id.offset, None)
@@ -425,15 +426,20 @@ impl MetadataLog {
 
     /// While a retention limit is exceeded, deletes the oldest snapshot and the log up to the next one. The
     /// latest snapshot always stays. Returns whether anything was deleted.
-    pub fn clean(&self, now_ms: i64, retention: Retention) -> Result<bool, RaftError> {
-        self.remove_forgotten(now_ms)?;
+    pub fn clean(
+        &self,
+        now_ms: i64,
+        monotonic_ms: MonotonicMs,
+        retention: Retention,
+    ) -> Result<bool, RaftError> {
+        self.remove_forgotten(monotonic_ms)?;
         let mut cleaned = false;
         while let Some(new_start) = self.start_due_by_retention(now_ms, retention) {
             // After a restart the log's high watermark may be below a snapshot until the leader has answered.
             if new_start.offset > self.log.high_watermark() {
                 break;
             }
-            self.delete_before_snapshot(new_start, now_ms)?;
+            self.delete_before_snapshot(new_start, now_ms, monotonic_ms)?;
             cleaned = true;
         }
         Ok(cleaned)
@@ -458,10 +464,15 @@ impl MetadataLog {
     }
 
     /// Starts the log at a snapshot and forgets those before it.
-    fn delete_before_snapshot(&self, id: OffsetAndEpoch, now_ms: i64) -> Result<(), RaftError> {
+    fn delete_before_snapshot(
+        &self,
+        id: OffsetAndEpoch,
+        now_ms: i64,
+        monotonic_ms: MonotonicMs,
+    ) -> Result<(), RaftError> {
         // The snapshots are forgotten before the log is cut, because `end_offset_for_epoch` needs the log's
         // epochs from the earliest snapshot on.
-        self.forget_snapshots_before(id, now_ms)?;
+        self.forget_snapshots_before(id, monotonic_ms)?;
         self.log
             .maybe_increment_log_start_offset(id.offset)
             .map_err(log_error)?;
@@ -470,7 +481,7 @@ impl MetadataLog {
     }
 
     /// Renames the older snapshots to `.deleted`. They are removed `FILE_DELETE_DELAY_MS` after `now_ms`.
-    fn forget_snapshots_before(&self, id: OffsetAndEpoch, now_ms: i64) -> Result<(), RaftError> {
+    fn forget_snapshots_before(&self, id: OffsetAndEpoch, now_ms: MonotonicMs) -> Result<(), RaftError> {
         let mut snapshots = self.snapshots.lock();
         let kept = snapshots.split_off(&id);
         let old = std::mem::replace(&mut *snapshots, kept);
@@ -496,7 +507,7 @@ impl MetadataLog {
             .map_err(|error| RaftError::io("syncing", &self.dir, error))
     }
 
-    fn remove_forgotten(&self, now_ms: i64) -> Result<(), RaftError> {
+    fn remove_forgotten(&self, now_ms: MonotonicMs) -> Result<(), RaftError> {
         let due: Vec<PathBuf> = self
             .forgotten
             .lock()

@@ -196,7 +196,7 @@ impl RaftNode {
         let FetchContent::RecordsFrom(offset) = content else {
             return false;
         };
-        state.replica_fetched(request.replica, self.now.wall_ms, *offset)
+        state.replica_fetched(request.replica, self.now, *offset)
     }
 
     fn fetch_content(&self, request: &MetadataFetch, log: &dyn LogView) -> Result<FetchContent, ErrorCode> {
@@ -276,7 +276,7 @@ impl RaftNode {
             leader_epoch: self.epoch,
             high_watermark: state.high_watermark.unwrap_or(UNKNOWN_HIGH_WATERMARK),
             voters: state.voter_statuses(self.now.wall_ms),
-            observers: state.observer_statuses(self.now.wall_ms),
+            observers: state.observer_statuses(self.now),
             nodes: voters
                 .map(|voter| (voter.key.id, voter.endpoints.clone()))
                 .collect(),

@@ -398,6 +398,25 @@ fn append_is_committed_only_when_flushed() {
 }
 
 #[test]
+fn jump_of_the_wall_clock_forgets_no_observer_and_leaves_no_trace() {
+    let voters = VoterSet::new([voter(1, Some(DIRECTORY), 1)]);
+    let mut state = LeaderState::new(local(), 0, &voters, MonotonicMs::START);
+    let mut ahead = at(1);
+    ahead.wall_ms += 3_600_000;
+    state.replica_fetched(OBSERVER, at(0), 0);
+    assert!(state.has_observer_caught_up(OBSERVER, ahead.monotonic_ms));
+    assert_eq!(state.observer_statuses(ahead).len(), 1);
+    state.replica_fetched(OBSERVER, ahead, 0);
+    state.replica_fetched(OBSERVER, at(2), 0);
+    let status = &state.observer_statuses(at(2))[0];
+    assert_eq!(
+        [status.last_fetch_timestamp, status.last_caught_up_timestamp],
+        [at(2).wall_ms; 2]
+    );
+    assert!(state.observer_statuses(at(300_002)).is_empty());
+}
+
+#[test]
 fn high_watermark_needs_a_record_of_the_epoch_on_a_majority() {
     let voters = VoterSet::new([
         voter(1, Some(DIRECTORY), 1),
@@ -408,14 +427,14 @@ fn high_watermark_needs_a_record_of_the_epoch_on_a_majority() {
     state.appended(12);
     assert!(!state.flushed(11), "alone");
     let second = ReplicaKey::new(2, OTHER_DIRECTORY);
-    assert!(!state.replica_fetched(second, 0, 10), "nothing of this epoch");
-    assert!(state.replica_fetched(second, 0, 12));
+    assert!(!state.replica_fetched(second, at(0), 10), "nothing of this epoch");
+    assert!(state.replica_fetched(second, at(0), 12));
     assert_eq!(state.high_watermark, Some(11));
     // Another directory of the same id is no voter.
-    assert!(!state.replica_fetched(ReplicaKey::new(3, Uuid::from_u128(99)), 0, 12));
-    assert!(state.replica_fetched(ReplicaKey::new(3, OBSERVER.directory_id.unwrap()), 0, 12));
+    assert!(!state.replica_fetched(ReplicaKey::new(3, Uuid::from_u128(99)), at(0), 12));
+    assert!(state.replica_fetched(ReplicaKey::new(3, OBSERVER.directory_id.unwrap()), at(0), 12));
     assert_eq!(state.high_watermark, Some(12));
-    assert!(!state.replica_fetched(second, 0, 10), "it never goes back");
+    assert!(!state.replica_fetched(second, at(0), 10), "it never goes back");
     assert_eq!(state.high_watermark, Some(12));
 }
 

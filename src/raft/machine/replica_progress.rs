@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use kavka_io::clock::MonotonicMs;
 
+use super::node::Now;
 use super::rpc::ReplicaStatus;
 use super::voters::{ReplicaKey, VoterSet};
 
@@ -37,7 +38,8 @@ pub struct LeaderState {
     observers: BTreeMap<ReplicaKey, ReplicaProgress>,
 }
 
-/// The timestamps are wall-clock times, as DescribeQuorum shows them. -1 means never.
+/// The timestamps are wall-clock times, as DescribeQuorum shows them. -1 means never. They follow a clock that is
+/// set back, because Kafka's rule that they only rise would keep a wrong time for the rest of the epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ReplicaProgress {
     key: ReplicaKey,
@@ -64,17 +66,23 @@ impl ReplicaProgress {
 
     /// A replica is caught up now if it has reached the leader's log end. If it has only reached the end that
     /// the log had at its previous fetch, it counts as caught up at the time of that fetch.
-    fn fetched(&mut self, wall_ms: i64, fetch_offset: i64, leader_log_end_offset: i64) {
+    fn fetched(&mut self, now: Now, fetch_offset: i64, leader_log_end_offset: i64) {
         if fetch_offset >= leader_log_end_offset {
-            self.last_caught_up_timestamp = self.last_caught_up_timestamp.max(wall_ms);
+            self.last_caught_up_timestamp = now.wall_ms;
         } else if self.last_fetch_leader_log_end_offset > 0
             && fetch_offset >= self.last_fetch_leader_log_end_offset
         {
-            self.last_caught_up_timestamp = self.last_caught_up_timestamp.max(self.last_fetch_timestamp);
+            self.last_caught_up_timestamp = self.last_fetch_timestamp;
         }
         self.last_fetch_leader_log_end_offset = leader_log_end_offset;
-        self.last_fetch_timestamp = self.last_fetch_timestamp.max(wall_ms);
+        self.last_fetch_timestamp = now.wall_ms;
+        self.contact_ms = Some(now.monotonic_ms);
         self.end_offset = Some(fetch_offset);
+    }
+
+    fn has_session(&self, now_ms: MonotonicMs) -> bool {
+        self.contact_ms
+            .is_some_and(|contact_ms| now_ms - contact_ms < OBSERVER_SESSION_TIMEOUT_MS)
     }
 
     fn status(&self) -> ReplicaStatus {
@@ -158,11 +166,10 @@ impl LeaderState {
 
     /// True if the observer has been caught up at some time and still fetches. Only then may it become a
     /// voter.
-    pub fn has_observer_caught_up(&self, key: ReplicaKey, wall_ms: i64) -> bool {
-        self.observers.get(&key).is_some_and(|observer| {
-            observer.last_caught_up_timestamp >= 0
-                && wall_ms - observer.last_fetch_timestamp < OBSERVER_SESSION_TIMEOUT_MS
-        })
+    pub fn has_observer_caught_up(&self, key: ReplicaKey, now_ms: MonotonicMs) -> bool {
+        self.observers
+            .get(&key)
+            .is_some_and(|observer| observer.last_caught_up_timestamp >= 0 && observer.has_session(now_ms))
     }
 
     pub fn observer_count(&self) -> usize {
@@ -213,23 +220,23 @@ impl LeaderState {
     }
 
     /// Records a fetch that continues the leader's log. Returns whether the high watermark moved.
-    pub fn replica_fetched(&mut self, replica: ReplicaKey, wall_ms: i64, fetch_offset: i64) -> bool {
+    pub fn replica_fetched(&mut self, replica: ReplicaKey, now: Now, fetch_offset: i64) -> bool {
         let log_end_offset = self.log_end_offset;
         match self.voters.get_mut(&replica.id) {
             Some(voter) if voter.key.matches(&replica) => {
-                voter.fetched(wall_ms, fetch_offset, log_end_offset);
+                voter.fetched(now, fetch_offset, log_end_offset);
                 self.maybe_update_high_watermark()
             }
             _ => {
-                self.observer_fetched(replica, wall_ms, fetch_offset);
+                self.observer_fetched(replica, now, fetch_offset);
                 false
             }
         }
     }
 
-    fn observer_fetched(&mut self, replica: ReplicaKey, wall_ms: i64, fetch_offset: i64) {
+    fn observer_fetched(&mut self, replica: ReplicaKey, now: Now, fetch_offset: i64) {
         if !self.observers.contains_key(&replica) {
-            self.forget_silent_observers(wall_ms);
+            self.forget_silent_observers(now.monotonic_ms);
             if self.observers.len() >= OBSERVERS_MAX {
                 return;
             }
@@ -237,7 +244,7 @@ impl LeaderState {
         self.observers
             .entry(replica)
             .or_insert_with(|| ReplicaProgress::new(replica))
-            .fetched(wall_ms, fetch_offset, self.log_end_offset);
+            .fetched(now, fetch_offset, self.log_end_offset);
     }
 
     fn maybe_update_high_watermark(&mut self) -> bool {
@@ -275,22 +282,21 @@ impl LeaderState {
     }
 
     /// A leader that was removed from the voters is an observer too. It never fetches, but is kept.
-    fn forget_silent_observers(&mut self, wall_ms: i64) {
+    fn forget_silent_observers(&mut self, now_ms: MonotonicMs) {
         let local = self.local;
-        self.observers.retain(|key, state| {
-            *key == local || wall_ms - state.last_fetch_timestamp < OBSERVER_SESSION_TIMEOUT_MS
-        });
+        self.observers
+            .retain(|key, state| *key == local || state.has_session(now_ms));
     }
 
     /// Forgets the silent observers, and describes the others.
-    pub fn observer_statuses(&mut self, wall_ms: i64) -> Vec<ReplicaStatus> {
-        self.forget_silent_observers(wall_ms);
+    pub fn observer_statuses(&mut self, now: Now) -> Vec<ReplicaStatus> {
+        self.forget_silent_observers(now.monotonic_ms);
         let local = self.local;
         self.observers
             .values()
             .map(|observer| {
                 if observer.key == local {
-                    self.local_status(wall_ms, local)
+                    self.local_status(now.wall_ms, local)
                 } else {
                     observer.status()
                 }

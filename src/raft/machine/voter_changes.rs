@@ -203,7 +203,7 @@ impl RaftNode {
             )));
         }
         let has_caught_up = match &self.role {
-            QuorumRole::Leader(state) => state.has_observer_caught_up(key, self.now.wall_ms),
+            QuorumRole::Leader(state) => state.has_observer_caught_up(key, self.now.monotonic_ms),
             _ => false,
         };
         if !has_caught_up {

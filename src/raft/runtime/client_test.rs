@@ -344,16 +344,16 @@ fn snapshot_made_is_handed_over_at_the_next_start_and_retention_drops_what_prece
         max_ms: -1,
     };
     let log = Arc::clone(&client.shared.log);
-    assert!(log.clean(1000, everything).unwrap());
+    assert!(log.clean(1000, MonotonicMs::at(1000), everything).unwrap());
     assert_eq!(log.log_start_offset(), 5);
     assert_eq!(log.earliest_snapshot_id(), Some(id));
     let deleted = log
         .dir()
         .join("00000000000000000000-0000000000.checkpoint.deleted");
     assert!(disk.exists(&deleted));
-    assert!(!log.clean(60_999, everything).unwrap());
+    assert!(!log.clean(3_600_000, MonotonicMs::at(60_999), everything).unwrap());
     assert!(disk.exists(&deleted));
-    log.clean(61_000, everything).unwrap();
+    log.clean(0, MonotonicMs::at(61_000), everything).unwrap();
     assert!(!disk.exists(&deleted));
     client.shutdown();
     // Whoever holds the log holds the directory's lock.

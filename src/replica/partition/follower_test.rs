@@ -4,7 +4,7 @@ use super::*;
 use crate::test_brokers::{BROKER_EPOCH, Brokers};
 use crate::test_support::*;
 use crate::{DivergingEpoch, OffsetSpec};
-use kavka_io::clock::Clock;
+use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::sim_disk::SimOperation;
 use kavka_log::FetchIsolation;
 use kavka_protocol::records::metadata::{ConfigRecord, RegisterBrokerRecord};
@@ -309,7 +309,11 @@ fn committed_records_that_a_new_leader_lacks_are_set_aside_durably() {
         brokers.catch_up(2);
         assert_eq!(brokers.stored(2, "t-0"), all[..kept]);
         brokers.restart(2, Some(copied.into()));
-        brokers.node(2).manager.log_manager().run_deletion(i64::MAX);
+        brokers
+            .node(2)
+            .manager
+            .log_manager()
+            .run_deletion(MonotonicMs::MAX);
         assert_eq!(brokers.stored(2, "-stray"), all[kept..], "{copied}");
     }
 }

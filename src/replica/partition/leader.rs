@@ -143,14 +143,14 @@ impl Partition {
             _ => None,
         };
         let refuse = |error| match sequenced {
-            Some(batch) => self.refuse_sequenced(log, batch, error, now_ms),
+            Some(batch) => self.refuse_sequenced(log, batch, error),
             None => error,
         };
         let leader_epoch = self
             .epoch_for_append(required_acks, expected_epoch)
             .map_err(refuse)?;
         if let Some(batch) = sequenced {
-            self.check_overtakes_nothing(batch, now_ms)
+            self.check_overtakes_nothing(batch)
                 .map_err(|error| refuse(error.into()))?;
         }
         let converted = batch.converted_records();
@@ -195,13 +195,7 @@ impl Partition {
     /// Returns the error for an idempotent producer's refused batch. That is `error`, unless the batch is out
     /// of order only because an earlier batch was refused: then it is the earlier batch's error. A refusal
     /// that a retry may overcome is also remembered.
-    fn refuse_sequenced(
-        &self,
-        log: &UnifiedLog,
-        batch: BatchStart,
-        error: ReplicaError,
-        now_ms: i64,
-    ) -> ReplicaError {
+    fn refuse_sequenced(&self, log: &UnifiedLog, batch: BatchStart, error: ReplicaError) -> ReplicaError {
         match &error {
             ReplicaError::Log(LogError::OutOfOrderSequence { .. }) => {
                 self.refused_batches.lock().repeat_for(batch).unwrap_or(error)
@@ -212,7 +206,7 @@ impl Partition {
                 let is_first = !log.knows_producer(batch.producer_id);
                 self.refused_batches
                     .lock()
-                    .remember(batch, is_first, error.clone(), now_ms);
+                    .remember(batch, is_first, error.clone(), self.context.now_ms());
                 error
             }
         }
@@ -222,8 +216,7 @@ impl Partition {
     /// batches and lead again before their producers hear of it.
     pub(super) fn refuse_uncommitted_batches(&self) {
         let batches = self.log().first_uncommitted_batches();
-        // This is the wall clock, because appends compare the time of a refusal with their own `now_ms`.
-        let now_ms = self.context.clock.now_ms();
+        let now_ms = self.context.now_ms();
         let mut refused = self.refused_batches.lock();
         for batch in batches {
             let is_first = batch.sequence == 0;
@@ -233,7 +226,12 @@ impl Partition {
 
     /// Fails if an earlier batch of the producer was refused and has not come again. Once the log knows a
     /// producer, the log checks its sequence numbers itself.
-    fn check_overtakes_nothing(&self, batch: BatchStart, now_ms: i64) -> Result<(), LogError> {
+    fn check_overtakes_nothing(&self, batch: BatchStart) -> Result<(), LogError> {
+        // This spares nearly every append a reading of the clock.
+        if self.refused_batches.lock().is_empty() {
+            return Ok(());
+        }
+        let now_ms = self.context.now_ms();
         let overtaken = || self.refused_batches.lock().overtaken_by(batch, now_ms);
         if overtaken().is_none() || self.log.load().knows_producer(batch.producer_id) {
             return Ok(());

@@ -17,6 +17,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use kavka_io::clock::MonotonicMs;
 use uuid::Uuid;
 
 use crate::{ReplicaError, TopicIdPartition};
@@ -42,11 +43,11 @@ struct Refusal {
     repeats: u8,
     /// The earliest of those later batches.
     successor: Option<BatchStart>,
-    refused_ms: i64,
+    refused_ms: MonotonicMs,
 }
 
 impl Refusal {
-    fn new(batch: BatchStart, is_first: bool, now_ms: i64) -> Self {
+    fn new(batch: BatchStart, is_first: bool, now_ms: MonotonicMs) -> Self {
         Self {
             batch,
             is_first,
@@ -56,7 +57,7 @@ impl Refusal {
         }
     }
 
-    fn is_recent(&self, now_ms: i64) -> bool {
+    fn is_recent(&self, now_ms: MonotonicMs) -> bool {
         now_ms - self.refused_ms < REMEMBER_MS
     }
 
@@ -100,8 +101,12 @@ pub(crate) struct RefusedBatches {
 }
 
 impl RefusedBatches {
+    pub fn is_empty(&self) -> bool {
+        self.refusals.is_empty()
+    }
+
     /// `is_first` means that the log has no earlier batch of the producer.
-    pub fn remember(&mut self, batch: BatchStart, is_first: bool, error: ReplicaError, now_ms: i64) {
+    pub fn remember(&mut self, batch: BatchStart, is_first: bool, error: ReplicaError, now_ms: MonotonicMs) {
         self.forget(|refusal| !refusal.is_recent(now_ms));
         self.push(Refusal::new(batch, is_first, now_ms));
         self.last_error = Some(Box::new(error));
@@ -109,7 +114,7 @@ impl RefusedBatches {
 
     /// Remembers a batch that came just before its partition was hosted or led here. It counts as its
     /// producer's first.
-    pub fn remember_early(&mut self, id: &TopicIdPartition, batch: &BatchHeader, now_ms: i64) {
+    pub fn remember_early(&mut self, id: &TopicIdPartition, batch: &BatchHeader, now_ms: MonotonicMs) {
         let is_first = true;
         self.remember(batch.into(), is_first, not_leader(id), now_ms);
     }
@@ -151,7 +156,7 @@ impl RefusedBatches {
     }
 
     /// Returns the sequence number of a refused batch that has to be appended before `batch`.
-    pub fn overtaken_by(&mut self, batch: BatchStart, now_ms: i64) -> Option<i32> {
+    pub fn overtaken_by(&mut self, batch: BatchStart, now_ms: MonotonicMs) -> Option<i32> {
         self.forget(|refusal| !refusal.is_recent(now_ms));
         let overtaken = self.refusals.iter().find(|refusal| refusal.precedes(batch));
         overtaken.map(|refusal| refusal.batch.sequence)
@@ -172,7 +177,7 @@ impl RefusedBatches {
     ///
     /// Say that batch 16 was refused here and accepted by another leader. The producer now keeps sending 18,
     /// 19 and 20. If the repeats end just before 20, then 20 must still wait for 18.
-    pub fn skip_if_not_retried(&mut self, batch: BatchStart, now_ms: i64) {
+    pub fn skip_if_not_retried(&mut self, batch: BatchStart, now_ms: MonotonicMs) {
         let is_spent = |refusal: &&mut Refusal| refusal.precedes(batch) && refusal.repeats == REPEATS_MAX;
         if let Some(refusal) = self.refusals.iter_mut().find(is_spent) {
             let is_first = true;
@@ -199,11 +204,11 @@ pub(crate) struct EarlyBatches {
     /// The key is a topic, a partition and a producer id.
     batches: BTreeMap<(TopicKey, i32, i64), Refusal>,
     /// When outdated batches are next removed. That visits all of them, so it is not done for each refusal.
-    next_expiry_ms: i64,
+    next_expiry_ms: MonotonicMs,
 }
 
 impl EarlyBatches {
-    pub fn remember(&mut self, id: &TopicIdPartition, batch: &BatchHeader, now_ms: i64) {
+    pub fn remember(&mut self, id: &TopicIdPartition, batch: &BatchHeader, now_ms: MonotonicMs) {
         if now_ms >= self.next_expiry_ms {
             self.batches.retain(|_, refused| refused.is_recent(now_ms));
             self.next_expiry_ms = now_ms + REMEMBER_MS / 10;

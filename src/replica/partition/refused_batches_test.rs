@@ -172,6 +172,9 @@ async fn refusal_holds_back_only_its_producer_and_only_for_a_time() {
     assert!(send(&fixture, PRODUCER, 0).is_err());
     heal(&fixture);
     assert_eq!(send(&fixture, 8, 5), Ok(0), "its state may have expired");
+    fixture.clock.jump(REMEMBER_MS);
+    assert_eq!(send(&fixture, PRODUCER, 1), Err(ErrorCode::NotLeaderOrFollower));
+    fixture.clock.jump(-2 * REMEMBER_MS);
     fixture.clock.advance(REMEMBER_MS);
     assert_eq!(send(&fixture, PRODUCER, 1), Ok(1));
 }
@@ -199,7 +202,7 @@ fn start(producer_epoch: i16, sequence: i32) -> BatchStart {
 fn refused(batches: &[BatchStart]) -> RefusedBatches {
     let mut refused = RefusedBatches::default();
     for batch in batches {
-        refused.remember(*batch, true, ReplicaError::RequestTimedOut, 0);
+        refused.remember(*batch, true, ReplicaError::RequestTimedOut, MonotonicMs::at(0));
     }
     refused
 }
@@ -209,7 +212,7 @@ fn refusal_of_the_newer_epoch_counts_in_either_order() {
     for epochs in [[0, 1], [1, 0]] {
         let mut refused = refused(&epochs.map(|epoch| start(epoch, 0)));
         refused.on_appended(start(0, 1));
-        assert_eq!(refused.overtaken_by(start(1, 1), 0), Some(0));
+        assert_eq!(refused.overtaken_by(start(1, 1), MonotonicMs::at(0)), Some(0));
     }
 }
 
@@ -217,9 +220,12 @@ fn refusal_of_the_newer_epoch_counts_in_either_order() {
 fn refusal_holds_where_sequence_numbers_wrap_around() {
     let mut refused = refused(&[start(0, i32::MAX), start(0, 0)]);
     refused.on_appended(start(0, i32::MAX - 1));
-    assert_eq!(refused.overtaken_by(start(0, 1), 0), Some(i32::MAX));
+    assert_eq!(
+        refused.overtaken_by(start(0, 1), MonotonicMs::at(0)),
+        Some(i32::MAX)
+    );
     refused.on_appended(start(0, 0));
-    assert_eq!(refused.overtaken_by(start(0, 1), 0), None);
+    assert_eq!(refused.overtaken_by(start(0, 1), MonotonicMs::at(0)), None);
 }
 
 /// Like librdkafka, the producer waits for all answers after an error, and then repeats what is unconfirmed.

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use kavka_io::clock::MonotonicMs;
 use uuid::Uuid;
 
 use super::session_partitions::{
@@ -140,8 +141,7 @@ pub struct SessionRequest<'a> {
     pub uses_topic_ids: bool,
     pub requested: &'a [(SessionPartition, FetchPartition)],
     pub forgotten: &'a [SessionPartition],
-    /// The wall clock when the request arrived.
-    pub now_ms: i64,
+    pub now_ms: MonotonicMs,
 }
 
 #[derive(Debug)]
@@ -150,8 +150,8 @@ struct FetchSession {
     /// Made by a follower.
     privileged: bool,
     uses_topic_ids: bool,
-    created_ms: i64,
-    last_used_ms: i64,
+    created_ms: MonotonicMs,
+    last_used_ms: MonotonicMs,
     epoch: i32,
     partitions: SessionPartitions,
     /// The number of partitions with which the session is entered in the eviction sets.
@@ -187,7 +187,7 @@ pub struct FetchSessionShard {
     id_range: i32,
     sessions: OwnKeyMap<i32, FetchSession>,
     /// The time of each session's last use, and its id.
-    last_used: BTreeSet<(i64, i32)>,
+    last_used: BTreeSet<(MonotonicMs, i32)>,
     /// The sessions that were older than `MIN_EVICTION_MS` at their last use.
     evictable_by_all: BTreeSet<EvictableKey>,
     /// The same, and all sessions of consumers.
@@ -233,7 +233,7 @@ impl FetchSessionShard {
         fetch: Vec<(SessionPartition, FetchPartition)>,
         forgotten: &[SessionPartition],
         topic_name: &dyn Fn(Uuid) -> Option<Arc<str>>,
-        now_ms: i64,
+        now_ms: MonotonicMs,
     ) -> FetchContext {
         let request = SessionRequest {
             metadata,
@@ -362,7 +362,7 @@ impl FetchSessionShard {
         uses_topic_ids: bool,
         answers: &[SessionResponse],
         random: &mut dyn FnMut() -> u32,
-        now_ms: i64,
+        now_ms: MonotonicMs,
     ) -> i32 {
         if self.partitions + answers.len() > SHARD_PARTITIONS_MAX {
             self.evict_unused(now_ms);
@@ -501,7 +501,7 @@ impl FetchSessionShard {
 
     /// A new session evicts one that has long been unused, an unprivileged one if it is privileged itself, or
     /// a smaller one that is older than `MIN_EVICTION_MS`.
-    fn try_evict(&mut self, key: EvictableKey, now_ms: i64) -> bool {
+    fn try_evict(&mut self, key: EvictableKey, now_ms: MonotonicMs) -> bool {
         let Some(&(last_used_ms, oldest)) = self.last_used.first() else {
             return false;
         };
@@ -523,7 +523,7 @@ impl FetchSessionShard {
         true
     }
 
-    fn evict_unused(&mut self, now_ms: i64) {
+    fn evict_unused(&mut self, now_ms: MonotonicMs) {
         while let Some(&(last_used_ms, oldest)) = self.last_used.first()
             && now_ms - last_used_ms > MIN_EVICTION_MS
         {
@@ -543,7 +543,7 @@ impl FetchSessionShard {
     }
 
     /// Marks the session as used, and brings its size and its places in the eviction sets up to date.
-    fn touch(&mut self, session_id: i32, now_ms: i64) {
+    fn touch(&mut self, session_id: i32, now_ms: MonotonicMs) {
         let Some(session) = self.sessions.get_mut(&session_id) else {
             return;
         };

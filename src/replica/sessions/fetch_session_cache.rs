@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use kavka_io::clock::MonotonicMs;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::FetchParams;
@@ -37,7 +38,7 @@ impl FetchSessionCache {
         params: &FetchParams,
         uses_topic_ids: bool,
         answers: &[SessionResponse],
-        now_ms: i64,
+        now_ms: MonotonicMs,
     ) -> i32 {
         let index = self.next_shard.fetch_add(1, Ordering::Relaxed) % self.shards.len();
         let mut shard = self.shards[index].lock();

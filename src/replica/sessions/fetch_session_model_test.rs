@@ -11,6 +11,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use fastrand::Rng;
+use kavka_io::clock::MonotonicMs;
 
 use crate::sessions::fetch_session::{FetchContext, FetchSessionShard, SessionPartition, SessionResponse};
 use crate::sessions::test_session::{TestSession, read_all};
@@ -173,7 +174,7 @@ impl ModelClient {
             request.requested,
             &request.forgotten,
             &|_| None,
-            0,
+            MonotonicMs::at(0),
         );
         let (FetchContext::Full(partitions) | FetchContext::Incremental { partitions, .. }) = context else {
             panic!("the fetch has no session");
@@ -181,7 +182,7 @@ impl ModelClient {
         let full = read_all(manager, &params, partitions).await;
         let mut response = full.clone();
         if metadata.is_full() {
-            *kafka_id = kafka.maybe_create(false, false, &full, &mut || 7, 0);
+            *kafka_id = kafka.maybe_create(false, false, &full, &mut || 7, MonotonicMs::at(0));
         } else if request.is_throttled {
             return (Vec::new(), Vec::new());
         } else {

@@ -90,11 +90,18 @@ fn create(shard: &mut FetchSessionShard, privileged: bool, partitions: &[Session
         next += 1;
         next
     };
-    shard.maybe_create(privileged, uses_ids, &answers, &mut random, now)
+    shard.maybe_create(privileged, uses_ids, &answers, &mut random, MonotonicMs::at(now))
 }
 
 fn incremental(shard: &mut FetchSessionShard, id: i32, epoch: i32) -> Vec<SessionPartition> {
-    match shard.new_context(metadata(id, epoch), false, Vec::new(), &[], &no_names, NOW) {
+    match shard.new_context(
+        metadata(id, epoch),
+        false,
+        Vec::new(),
+        &[],
+        &no_names,
+        MonotonicMs::at(NOW),
+    ) {
         FetchContext::Incremental { partitions, .. } => {
             partitions.into_iter().map(|(partition, _)| partition).collect()
         }
@@ -114,9 +121,23 @@ fn next_epoch_wraps_to_one_and_keeps_the_final_one() {
 fn full_request_with_epoch_zero_asks_for_a_session_and_with_minus_one_for_none() {
     let mut shard = FetchSessionShard::new(0, 80);
     let fetch = vec![(named("a", 0), from(3))];
-    let full = shard.new_context(metadata(0, 0), false, fetch.clone(), &[], &no_names, NOW);
+    let full = shard.new_context(
+        metadata(0, 0),
+        false,
+        fetch.clone(),
+        &[],
+        &no_names,
+        MonotonicMs::at(NOW),
+    );
     assert_eq!(full, FetchContext::Full(fetch.clone()));
-    let none = shard.new_context(FetchMetadata::LEGACY, false, fetch.clone(), &[], &no_names, NOW);
+    let none = shard.new_context(
+        FetchMetadata::LEGACY,
+        false,
+        fetch.clone(),
+        &[],
+        &no_names,
+        MonotonicMs::at(NOW),
+    );
     assert_eq!(none, FetchContext::Sessionless(fetch));
 }
 
@@ -130,7 +151,7 @@ fn full_request_naming_a_session_closes_it() {
             vec![(named("a", 0), from(3))],
             &[],
             &no_names,
-            NOW,
+            MonotonicMs::at(NOW),
         );
         assert_eq!(shard.counts(), (0, 0, 0), "epoch {epoch}");
     }
@@ -139,7 +160,14 @@ fn full_request_naming_a_session_closes_it() {
 #[test]
 fn unknown_session_is_not_found() {
     let (mut shard, id) = shard_with(10, &[named("a", 0)]);
-    let context = shard.new_context(metadata(id + 1, 1), false, vec![], &[], &no_names, NOW);
+    let context = shard.new_context(
+        metadata(id + 1, 1),
+        false,
+        vec![],
+        &[],
+        &no_names,
+        MonotonicMs::at(NOW),
+    );
     assert_eq!(context, FetchContext::Error(SessionError::IdNotFound));
 }
 
@@ -147,7 +175,14 @@ fn unknown_session_is_not_found() {
 fn epoch_out_of_turn_is_invalid_and_changes_nothing() {
     let (mut shard, id) = shard_with(10, &[named("a", 0)]);
     for epoch in [2, 5] {
-        let context = shard.new_context(metadata(id, epoch), false, vec![], &[], &no_names, NOW);
+        let context = shard.new_context(
+            metadata(id, epoch),
+            false,
+            vec![],
+            &[],
+            &no_names,
+            MonotonicMs::at(NOW),
+        );
         assert_eq!(context, FetchContext::Error(SessionError::InvalidEpoch));
     }
     assert_eq!(incremental(&mut shard, id, 1), [named("a", 0)]);
@@ -157,11 +192,25 @@ fn epoch_out_of_turn_is_invalid_and_changes_nothing() {
 #[test]
 fn request_by_id_in_a_session_by_name_is_a_topic_id_error_and_the_other_way_round() {
     let (mut shard, id) = shard_with(10, &[named("a", 0)]);
-    let context = shard.new_context(metadata(id, 1), true, vec![], &[], &no_names, NOW);
+    let context = shard.new_context(
+        metadata(id, 1),
+        true,
+        vec![],
+        &[],
+        &no_names,
+        MonotonicMs::at(NOW),
+    );
     assert_eq!(context, FetchContext::Error(SessionError::TopicId));
 
     let (mut shard, id) = shard_with(10, &[by_id(7, Some("a"), 0)]);
-    let context = shard.new_context(metadata(id, 1), false, vec![], &[], &no_names, NOW);
+    let context = shard.new_context(
+        metadata(id, 1),
+        false,
+        vec![],
+        &[],
+        &no_names,
+        MonotonicMs::at(NOW),
+    );
     assert_eq!(context, FetchContext::Error(SessionError::TopicId));
 }
 
@@ -169,7 +218,14 @@ fn request_by_id_in_a_session_by_name_is_a_topic_id_error_and_the_other_way_roun
 fn incremental_request_adds_updates_and_forgets() {
     let (mut shard, id) = shard_with(10, &[named("a", 0), named("b", 0), named("c", 0)]);
     let fetch = vec![(named("b", 0), from(9)), (named("d", 1), from(4))];
-    let context = shard.new_context(metadata(id, 1), false, fetch, &[named("a", 0)], &no_names, NOW);
+    let context = shard.new_context(
+        metadata(id, 1),
+        false,
+        fetch,
+        &[named("a", 0)],
+        &no_names,
+        MonotonicMs::at(NOW),
+    );
     let expected = vec![
         (named("b", 0), from(9)),
         (named("c", 0), from(0)),
@@ -189,7 +245,14 @@ fn incremental_request_adds_updates_and_forgets() {
 #[test]
 fn forgetting_all_closes_the_session() {
     let (mut shard, id) = shard_with(10, &[named("a", 0)]);
-    let context = shard.new_context(metadata(id, 1), false, vec![], &[named("a", 0)], &no_names, NOW);
+    let context = shard.new_context(
+        metadata(id, 1),
+        false,
+        vec![],
+        &[named("a", 0)],
+        &no_names,
+        MonotonicMs::at(NOW),
+    );
     assert_eq!(context, FetchContext::Sessionless(vec![]));
     assert_eq!(shard.counts(), (0, 0, 0));
 }
@@ -198,7 +261,7 @@ fn forgetting_all_closes_the_session() {
 fn name_unknown_at_first_is_resolved_later_and_is_the_same_partition() {
     let (mut shard, id) = shard_with(10, &[by_id(7, None, 0)]);
     let names = |topic_id: Uuid| (topic_id == Uuid::from_u128(7)).then(|| Arc::from("late"));
-    let context = shard.new_context(metadata(id, 1), true, vec![], &[], &names, NOW);
+    let context = shard.new_context(metadata(id, 1), true, vec![], &[], &names, MonotonicMs::at(NOW));
     let expected = vec![(by_id(7, Some("late"), 0), from(0))];
     assert_eq!(
         context,
@@ -211,7 +274,7 @@ fn name_unknown_at_first_is_resolved_later_and_is_the_same_partition() {
 
     // Named by the client now, it is no second partition.
     let fetch = vec![(by_id(7, Some("late"), 0), from(8))];
-    shard.new_context(metadata(id, 2), true, fetch, &[], &no_names, NOW);
+    shard.new_context(metadata(id, 2), true, fetch, &[], &no_names, MonotonicMs::at(NOW));
     assert_eq!(shard.counts().1, 1);
     // And its name is not needed to forget it.
     shard.new_context(
@@ -220,7 +283,7 @@ fn name_unknown_at_first_is_resolved_later_and_is_the_same_partition() {
         vec![],
         &[by_id(7, None, 0)],
         &no_names,
-        NOW,
+        MonotonicMs::at(NOW),
     );
     assert_eq!(shard.counts().0, 0);
 }
@@ -322,7 +385,7 @@ fn high_watermark_is_told_again_after_a_divergence() {
 
     // A follower that has just started learns of the divergence in the response that creates its session.
     let mut shard = FetchSessionShard::new(0, 10 * SHARDS as usize);
-    let id = shard.maybe_create(true, false, &diverged(), &mut || 7, NOW);
+    let id = shard.maybe_create(true, false, &diverged(), &mut || 7, MonotonicMs::at(NOW));
     assert!(is_told(&mut shard, id, 1) && !is_told(&mut shard, id, 2));
 }
 
@@ -380,7 +443,14 @@ fn session_unused_for_long_gives_way_to_anyone() {
 fn session_in_use_but_not_young_gives_way_to_a_larger_one_only() {
     let (mut shard, id) = shard_with(1, &[named("a", 0), named("b", 0)]);
     let later = NOW + MIN_EVICTION_MS + 1;
-    shard.new_context(metadata(id, 1), false, vec![], &[], &no_names, later);
+    shard.new_context(
+        metadata(id, 1),
+        false,
+        vec![],
+        &[],
+        &no_names,
+        MonotonicMs::at(later),
+    );
     assert_eq!(
         create(&mut shard, false, &[named("c", 0)], later),
         INVALID_SESSION_ID
@@ -411,7 +481,7 @@ fn ids_are_positive_unique_and_lead_back_to_their_shard() {
             let mut numbers = [random, random, 12345, 54321, 777].into_iter();
             let mut random = || numbers.next().unwrap();
             let answers = [answer(named("a", 0), data(5))];
-            let id = shard.maybe_create(false, false, &answers, &mut random, NOW);
+            let id = shard.maybe_create(false, false, &answers, &mut random, MonotonicMs::at(NOW));
             assert!(id > 0);
             assert_eq!(shard_of(id), number as usize, "{id}");
         }
@@ -442,7 +512,14 @@ fn names_that_no_topic_can_have_are_not_remembered() {
     let id = create(&mut shard, false, &[named(&long[1..], 0)], NOW);
     assert_ne!(id, INVALID_SESSION_ID);
     let grown = vec![(named(&long, 0), from(0))];
-    let context = shard.new_context(metadata(id, 1), false, grown, &[], &no_names, NOW);
+    let context = shard.new_context(
+        metadata(id, 1),
+        false,
+        grown,
+        &[],
+        &no_names,
+        MonotonicMs::at(NOW),
+    );
     assert_eq!(context, FetchContext::Error(SessionError::IdNotFound));
     assert_eq!(shard.counts(), (0, 0, 1));
 }
@@ -460,7 +537,14 @@ fn partitions_beyond_the_bound_are_not_remembered() {
     assert_eq!(create(&mut shard, true, &partitions(1), NOW), INVALID_SESSION_ID);
 
     let grown = vec![(named("u", 0), from(0))];
-    let context = shard.new_context(metadata(small, 1), false, grown, &[], &no_names, NOW);
+    let context = shard.new_context(
+        metadata(small, 1),
+        false,
+        grown,
+        &[],
+        &no_names,
+        MonotonicMs::at(NOW),
+    );
     assert_eq!(context, FetchContext::Error(SessionError::IdNotFound));
     assert_eq!(shard.counts(), (1, SHARD_PARTITIONS_MAX - 5, 1));
 
@@ -478,10 +562,23 @@ fn session_keeps_no_room_for_the_partitions_that_it_has_forgotten() {
         named("a", 0),
         FetchPartitionData::failed(ReplicaError::UnknownTopicId),
     );
-    let session_id = shard.maybe_create(false, false, std::slice::from_ref(&first), &mut || 7, 0);
+    let session_id = shard.maybe_create(
+        false,
+        false,
+        std::slice::from_ref(&first),
+        &mut || 7,
+        MonotonicMs::at(0),
+    );
     let many = Vec::from_iter((0..10_000).map(|index| named("made-up", index)));
     let requested = many.iter().map(|partition| (partition.clone(), first.request));
     let metadata = FetchMetadata { session_id, epoch: 1 };
-    shard.new_context(metadata, false, requested.collect(), &many, &|_| None, 0);
+    shard.new_context(
+        metadata,
+        false,
+        requested.collect(),
+        &many,
+        &|_| None,
+        MonotonicMs::at(0),
+    );
     assert!(shard.partitions_mut(session_id).unwrap().room() < 10);
 }

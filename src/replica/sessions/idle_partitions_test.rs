@@ -244,7 +244,9 @@ async fn caller_can_park_and_unpark_by_itself() {
     let (manager, params) = (&fixture.manager, consumer(0, 1));
     let (partition, request) = fetch_from("t0", 0);
     let answers = read_all(manager, &params, vec![(SessionPartition::of(partition), request)]).await;
-    let session_id = manager.fetch_sessions().maybe_create(&params, false, &answers, 0);
+    let session_id = manager
+        .fetch_sessions()
+        .maybe_create(&params, false, &answers, MonotonicMs::at(0));
     let idle = manager.fetch_sessions().idle_partitions(session_id).unwrap();
     idle.park(manager, &answers);
     assert!(idle.unpark(manager).is_empty() && is_pending(pin!(idle.changed())));

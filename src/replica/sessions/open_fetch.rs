@@ -124,8 +124,8 @@ impl<'a> OpenFetch<'a> {
     }
 
     /// Creates or updates the session. With `is_withheld`, a quota holds the response back, so it is empty
-    /// and creates no session. The time is that of the wall clock.
-    pub fn finish(&mut self, is_withheld: bool, now_ms: i64) -> Result<(), SessionError> {
+    /// and creates no session.
+    pub fn finish(&mut self, is_withheld: bool) -> Result<(), SessionError> {
         let (manager, params) = (self.manager, self.params);
         if is_withheld {
             self.work.partitions.clear();
@@ -138,7 +138,7 @@ impl<'a> OpenFetch<'a> {
         if self.wants_new_session && !is_withheld {
             // One partition above the limit is enough for the session to be refused.
             let answers = Vec::from_iter(self.answers().take(SHARD_PARTITIONS_MAX + 1).cloned());
-            let sessions = manager.fetch_sessions();
+            let (sessions, now_ms) = (manager.fetch_sessions(), manager.context.now_ms());
             self.session_id = sessions.maybe_create(params, self.uses_topic_ids, &answers, now_ms);
         }
         match &self.session {

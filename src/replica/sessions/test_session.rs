@@ -62,7 +62,7 @@ impl TestSession {
             uses_topic_ids: false,
             requested: &requested,
             forgotten: &forgotten,
-            now_ms: 0,
+            now_ms: manager.context.now_ms(),
         };
         let sender = FetchSender {
             principal: &self.principal,
@@ -72,8 +72,7 @@ impl TestSession {
         self.metadata.epoch = next_epoch(self.metadata.epoch);
         let mut fetch = OpenFetch::open(manager, request, &self.params, sender)?;
         fetch.read().await;
-        let (is_withheld, now_ms) = (std::mem::take(&mut self.is_throttled), 0);
-        fetch.finish(is_withheld, now_ms)?;
+        fetch.finish(std::mem::take(&mut self.is_throttled))?;
         self.metadata.session_id = fetch.session_id();
         Ok(fetch.answers().cloned().collect())
     }

@@ -475,7 +475,7 @@ impl ReplicaManager {
             return;
         };
         // The lock comes before the lookup, so that the partition cannot become hosted in between.
-        let (mut early_batches, now_ms) = (self.early_batches.lock(), self.clock.now_ms());
+        let (mut early_batches, now_ms) = (self.early_batches.lock(), self.clock.monotonic_ms());
         let hosted = match id.topic_id.is_nil() {
             true => self.get_partition(&id.topic_partition).ok(),
             false => self.partition_by_key(id.key()),

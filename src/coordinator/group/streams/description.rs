@@ -5,6 +5,7 @@
 //! coordinator asks for it again. Kafka's coordinator does not ask again, and has none from then on.
 
 use indexmap::IndexSet;
+use kavka_io::clock::MonotonicMs;
 
 use super::group::StreamsGroup;
 use super::records;
@@ -32,23 +33,19 @@ const SINK: i8 = 3;
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct DescriptionMemory {
     pub stored: Option<TopologyDescription>,
-    /// When a member was last asked. No other is asked for `backoff_ms` after that.
-    asked_ms: i64,
+    /// No member is asked before this, which is `backoff_ms` after the last one was.
+    not_before_ms: MonotonicMs,
     backoff_ms: i64,
 }
 
 impl DescriptionMemory {
     /// True if the sender of this heartbeat is to push the description. If so, this starts the next backoff.
-    pub fn should_ask(&mut self, now_ms: i64) -> bool {
-        if self.stored.is_some() {
+    pub fn should_ask(&mut self, now_ms: MonotonicMs) -> bool {
+        if self.stored.is_some() || now_ms < self.not_before_ms {
             return false;
         }
-        let backoff = self.asked_ms..self.asked_ms + self.backoff_ms;
-        if backoff.contains(&now_ms) {
-            return false;
-        }
-        self.asked_ms = now_ms;
         self.backoff_ms = (2 * self.backoff_ms).clamp(FIRST_BACKOFF_MS, BACKOFF_MAX_MS);
+        self.not_before_ms = now_ms + self.backoff_ms;
         true
     }
 }

@@ -16,6 +16,7 @@ use super::tasks::{Task, TaskId, TaskOffsets, TaskRole};
 use super::topology::StreamsTopology;
 use crate::group::membership::{LEAVE_GROUP_STATIC_MEMBER_EPOCH, Membership, MembershipChange};
 use kavka_collections::stable_sort::StableSort;
+use kavka_io::clock::MonotonicMs;
 use kavka_protocol::StrBytes;
 
 /// What the record of the group epoch has beside that epoch and the metadata hash.
@@ -55,7 +56,7 @@ pub struct GroupMemory {
     /// Since when `configured` has had an obstacle.
     pub unready_since_ms: Option<i64>,
     /// The time in which a group that was empty waits for more members.
-    pub initial_delay_ms: Range<i64>,
+    pub initial_delay_ms: Range<MonotonicMs>,
     /// By member id.
     pub reported: HashMap<StrBytes, ReportedOffsets>,
     /// The first member that asked all to shut down. The request lasts until no member is present.

@@ -34,6 +34,7 @@ use crate::group::records::GroupRecord;
 use crate::group::shard::groups::{Group, wrong_kind};
 use crate::group::shard::{GroupEffect, GroupOutcome, GroupShard};
 use crate::runtime::OperationContext;
+use kavka_io::clock::MonotonicMs;
 use kavka_metadata::MetadataImage;
 use kavka_protocol::messages::StreamsGroupHeartbeatRequest;
 use kavka_protocol::messages::streams_group_heartbeat_request::{TaskIds, TaskOffset};
@@ -64,6 +65,7 @@ pub struct StreamsOperation<'a> {
     hashes: &'a mut TopicHashes,
     pub assignor_slot: &'a mut AssignorSlot,
     pub now_ms: i64,
+    pub monotonic_ms: MonotonicMs,
     pub records: Vec<GroupRecord>,
     effects: Vec<GroupEffect>,
 }
@@ -112,6 +114,7 @@ impl GroupShard {
             hashes: &mut self.topic_hashes,
             assignor_slot: &mut self.assignor_slot,
             now_ms: context.now_ms,
+            monotonic_ms: context.monotonic_ms,
             records: tombstones_of_classic,
             effects: Vec::new(),
         };

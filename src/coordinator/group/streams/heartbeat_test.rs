@@ -40,6 +40,8 @@ fn new_group_waits_for_its_topics_and_for_the_initial_delay() {
     assert_eq!((response.member_epoch, response.heartbeat_interval_ms), (1, 5000));
     fixture.topic("lines", 1, 2);
     fixture.sleep(1000);
+    // The delay does not go by the wall clock.
+    fixture.jumped_ms = 3_600_000;
     let result = fixture.try_streams_beat(&request("a", 1)).unwrap();
     let missing = result.missing_topics.iter();
     let missing: Vec<_> = missing

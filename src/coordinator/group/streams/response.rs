@@ -121,7 +121,7 @@ impl StreamsOperation<'_> {
         if self.may_push_description(member, topology) {
             // If this asks the member, it also starts a backoff in which no other is asked.
             let mut memory = self.group.memory.borrow_mut();
-            response.topology_description_required = memory.description.should_ask(self.now_ms);
+            response.topology_description_required = memory.description.should_ask(self.monotonic_ms);
         }
         HeartbeatResult {
             response,
@@ -190,10 +190,7 @@ impl StreamsOperation<'_> {
         let wanted_ms = if step.after.state == StreamsMemberState::UnreleasedTasks {
             PENDING_INTERVAL_MS
         } else if let Some(delay) = step.delay {
-            delay
-                .until_ms
-                .saturating_sub(self.now_ms)
-                .max(PENDING_INTERVAL_MS)
+            delay.left_ms.max(PENDING_INTERVAL_MS)
         } else if are_topics_being_created {
             PENDING_INTERVAL_MS
         } else {

@@ -18,7 +18,7 @@ use kavka_protocol::ApiError;
 pub struct AssignmentDelay {
     /// The setting that causes it, as Kafka's status names it.
     pub cause: &'static str,
-    pub until_ms: i64,
+    pub left_ms: i64,
 }
 
 /// What the sender of a heartbeat moves towards.
@@ -74,7 +74,7 @@ impl StreamsOperation<'_> {
     /// The first member of an empty group starts the initial delay. No timer ends it, because the members are
     /// told to send their next heartbeat then.
     fn start_initial_delay_if_empty(&self) {
-        let now_ms = self.now_ms;
+        let now_ms = self.monotonic_ms;
         let mut memory = self.group.memory.borrow_mut();
         if self.group.is_empty() && !memory.initial_delay_ms.contains(&now_ms) {
             memory.initial_delay_ms = now_ms..now_ms.saturating_add(self.settings.initial_rebalance_delay_ms);
@@ -84,16 +84,16 @@ impl StreamsOperation<'_> {
     fn delay(&self, group_epoch: i32) -> Option<AssignmentDelay> {
         let (group, now_ms) = (self.group, self.now_ms);
         let initial_ms = group.memory.borrow().initial_delay_ms.clone();
-        if initial_ms.contains(&now_ms) {
-            let (cause, until_ms) = ("initial rebalance delay", initial_ms.end);
-            return Some(AssignmentDelay { cause, until_ms });
+        if initial_ms.contains(&self.monotonic_ms) {
+            let (cause, left_ms) = ("initial rebalance delay", initial_ms.end - self.monotonic_ms);
+            return Some(AssignmentDelay { cause, left_ms });
         }
         let interval_ms = self.settings.common.assignment_interval_ms;
         let waits = group.assignment_epoch() < group_epoch
             && !group.is_assignment_due(group_epoch, interval_ms, now_ms);
         waits.then(|| AssignmentDelay {
             cause: "assignment interval",
-            until_ms: group.assignment_timestamp_ms().saturating_add(interval_ms),
+            left_ms: interval_ms - (now_ms - group.assignment_timestamp_ms()),
         })
     }
 

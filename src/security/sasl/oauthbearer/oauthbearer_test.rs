@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
@@ -19,6 +20,7 @@ use super::*;
 use crate::sasl::jaas::OAUTHBEARER_MODULE;
 use crate::sasl::mechanism::{ClientMechanism, ServerMechanism, ServerStep};
 use kavka_config::KafkaConfig;
+use kavka_io::clock::{Clock, MonotonicMs};
 
 const NOW_MS: i64 = 1_700_000_000_000;
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -378,9 +380,26 @@ fn refusal_of_the_token_endpoint_shows_its_code_and_no_secret() {
     );
 }
 
+/// The monotonic time of a `TokenCache`, which is told the wall clock's time in each call.
+#[derive(Default)]
+struct PassedTime(AtomicI64);
+
+impl Clock for PassedTime {
+    fn now_ms(&self) -> i64 {
+        unreachable!()
+    }
+
+    fn monotonic_ms(&self) -> MonotonicMs {
+        MonotonicMs::at(self.0.load(Ordering::Relaxed))
+    }
+}
+
 #[test]
 fn token_is_renewed_before_its_expiry_and_outlasts_a_failing_provider() {
-    let cache = build(|settings, _| TokenCache::new(settings), &[], &[]).unwrap();
+    let mut cache = build(|settings, _| TokenCache::new(settings), &[], &[]).unwrap();
+    let clock = Arc::new(PassedTime::default());
+    cache.clock = clock.clone();
+    let pass = |ms| clock.0.fetch_add(ms, Ordering::Relaxed);
     let until = |seconds: i64| unsigned(&json!({"exp": seconds}));
     let fail = || Err(ProviderError::MissingField("access_token"));
     let cached = |now_ms| {
@@ -398,9 +417,13 @@ fn token_is_renewed_before_its_expiry_and_outlasts_a_failing_provider() {
     assert_eq!(renewed.ok(), Some(until(800)));
     assert_eq!(cached(779_999), Some(until(800)));
     assert_eq!(cache.token(780_000, 0.0, fail).ok(), Some(until(800)));
+    pass(99);
     assert_eq!(cached(780_099), Some(until(800)));
+    pass(1);
     assert!(cache.token(800_000, 0.0, fail).is_err());
+    pass(199);
     assert_eq!(cached(800_199), None);
+    pass(1);
     assert_eq!(
         cache.token(900_000, 0.0, || Ok(until(9000))).ok(),
         Some(until(9000))
@@ -410,6 +433,10 @@ fn token_is_renewed_before_its_expiry_and_outlasts_a_failing_provider() {
         cache.token(910_000, 0.0, || Ok(until(9001))).ok(),
         Some(until(9001))
     );
+    // While the wall clock is far ahead, every token has expired. That failure's pause is as short as any.
+    assert!(cache.token(i64::MAX / 2, 0.0, || Ok(until(9002))).is_err());
+    pass(100);
+    assert!(cache.token(9_001_000, 0.0, || Ok(until(10_000))).is_ok());
 }
 
 #[test]

@@ -3,13 +3,13 @@
 //! Only one login at a time asks the provider. The others go on with the old token while that is valid.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use parking_lot::Mutex;
 
 use super::endpoint::{ProviderError, RetryPauses};
 use super::jwt::{Jwt, TokenError};
 use kavka_config::{ConfigError, ListenerSettings};
+use kavka_io::clock::{Clock, MonotonicMs, SystemClock};
 use kavka_telemetry::warn;
 
 pub struct TokenCache {
@@ -18,6 +18,8 @@ pub struct TokenCache {
     min_period_ms: i64,
     buffer_ms: i64,
     retries: RetryPauses,
+    /// It times the pause after a failure. Tokens expire by the wall clock.
+    pub(super) clock: Arc<dyn Clock>,
     current: Mutex<Option<CachedToken>>,
     /// This lock also lets only one login at a time ask the provider: that login holds it during the request.
     last_failure: Mutex<Option<FailedRenewal>>,
@@ -32,7 +34,7 @@ struct CachedToken {
 struct FailedRenewal {
     error: Arc<ProviderError>,
     earlier_failures: u32,
-    retry_at_ms: i64,
+    retry_at_ms: MonotonicMs,
 }
 
 impl TokenCache {
@@ -48,6 +50,7 @@ impl TokenCache {
             min_period_ms: in_ms("sasl.login.refresh.min.period.seconds")?,
             buffer_ms: in_ms("sasl.login.refresh.buffer.seconds")?,
             retries: RetryPauses::new(settings, "sasl.login")?,
+            clock: Arc::new(SystemClock::new()),
             current: Mutex::default(),
             last_failure: Mutex::default(),
         })
@@ -76,7 +79,6 @@ impl TokenCache {
         random: f64,
         request: impl FnOnce() -> Result<(String, i64), ProviderError>,
     ) -> Result<String, Arc<ProviderError>> {
-        let started = Instant::now();
         let valid = self.cached_if(|token| now_ms < token.expires_ms);
         // Only a login without a valid token waits for the one that is asking the provider.
         let mut last_failure = match (self.last_failure.try_lock(), &valid) {
@@ -90,7 +92,7 @@ impl TokenCache {
         }
         if let Some(failure) = last_failure
             .as_ref()
-            .filter(|failure| now_ms < failure.retry_at_ms)
+            .filter(|failure| self.clock.monotonic_ms() < failure.retry_at_ms)
         {
             return valid.ok_or_else(|| failure.error.clone());
         }
@@ -106,7 +108,7 @@ impl TokenCache {
             warn!("The node cannot renew its OAUTHBEARER token, and continues with the old one: {error}");
         }
         // The pause begins now, so that logins that waited for this request share its failure.
-        let failed_at_ms = now_ms + started.elapsed().as_millis() as i64;
+        let failed_at_ms = self.clock.monotonic_ms();
         let failure = last_failure.insert(FailedRenewal {
             error: Arc::new(error),
             earlier_failures,
