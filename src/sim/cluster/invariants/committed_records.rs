@@ -4,13 +4,14 @@
 //! A batch is committed when a leader's high watermark has passed it. That includes every batch that was
 //! acknowledged with `acks=all`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
 use super::super::log_files::StoredBatch;
 use crate::isolation::note;
 use kavka_log::{TopicPartition, UnifiedLog};
+use kavka_record::control_record::{ControlRecordType, control_type_of};
 use kavka_record::records_of;
 
 pub struct CommittedBatch {
@@ -28,8 +29,8 @@ pub struct CommittedRecords {
     has_unclean_elections: bool,
     /// After a loss, offsets are used again, and replicas and clients may contradict each other for a while.
     pub has_lost: bool,
-    /// The keys of lost records, each with the offset at which the log went on. Before the loss, compaction
-    /// may have removed the key's older values in favour of the lost one.
+    /// The keys of lost records, and of those that have lost their commit marker, each with the offset at
+    /// which the log went on. Before the loss, compaction may have removed the key's older values.
     pub lost_keys: BTreeMap<Bytes, i64>,
 }
 
@@ -105,14 +106,23 @@ impl CommittedRecords {
         end_offset
     }
 
-    /// The log goes on at `end_offset`. This adds the keys from there on to `lost_keys`, and lowers the
-    /// offsets of earlier losses that lie above it.
+    /// The log goes on at `end_offset`. This adds the keys from there on to `lost_keys`, and those of the
+    /// transactions whose commit markers lie there. It also lowers the offsets of earlier losses.
     fn note_lost_keys(&mut self, end_offset: i64) {
         for went_on_at in self.lost_keys.values_mut() {
             *went_on_at = end_offset.min(*went_on_at);
         }
-        for StoredBatch { header, bytes } in self.batches.values().map(|committed| &committed.batch) {
-            if header.next_offset() > end_offset && !header.is_control() && header.records_count > 0 {
+        // The search goes backwards, so this has the producers whose next marker is a lost commit marker.
+        let mut uncommitted = BTreeSet::new();
+        let batches = self.batches.values().rev().map(|committed| &committed.batch);
+        for StoredBatch { header, bytes } in batches.filter(|batch| batch.header.records_count > 0) {
+            let (is_lost, producer_id) = (header.next_offset() > end_offset, header.producer_id);
+            if header.is_control() {
+                uncommitted.remove(&producer_id);
+                if is_lost && control_type_of(bytes).is_ok_and(|kind| kind == ControlRecordType::Commit) {
+                    uncommitted.insert(producer_id);
+                }
+            } else if is_lost || (header.is_transactional() && uncommitted.contains(&producer_id)) {
                 let keys = records_of(bytes)
                     .unwrap()
                     .filter_map(|record| record.unwrap().key);
