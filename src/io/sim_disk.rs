@@ -75,6 +75,10 @@ struct FileContent {
     durable: Vec<u8>,
     /// Bytes whose write-back failed. The cache shows them, but no sync writes them again.
     lost: Range<usize>,
+    /// The device fails each read of these bytes, until they are written again.
+    unreadable: Range<usize>,
+    /// The page cache has dropped the file, and no read has waited for it since.
+    is_evicted: bool,
     modified_ms: i64,
 }
 
@@ -88,6 +92,18 @@ impl FileContent {
 
     fn sync(&mut self) {
         self.durable = self.without_lost_bytes();
+    }
+
+    fn check_readable(&self, range: Range<usize>) -> io::Result<()> {
+        match range.start.max(self.unreadable.start) < range.end.min(self.unreadable.end) {
+            true => Err(io::Error::from(rustix::io::Errno::IO)),
+            false => Ok(()),
+        }
+    }
+
+    fn set_len(&mut self, len: usize) {
+        self.bytes.resize(len, 0);
+        self.unreadable.end = self.unreadable.end.min(len);
     }
 }
 
@@ -250,6 +266,9 @@ impl SimFileSystem {
         }
         content.bytes[position..position + data.len()].copy_from_slice(data);
         content.modified_ms = now_ms;
+        if position <= content.unreadable.start {
+            content.unreadable.start = content.unreadable.start.max(position + data.len());
+        }
     }
 
     /// Makes the files that are directly in the directory, and its subdirectories, durable by name.
@@ -488,6 +507,28 @@ impl SimDisk {
         Ok(())
     }
 
+    /// Changes the bytes of a file on the device. The page cache would hide that, so it drops the file.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn corrupt(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let inode = state.inode(path)?;
+        let content = state.content(inode);
+        change(&mut content.bytes);
+        content.sync();
+        content.is_evicted = true;
+        Ok(())
+    }
+
+    /// Makes each read of these bytes fail with EIO, until they are written again.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn make_unreadable(&self, path: &Path, range: Range<usize>) -> io::Result<()> {
+        self.corrupt(path, |_| {})?;
+        let mut state = self.state.lock();
+        let inode = state.inode(path)?;
+        state.content(inode).unreadable = range;
+        Ok(())
+    }
+
     /// Loses the unsynced end of a file the way Linux does: the cache keeps the bytes, and only descriptors
     /// that are open now report the error.
     pub fn fail_write_back(&self, path: &Path) -> io::Result<()> {
@@ -577,7 +618,7 @@ impl Disk for SimDisk {
                 return Err(io::ErrorKind::PermissionDenied.into());
             }
             (Some(inode), OpenMode::CreateTruncate) => {
-                state.content(inode).bytes.clear();
+                state.content(inode).set_len(0);
                 inode
             }
             (Some(inode), _) => inode,
@@ -597,7 +638,9 @@ impl Disk for SimDisk {
         let mut state = self.state.lock();
         state.begin_call(SimOperation::Read, path)?;
         let inode = state.inode(path)?;
-        Ok(state.content(inode).bytes.clone())
+        let content = state.content(inode);
+        content.check_readable(0..content.bytes.len())?;
+        Ok(content.bytes.clone())
     }
 
     fn write_atomically(&self, path: &Path, content: &[u8]) -> io::Result<()> {
@@ -782,10 +825,17 @@ impl DiskFile for SimFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let mut state = self.disk.state.lock();
         state.begin_call(SimOperation::Read, &self.path)?;
-        let bytes = &state.content(self.inode).bytes;
+        let content = state.content(self.inode);
+        if content.is_evicted && no_wait::is_attempting() {
+            return Err(no_wait::refuse());
+        }
+        let bytes = &content.bytes;
         let start = usize::try_from(position).unwrap_or(usize::MAX).min(bytes.len());
         let count = buffer.len().min(bytes.len() - start);
+        content.check_readable(start..start + count)?;
         buffer[..count].copy_from_slice(&bytes[start..start + count]);
+        // Bytes that cannot be read never get into the cache.
+        content.is_evicted = !content.unreadable.is_empty();
         #[cfg(any(test, feature = "testing"))]
         {
             state.bytes_read += count as u64;
@@ -823,7 +873,7 @@ impl DiskFile for SimFile {
         self.check_writable()?;
         let mut state = self.disk.state.lock();
         state.begin_call(SimOperation::SetLen, &self.path)?;
-        state.content(self.inode).bytes.resize(len as usize, 0);
+        state.content(self.inode).set_len(len as usize);
         Ok(())
     }
 
@@ -847,6 +897,10 @@ impl DiskFile for SimFile {
             content.lost = 0..0;
         }
         Ok(())
+    }
+
+    fn is_cached_at(&self, _position: u64) -> bool {
+        !self.disk.state.lock().content(self.inode).is_evicted
     }
 
     fn modified_ms(&self) -> io::Result<i64> {

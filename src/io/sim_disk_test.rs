@@ -77,3 +77,28 @@ fn rename_of_a_directory_moves_what_is_in_it() {
     assert_eq!(disk.read(Path::new("/d/p-0-delete/x")).unwrap(), b"1");
     assert!(!disk.exists(Path::new("/d/p-0")));
 }
+
+#[test]
+fn corrupted_file_is_not_cached_until_a_read_has_waited_for_it() {
+    let (disk, path) = (disk_with_dir(), Path::new("/d/f"));
+    disk.write_atomically(path, b"100").unwrap();
+    let (file, mut buffer) = (disk.open(path, OpenMode::Read).unwrap(), [0; 3]);
+    disk.corrupt(path, |bytes| bytes[0] = b'9').unwrap();
+    assert!(no_wait::attempt(|| file.read_at(&mut buffer, 0)).is_none());
+    assert!(!file.is_cached_at(0));
+    file.read_at(&mut buffer, 0).unwrap();
+    assert!(file.is_cached_at(0) && buffer == *b"900");
+}
+
+#[test]
+fn unreadable_bytes_fail_until_they_are_written_again() {
+    let (disk, path) = (disk_with_dir(), Path::new("/d/f"));
+    disk.write_atomically(path, b"abcd").unwrap();
+    let file = disk.open(path, OpenMode::ReadWrite).unwrap();
+    disk.make_unreadable(path, 2..4).unwrap();
+    file.read_at(&mut [0; 2], 0).unwrap();
+    file.read_at(&mut [0; 3], 0).unwrap_err();
+    disk.read(path).unwrap_err();
+    file.write_all_at(b"CD", 2).unwrap();
+    assert_eq!(disk.read(path).unwrap(), b"abCD");
+}
