@@ -58,6 +58,7 @@ impl LeaderEpochCache {
             self.entries.pop();
         }
         self.entries.push(EpochEntry { epoch, start_offset });
+        self.assert_rising();
         true
     }
 
@@ -108,7 +109,17 @@ impl LeaderEpochCache {
         let changed = holder > 0 || self.entries[holder].start_offset != start_offset;
         self.entries[holder].start_offset = start_offset;
         self.entries.drain(..holder);
+        self.assert_rising();
         changed
+    }
+
+    /// Only builds for tests check this, because it would make the loading of many epochs quadratic.
+    fn assert_rising(&self) {
+        let rises = |a: &EpochEntry, b: &EpochEntry| a.epoch < b.epoch && a.start_offset < b.start_offset;
+        assert!(
+            !cfg!(any(test, feature = "testing")) || self.entries.is_sorted_by(rises),
+            "epochs and their start offsets must rise: {self:?}"
+        );
     }
 
     pub fn clear(&mut self) {

@@ -489,6 +489,12 @@ impl UnifiedLog {
             "the offsets of {} are out of order: {offsets:?}",
             self.topic_partition
         );
+        #[cfg(any(test, feature = "testing"))]
+        assert!(
+            self.recovery_point() <= self.log_end_offset(),
+            "more of {} is flushed than written",
+            self.topic_partition
+        );
     }
 
     pub(super) fn segments(&self) -> Arc<Segments> {

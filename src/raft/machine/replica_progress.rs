@@ -251,6 +251,15 @@ impl LeaderState {
         match self.reached_by_majority(self.flushed_end_offset, |voter| voter.end_offset) {
             Some(end) if end > self.epoch_start_offset && Some(end) > self.high_watermark => {
                 assert!(end <= self.log_end_offset, "more committed than written");
+                #[cfg(any(test, feature = "testing"))]
+                {
+                    let has_synced = |voter: &&ReplicaProgress| match voter.key.matches(&self.local) {
+                        true => self.flushed_end_offset >= Some(end),
+                        false => voter.end_offset >= Some(end),
+                    };
+                    let synced = self.voters.values().filter(has_synced).count();
+                    assert!(2 * synced > self.voters.len(), "committed without a majority");
+                }
                 self.high_watermark = Some(end);
                 true
             }

@@ -381,9 +381,22 @@ impl PartitionState {
                 lowest = follower.log_end;
             }
         }
+        #[cfg(any(test, feature = "testing"))]
+        self.assert_reached(lowest.message_offset, |id| self.is_in_maximal_isr(id));
         let leadership = self.leadership.as_mut()?;
         leadership.high_watermark = leadership.high_watermark.max(lowest.message_offset);
         Some(lowest)
+    }
+
+    /// No record is committed without a member of the ISR, and no follower joins without one that is.
+    #[cfg(any(test, feature = "testing"))]
+    fn assert_reached(&self, offset: i64, is_meant: impl Fn(i32) -> bool) {
+        for follower in self.followers.iter().filter(|it| is_meant(it.replica_id)) {
+            assert!(
+                follower.log_end.message_offset >= offset,
+                "{follower:?} lacks offset {offset}"
+            );
+        }
     }
 
     /// Proposes to add a follower that has every committed record. A new leader's high watermark can be below
@@ -446,6 +459,11 @@ impl PartitionState {
             self.is_leader() && self.pending.is_none(),
             "only a leader proposes an ISR, and only one at a time"
         );
+        #[cfg(any(test, feature = "testing"))]
+        if let Some(leadership) = &self.leadership {
+            let committed = leadership.high_watermark.max(leadership.epoch_start_offset);
+            self.assert_reached(committed, |id| isr.contains(&id) && !self.isr.contains(&id));
+        }
         let epoch_of = |id| {
             self.follower(id)
                 .map_or(UNKNOWN_BROKER_EPOCH, |follower| follower.broker_epoch)
