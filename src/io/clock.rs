@@ -17,7 +17,8 @@ pub trait Clock: Send + Sync + 'static {
 }
 
 /// A point in monotonic time. It means nothing to another process, and cannot be compared with a time of the
-/// wall clock. Adding or subtracting milliseconds gives another point, and subtracting a point gives milliseconds.
+/// wall clock. Adding or subtracting milliseconds gives another point, and subtracting a point gives
+/// milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MonotonicMs(i64);
 

@@ -38,8 +38,8 @@ pub struct LeaderState {
     observers: BTreeMap<ReplicaKey, ReplicaProgress>,
 }
 
-/// The timestamps are wall-clock times, as DescribeQuorum shows them. -1 means never. They follow a clock that is
-/// set back, because Kafka's rule that they only rise would keep a wrong time for the rest of the epoch.
+/// The timestamps are wall-clock times, as DescribeQuorum shows them. -1 means never. They follow a clock
+/// that is set back. In Kafka they only rise, which keeps a wrong time for the rest of the epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ReplicaProgress {
     key: ReplicaKey,

@@ -152,8 +152,8 @@ fn describe_quorum() -> DescribeQuorumRequest {
 enum LastFetch {
     /// The time is by the clock of the controller of this epoch.
     At { epoch: i32, time_ms: i64 },
-    /// ACLs forbid the question, or the controller's clock was set back, after which Kafka's times stand still.
-    /// The broker then has to answer a request itself.
+    /// ACLs forbid the question, or the controller's clock was set back, after which Kafka's times stand
+    /// still. The broker then has to answer a request itself.
     Untold,
 }
 
