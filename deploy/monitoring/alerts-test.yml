@@ -502,6 +502,8 @@ tests:
         values: 0x19 1x40
       - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="misdated_records"}'
         values: 0x19 1x40
+      - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="clock_in_doubt"}'
+        values: 0x19 1x40
       - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="internal_topic_deleted"}'
         values: 0x19 1x40
       - series: 'kavka_node_troubles_present{job="kavka", instance="a", kind="not_compacted"}'
@@ -569,6 +571,13 @@ tests:
           - exp_labels: {job: kavka, instance: a, kind: misdated_records, severity: warning}
             exp_annotations:
               summary: a deletes records at once, because their timestamps lie in the 1970s.
+      - {alertname: KavkaClockInDoubt, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaClockInDoubt
+        eval_time: 55m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, kind: clock_in_doubt, severity: warning}
+            exp_annotations:
+              summary: a holds back retention, because its clock may be wrong.
       - {alertname: KavkaInternalTopicDeleted, eval_time: 19m, exp_alerts: []}
       - alertname: KavkaInternalTopicDeleted
         eval_time: 55m

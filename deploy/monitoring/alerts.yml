@@ -246,6 +246,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} deletes records at once, because their timestamps lie in the 1970s."
 
+      - alert: KavkaClockInDoubt
+        expr: kavka_node_troubles_present{kind="clock_in_doubt"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} holds back retention, because its clock may be wrong."
+
       - alert: KavkaInternalTopicDeleted
         expr: kavka_node_troubles_present{kind="internal_topic_deleted"} > 0
         labels: {severity: warning}

@@ -20,6 +20,7 @@ use kavka_activity::clients::{ClientTable, Tally};
 use kavka_activity::trail::AuditTrail;
 use kavka_client::ControllerChannel;
 use kavka_client_metrics::ClientMetrics;
+use kavka_concepts::clocks::NodeClock;
 use kavka_concepts::node_report::{CONSOLE_CLIENT_ID, STATUS_CLIENT_ID};
 use kavka_concepts::refusals::{Example, bounded};
 use kavka_config::{CurrentConfig, KafkaConfig};
@@ -48,7 +49,9 @@ pub struct Broker {
     /// The configuration with the dynamic configs of the metadata log applied.
     pub current_config: Arc<CurrentConfig>,
     pub tls: Arc<NodeTls>,
+    /// The machine's own clock, by which tokens and certificates expire.
     pub clock: Arc<dyn Clock>,
+    pub node_clock: Arc<NodeClock>,
     pub metadata: MetadataCache,
     /// `None` if every request is allowed.
     pub authorizer: Option<Arc<Authorizer>>,

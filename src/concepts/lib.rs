@@ -11,6 +11,7 @@
 
 pub mod activity;
 pub mod client_quotas;
+pub mod clocks;
 mod config_resource;
 pub mod copy_append;
 mod delegation_token;

@@ -244,9 +244,25 @@ pub enum TroubleKind {
     InternalTopicDeleted {
         topic: String,
     },
+    ClockInDoubt {
+        doubt: ClockDoubt,
+    },
     /// A trouble that only a newer node knows.
     #[serde(untagged)]
     Unknown(serde_json::Value),
+}
+
+/// Why a node does not let things expire by its wall clock. `ahead_ms` is negative if that is behind.
+/// After `left_ms` the node believes its clock, unless it is outvoted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ClockDoubt {
+    /// Most nodes agree on another time, so nothing expires.
+    Outvoted { ahead_ms: i64 },
+    /// Things expire by the earlier of the times before and after the jump.
+    Jumped { ahead_ms: i64, left_ms: i64 },
+    /// No majority has agreed on the time since the start, so nothing expires.
+    Unconfirmed { left_ms: i64 },
 }
 
 /// What a full disk has run out of.

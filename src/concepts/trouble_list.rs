@@ -9,7 +9,7 @@ use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_telemetry::complaints;
 
 /// The names that the metrics always show. The partitions that wait for replicas have a metric of their own.
-const MEASURED_KINDS: [&str; 32] = [
+const MEASURED_KINDS: [&str; 33] = [
     "no_quorum",
     "disk_full",
     "disk_stalled",
@@ -41,6 +41,7 @@ const MEASURED_KINDS: [&str; 32] = [
     "streams_group_unready",
     "min_isr_above_replicas",
     "misdated_records",
+    "clock_in_doubt",
     "internal_topic_deleted",
 ];
 
@@ -81,6 +82,7 @@ fn name_of(kind: &TroubleKind) -> &'static str {
         TroubleKind::StreamsGroupUnready { .. } => "streams_group_unready",
         TroubleKind::MinIsrAboveReplicas { .. } => "min_isr_above_replicas",
         TroubleKind::MisdatedRecords { .. } => "misdated_records",
+        TroubleKind::ClockInDoubt { .. } => "clock_in_doubt",
         TroubleKind::InternalTopicDeleted { .. } => "internal_topic_deleted",
         TroubleKind::Unknown(_) => "unknown",
     }

@@ -154,6 +154,8 @@ pub struct Overview {
     /// True if the cluster's configs name protected topics, but no broker knows that key.
     pub(crate) has_ignored_protection: bool,
     pub mirrors: Mirrors,
+    /// The clock of the machine on which `kavka status` runs.
+    pub(crate) tool_clock_ms: Option<i64>,
     /// What could not be read, and why.
     pub unread: Vec<(Part, String)>,
 }

@@ -6,6 +6,7 @@ use super::diagnosis::{self, Circumstances, Level, PATIENCE_MS};
 use super::overview::Overview;
 use super::survey::{self, Depth};
 use super::{impatient_client, json, screen, timeout_flag};
+use kavka_io::clock::{Clock, SystemClock};
 use kavka_shell::connection::broker_flags;
 use kavka_shell::flags::{switch, value};
 use kavka_shell::{Call, Syntax, Tool, ToolError, ToolResult};
@@ -58,7 +59,9 @@ async fn run(call: &Call) -> ToolResult {
         lags: true,
         transactions: true,
     };
-    let overview = Overview::of(survey::ask(&cluster, depth).await?);
+    let tool_clock_ms = SystemClock::new().now_ms();
+    let mut overview = Overview::of(survey::ask(&cluster, depth).await?);
+    overview.tool_clock_ms = Some(tool_clock_ms);
     let findings = diagnosis::of(&overview, &circumstances);
     match call.out.is_json() {
         true => call.out.json(&json::document(&overview, &findings)),

@@ -98,10 +98,12 @@ pub async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
     })
 }
 
-/// A broker's clock is more likely to be right than that of the tool's machine.
+/// The median of the brokers' clocks is more likely to be right than that of the tool's machine.
 fn now_ms(brokers: &BTreeMap<i32, BrokerAnswers>) -> i64 {
-    let clock = brokers.values().find_map(|broker| broker.clock_ms.as_ref());
-    clock.map_or_else(|| SystemClock::new().now_ms(), |clock| clock.end)
+    let mut clocks = Vec::from_iter(brokers.values().filter_map(|it| Some(it.clock_ms.as_ref()?.end)));
+    clocks.sort_unstable();
+    let median = clocks.get(clocks.len() / 2);
+    median.map_or_else(|| SystemClock::new().now_ms(), |median| *median)
 }
 
 /// True if the cluster's configs name protected topics, although no broker knows that key. Such a broker

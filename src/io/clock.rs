@@ -12,6 +12,11 @@ use super::platform;
 pub trait Clock: Send + Sync + 'static {
     /// Milliseconds since the Unix epoch (Kafka's `Time.milliseconds()`).
     fn now_ms(&self) -> i64;
+    /// The wall-clock time by which things may expire. A node's clock holds it back while it is in doubt, and
+    /// gives 0, by which nothing is old, while expiry pauses. It must never be stored or sent.
+    fn expiry_ms(&self) -> i64 {
+        self.now_ms()
+    }
     /// Never goes back.
     fn monotonic_ms(&self) -> MonotonicMs;
 }

@@ -17,6 +17,8 @@ pub enum Rule {
     TellHolesFromGaps,
     /// A broker that has handed over lets the new leaders check its uncommitted records before it stops.
     MatchBeforeShutdown,
+    /// A node weighs its wall clock against its monotonic clock and the clocks of the others.
+    DoubtClock,
     /// A share fetch ends with its connection, and its records count only once its answer is written.
     WatchPeer,
     /// A topic that leaves tiered storage keeps the records that any replica has on its disk.

@@ -13,6 +13,7 @@ use crate::files::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap
 use crate::machine::rpc::{FetchContent, MetadataFetch, RaftRequest, RaftResponse};
 use crate::*;
 use kavka_client::Connector;
+use kavka_concepts::clocks::NodeClock;
 use kavka_io::clock::{Clock, SystemClock};
 use kavka_io::disk::Disk;
 use kavka_io::sim_disk::SimDisk;
@@ -154,6 +155,7 @@ pub(crate) fn start(
     clock: Arc<dyn Clock>,
 ) -> Result<RaftClient, RaftError> {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let clock = NodeClock::new(clock, config.node_id, 0);
     RaftClient::start(
         config,
         log,

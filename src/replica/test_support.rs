@@ -40,7 +40,7 @@ impl TestClock {
         self.monotonic_ms.fetch_add(ms, Ordering::SeqCst);
     }
 
-    /// Moves only the wall clock.
+    /// Moves only the wall clock. As on a node, nothing expires by that.
     pub fn jump(&self, ms: i64) {
         self.jumped_ms.fetch_add(ms, Ordering::SeqCst);
     }
@@ -49,6 +49,9 @@ impl TestClock {
 impl Clock for TestClock {
     fn now_ms(&self) -> i64 {
         1_700_000_000_000 + self.monotonic_ms().since_start() + self.jumped_ms.load(Ordering::SeqCst)
+    }
+    fn expiry_ms(&self) -> i64 {
+        self.now_ms() - self.jumped_ms.load(Ordering::SeqCst).max(0)
     }
     fn monotonic_ms(&self) -> MonotonicMs {
         MonotonicMs::at(self.monotonic_ms.load(Ordering::SeqCst))

@@ -6,7 +6,7 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::storage::Storage;
-use super::{NodeEnvironment, ServerError, cluster_checks, millis, registration};
+use super::{NodeEnvironment, ServerError, clock_watch, cluster_checks, millis, registration};
 use kavka_client::ControllerChannel;
 use kavka_config::{Endpoint, KafkaConfig};
 use kavka_controller::{ControllerService, ControllerServiceConfig};
@@ -54,6 +54,8 @@ impl ControlPlane {
         let channel = ControllerChannel::new(config.node_id, connector.clone(), raft.active_controller());
         let loader = start_loader(node, &raft)?;
         raft.register(loader.listener());
+        let (metadata, published) = (loader.cache().clone(), loader.published_offset());
+        control.spawn(clock_watch::run(clock.clone(), raft.clone(), metadata, published));
         warn_of_unenforced_acls(node, &loader);
         let mut controller = None;
         if config.is_controller() {

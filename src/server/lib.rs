@@ -6,6 +6,7 @@
 
 mod broker_listeners;
 mod claims;
+mod clock_watch;
 #[doc(hidden)]
 pub mod cluster_checks;
 mod control_plane;
@@ -42,6 +43,7 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use uuid::Uuid;
 
+use kavka_concepts::clocks::NodeClock;
 use kavka_concepts::node_view::{NodeView, Observer};
 use kavka_config::{ConfigError, KafkaConfig};
 use kavka_io::clock::{Clock, SystemClock};
@@ -111,7 +113,7 @@ struct NodeEnvironment {
     config: Arc<KafkaConfig>,
     descriptors: DescriptorBudget,
     disk: Arc<dyn Disk>,
-    clock: Arc<dyn Clock>,
+    clock: Arc<NodeClock>,
     security: security::NodeSecurity,
     control: Handle,
     data: Handle,
@@ -138,10 +140,10 @@ impl NodeEnvironment {
     ) -> Result<Self, ServerError> {
         Ok(Self {
             security: security::NodeSecurity::new(&config, &clock)?,
+            clock: clock_watch::node_clock(&config, clock),
             config,
             descriptors,
             disk,
-            clock,
             control,
             data,
             bulk,

@@ -92,7 +92,8 @@ impl Node {
             ..config.into()
         };
         let in_flight = InFlightLimits::of(config);
-        let sockets = SocketServer::with_limits(network, in_flight, router, environment.clock.clone())?;
+        let sockets =
+            SocketServer::with_limits(network, in_flight, router, environment.clock.machine().clone())?;
         Ok(Self {
             broker_listeners: Arc::new(BrokerListeners::new(&environment, sockets.served_listeners())),
             sockets,

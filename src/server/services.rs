@@ -98,7 +98,8 @@ fn build_broker(
         config: config.clone(),
         current_config,
         tls: node.security.tls.clone(),
-        clock: clock.clone(),
+        clock: clock.machine().clone(),
+        node_clock: clock.clone(),
         client_metrics: ClientMetrics::new(cache.clone(), clock.clone(), config.telemetry_max_bytes),
         clients: client_table(node, cache.clone()),
         audit,
@@ -130,7 +131,7 @@ fn build_broker(
 
 fn client_table(node: &NodeEnvironment, cache: MetadataCache) -> Arc<ClientTable> {
     let topic_exists = move |topic: &str| cache.load().topics.by_name(topic).is_some();
-    ClientTable::new(node.clock.now_ms(), topic_exists)
+    ClientTable::new(node.clock.machine().now_ms(), topic_exists)
 }
 
 fn marker_writer(

@@ -162,7 +162,8 @@ impl Keeper {
             return Ok(Window::load(stored.start_offset, &batches, &settings.rules));
         }
         // Without a stored start the group is new to this partition, and `share.auto.offset.reset` decides.
-        let reset_to = settings.auto_offset_reset(self.service.parts.clock.now_ms());
+        // A clock that is ahead must not make the group skip records.
+        let reset_to = settings.auto_offset_reset(self.service.parts.clock.expiry_ms());
         let mut window = Window::starting_at(self.choose_start(reset_to, latest).await?);
         // The start is stored before any fetch is answered, or the next leader would choose a later one.
         if let Some(write) = window.begin_write() {

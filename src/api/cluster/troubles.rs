@@ -28,13 +28,14 @@ const UNKNOWN_VOTER_ID: i32 = -1;
 /// A certificate is reported from 30 days before it expires.
 const CERTIFICATE_NOTICE_MS: i64 = 30 * 24 * 3_600_000;
 /// What these modules log has a trouble or a finding of its own, which ends with its cause.
-const MODULES_WITH_OWN_TROUBLES: [&str; 8] = [
+const MODULES_WITH_OWN_TROUBLES: [&str; 9] = [
     "log::cleaner::manager",
     "log::dirs::space",
     "log::segment::damage",
     "raft::network::transport",
     "remote::store::reading::jobs",
     "replica::tiering",
+    "server::clock_watch",
     "share::dead_letters",
     "share::give_up_log",
 ];
@@ -161,6 +162,9 @@ pub fn known_at_once(broker: &Broker) -> TroubleList {
     let (config, logs) = (&broker.config, broker.replica_manager.log_manager());
     add_lost_quorum(&mut list, broker);
     add_certificates(&mut list, broker);
+    if let Some(doubt) = broker.node_clock.doubt() {
+        list.add(None, TroubleKind::ClockInDoubt { doubt });
+    }
     add_complaints(&mut list);
     broker.refusals.add_troubles(&mut list);
     // A node that is only a controller writes to no directory but that of the metadata log.

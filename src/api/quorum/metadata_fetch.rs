@@ -33,10 +33,17 @@ pub async fn handle(
         // The fetch shows the controller that its sender lives.
         controller.note_metadata_fetch(fetch.replica.id);
     }
-    match context.broker.raft.handle(RaftRequest::Fetch(fetch)).await {
-        RaftResponse::Fetch(answer) => Ok(Reply::Value(response(context, answer))),
-        other => Ok(Reply::Value(top_level_error(other.error()))),
+    let clock = &context.broker.node_clock;
+    let is_of_cluster = fetch.cluster_id.as_ref() == Some(&context.broker.cluster_id);
+    let has_told_time = is_of_cluster && clock.hear_fetch(fetch.replica.id, &request.unknown_tagged_fields);
+    let mut response = match context.broker.raft.handle(RaftRequest::Fetch(fetch)).await {
+        RaftResponse::Fetch(answer) => response(context, answer),
+        other => top_level_error(other.error()),
+    };
+    if has_told_time {
+        clock.tell(&mut response.unknown_tagged_fields);
     }
+    Ok(Reply::Value(response))
 }
 
 /// Returns `None` unless the request is for exactly the metadata partition.

@@ -779,7 +779,7 @@ impl RealNode {
             kavka_raft::RaftConfig::new(NODE, directory_id, CLUSTER_ID),
             log,
             disk,
-            clock.clone(),
+            kavka_concepts::clocks::NodeClock::new(clock.clone(), NODE, 0),
             &kavka_client::Connector::new("test", Duration::from_secs(1)),
             runtime.handle(),
         )

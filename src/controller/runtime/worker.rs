@@ -592,9 +592,10 @@ impl ControllerWorker {
                 .preferred_elections()
                 .take(ELECTIONS_PER_ROUND_MAX)
                 .collect(),
-            PeriodicTask::RemoveExpiredTokens => {
-                self.state.expired_token_removals(self.clock.now_ms()).collect()
-            }
+            PeriodicTask::RemoveExpiredTokens => self
+                .state
+                .expired_token_removals(self.clock.expiry_ms())
+                .collect(),
             PeriodicTask::WarnOfWaits => {
                 self.state.forget_outdated_log_reports();
                 if let Some(warning) = self.wait_warnings.next(now_ms, &self.state) {

@@ -113,6 +113,7 @@ impl Fixture {
         OperationContext {
             now_ms: self.now_ms + self.jumped_ms,
             monotonic_ms: MonotonicMs::at(self.now_ms),
+            expiry_ms: self.now_ms,
             next_offset: self.log.len() as i64,
         }
     }

@@ -129,6 +129,7 @@ impl Timers {
         OperationContext {
             now_ms: self.now_ms,
             monotonic_ms: MonotonicMs::at(self.now_ms),
+            expiry_ms: self.now_ms,
             next_offset: 0,
         }
     }

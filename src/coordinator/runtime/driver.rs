@@ -174,6 +174,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
         OperationContext {
             now_ms,
             monotonic_ms: self.clock.monotonic_ms(),
+            expiry_ms: self.clock.expiry_ms(),
             next_offset: self.next,
         }
     }

@@ -61,6 +61,8 @@ pub struct TransactionEnd {
 pub struct OperationContext {
     pub now_ms: i64,
     pub monotonic_ms: MonotonicMs,
+    /// The time by which things may expire, which is earlier while the wall clock is in doubt.
+    pub expiry_ms: i64,
     /// Offset that the operation's first record will have.
     pub next_offset: i64,
 }

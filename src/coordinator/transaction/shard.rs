@@ -432,7 +432,7 @@ impl CoordinatorShard for TransactionShard {
     }
 
     fn on_timer(&mut self, context: &OperationContext, _event: ExpirationTimer) -> TransactionOutcome<()> {
-        self.expire_next_slice(context.now_ms)
+        self.expire_next_slice(context.expiry_ms)
     }
 
     fn on_appended(

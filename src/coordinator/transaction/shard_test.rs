@@ -50,6 +50,7 @@ impl Fixture {
         OperationContext {
             now_ms,
             monotonic_ms: MonotonicMs::at(now_ms),
+            expiry_ms: now_ms,
             next_offset: self.offset,
         }
     }

@@ -156,6 +156,7 @@ fn context(now_ms: i64, next_offset: usize) -> OperationContext {
     OperationContext {
         now_ms,
         monotonic_ms: MonotonicMs::at(now_ms),
+        expiry_ms: now_ms,
         next_offset: next_offset as i64,
     }
 }

@@ -458,6 +458,28 @@ fn clocks_differ_only_if_the_time_of_the_requests_cannot_explain_it() {
 }
 
 #[test]
+fn only_broker_is_compared_with_the_clock_of_the_tool() {
+    let mut overview = cluster_of([Broker {
+        clock_ms: Some(1000..1010),
+        ..broker(Vec::new())
+    }]);
+    overview.tool_clock_ms = Some(60_000);
+    assert_eq!(kinds_of(&overview), []);
+    overview.tool_clock_ms = Some(1010 + 14 * 86_400_000);
+    assert!(diagnosis_of(&overview)[0].title.contains("14 days behind"));
+}
+
+#[test]
+fn outvoted_clock_is_named_with_its_paused_retention() {
+    let ahead_ms = 30 * 86_400_000;
+    let doubt = kavka_concepts::node_report::ClockDoubt::Outvoted { ahead_ms };
+    let findings = diagnosis_of(&cluster_of([broker(vec![TroubleKind::ClockInDoubt { doubt }])]));
+    assert_eq!(findings[0].level, Level::Trouble);
+    assert!(findings[0].title.contains("clock of node 1 is 30 days ahead"));
+    assert!(findings[0].effect.contains("retention by time is paused"));
+}
+
+#[test]
 fn finding_with_a_known_cause_replaces_the_plain_line_and_passing_errors() {
     let complaint = TroubleKind::Complaint {
         module: "kavka::replica::fetcher::task".to_owned(),

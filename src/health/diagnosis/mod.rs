@@ -4,8 +4,8 @@
 //! ```text
 //! finding        what a finding consists of, and the order of its kinds
 //! wording        names and lists in sentences
-//! nodes, routes, disks, damage, store, security, partitions, topics, internal_topics, transactions, groups,
-//! standstill, protection, shares, mirrors, backups, moves, lopsided
+//! nodes, routes, clocks, disks, damage, store, security, partitions, topics, internal_topics, transactions,
+//! groups, standstill, protection, shares, mirrors, backups, moves, lopsided
 //!                one subject each
 //! refusals, complaints
 //!                what nodes refuse and log, whatever the cause
@@ -13,6 +13,7 @@
 //! ```
 
 mod backups;
+mod clocks;
 mod complaints;
 mod damage;
 #[cfg(test)]
@@ -69,9 +70,10 @@ pub fn of(overview: &Overview, circumstances: &Circumstances) -> Vec<Finding> {
         overview,
         circumstances,
     };
-    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 19] = [
+    let subjects: [fn(&Case<'_>) -> Vec<Finding>; 20] = [
         nodes::findings,
         routes::findings,
+        clocks::findings,
         topics::findings,
         disks::findings,
         store::findings,

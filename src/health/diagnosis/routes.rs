@@ -1,18 +1,17 @@
 //! Findings about the way that a client takes: the addresses that it is given, those that brokers advertise,
-//! their listeners and their clocks. Pure.
+//! and their listeners. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Case;
 use super::finding::{Finding, Kind, Level};
-use super::wording::{listed, name, named, span};
+use super::wording::{listed, name, named};
 use crate::overview::BrokerState;
 use crate::routes::DeadEnd;
 use kavka_client::Address;
 use kavka_cluster_client::admin::registrations::Registrations;
 use kavka_concepts::node_report::TroubleKind;
 
-const CLOCKS_APART_MAX_MS: i64 = 5000;
 const CORRECT_ADDRESS: &str = "Give each broker an address of its own in advertised.listeners, and restart it. \
                                If they are right, correct the name server or the proxy in between.";
 
@@ -23,7 +22,6 @@ pub(super) fn findings(case: &Case<'_>) -> Vec<Finding> {
     }
     findings.extend(missing_listeners(case));
     findings.extend(of_bootstrap(case));
-    findings.extend(clocks(case));
     findings
 }
 
@@ -186,20 +184,4 @@ fn disagreement(one: (&Address, &Registrations), other: (&Address, &Registration
     );
     let finding = Finding::new(Kind::BootstrapDiffers, Level::Advice, title, effect);
     Some(finding.step("Put only addresses of one listener into bootstrap.servers."))
-}
-
-fn clocks(case: &Case<'_>) -> Option<Finding> {
-    let brokers = case.overview.brokers.iter();
-    let clocks = brokers.filter_map(|(id, broker)| Some((id, broker.clock_ms.as_ref()?)));
-    let (ahead, latest) = clocks.clone().max_by_key(|(_, clock)| clock.start)?;
-    let (behind, earliest) = clocks.min_by_key(|(_, clock)| clock.end)?;
-    let apart_ms = latest.start.saturating_sub(earliest.end);
-    let title = format!(
-        "The clock of broker {ahead} is {} ahead of that of broker {behind}.",
-        span(apart_ms)
-    );
-    let effect = "Retention, the checks of timestamps and the timeouts of transactions go by the leader's clock, so \
-                  records may be deleted early or be refused.";
-    let finding = Finding::new(Kind::ClocksDiffer, Level::Advice, title, effect);
-    (apart_ms > CLOCKS_APART_MAX_MS).then(|| finding.step("Let all machines take their time from NTP."))
 }

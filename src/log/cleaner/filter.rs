@@ -60,8 +60,10 @@ pub(crate) struct FilterStats {
 pub(crate) struct BatchFilter<'a> {
     /// The latest offset of each key in the dirty part of the log.
     pub map: &'a OffsetMap,
-    pub now_ms: i64,
-    pub delete_retention_ms: i64,
+    /// A delete horizon up to this time has passed.
+    pub expiry_ms: i64,
+    /// The delete horizon for a batch that has none yet.
+    pub new_horizon_ms: i64,
     /// Tombstones of magic 0 and 1 have no horizon: they stay while their segment is young.
     pub retain_legacy_deletes: bool,
     pub last_records: &'a HashMap<i64, LastRecord>,
@@ -148,7 +150,7 @@ impl BatchFilter<'_> {
     fn is_past_horizon(&self, header: &BatchHeader) -> bool {
         header
             .delete_horizon_ms()
-            .is_some_and(|horizon| horizon <= self.now_ms)
+            .is_some_and(|horizon| horizon <= self.expiry_ms)
     }
 
     fn is_last_of_producer(&self, header: &BatchHeader) -> bool {
@@ -245,7 +247,7 @@ impl BatchFilter<'_> {
         }
         let mut options = options_for_rebuild(header, first_offset);
         if needs_horizon {
-            options.delete_horizon_ms = Some(self.now_ms.saturating_add(self.delete_retention_ms));
+            options.delete_horizon_ms = Some(self.new_horizon_ms);
         }
         // All records together fit into `size_max`, and a part of them can take only a little more room. So
         // only a bug reaches this limit.

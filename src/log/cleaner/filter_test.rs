@@ -11,8 +11,8 @@ fn filter_with<'a>(
 ) -> BatchFilter<'a> {
     BatchFilter {
         map,
-        now_ms,
-        delete_retention_ms: 1000,
+        expiry_ms: now_ms,
+        new_horizon_ms: now_ms + 1000,
         retain_legacy_deletes: false,
         last_records,
         upper_bound_offset: 1_000_000,

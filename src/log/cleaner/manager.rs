@@ -307,7 +307,7 @@ fn prepare(log: &Arc<UnifiedLog>, now_ms: i64) -> Result<Option<LogToClean>, Log
     let checkpointed = log.log_dir().cleaned_to(log.topic_partition())?;
     log.delete_expired(log.retention(), now_ms)?;
     roll_if_overdue(log, now_ms)?;
-    let target = examine_for_cleaning(log, log.trusted_time_ms(now_ms))?;
+    let target = examine_for_cleaning(log, now_ms)?;
     if checkpointed.is_some_and(|offset| offset != target.first_dirty_offset) {
         checkpoint_cleaned(log, target.first_dirty_offset, target.truncations)?;
     }
@@ -326,7 +326,7 @@ fn roll_if_overdue(log: &UnifiedLog, now_ms: i64) -> Result<(), LogError> {
         log.active_segment(),
         log.setting(|config| config.max_compaction_lag_ms),
     );
-    let overdue = overdue_timestamps(lag_ms, log.trusted_time_ms(now_ms));
+    let overdue = overdue_timestamps(lag_ms, now_ms);
     if overdue.is_empty() || log.files().monotonic_ms() - active.created_ms() < lag_ms.min(ROLL_INTERVAL_MS) {
         return Ok(());
     }

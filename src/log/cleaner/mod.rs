@@ -331,11 +331,11 @@ impl LogManager {
             return false;
         }
         let logs = self.logs.load_full();
-        let now_ms = self.context.clock.now_ms();
+        let expiry_ms = self.context.clock.expiry_ms();
         let monotonic_ms = self.context.clock.monotonic_ms();
         let Some(target) = cleaner
             .manager
-            .grab_filthiest(logs.values(), now_ms, monotonic_ms)
+            .grab_filthiest(logs.values(), expiry_ms, monotonic_ms)
         else {
             // Nothing is dirty, so there is time to write the checkpoints. Errors are ignored, because a
             // directory logs by itself that it is full or offline.
@@ -368,9 +368,7 @@ impl LogManager {
         };
         let pace = |bytes: u64| throttle.pace(bytes, &**clock, sleep);
         let began_ms = clock.monotonic_ms();
-        // On a follower this time leaves out forward jumps of the wall clock, which expire tombstones early.
-        let now_ms = target.log.trusted_time_ms(clock.now_ms());
-        let mut pass = CleanerPass::new(target, config.pass_settings(), now_ms, &pace);
+        let mut pass = CleanerPass::new(target, config.pass_settings(), clock.expiry_ms(), &pace);
         let result = catch_unwind(AssertUnwindSafe(|| pass.run()));
         let topic_partition = target.log.topic_partition();
         match result {

@@ -118,7 +118,7 @@ struct SegmentSizes {
 pub(crate) struct CleanerPass<'a> {
     target: &'a LogToClean,
     settings: PassSettings,
-    now_ms: i64,
+    expiry_ms: i64,
     /// The throttle. It gets a number of bytes, may sleep, and returns false if the cleaning must stop.
     pace: Pace<'a>,
     /// The bytes that were read or written since `pace` was last called.
@@ -129,11 +129,11 @@ pub(crate) struct CleanerPass<'a> {
 }
 
 impl<'a> CleanerPass<'a> {
-    pub fn new(target: &'a LogToClean, settings: PassSettings, now_ms: i64, pace: Pace<'a>) -> Self {
+    pub fn new(target: &'a LogToClean, settings: PassSettings, expiry_ms: i64, pace: Pace<'a>) -> Self {
         Self {
             target,
             settings,
-            now_ms,
+            expiry_ms,
             pace,
             uncharged: std::cell::Cell::new(0),
             has_mapped_transaction: false,
@@ -468,10 +468,11 @@ impl<'a> CleanerPass<'a> {
             };
             let aborted = collect_aborted(&target.segments[index..], segment.base_offset()..end_offset);
             transactions.add_aborted(aborted.map_err(self.failed(segment))?);
+            let now_ms = target.log.files().now_ms();
             let filter = BatchFilter {
                 map: &rules.map,
-                now_ms: self.now_ms,
-                delete_retention_ms: target.config.delete_retention_ms,
+                expiry_ms: self.expiry_ms,
+                new_horizon_ms: now_ms.saturating_add(target.config.delete_retention_ms),
                 retain_legacy_deletes: modified_ms > rules.legacy_delete_horizon_ms,
                 last_records: &rules.last_records,
                 upper_bound_offset: target.first_uncleanable_offset,

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::atomic::{AtomicI32, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -52,9 +52,6 @@ pub struct LogContext {
     checkpointer: Checkpointer,
     recent_configs: Mutex<VecDeque<Arc<LogConfig>>>,
     random_state: AtomicU64,
-    /// The wall time at which the monotonic clock showed 0. The start sets it, and only the timestamps of
-    /// replicated records raise it. So a jump of this node's wall clock does not move it.
-    monotonic_origin_ms: AtomicI64,
 }
 
 impl fmt::Debug for LogContext {
@@ -73,7 +70,6 @@ impl LogContext {
         Arc::new(Self {
             cache: OpenFileCache::new(Arc::clone(&disk), config.max_open_files),
             random_state: AtomicU64::new(clock.now_ms() as u64),
-            monotonic_origin_ms: AtomicI64::new(clock.now_ms() - clock.monotonic_ms().since_start()),
             boot_id: disk.boot_id(),
             disk,
             clock,
@@ -136,25 +132,6 @@ impl LogContext {
 
     pub(crate) fn checkpoint_recovery_points(&self, log_dir: &LogDir) -> Result<(), LogError> {
         (self.checkpointer)(log_dir, Checkpoints::RecoveryPoints)
-    }
-
-    /// Returns `now_ms` without any jump ahead that the wall clock has made since the start, so that a wrong
-    /// clock does not expire producers early. The result does follow a jump as far as the timestamps of
-    /// replicated records confirm it. If the clock jumps from 10:00 to 15:00, the result goes on from 10:00.
-    /// Once a batch of 15:00 is replicated, it goes on from there.
-    pub fn without_jump(&self, now_ms: i64) -> i64 {
-        let origin_ms = self.monotonic_origin_ms.load(Ordering::Relaxed);
-        now_ms.min(origin_ms.saturating_add(self.clock.monotonic_ms().since_start()))
-    }
-
-    /// A follower calls this for the batches that it appends. Their time has been reached elsewhere, so
-    /// `without_jump` may go that far from now on.
-    pub fn on_replicated_timestamp(&self, timestamp_ms: i64) {
-        let origin_ms = timestamp_ms.saturating_sub(self.clock.monotonic_ms().since_start());
-        // All fetchers come here, and the value rarely rises. Reading first spares them a contended write.
-        if origin_ms > self.monotonic_origin_ms.load(Ordering::Relaxed) {
-            self.monotonic_origin_ms.fetch_max(origin_ms, Ordering::Relaxed);
-        }
     }
 
     /// A number for `segment.jitter.ms` and folder names. The clock seeds it, so tests are repeatable.

@@ -204,17 +204,17 @@ impl LogManager {
 
     /// Does the queued work and the tasks that are due. Returns the time of the next removal of files.
     fn run_due(&self, dir: &ManagedDir, schedule: &mut TaskSchedule) -> Option<MonotonicMs> {
-        let now_ms = self.context.clock.now_ms();
         maintain_logs(&dir.dir, |log| schedule.plan_flush_of(log));
         for task in schedule.take_due(self.context.clock.monotonic_ms()) {
             match task {
                 LogTask::Retention => {
                     let logs = Vec::from_iter(self.logs_in(&dir.dir));
-                    side_by_side(&dir.dir, &logs, |log| self.apply_retention(log, now_ms));
+                    let apply = |log: &UnifiedLog| self.apply_retention(log, self.context.clock.expiry_ms());
+                    side_by_side(&dir.dir, &logs, apply);
                 }
                 LogTask::ProducerExpiration => self
                     .logs_in(&dir.dir)
-                    .for_each(|log| log.remove_expired_producers(now_ms)),
+                    .for_each(|log| log.remove_expired_producers(self.context.clock.expiry_ms())),
                 LogTask::Flush => self.logs_in(&dir.dir).for_each(|log| {
                     flush_if_due(&log, self.context.clock.monotonic_ms());
                     schedule.plan_flush_of(&log);

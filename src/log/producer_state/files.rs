@@ -49,8 +49,7 @@ impl PartitionFiles {
                     state.set_producer_id_expiration_ms(
                         self.context.producer_id_expiration_ms.load(Ordering::Relaxed),
                     );
-                    // If the wall clock has jumped ahead, that must not make producers expire.
-                    state.load_snapshot(offset, entries, self.context.without_jump(self.now_ms()));
+                    state.load_snapshot(offset, entries, self.context.clock.expiry_ms());
                     return Ok(());
                 }
                 Ok(Err(corrupt)) => corrupt.to_string(),

@@ -262,11 +262,6 @@ impl UnifiedLog {
         self.drop_empty_epoch_above(&mut writer, first.partition_leader_epoch, expected)?;
         let parts = [&records[..info.valid_bytes]];
         let now_ms = self.files.context.clock.now_ms();
-        if origin == AppendOrigin::Replication && !self.is_marked() {
-            // A follower distrusts a jump ahead of its own clock, which would expire producers early. The
-            // leader's timestamps show how late it really is, unless they were copied from another cluster.
-            self.files.context.on_replicated_timestamp(info.max_timestamp);
-        }
         let check = TransactionCheck::default();
         self.append(&mut writer, &batches, &parts, (origin, &check), now_ms, &mut info)?;
         drop(writer);

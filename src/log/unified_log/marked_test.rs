@@ -158,16 +158,6 @@ fn batch_that_was_validated_before_the_mark_is_refused() {
 }
 
 #[test]
-fn copied_timestamp_confirms_no_jump_of_the_clock() {
-    let node = marked();
-    node.log.set_follower(true);
-    node.log
-        .append_as_follower(&empty_batch(at(0), 0, 2 * NOW).unwrap(), 0)
-        .unwrap();
-    assert_eq!(node.log.trusted_time_ms(2 * NOW), NOW);
-}
-
-#[test]
 fn batches_that_can_never_be_taken_are_refused_with_the_reason() {
     let (node, first) = (marked(), record(in_transaction(0, 0)));
     let far_apart = Vec::from_iter((1..300).map(|index| record(at(index << 32))));

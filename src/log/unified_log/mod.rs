@@ -307,8 +307,7 @@ impl UnifiedLog {
         self.files.dir.path().to_path_buf()
     }
 
-    /// A follower's log does not let a jump of this node's clock delete anything, because it would pass the
-    /// loss on to all replicas once it leads.
+    /// A follower's log leaves it to the leader to judge the age of records.
     pub fn set_follower(&self, is_follower: bool) {
         self.is_follower.store(is_follower, Ordering::Release);
     }
@@ -319,15 +318,6 @@ impl UnifiedLog {
 
     fn is_follower(&self) -> bool {
         self.is_follower.load(Ordering::Acquire)
-    }
-
-    /// The time by which producers expire and the log is compacted, if the wall clock shows `now_ms`. On a
-    /// follower, any jump ahead that the clock has made is left out.
-    pub(super) fn trusted_time_ms(&self, now_ms: i64) -> i64 {
-        match self.is_follower() {
-            true => self.files.context.without_jump(now_ms),
-            false => now_ms,
-        }
     }
 
     /// Returns `None` unless a write is running that appends have to wait for. The three offsets serve only
@@ -559,7 +549,6 @@ impl UnifiedLog {
     }
 
     pub fn remove_expired_producers(&self, now_ms: i64) {
-        let now_ms = self.trusted_time_ms(now_ms);
         let expiration_ms = self
             .files
             .context

@@ -16,6 +16,7 @@ use crate::machine::rpc::{OutgoingRequest, RaftRequest, RaftResponse, SendFailur
 use crate::runtime::client::RaftShared;
 use crate::runtime::driver::RaftCommand;
 use kavka_client::{Address, ClientError, Connector, MISSING_PERMISSION_ADVICE, Peer, api_versions_request};
+use kavka_concepts::clocks::NodeClock;
 use kavka_protocol::ErrorCode;
 use kavka_telemetry::warn;
 
@@ -33,6 +34,7 @@ struct RemoteNode {
 
 pub(crate) struct RaftTransport {
     connector: Connector,
+    clock: Arc<NodeClock>,
     runtime: Handle,
     timeout: Duration,
     cluster_id: String,
@@ -42,9 +44,15 @@ pub(crate) struct RaftTransport {
 }
 
 impl RaftTransport {
-    pub(crate) fn new(config: &RaftConfig, connector: &Connector, runtime: &Handle) -> Self {
+    pub(crate) fn new(
+        config: &RaftConfig,
+        connector: &Connector,
+        clock: Arc<NodeClock>,
+        runtime: &Handle,
+    ) -> Self {
         Self {
             connector: connector.with_client_id(format!("raft-client-{}", config.node_id)),
+            clock,
             runtime: runtime.clone(),
             timeout: Duration::from_millis(config.request_timeout_ms.unsigned_abs()),
             cluster_id: config.cluster_id.clone(),
@@ -146,8 +154,19 @@ impl RaftTransport {
         let (timeout, listener) = (self.timeout, &*outgoing.to.name);
         Ok(match &outgoing.request {
             RaftRequest::Fetch(fetch) => {
-                let response = peer.send(timeout, |version| wire::fetch(fetch, version)).await?;
-                wire::fetch_answer(&response, listener)
+                let build = |version| {
+                    let mut request = wire::fetch(fetch, version);
+                    self.clock.tell(&mut request.unknown_tagged_fields);
+                    request
+                };
+                let response = peer.send(timeout, build).await?;
+                let answer = wire::fetch_answer(&response, listener);
+                if let Some(RaftResponse::Fetch(answer)) = &answer
+                    && answer.error == ErrorCode::None
+                {
+                    self.clock.hear_leader(&response.unknown_tagged_fields);
+                }
+                answer
             }
             RaftRequest::FetchSnapshot(fetch) => {
                 let response = peer.send(timeout, |_| wire::fetch_snapshot(fetch)).await?;

@@ -27,6 +27,7 @@ use crate::{
     RaftListener, VersionedRecord,
 };
 use kavka_client::{Connector, ControllerNode, Traffic};
+use kavka_concepts::clocks::NodeClock;
 use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::disk::Disk;
 use kavka_io::threads::{self, Thread};
@@ -83,13 +84,13 @@ impl RaftClient {
         config: RaftConfig,
         log: Arc<UnifiedLog>,
         disk: Arc<dyn Disk>,
-        clock: Arc<dyn Clock>,
+        clock: Arc<NodeClock>,
         connector: &Connector,
         runtime: &Handle,
     ) -> Result<Self, RaftError> {
-        let (client, driver) = RaftDriver::open(config.clone(), log, disk, clock)?;
+        let (client, driver) = RaftDriver::open(config.clone(), log, disk, clock.clone())?;
         let connector = connector.counting(client.shared.traffic.clone());
-        let transport = Arc::new(RaftTransport::new(&config, &connector, runtime));
+        let transport = Arc::new(RaftTransport::new(&config, &connector, clock, runtime));
         let shared = Arc::clone(&client.shared);
         let worker = driver.into_worker(move |request| transport.send(request, &shared));
         let handle = threads::spawn_worker("raft", worker)

@@ -256,7 +256,8 @@ impl RaftDriver {
             max_bytes: config.metadata_max_retention_bytes,
             max_ms: config.metadata_max_retention_ms,
         };
-        match self.shared.log.clean(now.wall_ms, now.monotonic_ms, retention) {
+        let expiry_ms = self.shared.clock.expiry_ms();
+        match self.shared.log.clean(expiry_ms, now.monotonic_ms, retention) {
             Err(error) if error.is_no_space() => {
                 warn!(%error, "old metadata cannot be deleted while the disk is full");
                 Ok(())

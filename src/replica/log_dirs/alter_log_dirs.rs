@@ -440,7 +440,7 @@ impl ReplicaManager {
 
     /// The copy follows the log start offset, and must not fill its disk with what lies below that.
     fn trim_copy(&self, future: &UnifiedLog) -> Result<usize, LogError> {
-        future.delete_expired(Retention::UNLIMITED, self.clock.now_ms())
+        future.delete_expired(Retention::UNLIMITED, self.clock.expiry_ms())
     }
 
     /// Say that a replica moves from A to B. The controller has been told B, and then A fails before the

@@ -370,9 +370,14 @@ fn follower_whose_clock_jumps_deletes_only_what_its_leader_has_deleted() {
     brokers.catch_up(2);
     let run_retention = |id| {
         let logs = brokers.node(id).manager.log_manager();
-        logs.run_retention(brokers.clock.now_ms());
+        logs.run_retention(brokers.clock.expiry_ms());
     };
     brokers.clock.jump(MONTH_MS);
+    // Even a jump that is believed deletes no records of a follower.
+    brokers
+        .log(2)
+        .delete_old_segments(brokers.clock.now_ms())
+        .unwrap();
     run_retention(2);
     assert_eq!(brokers.bytes(2), brokers.bytes(1));
     assert!(brokers.log(2).knows_producer(7));

@@ -377,9 +377,13 @@ impl Rounds<'_> {
         // policy. It is also possible if `lacks_records` is set, which says that another replica has records
         // that this one and the store both lack.
         let passes_deleted = policy.is_some() && !log.lacks_records();
+        let at_expiry = Situation {
+            now_ms: tiering.parts.clock.expiry_ms(),
+            ..situation
+        };
         let start = match passes_deleted {
-            true => situation.log_start_offset(retention),
-            false => situation.retained_from(outline.log_start_offset, retention),
+            true => at_expiry.log_start_offset(retention),
+            false => at_expiry.retained_from(outline.log_start_offset, retention),
         };
         if start > outline.log_start_offset {
             let leader = partition.clone();

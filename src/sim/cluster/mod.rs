@@ -20,6 +20,7 @@
 //! A sync in work that partitions share fails the run (`threads::allowing_syncs`).
 
 mod bucket;
+mod clocks_test;
 mod faults;
 mod holes;
 mod invariants;

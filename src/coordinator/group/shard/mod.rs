@@ -212,7 +212,7 @@ impl CoordinatorShard for GroupShard {
             GroupTimer::ResolveRegexes(group_id, regexes, requester) => {
                 self.resolve_regexes(context, &group_id, &regexes, requester.as_deref())
             }
-            GroupTimer::Expiration => self.expire_next_slice(context.now_ms),
+            GroupTimer::Expiration => self.expire_next_slice(context.expiry_ms),
         }
     }
 

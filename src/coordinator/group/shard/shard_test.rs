@@ -308,6 +308,7 @@ fn members_of_newer_protocols_that_do_not_show_up_are_removed_as_kafka_does() {
     let context = OperationContext {
         now_ms: fixture.now_ms,
         monotonic_ms: MonotonicMs::at(fixture.now_ms),
+        expiry_ms: fixture.now_ms,
         next_offset: 1000,
     };
     let image = Arc::new(MetadataImage::empty());

@@ -1,0 +1,136 @@
+//! One wrong clock among three brokers. A leads the record x and a group's offset, which are kept for a week.
+
+use std::sync::atomic::Ordering;
+
+use super::invariants::registration;
+use super::scenarios_test::{A, B, C, Scene, TOPIC, VARIANTS};
+use super::setup::Setup;
+use super::workloads::offsets::{GROUP, OFFSETS};
+use crate::isolation::Isolated;
+use kavka_io::clock::Clock;
+use kavka_io::switches::{Rule, switch_off};
+use kavka_metadata::ConfigResource;
+
+const MONTH_MS: i64 = 30 * 86_400_000;
+const OFFSET: i64 = 1;
+const CHECK_MS: i64 = 300;
+const DEFAULTS: u64 = VARIANTS - 1;
+
+/// If A is the only voter, it is also the active controller.
+fn scene(change: fn(&mut Setup)) -> Scene {
+    let mut scene = Scene::with(DEFAULTS, &[A, B, C], change);
+    scene.world.complete("all is set up", async |mut client| {
+        client.create_topic(OFFSETS, || vec![A, B, C]).await;
+        let (topic, week) = (ConfigResource::topic(TOPIC.name), [("retention.ms", "604800000")]);
+        client.alter_configs_until_set(&topic, &week).await;
+    });
+    scene
+}
+
+fn check_often(setup: &mut Setup) {
+    let keys = [
+        "log.retention.check.interval.ms",
+        "offsets.retention.check.interval.ms",
+    ];
+    setup.timings = [A, B, C]
+        .map(|id| (id, keys.map(|key| (key, CHECK_MS)).into()))
+        .into();
+}
+
+fn commit(scene: &mut Scene) {
+    scene
+        .world
+        .complete("the offset is committed", async |mut client| {
+            while client.commit_offset(&TOPIC.partition(0), OFFSET).await.is_err() {}
+        });
+}
+
+fn set_clock(scene: &mut Scene, ahead_ms: i64) {
+    let machine = scene.world.machine(A);
+    machine.wall_offset_ms.store(ahead_ms, Ordering::Relaxed);
+}
+
+fn restart_with_clock(scene: &mut Scene, ahead_ms: i64) {
+    scene.stop_until_ended(A);
+    set_clock(scene, ahead_ms);
+    scene.restart_until_unfenced(A);
+    scene.world.run_until("A leads again", |world| {
+        let leads = |name| registration(&world.metadata(), &name).unwrap().leader == A;
+        leads(TOPIC.partition(0)) && leads(OFFSETS.partition(0))
+    });
+}
+
+/// Returns the brokers whose expiry pauses.
+fn expect_nothing_lost(scene: &mut Scene) -> Vec<i32> {
+    scene.world.run_for(5 * CHECK_MS);
+    let found = scene.world.complete("the offset is read", async |mut client| {
+        loop {
+            if let Ok(found) = client.fetch_stable_offset(GROUP, &TOPIC.partition(0)).await {
+                return found;
+            }
+        }
+    });
+    assert_eq!(found, OFFSET, "the offset has expired");
+    let mut paused = Vec::new();
+    for id in [A, B, C] {
+        let Some(node) = scene.world.node(id) else {
+            continue;
+        };
+        let services = node.services().unwrap();
+        let logs = services.replica_manager.log_manager().all_logs();
+        let log = logs
+            .iter()
+            .find(|log| *log.topic_partition() == TOPIC.partition(0));
+        assert_eq!(log.unwrap().log_start_offset(), 0, "the record has expired");
+        if node.process.inspect(|| services.node_clock.expiry_ms()) == 0 {
+            paused.push(id);
+        }
+    }
+    paused
+}
+
+fn needs_doubt(scenario: fn()) {
+    let (doubting, credulous) = (0, 1);
+    let simulation = Isolated::new(move |seed| {
+        switch_off((seed == credulous).then_some(Rule::DoubtClock));
+        scenario();
+    });
+    simulation.expect_success(doubting);
+    simulation.expect_violation(credulous, "has expired");
+}
+
+#[test]
+fn broker_whose_clock_is_ahead_deletes_nothing() {
+    needs_doubt(|| {
+        let mut scene = scene(check_often);
+        commit(&mut scene);
+        set_clock(&mut scene, MONTH_MS);
+        assert!(expect_nothing_lost(&mut scene).is_empty());
+        restart_with_clock(&mut scene, MONTH_MS);
+        assert_eq!(expect_nothing_lost(&mut scene), [A]);
+    });
+}
+
+#[test]
+fn active_controller_whose_clock_is_ahead_is_outvoted() {
+    needs_doubt(|| {
+        let mut scene = scene(|setup| {
+            check_often(setup);
+            setup.voters = vec![A];
+        });
+        commit(&mut scene);
+        restart_with_clock(&mut scene, MONTH_MS);
+        assert_eq!(expect_nothing_lost(&mut scene), [A]);
+    });
+}
+
+#[test]
+fn broker_whose_clock_is_behind_stamps_nothing_that_others_expire_early() {
+    needs_doubt(|| {
+        let mut scene = scene(check_often);
+        restart_with_clock(&mut scene, -MONTH_MS);
+        commit(&mut scene);
+        scene.kill_until_fenced(A);
+        assert!(expect_nothing_lost(&mut scene).is_empty());
+    });
+}
