@@ -6,6 +6,7 @@
 //! The lock `role` keeps the partition from changing its role during an update, and `updating` lets only one
 //! fetcher apply a response at a time.
 
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -31,6 +32,8 @@ pub(super) struct Following {
     pub first_copy: FirstCopy,
     /// A log that is fetched anew beside the old one. While it exists, it gets the fetched records.
     pub replacement: Option<Replacement>,
+    /// The offsets that were last set aside, and the epoch of the leader that lacked them.
+    set_aside: Option<(i32, Range<i64>)>,
 }
 
 impl Following {
@@ -40,6 +43,7 @@ impl Following {
             matched_epoch: None,
             first_copy: FirstCopy::default(),
             replacement: None,
+            set_aside: None,
         }
     }
 
@@ -209,8 +213,21 @@ impl Partition {
         let possibly_committed_end = high_watermark
             .max(following.possibly_committed_end)
             .min(end_offset);
+        // A leader whose epochs are damaged denies the very records that it has just sent, again and again.
+        // Their first copies are set aside already, and the error makes the fetcher pause.
+        let leader_epoch = self.leader_epoch();
+        let is_repeat = following.set_aside.as_ref().is_some_and(|(epoch, offsets)| {
+            *epoch == leader_epoch && offsets.contains(&first) && end_offset <= offsets.end
+        });
+        if is_repeat && following.matched_epoch == Some(leader_epoch) {
+            log.truncate_to(offset)?;
+            return Err(corrupt(
+                "the leader's epochs contradict the records that it has sent",
+            ));
+        }
         if first < possibly_committed_end {
             let folder = log.truncate_and_set_aside(offset)?;
+            following.set_aside = Some((leader_epoch, first..end_offset));
             self.context.logs.note_stray(&folder);
             let verdict = match first < high_watermark {
                 true => "which include committed records",
