@@ -133,7 +133,7 @@ typed_fields! {
     kavka_fast_failover_enable: bool,
     kavka_log_min_free_bytes: i64,
     kavka_log_scrub_interval_ms: i64,
-    kavka_log_scrub_io_max_bytes_per_second: i64,
+    kavka_log_scrub_io_max_bytes_per_second: Option<i64>,
     kavka_metadata_log_reserve_bytes: i64,
     kavka_metrics_listener: Option<String>,
     kavka_quota_expiration_ms: i64,

@@ -184,8 +184,12 @@ fn time_indexes_that_kafka_wrote_are_believed() {
                 let entries = segment.time_index.all().unwrap();
                 for entry in entries {
                     let allowance = kavka_record::effort::Allowance::unlimited();
-                    let found =
-                        segment.visit_batches_by_time(entry.timestamp, 0, &allowance, |header, batch| {
+                    let found = segment.visit_batches_by_time(
+                        log.extent_of(segment),
+                        entry.timestamp,
+                        0,
+                        &allowance,
+                        |header, batch| {
                             let found = super::unified_log::search::search_batch(
                                 header,
                                 batch,
@@ -195,7 +199,8 @@ fn time_indexes_that_kafka_wrote_are_believed() {
                             )?;
                             Ok(found
                                 .map_or(ControlFlow::Continue(()), |found| ControlFlow::Break(Some(found))))
-                        });
+                        },
+                    );
                     let found = found.unwrap();
                     assert_eq!(found.unwrap().timestamp, entry.timestamp, "{}", path.display());
                 }

@@ -3,7 +3,7 @@
 //! | folder or file | job |
 //! | --- | --- |
 //! | `manager/` | all logs of a node: loading, placing, moving, checkpoints, background threads, shutdown |
-//! | `unified_log/` | one partition's log: append, read, flush, retention, truncation, scrub |
+//! | `unified_log/` | one partition's log: append, checked reads, flush, retention, truncation, scrub |
 //! | `recovery/` | loads a partition's folder at a start |
 //! | `cleaner/` | compaction |
 //! | `producer_state/` | duplicates, sequences and open transactions of producers |
@@ -24,8 +24,11 @@
 //! - The *start note* is a file of the folder with the log start offset, for a start after a kill.
 //! - The *boot marker* is a file in each log directory with the id of the machine's boot. The directory is
 //!   *intact* if a start finds the present id there: the page cache has kept even the unflushed records.
-//! - A batch is *sound* if its checksum is right and its offsets lie between those of its neighbours.
-//! - The *scrub* reads closed segments in the background to find damage.
+//! - A batch is *sound* if its checksum is right, its offsets lie between those of its neighbours, and its
+//!   leader epoch is the one that the log has for them.
+//! - Bytes are *trusted* for a few seconds after this process has written or checked them, and are then sent
+//!   unread. To *examine* a segment is to check all of it, because a reader has met damage there.
+//! - The *scrub* reads all segments in the background to find damage.
 
 pub mod meta_properties;
 pub mod metadata_move;

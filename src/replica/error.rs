@@ -46,6 +46,8 @@ pub enum ReplicaError {
     PolicyViolation { partition: String },
     #[error("the log directory of {partition} is offline")]
     KafkaStorage { partition: String },
+    #[error("this replica of {partition} is damaged on disk, and another one is about to take over")]
+    Damaged { partition: String },
     #[error(transparent)]
     Log(#[from] LogError),
 }
@@ -70,7 +72,7 @@ impl ReplicaError {
             Self::InvalidTopic { .. } => ErrorCode::InvalidTopicException,
             Self::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
             Self::PolicyViolation { .. } => ErrorCode::PolicyViolation,
-            Self::KafkaStorage { .. } => ErrorCode::KafkaStorageError,
+            Self::KafkaStorage { .. } | Self::Damaged { .. } => ErrorCode::KafkaStorageError,
             Self::Log(error) => return Err(error),
         };
         Ok(code)

@@ -224,6 +224,12 @@ pub fn serve_fetch(leader: &ReplicaManager, request: &FetchRequest) -> FetchResp
                 last_fetched_epoch: Some(asked.last_fetched_epoch).filter(|epoch| *epoch >= 0),
             };
             let id = TopicIdPartition::new(topic.topic_id, name.clone(), asked.partition);
+            // This stands for the thread that reads ahead, on which a damaged segment is examined.
+            if let Ok(partition) = leader.get_partition(&id.topic_partition) {
+                let _ = partition
+                    .log()
+                    .read(fetch.fetch_offset, 1 << 20, FetchIsolation::LogEnd, true);
+            }
             let answers = at_once(leader.fetch_messages(&params, &[(id, fetch)]));
             let (_, data) = &answers[0];
             partition_data(data).with_partition_index(asked.partition)

@@ -59,15 +59,17 @@ impl LogTasks {
             );
         }
         let scrub = LogScrubConfig {
-            bytes_per_second: config.kavka_log_scrub_io_max_bytes_per_second as f64,
+            bytes_per_second: config
+                .kavka_log_scrub_io_max_bytes_per_second
+                .map(|rate| rate as f64),
             interval_ms: config.kavka_log_scrub_interval_ms,
             initial_delay_ms: config.log_initial_task_delay_ms.unsigned_abs(),
         };
-        if scrub.bytes_per_second > 0.0
+        if scrub.bytes_per_second != Some(0.0)
             && let Err(error) = log_manager.start_scrub(scrub)
         {
             log_for_good(
-                || error!(%error, "the scrub's thread could not be started: closed segments are not checked"),
+                || error!(%error, "the scrub's thread could not be started: segments are checked only when they are read"),
             );
         }
         Self {

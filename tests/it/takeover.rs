@@ -116,19 +116,23 @@ fn batches(client: &mut Client, topic: &str, offset: i64) -> Vec<(i64, bool)> {
         .collect()
 }
 
-/// What lies below the recovery point is not looked at, as with Apache Kafka: its consumer, too, stops at the
-/// damaged batch of offset 5 with a CRC error. Above it the log is cut before the damaged batch.
+/// A start does not look below the recovery point, so the fetch finds the damaged batch of offset 5, which
+/// Apache Kafka would send. Above the recovery point the log is cut before the damaged batch.
 #[test]
-fn batch_damaged_below_the_recovery_point_is_served_and_one_above_it_ends_the_log() {
+fn batch_damaged_below_the_recovery_point_is_refused_and_one_above_it_ends_the_log() {
     let node = Node::start_on(&golden("crash-flipped-early").join("data"), true);
     let mut client = Client::connect(node.address());
     let idempotent = batches(&mut client, "crash-idempotent", 0);
+    assert!(
+        !idempotent.is_empty()
+            && idempotent
+                .iter()
+                .all(|(offset, is_valid)| *is_valid && *offset < 5)
+    );
+    let response = client.call(topic::FETCH, &fetch_request("crash-idempotent", 0, 5, 0));
     assert_eq!(
-        idempotent
-            .iter()
-            .filter(|(_, is_valid)| !is_valid)
-            .collect::<Vec<_>>(),
-        [&(5, false)]
+        response.responses[0].partitions[0].error_code,
+        kavka::protocol::ErrorCode::CorruptMessage.code()
     );
     assert_eq!(batches(&mut client, "crash", 40), [(40, true)]);
 }

@@ -29,7 +29,7 @@ use self::manager::LogCleanerManager;
 use self::offset_map::OffsetMap;
 use self::pass::{CleanError, CleanerPass, LogToClean, PassSettings, PassStats};
 use self::throttle::IoThrottle;
-use super::{LogError, LogManager, ScrubStats, TopicPartition};
+use super::{LogManager, TopicPartition};
 use kavka_io::threads::{self, Thread, Worker};
 use kavka_telemetry::{debug, info, warn};
 
@@ -389,12 +389,6 @@ impl LogManager {
                 self.cleaner
                     .manager
                     .mark_uncleanable(&target.log, &error.to_string());
-                if matches!(error, LogError::CorruptRecord { .. }) {
-                    // The scrub finds the damaged range and reports it. With this interval it reads every
-                    // closed segment, however recently it has checked it.
-                    let interval_ms = 0;
-                    target.log.scrub(interval_ms, &pace, &mut ScrubStats::default());
-                }
             }
             Err(_) => self.cleaner.manager.mark_uncleanable(&target.log, "it panicked"),
         }

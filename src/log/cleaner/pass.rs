@@ -30,7 +30,6 @@ use crate::unified_log::SEGMENTS_A_STEP;
 use crate::{LogConfig, LogError, UnifiedLog};
 use kavka_io::disk::is_no_space;
 use kavka_record::reader::RecordReader;
-use kavka_record::record_batch::check_crc;
 use kavka_record::{BatchHeader, RecordError};
 use kavka_telemetry::debug;
 
@@ -279,21 +278,18 @@ impl<'a> CleanerPass<'a> {
         position: u64,
         mut visit: impl FnMut(&BatchHeader, Bytes) -> Result<bool, CleanError>,
     ) -> Result<(), CleanError> {
-        let scanner = segment.scan_from(position, self.settings.read_bytes);
-        let mut scanner = scanner.map_err(self.failed(segment))?;
-        let Some(end_offset) = self.target.log.end_offset_of(segment) else {
+        if self.target.log.end_offset_of(segment).is_none() {
             // The segment is no longer part of the log.
             return Err(CleanError::Aborted);
-        };
-        let mut offsets = segment.base_offset()..end_offset;
-        while let Some((batch, bytes)) = scanner.next_batch().map_err(self.failed(segment))? {
-            // No checksum covers a batch's offset. An offset that damage has raised would make newer records
-            // look obsolete.
-            if !offsets.contains(&batch.header.last_offset()) {
-                let error = RecordError::InvalidBatch("offsets out of order");
-                return Err(self.scan_failed(segment, error.into()));
-            }
-            offsets.start = batch.header.next_offset();
+        }
+        // An offset that damage has raised would make newer records look obsolete.
+        let scanner = segment.check_within(
+            position,
+            self.target.log.extent_of(segment),
+            self.settings.read_bytes,
+        );
+        let mut scanner = scanner.map_err(self.failed(segment))?;
+        while let Some((batch, bytes)) = scanner.next_or_fail().map_err(self.failed(segment))? {
             self.charge(bytes.len() as u64)?;
             if !visit(&batch.header, bytes)? {
                 break;
@@ -583,7 +579,6 @@ fn map_batch(
     map: &mut OffsetMap,
     transactions: &mut CleanedTransactions,
 ) -> Result<bool, RecordError> {
-    check_crc(batch)?;
     // `transactions` is told of every batch, also below `start_offset`. Markers and aborted records replace
     // no value.
     let replaces_values = if header.is_control() {

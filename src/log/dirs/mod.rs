@@ -12,6 +12,7 @@ pub(super) mod gap_mark;
 pub(super) mod open_file_cache;
 pub(super) mod partition_files;
 pub(super) mod reserve;
+pub(crate) mod scrub_place;
 mod space;
 pub(super) mod start_note;
 mod topic_ids;

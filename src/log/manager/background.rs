@@ -293,6 +293,7 @@ fn flush_if_due(log: &UnifiedLog, now_ms: MonotonicMs) {
 fn maintain_logs(dir: &LogDir, mut plan_flush: impl FnMut(&UnifiedLog)) {
     let logs = Vec::from_iter(dir.deferred.take_logs().iter().filter_map(Weak::upgrade));
     side_by_side(dir, &logs, |log| {
+        warn_on_error(log, "a roll", log.roll_if_damaged());
         warn_on_error(log, "a flush", log.flush_rolled_segments());
         warn_on_error(log, "an index rebuild", log.rebuild_unusable_indexes());
     });

@@ -1,5 +1,4 @@
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
 use std::thread;
 
 use super::*;
@@ -206,7 +205,7 @@ fn scrub_of_a_directory_goes_on_while_another_one_stalls() {
     let dirs = two_dirs();
     dirs.disk.stall(Path::new("/slow"), StallingCall::Read);
     let config = crate::LogScrubConfig {
-        bytes_per_second: 1e9,
+        bytes_per_second: Some(1e9),
         interval_ms: 600_000,
         initial_delay_ms: 0,
     };
@@ -215,7 +214,7 @@ fn scrub_of_a_directory_goes_on_while_another_one_stalls() {
         let segments = log.segments();
         segments[..2]
             .iter()
-            .all(|segment| segment.scrubbed_ms.load(Ordering::Relaxed) != MonotonicMs::MIN)
+            .all(|segment| segment.scrubbed.lock().is_some())
     };
     wait_until("the fast directory is read", || is_read(&dirs.fast));
     wait_until("the slow directory hangs", || dirs.disk.hanging() > 0);

@@ -1,8 +1,9 @@
-//! The threads of the scrub, one for each log directory. The scrub reads closed segments again to find damage
+//! The threads of the scrub, one for each log directory. The scrub reads all segments again to find damage
 //! early, and `unified_log/scrub.rs` does the checking.
 //!
-//! Together they stay below `kavka.log.scrub.io.max.bytes.per.second`, and they read each closed segment once
-//! in `kavka.log.scrub.interval.ms`.
+//! A round goes through the logs in the order of their names, and reads the segments that were not read
+//! within `kavka.log.scrub.interval.ms`. The first round after a start goes on where the last one had stopped
+//! (`dirs/scrub_place.rs`), so that restarts do not keep the last logs from ever being read.
 
 use std::io;
 use std::sync::{Arc, Weak};
@@ -11,17 +12,24 @@ use std::time::Duration;
 use crate::cleaner::Cleaner;
 use crate::cleaner::throttle::{IoThrottle, Pace};
 use crate::dirs::LogDir;
+use crate::dirs::scrub_place::ScrubPlace;
 use crate::{LogManager, ScrubStats, UnifiedLog};
+use kavka_io::clock::MonotonicMs;
 use kavka_io::threads::Worker;
 use kavka_telemetry::info;
 
 /// An idle thread looks for due segments at least this often.
 const PAUSE_MS_MAX: u64 = 600_000;
+/// A long round stores its place and adjusts its rate this often.
+const UPDATE_INTERVAL_MS: i64 = 60_000;
+/// A directory is read at least this fast, unless a rate is set.
+const BYTES_PER_SECOND_MIN: f64 = (2 << 20) as f64;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct LogScrubConfig {
-    /// `kavka.log.scrub.io.max.bytes.per.second`
-    pub bytes_per_second: f64,
+    /// `kavka.log.scrub.io.max.bytes.per.second`, for all directories together. Without it, each directory
+    /// is read as fast as its size needs.
+    pub bytes_per_second: Option<f64>,
     /// `kavka.log.scrub.interval.ms`
     pub interval_ms: i64,
     /// `log.initial.task.delay.ms`
@@ -33,8 +41,49 @@ struct ScrubThread {
     cleaner: Arc<Cleaner>,
     dir: Arc<LogDir>,
     throttle: Arc<IoThrottle>,
-    interval_ms: i64,
+    config: LogScrubConfig,
     first_pause: Option<Duration>,
+    is_first_round: bool,
+}
+
+/// A round takes at most half of the interval, since the directory may grow and the node may be down.
+fn rate_for(dir_bytes: u64, interval_ms: i64) -> f64 {
+    (2_000.0 * dir_bytes as f64 / interval_ms as f64).max(BYTES_PER_SECOND_MIN)
+}
+
+impl ScrubThread {
+    fn adjust_rate(&self, manager: &LogManager) {
+        if self.config.bytes_per_second.is_none() {
+            let bytes = manager.logs_in(&self.dir).map(|log| log.size_in_bytes()).sum();
+            self.throttle.set_rate(rate_for(bytes, self.config.interval_ms));
+        }
+    }
+
+    fn run_round(&mut self, manager: &LogManager) -> ScrubStats {
+        let is_first_round = std::mem::take(&mut self.is_first_round);
+        let start = is_first_round.then(|| self.dir.read_scrub_place()).flatten();
+        let (cleaner, clock) = (&self.cleaner, &manager.context.clock);
+        // This sleeps as long as the throttle asks, and returns false once the cleaner is stopped.
+        let pace = |bytes| cleaner.wait(self.throttle.charge(bytes, clock.monotonic_ms()));
+        let (mut updated_ms, mut is_stored) = (None::<MonotonicMs>, start.is_some());
+        let before_segment = |place: &ScrubPlace| {
+            let now_ms = clock.monotonic_ms();
+            if updated_ms.is_none_or(|updated_ms| now_ms - updated_ms >= UPDATE_INTERVAL_MS) {
+                self.adjust_rate(manager);
+                // Most rounds read only a few new segments, and are over before this.
+                if updated_ms.replace(now_ms).is_some() {
+                    self.dir.store_scrub_place(Some(place));
+                    is_stored = true;
+                }
+            }
+        };
+        let (logs, interval_ms) = (manager.logs_in(&self.dir).collect(), self.config.interval_ms);
+        let (stats, stop) = scrub_logs(logs, start.as_ref(), interval_ms, &pace, before_segment);
+        if stop.is_some() || is_stored {
+            self.dir.store_scrub_place(stop.as_ref());
+        }
+        stats
+    }
 }
 
 impl Worker for ScrubThread {
@@ -47,10 +96,7 @@ impl Worker for ScrubThread {
             return Some(pause);
         }
         let manager = self.manager.upgrade()?;
-        let (cleaner, clock) = (&self.cleaner, &manager.context.clock);
-        // This sleeps as long as the throttle asks, and returns false once the cleaner is stopped.
-        let pace = |bytes| cleaner.wait(self.throttle.charge(bytes, clock.monotonic_ms()));
-        let stats = scrub_logs(manager.logs_in(&self.dir), self.interval_ms, &pace);
+        let stats = self.run_round(&manager);
         if stats.segments > 0 {
             info!(
                 stats.segments,
@@ -58,7 +104,7 @@ impl Worker for ScrubThread {
             );
         }
         Some(Duration::from_millis(
-            self.interval_ms.unsigned_abs().clamp(1, PAUSE_MS_MAX),
+            self.config.interval_ms.unsigned_abs().clamp(1, PAUSE_MS_MAX),
         ))
     }
 
@@ -70,14 +116,18 @@ impl Worker for ScrubThread {
 impl LogManager {
     /// Starts the threads. They stop with the cleaner's, at `shutdown`.
     pub fn start_scrub(self: &Arc<Self>, config: LogScrubConfig) -> io::Result<()> {
-        let throttle = Arc::new(IoThrottle::new(config.bytes_per_second));
+        let throttle_of = |rate| Arc::new(IoThrottle::new(rate));
+        let shared = config.bytes_per_second.map(throttle_of);
         for dir in &self.dirs {
             let thread = ScrubThread {
                 manager: Arc::downgrade(self),
                 cleaner: Arc::clone(&self.cleaner),
                 dir: Arc::clone(&dir.dir),
-                throttle: Arc::clone(&throttle),
-                interval_ms: config.interval_ms,
+                throttle: shared
+                    .clone()
+                    .unwrap_or_else(|| throttle_of(BYTES_PER_SECOND_MIN)),
+                config,
+                is_first_round: true,
                 first_pause: Some(Duration::from_millis(config.initial_delay_ms)),
             };
             self.cleaner.spawn("log-scrub", thread)?;
@@ -88,7 +138,7 @@ impl LogManager {
     /// Runs one round over all directories on the calling thread. `pace` gets the number of bytes just read.
     /// It may sleep, and returns false to stop the round.
     pub fn scrub(&self, interval_ms: i64, pace: &dyn Fn(u64) -> bool) -> ScrubStats {
-        scrub_logs(self.all_logs().into_iter(), interval_ms, pace)
+        scrub_logs(self.all_logs(), None, interval_ms, pace, |_| {}).0
     }
 
     /// The number of damaged ranges in all logs.
@@ -97,15 +147,36 @@ impl LogManager {
     }
 }
 
-fn scrub_logs(logs: impl Iterator<Item = Arc<UnifiedLog>>, interval_ms: i64, pace: Pace<'_>) -> ScrubStats {
+/// Reads the due segments from `start` on. Also returns the place at which `pace` has stopped it, if it has.
+fn scrub_logs(
+    mut logs: Vec<Arc<UnifiedLog>>,
+    start: Option<&ScrubPlace>,
+    interval_ms: i64,
+    pace: Pace<'_>,
+    mut before_segment: impl FnMut(&ScrubPlace),
+) -> (ScrubStats, Option<ScrubPlace>) {
+    logs.sort_unstable_by(|one, other| one.topic_partition().cmp(other.topic_partition()));
     let mut stats = ScrubStats::default();
-    for log in logs.filter(|log| !log.is_closed() && log.log_dir().is_online()) {
-        let may_go_on = log.scrub(interval_ms, pace, &mut stats);
-        if !may_go_on {
-            break;
+    for log in logs {
+        for segment in log.settled_segments().1.iter() {
+            if log.is_closed() || !log.log_dir().is_online() || !log.is_scrub_due(segment, interval_ms) {
+                continue;
+            }
+            let place = ScrubPlace {
+                partition: log.topic_partition().clone(),
+                base_offset: segment.base_offset(),
+            };
+            if Some(&place) < start {
+                continue;
+            }
+            before_segment(&place);
+            let may_go_on = log.scrub(segment, pace, &mut stats);
+            if !may_go_on {
+                return (stats, Some(place));
+            }
         }
     }
-    stats
+    (stats, None)
 }
 
 #[cfg(test)]

@@ -54,15 +54,18 @@ fn read(log: &UnifiedLog, offset: i64) -> Result<usize, LogError> {
 }
 
 #[test]
-fn log_without_damage_is_read_once_in_an_interval_and_the_active_segment_never() {
+fn log_without_damage_is_read_once_in_an_interval_and_a_grown_segment_again_when_it_is_closed() {
     let (_, manager, log) = log_of_three_segments();
     let stats = manager.scrub(1_000, &all);
     let expected = ScrubStats {
-        segments: 2,
-        bytes: 20 * batch_size(),
+        segments: 3,
+        bytes: 21 * batch_size(),
         damaged: 0,
     };
     assert_eq!(stats, expected);
+    assert_eq!(manager.scrub(1_000, &all), ScrubStats::default());
+    log.append_as_leader(&batch(2, 50, NOW), 0, AppendOrigin::Client, NOW)
+        .unwrap();
     assert_eq!(manager.scrub(1_000, &all), ScrubStats::default());
     log.roll().unwrap();
     assert_eq!(manager.scrub(1_000, &all).segments, 1);
@@ -103,7 +106,7 @@ fn header_that_makes_no_sense_is_passed_over_up_to_the_next_whole_batch() {
     assert_eq!(read(&log, 0).unwrap() as u64, 3 * batch_size());
     // Right behind it all is well.
     let stats = manager.scrub(0, &all);
-    assert_eq!((stats.damaged, stats.bytes), (0, 20 * batch_size()));
+    assert_eq!((stats.damaged, stats.bytes), (0, 21 * batch_size()));
     assert!(read(&log, 7).is_err());
     assert_eq!(read(&log, 8).unwrap() as u64, 6 * batch_size());
 }
@@ -152,7 +155,53 @@ fn scrub_that_is_ended_begins_with_the_same_segment() {
     };
     let stats = manager.scrub(1_000, &gate);
     assert_eq!((stats.segments, stats.bytes), (1, 3 * batch_size()));
-    assert_eq!(manager.scrub(1_000, &all).segments, 2);
+    assert_eq!(manager.scrub(1_000, &all).segments, 3);
+}
+
+#[test]
+fn damage_of_the_active_segment_is_found() {
+    let (disk, manager, log) = log_of_three_segments();
+    disk.flip_bit(&log.active_segment().path(), 8 * 100).unwrap();
+    assert_eq!(manager.scrub(1_000, &all).damaged, 1);
+    assert_eq!(log.first_damaged_offset(), Some(40));
+}
+
+#[test]
+fn first_round_after_a_start_goes_on_at_the_stored_place_unless_that_is_damaged() {
+    for (is_damaged, segments) in [(false, [2, 1]), (true, [3, 0])] {
+        let (disk, manager, log) = log_of_three_segments();
+        let left = Cell::new(15);
+        let pace = |_| left.replace(left.get() - 1) > 0;
+        let (_, stop) = scrub_logs(manager.all_logs(), None, 1_000, &pace, |_| {});
+        log.log_dir().store_scrub_place(stop.as_ref());
+        drop((log, manager));
+        if is_damaged {
+            disk.flip_bit(Path::new("/data/.kavka_scrub"), 8 * 6).unwrap();
+        }
+        let (manager, log) = log_of(&disk);
+        let mut thread = ScrubThread {
+            manager: Arc::downgrade(&manager),
+            cleaner: manager.cleaner.clone(),
+            dir: log.log_dir().clone(),
+            throttle: Arc::new(IoThrottle::new(f64::MAX)),
+            config: LogScrubConfig {
+                bytes_per_second: Some(f64::MAX),
+                interval_ms: 1_000,
+                initial_delay_ms: 0,
+            },
+            first_pause: None,
+            is_first_round: true,
+        };
+        assert_eq!([(); 2].map(|()| thread.run_round(&manager).segments), segments);
+        assert_eq!(log.log_dir().read_scrub_place(), None);
+    }
+}
+
+#[test]
+fn large_directory_is_read_well_within_the_interval() {
+    let (bytes, week_ms) = (40 << 40, 7 * 86_400_000);
+    assert!(bytes as f64 / rate_for(bytes, week_ms) <= 4.0 * 86_400.0);
+    assert_eq!(rate_for(1 << 30, week_ms), BYTES_PER_SECOND_MIN);
 }
 
 fn flip(disk: &SimDisk, position: u64, bit: u8) {
@@ -449,13 +498,14 @@ fn truncation_into_damage_leaves_no_index_entries_of_it() {
 }
 
 #[test]
-fn time_is_looked_for_behind_known_damage() {
+fn search_by_time_fails_at_known_damage_that_may_hold_the_record() {
     let (disk, manager, log) = log_of_three_segments();
     for number in 0..2 {
         flip(&disk, number * batch_size() + 100, 1);
     }
     assert_eq!(manager.scrub(0, &all).damaged, 1);
-    assert_eq!(log.offset_for_timestamp(NOW).unwrap().unwrap().offset, 4);
+    let error = log.offset_for_timestamp(NOW).unwrap_err();
+    assert!(matches!(error, LogError::CorruptRecord { .. }), "{error}");
 }
 
 #[test]

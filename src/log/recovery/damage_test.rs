@@ -344,7 +344,7 @@ fn damage_goes_with_what_a_truncation_removes() {
     }
 }
 
-/// The scrub reads closed segments alone, and a clean start none.
+/// A clean start reads no segment.
 #[test]
 fn damage_of_the_active_segment_is_found_again_after_a_clean_restart() {
     let (disk, size) = flushed_log_of_batches(40);

@@ -9,14 +9,20 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 
 use super::damage::DamagedRange;
-use kavka_io::disk::DiskFile;
+use kavka_io::disk::{DiskFile, is_inaccessible};
 use kavka_record::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError};
+use kavka_telemetry::warn;
 
 /// The read size for a short walk over headers. It is about the distance between two index entries.
 pub const HEADER_READ_BYTES: usize = 4096;
 
 /// The read size for a walk over a whole file.
 pub(crate) const BULK_READ_BYTES: usize = 1024 * 1024;
+
+/// A disk fails to read whole blocks of this size.
+const BLOCK_BYTES: u64 = 4096;
+/// This stands in for bytes that cannot be read. Zeros would not do, since a record may really hold them.
+const UNREADABLE_BYTE: u8 = 0xa5;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ScanError {
@@ -28,6 +34,33 @@ pub enum ScanError {
     /// The wanted offset lies in a range that is already known to be damaged.
     #[error("offsets {:?} are damaged", .0.offsets)]
     Damaged(DamagedRange),
+    /// A checked walk has met a batch that is not sound, and that is not yet known as damage.
+    #[error("a batch is damaged")]
+    Unsound,
+}
+
+impl ScanError {
+    /// For the error of a walk over headers, where bytes that are no batch can only be damage.
+    pub(crate) fn of_stored_bytes(self) -> Self {
+        match self {
+            Self::Record(_) => Self::Unsound,
+            error => error,
+        }
+    }
+
+    /// True if an examination of the segment may find the cause.
+    pub(crate) fn may_be_damage(&self) -> bool {
+        match self {
+            Self::Unsound => true,
+            // `WouldBlock` ends a `no_wait::attempt`, and `InvalidData` is about the transaction index.
+            Self::Io(error) => {
+                let kind = error.kind();
+                !is_inaccessible(error)
+                    && !matches!(kind, io::ErrorKind::WouldBlock | io::ErrorKind::InvalidData)
+            }
+            Self::Record(_) | Self::Damaged(_) => false,
+        }
+    }
 }
 
 /// Turns an error about a file's content into `None`, and passes an I/O error on.
@@ -61,6 +94,7 @@ pub struct BatchScanner {
     /// The bytes from `position` on that were read already.
     buffer: Bytes,
     read_bytes: usize,
+    passes_unreadable_blocks: bool,
 }
 
 impl BatchScanner {
@@ -72,7 +106,14 @@ impl BatchScanner {
             file_end: range.end,
             buffer: Bytes::new(),
             read_bytes,
+            passes_unreadable_blocks: false,
         }
+    }
+
+    /// Makes a block that cannot be read look like garbage, so that the batches around it are found.
+    pub(super) fn passing_unreadable_blocks(mut self) -> Self {
+        self.passes_unreadable_blocks = true;
+        self
     }
 
     /// The position of the next batch.
@@ -98,7 +139,16 @@ impl BatchScanner {
     fn fill(&mut self, length: usize) -> io::Result<()> {
         if self.buffer.len() < length.min(self.readable()) {
             let mut bytes = vec![0u8; length.max(self.read_bytes).min(self.readable())];
-            let read = self.file.read_at(&mut bytes, self.position)?;
+            let read = match self.file.read_at(&mut bytes, self.position) {
+                Err(error) if self.passes_unreadable_blocks => {
+                    warn!(
+                        "cannot read {:?} from byte {} on: {error}",
+                        self.file, self.position
+                    );
+                    self.read_block_by_block(&mut bytes)
+                }
+                read => read?,
+            };
             if read < bytes.len() {
                 self.file_end = self.position + read as u64;
                 bytes.truncate(read);
@@ -106,6 +156,24 @@ impl BatchScanner {
             self.buffer = Bytes::from(bytes);
         }
         Ok(())
+    }
+
+    /// Returns how many bytes it has filled. If no block can be read, the file counts as ending here, because
+    /// a dying disk may take seconds for each of the blocks that follow.
+    fn read_block_by_block(&self, bytes: &mut [u8]) -> usize {
+        let (mut filled, mut has_read_any) = (0, false);
+        while filled < bytes.len() {
+            let position = self.position + filled as u64;
+            let length = ((BLOCK_BYTES - position % BLOCK_BYTES) as usize).min(bytes.len() - filled);
+            let block = &mut bytes[filled..filled + length];
+            match self.file.read_at(block, position) {
+                Ok(read) if read < length => return filled + read,
+                Ok(_) => has_read_any = true,
+                Err(_) => block.fill(UNREADABLE_BYTE),
+            }
+            filled += length;
+        }
+        if has_read_any { filled } else { 0 }
     }
 
     fn require(&self, needed: usize, available: usize) -> Result<(), RecordError> {
@@ -138,14 +206,25 @@ impl BatchScanner {
         Ok(Some(batch))
     }
 
-    pub fn next_batch(&mut self) -> Result<Option<(PlacedBatch, Bytes)>, ScanError> {
+    /// Reads the next batch without moving on. Returns it with its bytes, and those of the header behind it.
+    pub(super) fn peek_whole(&mut self) -> Result<Option<(PlacedBatch, &[u8])>, ScanError> {
         let Some(batch) = self.peek()? else {
             return Ok(None);
         };
         let size = batch.header.size_in_bytes();
-        self.fill(size)?;
+        self.fill(size + RECORD_BATCH_OVERHEAD)?;
         self.require(size, self.buffer.len())?;
+        Ok(Some((batch, &self.buffer)))
+    }
+
+    /// Moves past the batch that `peek_whole` has just returned.
+    pub(super) fn take(&mut self, batch: PlacedBatch) -> (PlacedBatch, Bytes) {
         self.position = batch.end();
-        Ok(Some((batch, self.buffer.split_to(size))))
+        (batch, self.buffer.split_to(batch.header.size_in_bytes()))
+    }
+
+    pub fn next_batch(&mut self) -> Result<Option<(PlacedBatch, Bytes)>, ScanError> {
+        let batch = self.peek_whole()?.map(|(batch, _)| batch);
+        Ok(batch.map(|batch| self.take(batch)))
     }
 }

@@ -1,11 +1,11 @@
 //! Finds the damaged ranges of a segment and remembers them, so that fetches of them can be refused.
 //!
-//! A damaged range reaches from a batch that is not sound to the next one that is. The checksum does not
-//! cover the base offset. Nothing here repairs records: the cure is a copy on a replica or in the store.
+//! A damaged range reaches from a batch that is not sound to the next one that is. The checksum covers
+//! neither the base offset nor the leader epoch, so they are compared with the neighbours and with the log's
+//! epochs. Only a base offset that has moved within a gap of compaction goes unnoticed. Nothing here repairs
+//! records: the cure is a copy on a replica or in the store.
 //!
-//! The ranges are kept in memory only, because Apache Kafka would not know a file of ours. After a restart
-//! the scrub, which reads closed segments in the background, finds them again. Damage to a batch's leader
-//! epoch goes unnoticed, and so does a base offset that moved into a gap.
+//! The ranges are kept in memory only. After a restart, a reader or the scrub finds them again.
 
 use std::io;
 use std::ops::Range;
@@ -13,9 +13,25 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::LogSegment;
-use super::batch_scanner::{BULK_READ_BYTES, BatchScanner, PlacedBatch, ScanError, unless_damaged};
-use kavka_record::{RecordError, crc_is_valid, legacy};
+use super::batch_scanner::{
+    BULK_READ_BYTES, BatchScanner, HEADER_READ_BYTES, PlacedBatch, ScanError, unless_damaged,
+};
+use super::trusted::Stretch;
+use crate::cleaner::throttle::Pace;
+use crate::leader_epoch_cache::LeaderEpochCache;
+use kavka_io::clock::MonotonicMs;
+use kavka_record::{BatchHeader, NO_PARTITION_LEADER_EPOCH, RecordError, crc_is_valid, legacy};
 use kavka_telemetry::{error, warn};
+
+/// The most that the check of a fetch reads at once. It stays within the processor's cache.
+const CHECK_READ_BYTES: u64 = 120 << 10;
+
+/// What the log knows of a segment without reading it.
+pub(crate) struct Extent {
+    pub end_position: u64,
+    pub end_offset: i64,
+    pub epochs: LeaderEpochCache,
+}
 
 #[derive(Debug, Clone)]
 pub struct DamagedRange {
@@ -36,35 +52,68 @@ pub struct CheckingScanner {
     scanner: BatchScanner,
     /// The offsets that the remaining batches may have.
     offsets: Range<i64>,
+    /// It is empty if the log's epochs are not known, as during a recovery.
+    epochs: LeaderEpochCache,
+    /// The previous batch had another epoch than `epochs` has for it.
+    was_epoch_odd: bool,
 }
 
 impl CheckingScanner {
+    /// The position of the next batch.
+    pub fn position(&self) -> u64 {
+        self.scanner.position()
+    }
+
+    /// The offset behind the last sound batch.
+    pub fn next_offset(&self) -> i64 {
+        self.offsets.start
+    }
+
     /// Returns the next batch if it is sound. Otherwise the scanner stays where it is.
     pub fn next_if_sound(&mut self) -> io::Result<Option<(PlacedBatch, Bytes)>> {
-        let Some(PlacedBatch { header, .. }) = unless_damaged(self.scanner.peek())?.flatten() else {
+        let Some(header) = self.next_header()? else {
             return Ok(None);
         };
         if !self.offsets.contains(&header.base_offset) || !self.offsets.contains(&header.last_offset()) {
             return Ok(None);
         }
-        let mut ahead = self.scanner.clone();
-        let batch = unless_damaged(ahead.next_batch())?.flatten();
-        let Some(batch) = batch.filter(|(_, bytes)| crc_is_valid(bytes)) else {
+        let Some((batch, bytes)) = unless_damaged(self.scanner.peek_whole())?.flatten() else {
             return Ok(None);
         };
+        let (bytes, behind) = bytes.split_at(header.size_in_bytes());
+        let next = || BatchHeader::parse(behind).ok();
         // A gap before this batch may be from compaction, or from damage to its base offset. It is damage if
         // the next batch begins within that gap or within this batch. For example, after offset 9 a batch at
         // 50 is damaged if the next one is at 11. A next batch at 10 proves nothing against this one, because
         // it would leave this batch no offset at all. That is the reason for the `+ 1`.
-        if header.base_offset > self.offsets.start
-            && let Some(next) = unless_damaged(ahead.peek())?.flatten()
-            && (self.offsets.start + 1..=header.last_offset()).contains(&next.header.base_offset)
-        {
+        let overlaps =
+            |next: BatchHeader| (self.offsets.start + 1..=header.last_offset()).contains(&next.base_offset);
+        let has_moved = header.base_offset > self.offsets.start && next().is_some_and(overlaps);
+        // Where neighbours contradict the log's epochs together, it is those that are wrong. Old versions of
+        // Kafka have left such logs.
+        let is_epoch_odd = has_odd_epoch(&header, &self.epochs);
+        let has_wrong_epoch = is_epoch_odd
+            && !self.was_epoch_odd
+            && !next().is_some_and(|next| has_odd_epoch(&next, &self.epochs));
+        if has_moved || has_wrong_epoch || !crc_is_valid(bytes) {
             return Ok(None);
         }
-        self.scanner = ahead;
-        self.offsets.start = header.next_offset();
-        Ok(Some(batch))
+        (self.offsets.start, self.was_epoch_odd) = (header.next_offset(), is_epoch_odd);
+        Ok(Some(self.scanner.take(batch)))
+    }
+
+    /// Returns the next batch, or `None` at the end of the walk. Fails if that batch is not sound.
+    pub fn next_or_fail(&mut self) -> Result<Option<(PlacedBatch, Bytes)>, ScanError> {
+        match self.scanner.remaining() {
+            0 => Ok(None),
+            _ => self.next_if_sound()?.map(Some).ok_or(ScanError::Unsound),
+        }
+    }
+
+    /// The header of the next batch, if it has one. It is not yet checked.
+    pub fn next_header(&mut self) -> io::Result<Option<BatchHeader>> {
+        let batch = unless_damaged(self.scanner.peek())?.flatten();
+        Ok(batch.map(|batch| batch.header))
     }
 
     /// True if the file ends within the next batch, as far as that batch's own length can tell.
@@ -77,8 +126,7 @@ impl CheckingScanner {
 
     /// The leader epoch of the next batch, if it has a header.
     pub fn next_epoch(&mut self) -> io::Result<Option<i32>> {
-        let batch = unless_damaged(self.scanner.peek())?.flatten();
-        Ok(batch.map(|batch| batch.header.partition_leader_epoch))
+        Ok(self.next_header()?.map(|header| header.partition_leader_epoch))
     }
 
     /// Returns the next sound batch or damaged range, or `None` at the end of the segment.
@@ -139,11 +187,11 @@ impl CheckingScanner {
             return Ok(Some(self.offsets.end));
         }
         // This only looks ahead, so the scanner is put back before the sound batch.
-        let before = (self.scanner.clone(), self.offsets.clone());
+        let before = (self.scanner.clone(), self.offsets.clone(), self.was_epoch_odd);
         let Some((PlacedBatch { header, .. }, bytes)) = self.next_if_sound()? else {
             return Ok(None);
         };
-        (self.scanner, self.offsets) = before;
+        (self.scanner, self.offsets, self.was_epoch_odd) = before;
         // The header of a compressed message of the old formats has only the offset of its last record.
         let first_offset = match header.magic < 2 {
             true => legacy::base_offset(&bytes).unwrap_or(header.base_offset),
@@ -153,28 +201,101 @@ impl CheckingScanner {
     }
 }
 
+fn has_odd_epoch(header: &BatchHeader, epochs: &LeaderEpochCache) -> bool {
+    let epoch = header.partition_leader_epoch;
+    let expected = epochs.epoch_for_offset(header.last_offset());
+    header.magic >= 2 && epoch != NO_PARTITION_LEADER_EPOCH && expected.is_some_and(|it| it != epoch)
+}
+
 impl LogSegment {
-    /// Starts a checked walk at `position`. A batch that reaches `end_offset` counts as damaged.
+    /// Starts a checked walk at `position`, for a log whose epochs are not known. A batch that reaches
+    /// `end_offset` counts as damaged.
     pub fn check_from(&self, position: u64, end_offset: i64) -> io::Result<CheckingScanner> {
+        let extent = Extent {
+            end_position: self.size(),
+            end_offset,
+            epochs: LeaderEpochCache::default(),
+        };
+        self.check_within(position, extent, BULK_READ_BYTES)
+    }
+
+    pub(crate) fn check_within(
+        &self,
+        position: u64,
+        extent: Extent,
+        read_bytes: usize,
+    ) -> io::Result<CheckingScanner> {
         // An index holds an offset as its distance from the base offset, in an i32.
         let first_unindexable = self.base_offset.saturating_add(1 << 31);
         Ok(CheckingScanner {
-            scanner: self.scan_from(position, BULK_READ_BYTES)?,
-            offsets: self.base_offset..end_offset.min(first_unindexable),
+            scanner: BatchScanner::new(self.file()?, position..extent.end_position, read_bytes),
+            offsets: self.base_offset..extent.end_offset.min(first_unindexable),
+            epochs: extent.epochs,
+            was_epoch_odd: false,
         })
     }
 
-    /// Like `check_from`, at the last indexed batch at or before `offset`.
-    pub fn check_towards(&self, offset: i64, end_offset: i64) -> io::Result<CheckingScanner> {
-        let mut indexed = self.scan_towards(offset)?;
-        let mut checking = self.check_from(indexed.position(), end_offset)?;
-        // A walk from the middle of the segment expects the offsets from its first batch on.
-        if indexed.position() > 0
-            && let Some(batch) = unless_damaged(indexed.peek())?.flatten()
-        {
-            checking.offsets.start = batch.header.base_offset;
-        }
+    /// Starts a checked walk that reaches `offset`, is expected to go on for `length` bytes, and ends at
+    /// known damage. It begins behind `trusted`, or else at least one batch early, because only the batch
+    /// before can vouch for a base offset.
+    pub(crate) fn check_towards(
+        &self,
+        offset: i64,
+        trusted: Option<&Stretch>,
+        mut extent: Extent,
+        length: u64,
+    ) -> Result<CheckingScanner, ScanError> {
+        let undamaged = self.undamaged_bytes_around(offset)?;
+        extent.end_position = extent.end_position.min(undamaged.end);
+        let (position, next_offset) = match trusted.filter(|trusted| trusted.bytes.end >= undamaged.start) {
+            Some(trusted) => (trusted.bytes.end, trusted.offsets.end),
+            None => {
+                let mut indexed = self.scan_towards_within(offset - 1, undamaged)?;
+                let first = unless_damaged(indexed.peek())?.flatten();
+                let first = first.filter(|first| first.position > 0);
+                let next_offset = first.map_or(self.base_offset, |first| first.header.base_offset);
+                (indexed.position(), next_offset.max(self.base_offset))
+            }
+        };
+        let read_bytes = length.min(CHECK_READ_BYTES) as usize + HEADER_READ_BYTES;
+        let mut checking = self.check_within(position, extent, read_bytes)?;
+        checking.offsets.start = next_offset;
         Ok(checking)
+    }
+
+    /// Checks all batches, and counts what cannot be read as damage too. Returns `None` if `pace`, which gets
+    /// the size of each batch, has told it to stop.
+    pub(crate) fn find_damage(
+        &self,
+        extent: Extent,
+        pace: Pace<'_>,
+    ) -> io::Result<Option<Vec<DamagedRange>>> {
+        let mut checking = self.check_within(0, extent, BULK_READ_BYTES)?;
+        checking.scanner = checking.scanner.passing_unreadable_blocks();
+        let (mut damage, mut position) = (Vec::new(), 0);
+        while let Some(scanned) = checking.scan()? {
+            if let Scanned::Damaged(range) = scanned {
+                damage.push(range);
+            }
+            let may_go_on = pace(checking.position() - position);
+            if !may_go_on {
+                return Ok(None);
+            }
+            position = checking.position();
+        }
+        Ok(Some(damage))
+    }
+
+    pub(crate) fn trust(&self, stretch: Stretch, now_ms: MonotonicMs) {
+        self.state.lock().trusted.add(stretch, now_ms);
+    }
+
+    pub(crate) fn trusted_around(&self, offset: i64, now_ms: MonotonicMs) -> Option<Stretch> {
+        self.state.lock().trusted.around(offset, now_ms)
+    }
+
+    pub(crate) fn end_trust(&self) {
+        self.state.lock().trusted = Default::default();
     }
 
     pub fn damaged_ranges(&self) -> Vec<DamagedRange> {
@@ -196,9 +317,9 @@ impl LogSegment {
             warn!("offsets {first} to {last} are missing after {}", path.display());
         } else {
             error!(
-                "offsets {first} to {last} in {} (bytes {bytes:?}) are damaged on disk, and fetches of them \
-                 get CORRUPT_MESSAGE unless tiered storage has them. Check the disk. If no other copy of \
-                 these records exists, consumers must seek to offset {}",
+                "offsets {first} to {last} in {} (bytes {bytes:?}) are damaged on disk. Check the disk. \
+                 If neither another replica nor tiered storage has these records, fetches of them get \
+                 CORRUPT_MESSAGE, and consumers must seek to offset {}",
                 path.display(),
                 offsets.end
             );

@@ -1,7 +1,7 @@
 //! One segment: a `.log` file and its indexes (Kafka's LogSegment).
 //!
 //! This file creates, appends to, truncates and removes a segment. `indexes` maintains its indexes, `read`
-//! and `times` find batches by offset and by time, and `damage` checks them.
+//! and `times` find batches by offset and by time, and `damage` checks them unless they are `trusted`.
 //! `fillers` hides the empty batches of a mirror from consumers that cannot pass them.
 //!
 //! Invariants:
@@ -20,6 +20,7 @@ mod relative_index;
 mod time_index;
 mod times;
 pub(super) mod transaction_index;
+pub(super) mod trusted;
 
 use std::io;
 use std::path::PathBuf;
@@ -27,7 +28,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use kavka_io::clock::{AtomicMonotonicMs, Clock, MonotonicMs};
+use kavka_io::clock::{Clock, MonotonicMs};
 use parking_lot::Mutex;
 
 use self::batch_scanner::{PlacedBatch, ScanError};
@@ -38,6 +39,7 @@ use self::offset_index::OffsetIndex;
 use self::read::LastAppend;
 use self::time_index::{TimeIndex, TimestampOffset};
 use self::transaction_index::TransactionIndex;
+use self::trusted::TrustedStretches;
 use super::dirs::open_file_cache::FileHandle;
 use super::dirs::partition_files::{DELETED_SUFFIX, FileKind, PartitionFiles};
 use super::{LogAppendInfo, LogConfig, LogOffsetMetadata};
@@ -48,8 +50,6 @@ use kavka_record::BatchHeader;
 /// 16 MiB.
 const PREALLOCATE_FROM: u64 = 1024 * 1024;
 const PREALLOCATE_MAX: u64 = 16 * 1024 * 1024;
-
-const NEVER_SCRUBBED: MonotonicMs = MonotonicMs::MIN;
 
 /// A log's segments in the order of their base offsets. The last one is the active segment.
 pub(crate) type Segments = Vec<Arc<LogSegment>>;
@@ -88,6 +88,7 @@ struct SegmentState {
     size_at_idle_check: Option<u64>,
     /// The stretches in which batches were found to be corrupt or missing.
     damage: Vec<DamagedRange>,
+    trusted: TrustedStretches,
 }
 
 #[derive(Debug)]
@@ -104,9 +105,10 @@ pub struct LogSegment {
     index_interval_bytes: usize,
     roll_jitter_ms: i64,
     state: Mutex<SegmentState>,
-    /// When the scrub, the background search for damage, last read the segment, on the monotonic clock;
-    /// `NEVER_SCRUBBED` if it has not.
-    pub scrubbed_ms: AtomicMonotonicMs,
+    /// Held while the segment is searched for damage that a reader has met.
+    pub(crate) examining: Mutex<()>,
+    /// When the scrub, the background search for damage, last read the segment, and how many bytes it had.
+    pub(crate) scrubbed: Mutex<Option<(MonotonicMs, u64)>>,
 }
 
 impl LogSegment {
@@ -128,7 +130,8 @@ impl LogSegment {
                 created_ms: files.monotonic_ms(),
                 ..SegmentState::default()
             }),
-            scrubbed_ms: AtomicMonotonicMs::new(NEVER_SCRUBBED),
+            examining: Mutex::default(),
+            scrubbed: Mutex::default(),
         }
     }
 
@@ -388,6 +391,7 @@ impl LogSegment {
             self.log.remove()?;
             self.log.create()?;
         }
+        self.end_trust();
         self.mark_indexes_unsynced();
         match position {
             0 => self.txn_index.reset()?,
@@ -398,7 +402,7 @@ impl LogSegment {
             self.time_index.truncate_to(offset)
         })?;
         self.set_size(position)?;
-        self.scrubbed_ms.store(NEVER_SCRUBBED, Ordering::Relaxed);
+        *self.scrubbed.lock() = None;
         self.forget_truncated(offset, position, now_ms);
         self.recompute_max_timestamp()?;
         self.flush_log()

@@ -4,6 +4,7 @@
 //! for the start of the last append, which spares a fetch at the end of the log the index and the walk.
 
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::LogSegment;
@@ -56,14 +57,20 @@ impl LogSegment {
 
     /// Starts a walk at the last indexed batch at or before `offset`.
     pub fn scan_towards(&self, offset: i64) -> io::Result<BatchScanner> {
-        let entry = self.with_indexes(|| self.offset_index.lookup(offset))?;
-        self.scan_from_entry(entry, 0)
+        self.scan_towards_within(offset, 0..u64::MAX)
     }
 
-    /// Starts a walk at an index entry, or at `min_position` if the entry lies before that or is wrong.
-    fn scan_from_entry(&self, entry: Option<OffsetPosition>, min_position: u64) -> io::Result<BatchScanner> {
-        if let Some(entry) = entry.filter(|entry| u64::from(entry.position) > min_position) {
-            let mut scanner = self.scan_from(entry.position.into(), HEADER_READ_BYTES)?;
+    /// Like `scan_towards`, but the walk reads nothing outside `bytes`, where a block may be unreadable.
+    pub(super) fn scan_towards_within(&self, offset: i64, bytes: Range<u64>) -> io::Result<BatchScanner> {
+        let entry = self.with_indexes(|| self.offset_index.lookup(offset))?;
+        self.scan_from_entry(entry, bytes)
+    }
+
+    /// Starts a walk at an index entry, or at the start of `bytes` if the entry lies before that or is wrong.
+    fn scan_from_entry(&self, entry: Option<OffsetPosition>, bytes: Range<u64>) -> io::Result<BatchScanner> {
+        let (file, end) = (self.file()?, self.size().min(bytes.end));
+        if let Some(entry) = entry.filter(|entry| u64::from(entry.position) > bytes.start) {
+            let mut scanner = BatchScanner::new(file.clone(), entry.position.into()..end, HEADER_READ_BYTES);
             let batch = unless_damaged(scanner.peek())?.flatten();
             // An entry holds the last offset of its batch, so the batch must not begin above it.
             let possible_bases = self.base_offset..=entry.offset;
@@ -72,7 +79,7 @@ impl LogSegment {
             }
             self.mark_indexes_unusable();
         }
-        self.scan_from(min_position, HEADER_READ_BYTES)
+        Ok(BatchScanner::new(file, bytes.start..end, HEADER_READ_BYTES))
     }
 
     /// Returns the batch at `position` if it is whole and holds `offset`. Otherwise the caller walks to the
@@ -89,7 +96,7 @@ impl LogSegment {
     /// Finds the first batch whose last offset is at or above `offset`. Fails if the offset lies in a range
     /// that is known to be damaged. The walk begins behind any such range below the offset.
     pub fn translate_offset(&self, offset: i64) -> Result<Option<PlacedBatch>, ScanError> {
-        let min_position = self.undamaged_bytes_around(offset)?.start;
+        let undamaged = self.undamaged_bytes_around(offset)?;
         if let Some(position) = self
             .last_append
             .position_of(offset.saturating_sub(self.base_offset))
@@ -101,13 +108,13 @@ impl LogSegment {
         // If batches are large, each has an index entry, and the entry after the offset may point right at
         // the wanted batch. That is worth a try if the walk below would need more than one read to get there.
         if let Some((before, Some(after))) = entries {
-            let walk_start = min_position.max(before.position.into());
+            let walk_start = undamaged.start.max(before.position.into());
             let is_far = u64::from(after.position) > walk_start + HEADER_READ_BYTES as u64;
             if is_far && let Some(batch) = self.batch_holding(offset, after.position.into()) {
                 return Ok(Some(batch));
             }
         }
-        let mut scanner = self.scan_from_entry(entries.map(|(before, _)| before), min_position)?;
+        let mut scanner = self.scan_from_entry(entries.map(|(before, _)| before), undamaged)?;
         while let Some(batch) = scanner.next_header()? {
             if batch.header.last_offset() >= offset {
                 return Ok(Some(batch));

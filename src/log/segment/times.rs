@@ -8,8 +8,8 @@ use std::io;
 use std::ops::ControlFlow;
 
 use super::LogSegment;
-use super::batch_scanner::{BatchScanner, PlacedBatch, ScanError, unless_damaged};
-use super::damage::DamagedRange;
+use super::batch_scanner::{PlacedBatch, ScanError, unless_damaged};
+use super::damage::{DamagedRange, Extent};
 use super::time_index::TimestampOffset;
 use crate::TimestampAndOffset;
 use kavka_record::effort::Allowance;
@@ -112,42 +112,33 @@ impl LogSegment {
     }
 
     /// Passes `visit` the batches that may have a record at or above both `timestamp` and `min_offset`, until
-    /// `visit` breaks with the result. Known damage is skipped.
-    pub fn visit_batches_by_time(
+    /// `visit` breaks with the result. It fails at damage, which may have held the wanted record.
+    pub(crate) fn visit_batches_by_time(
         &self,
+        extent: Extent,
         timestamp: i64,
         min_offset: i64,
         allowance: &Allowance,
         mut visit: impl FnMut(&BatchHeader, &[u8]) -> Result<ControlFlow<Option<TimestampAndOffset>>, RecordError>,
     ) -> Result<Option<TimestampAndOffset>, ScanError> {
         let entry = self.confirmed_entry(|| self.time_index.lookup(timestamp))?;
-        let mut scanner = self.scan_towards(entry.offset.max(min_offset))?;
-        let damage = self.damaged_ranges();
+        let offset = entry.offset.max(min_offset);
+        let mut scanner = self.check_towards(offset, None, extent, 0)?;
         loop {
-            skip_known_damage(&mut scanner, &damage);
-            let Some(PlacedBatch { header, .. }) = scanner.peek()? else {
-                return Ok(None);
-            };
-            if header.max_timestamp < timestamp {
-                scanner.next_header()?;
-                continue;
+            if let Some(header) = scanner.next_header()? {
+                // This fails if the caller does not allow so much memory.
+                allowance.hold(header.size_in_bytes())?;
             }
-            // This fails if the caller does not allow so much memory.
-            allowance.hold(header.size_in_bytes())?;
-            if let Some((_, batch)) = scanner.next_batch()?
+            let Some((PlacedBatch { header, .. }, batch)) = scanner.next_or_fail()? else {
+                let is_next = |range: &DamagedRange| range.bytes.contains(&scanner.position());
+                let damage = self.damaged_ranges().into_iter().find(is_next);
+                return damage.map_or(Ok(None), |range| Err(ScanError::Damaged(range)));
+            };
+            if header.max_timestamp >= timestamp
                 && let ControlFlow::Break(found) = visit(&header, &batch)?
             {
                 return Ok(found);
             }
         }
-    }
-}
-
-fn skip_known_damage(scanner: &mut BatchScanner, damage: &[DamagedRange]) {
-    while let Some(range) = damage
-        .iter()
-        .find(|range| range.bytes.contains(&scanner.position()))
-    {
-        scanner.skip((range.bytes.end - scanner.position()) as usize);
     }
 }

@@ -22,6 +22,7 @@ use super::preparation::PlannedAppend;
 use super::roll::RollSnapshot;
 use crate::producer_state::files::complete_transaction;
 use crate::producer_state::{BatchMetadata, CompletedTxn, MarkerRecord, ProducerAppendInfo};
+use crate::segment::trusted::Stretch;
 use crate::segment::{LogSegment, fits_in_segment};
 use crate::validator::{ValidatedRecords, ValidationError, ValidatorConfig};
 use crate::{
@@ -320,14 +321,13 @@ impl UnifiedLog {
                     ),
                 });
             }
-            if batches
-                .last()
-                .is_some_and(|(previous, _)| previous.last_offset() >= header.last_offset())
-            {
-                return Err(LogError::UnexpectedAppendOffset {
-                    topic_partition: self.topic_partition.clone(),
-                    first_offset: header.base_offset,
-                    expected: info.last_offset + 1,
+            // No checksum covers a base offset, so this is how the leader's damage to one shows.
+            if !batches.is_empty() && header.base_offset <= info.last_offset {
+                return Err(LogError::CorruptRecord {
+                    reason: format!(
+                        "A batch at offset {} follows offset {} in append to {}",
+                        header.base_offset, info.last_offset, self.topic_partition
+                    ),
                 });
             }
             if batches.is_empty() {
@@ -378,8 +378,14 @@ impl UnifiedLog {
         }
 
         segment.preallocate(info.valid_bytes as u64, || self.log_dir().has_plenty_of_space());
+        let position = segment.size();
         let written = segment.append(batches, parts);
         written.map_err(self.files.write_failed("appending to", &segment))?;
+        let fresh = Stretch {
+            bytes: position..segment.size(),
+            offsets: info.first_offset..info.last_offset + 1,
+        };
+        segment.trust(fresh, self.files.context.clock.monotonic_ms());
         // Epochs are assigned only after the write. A follower names its last epoch when it fetches or votes,
         // so a failed write must not leave it with an epoch whose records it lacks. The message formats below
         // magic 2 have no epochs.

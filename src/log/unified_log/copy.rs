@@ -231,8 +231,8 @@ impl SegmentCopy {
         self.advance_over_sound_batches(&piece);
         if self.position == began {
             // This makes the damage known, so that another replica takes over and this one is repaired.
-            self.log
-                .look_for_damage(self.offsets.start, self.size_bytes() as usize)?;
+            let examined = self.log.examine(&self.segment);
+            self.log.after_read(&self.segment, examined.map_err(Into::into))?;
             return Err(self.log.damaged_copy(self.next_offset));
         }
         Ok(Some(piece.slice(..(self.position - began) as usize)))

@@ -100,7 +100,7 @@ fn wide_gaps_begin_segments_which_are_cleaned_and_go_below_the_log_start() {
     );
     assert_eq!(node.log.segment_base_offsets(), [0, 5_000_000_000, FAR]);
     let node = mark(node.restart());
-    node.log.look_for_damage(0, 1 << 20).unwrap();
+    node.manager.scrub(0, &|_| true);
     node.log.update_high_watermark(FAR + 1);
     assert_eq!(node.manager.clean_all(&LogCleanerConfig::default()), 1);
     assert_eq!(node.log.first_damaged_offset(), None);

@@ -44,6 +44,7 @@
 //! The log knows only whether it follows, not whom. It never waits for replicas, and knows no error codes.
 
 pub(super) mod append;
+mod checking;
 mod close;
 pub(super) mod copy;
 mod duplicates;
@@ -223,11 +224,7 @@ impl UnifiedLog {
         if loaded.epoch_file.is_stale {
             unless_disk_full(log.write_epochs_durably(&mut log.writer.lock()))?;
         }
-        // After the next clean start, only the scrub (the background check of checksums) can find the damage
-        // again. The scrub reads only closed segments, so a damaged active segment is closed now.
-        if is_damaged(&active) {
-            unless_disk_full(log.roll())?;
-        }
+        unless_disk_full(log.roll_if_damaged())?;
         Ok(log)
     }
 

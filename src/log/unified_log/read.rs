@@ -1,24 +1,19 @@
 //! Reads a log: the file ranges that a fetch sends.
 //!
 //! A read stays within one segment and below the offset that its isolation allows. It never waits for an
-//! append. A segment whose file is missing or inaccessible counts as damaged, and all others are still
-//! served.
+//! append. It returns only batches that are trusted or that it has checked; see `checking`.
 
-use std::io;
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::segment::batch_scanner::ScanError;
-use crate::segment::damage::DamagedRange;
 use crate::segment::fillers::FILLER_SKIPS_MAX;
 use crate::segment::transaction_index::{AbortedTxn, collect_aborted};
 use crate::segment::{LogSegment, floor_segment};
 use crate::{AbortedTransaction, FetchDataInfo, FetchIsolation, LogError, LogOffsetMetadata, UnifiedLog};
-use kavka_io::disk::{FileSlice, TruncationGuard, is_inaccessible};
+use kavka_io::disk::{FileSlice, TruncationGuard};
 use kavka_io::no_wait;
-use kavka_telemetry::error;
 
 impl UnifiedLog {
     /// Returns a range of one segment's file, from the batch that holds `start_offset` on. With
@@ -96,8 +91,14 @@ impl UnifiedLog {
                 std::cmp::Ordering::Equal => limit.relative_position_in_segment as u64,
                 std::cmp::Ordering::Greater => 0,
             };
-            let guard = TruncationGuard::new(&self.truncations);
-            let info = segment.read(start_offset, max_bytes, max_position, min_one_message, guard);
+            let find = || {
+                let guard = TruncationGuard::new(&self.truncations);
+                segment.read(start_offset, max_bytes, max_position, min_one_message, guard)
+            };
+            let info = self.read_around_damage(segment, || match max_bytes > 0 || min_one_message {
+                true => self.read_checked(segment, start_offset, find),
+                false => find().map_err(ScanError::of_stored_bytes),
+            });
             if let Some(mut info) = self.after_read(segment, info)? {
                 if include_aborted {
                     let aborted = self.aborted_transactions(&segments[index..], &info);
@@ -131,14 +132,22 @@ impl UnifiedLog {
         isolation: FetchIsolation,
         min_one_message: bool,
     ) -> Result<Bytes, LogError> {
+        let mut has_failed = false;
         loop {
             let info = self.read(start_offset, max_bytes, isolation, min_one_message)?;
             let Some(slice) = info.slices.first() else {
                 return Ok(Bytes::new());
             };
             let mut bytes = vec![0; slice.length];
-            let read = slice.file.read_at(&mut bytes, slice.position);
-            bytes.truncate(read.map_err(|error| self.log_dir().fail(&self.dir(), "reading", error))?);
+            match slice.file.read_at(&mut bytes, slice.position) {
+                Ok(read) => bytes.truncate(read),
+                // Trusted bytes were not read before. A checked read finds out which of them are damaged.
+                Err(_) if !std::mem::replace(&mut has_failed, true) => {
+                    self.end_trust_from(info.fetch_offset_metadata.segment_base_offset);
+                    continue;
+                }
+                Err(error) => return Err(self.log_dir().fail(&self.dir(), "reading", error)),
+            }
             // The check fails if the log was truncated meanwhile. The bytes may then be those of other
             // records.
             if slice.guard.check().is_ok() {
@@ -180,7 +189,12 @@ impl UnifiedLog {
         let (log_end, segments) = (self.log_end_offset_metadata(), self.segments());
         if offset < log_end.message_offset {
             for segment in &segments[floor_segment(&segments, offset).unwrap_or(0)..] {
-                let position = match segment.translate_offset(offset) {
+                let translate = || {
+                    segment
+                        .translate_offset(offset)
+                        .map_err(ScanError::of_stored_bytes)
+                };
+                let position = match self.read_around_damage(segment, translate) {
                     // The batch cannot be found within damaged bytes, so their start stands in for it.
                     Err(ScanError::Damaged(range)) => Some(range.bytes.start),
                     found => self.after_read(segment, found)?.map(|batch| batch.position),
@@ -220,56 +234,5 @@ impl UnifiedLog {
             log_start_offset: self.log_start_offset(),
             log_end_offset: self.log_end_offset(),
         }
-    }
-
-    /// Converts a segment's error, and asks for a rebuild if the read found its indexes unusable.
-    pub(super) fn after_read<T>(
-        &self,
-        segment: &LogSegment,
-        result: Result<T, ScanError>,
-    ) -> Result<T, LogError> {
-        if segment.has_unusable_indexes() {
-            self.log_dir().deferred.maintain_soon(&self.weak);
-        }
-        result.map_err(|error| self.read_error(segment, error))
-    }
-
-    /// Returns `None` if the segment's file is missing or inaccessible. `read_error` notes that as damage,
-    /// and turns it into `CorruptRecord`.
-    pub(super) fn unless_lost<T>(
-        &self,
-        segment: &LogSegment,
-        result: io::Result<T>,
-    ) -> Result<Option<T>, LogError> {
-        match result.map_err(|error| self.read_error(segment, error.into())) {
-            Err(LogError::CorruptRecord { .. }) => Ok(None),
-            result => result.map(Some),
-        }
-    }
-
-    /// Converts the error of a failed read, and acts on it. A file that is missing or inaccessible marks its
-    /// whole segment as damaged. Only an error of the device takes the log directory offline.
-    pub(crate) fn read_error(&self, segment: &LogSegment, error: ScanError) -> LogError {
-        let Range { start, end } = match error {
-            ScanError::Damaged(range) => range.offsets,
-            ScanError::Io(error) if is_inaccessible(&error) => {
-                // If the segment or the log was deleted during the read, the client only has to retry.
-                let is_deleted = self.is_closed() || segment.is_named_as_deleted();
-                let end_offset = match self.end_offset_of(segment) {
-                    Some(end_offset) if !is_deleted => end_offset,
-                    _ => return self.closed(),
-                };
-                let (bytes, offsets) = (0..segment.size(), segment.base_offset()..end_offset);
-                let is_new = self.report_damage(segment, DamagedRange { bytes, offsets });
-                if is_new {
-                    error!("cannot open {}: {error}", segment.path().display());
-                }
-                segment.base_offset()..end_offset
-            }
-            error => return self.log_dir().scan_error(&segment.path(), "reading", error),
-        };
-        let (last, partition) = (end - 1, &self.topic_partition);
-        let reason = format!("Offsets {start} to {last} of {partition} are damaged on disk");
-        LogError::CorruptRecord { reason }
     }
 }

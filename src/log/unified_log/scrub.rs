@@ -1,19 +1,18 @@
 //! Checks a log's segments in the background: the scrub looks for damage, and unusable indexes are rebuilt.
 //!
-//! A fetch sends bytes without looking at them, as in Kafka. The scrub reads the closed segments again, so
-//! that damage is noticed while other replicas still have the records. An I/O error in the scrub takes no
-//! directory offline, because no client needs those bytes at that moment.
+//! A reader finds only the damage that it meets. The scrub reads all segments again, so that damage is
+//! noticed while other replicas still have the records. An I/O error in the scrub takes no directory offline,
+//! because no client needs those bytes at that moment.
 //!
 //! Holding the log's lock `reading` keeps truncations out.
 
+use std::cell::Cell;
 use std::io;
-use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use crate::cleaner::throttle::Pace;
-use crate::segment::damage::{DamagedRange, Scanned};
-use crate::segment::{LogSegment, Segments, floor_segment};
+use crate::segment::damage::Scanned;
+use crate::segment::{LogSegment, Segments};
 use crate::{LogError, UnifiedLog};
 use kavka_io::disk::is_inaccessible;
 use kavka_telemetry::warn;
@@ -26,135 +25,52 @@ pub struct ScrubStats {
     pub damaged: u64,
 }
 
-enum SegmentCheck {
-    Finished,
-    /// The throttle has told the scrub to stop.
-    Stopped,
-}
-
 impl UnifiedLog {
-    /// The lowest offset that is known to be damaged on disk. A truncation to it removes all known damage.
-    pub fn first_damaged_offset(&self) -> Option<i64> {
-        let log_start_offset = self.log_start_offset();
-        self.damaged_ranges()
-            .iter()
-            .filter(|range| range.offsets.end > log_start_offset)
-            .map(|range| range.offsets.start.max(log_start_offset))
-            .min()
+    /// True if the segment has records, and was not checked within `interval_ms`. One that was checked while
+    /// it grew is due again when it is closed.
+    pub(crate) fn is_scrub_due(&self, segment: &LogSegment, interval_ms: i64) -> bool {
+        let Some((scrubbed_ms, size)) = *segment.scrubbed.lock() else {
+            return segment.size() > 0;
+        };
+        let is_closed = segment.base_offset() < self.active_segment().base_offset();
+        self.files.context.clock.monotonic_ms() - scrubbed_ms >= interval_ms
+            || (is_closed && size < segment.size())
     }
 
-    pub fn damaged_ranges(&self) -> Vec<DamagedRange> {
-        if !self.has_seen_damage.load(Ordering::Acquire) {
-            return Vec::new();
-        }
-        self.segments()
-            .iter()
-            .flat_map(|segment| segment.damaged_ranges())
-            .collect()
-    }
-
-    /// The offsets of the first damaged range or gap that ends above `offset`. Each fetch asks this, so a
-    /// sound log answers by one load.
-    #[inline]
-    pub fn damage_from(&self, offset: i64) -> Option<Range<i64>> {
-        if !self.has_seen_damage.load(Ordering::Acquire) {
-            return None;
-        }
-        // A segment lists its ranges in the order in which they were found.
-        let ranges = self.damaged_ranges().into_iter().map(|range| range.offsets);
-        ranges
-            .filter(|offsets| offsets.end > offset)
-            .min_by_key(|offsets| offsets.start)
-    }
-
-    /// Returns false if the range was known.
-    pub(super) fn report_damage(&self, segment: &LogSegment, range: DamagedRange) -> bool {
-        self.has_seen_damage.store(true, Ordering::Release);
-        segment.report_damage(range)
-    }
-
-    /// Checks the closed segments that were not checked within `interval_ms`. Returns false if `pace`, the
-    /// throttle, has told the scrub to stop. A truncation ends the scrub of only this log, and gives true.
-    pub(crate) fn scrub(&self, interval_ms: i64, pace: Pace<'_>, stats: &mut ScrubStats) -> bool {
-        let (truncations, segments) = self.settled_segments();
-        let now_ms = self.files.context.clock.monotonic_ms();
-        for (segment, next) in segments.iter().zip(&segments[1..]) {
-            if now_ms.saturating_sub(segment.scrubbed_ms.load(Ordering::Relaxed)) < interval_ms {
-                continue;
-            }
-            stats.segments += 1;
-            let mut damage = Vec::new();
-            let checked = check_segment(segment, next.base_offset(), pace, stats, &mut damage);
-            // The check ran without the lock, so after a truncation its findings mean nothing.
+    /// Checks one segment. Returns false if `pace`, the throttle, has told the scrub to stop.
+    pub(crate) fn scrub(&self, segment: &LogSegment, pace: Pace<'_>, stats: &mut ScrubStats) -> bool {
+        let (truncations, extent) = {
             let _reading = self.reading.read();
-            if self.truncations() != truncations {
-                break;
-            }
-            match checked {
-                Ok(SegmentCheck::Stopped) => return false,
-                Ok(SegmentCheck::Finished) => {}
-                Err(error) if is_inaccessible(&error) => {
-                    // `read_error` reports the whole segment as damaged. Nobody needs the error it returns.
-                    let _ = self.read_error(segment, error.into());
-                }
-                Err(error) => warn!("the scrub cannot read {}: {error}", segment.path().display()),
-            }
-            segment.scrubbed_ms.store(now_ms, Ordering::Relaxed);
-            for range in damage {
-                let is_new = self.report_damage(segment, range);
-                stats.damaged += u64::from(is_new);
-            }
-        }
-        true
-    }
-
-    /// Checks the batches that a read of `max_bytes` from `offset` on covers, in the active segment too.
-    pub fn look_for_damage(&self, offset: i64, max_bytes: usize) -> Result<(), LogError> {
-        let mut is_active_damaged = false;
-        let checked = self.report_damage_from(offset, max_bytes, &mut is_active_damaged);
-        // A damaged active segment is rolled, because after a restart only the scrub finds the damage again,
-        // and it skips the active segment. That happens out here: a roll may wait for a truncation, so it
-        // must not hold `reading`.
-        if is_active_damaged {
-            self.roll()?;
-        }
-        checked
-    }
-
-    /// `is_active_damaged` is an out-parameter, so that the caller learns of it even after an error.
-    fn report_damage_from(
-        &self,
-        offset: i64,
-        max_bytes: usize,
-        is_active_damaged: &mut bool,
-    ) -> Result<(), LogError> {
+            (self.truncations(), self.extent_of(segment))
+        };
+        let (now_ms, size, bytes) = (
+            self.files.context.clock.monotonic_ms(),
+            extent.end_position,
+            Cell::new(0),
+        );
+        let found = segment.find_damage(extent, &|length| {
+            bytes.set(bytes.get() + length);
+            pace(length)
+        });
+        stats.segments += 1;
+        stats.bytes += bytes.get();
+        // The check ran without the lock, so its findings mean nothing if the segment has changed or gone.
         let _reading = self.reading.read();
-        let segments = self.segments();
-        let mut bytes = 0;
-        for segment in &segments[floor_segment(&segments, offset).unwrap_or(0)..] {
-            let failed = |error: io::Error| self.read_error(segment, error.into());
-            // The size of the active segment and its end offset must be taken between two appends.
-            let writer = self.lock_open()?;
-            let Some(end_offset) = self.end_offset_of(segment) else {
-                continue;
-            };
-            let mut scanner = segment.check_towards(offset, end_offset).map_err(failed)?;
-            drop(writer);
-            while let Some(scanned) = scanner.scan().map_err(failed)? {
-                match scanned {
-                    Scanned::Sound(batch, _) if batch.header.last_offset() < offset => {}
-                    Scanned::Sound(_, batch) => bytes += batch.len(),
-                    Scanned::Damaged(range) => {
-                        self.report_damage(segment, range);
-                        *is_active_damaged |= Arc::ptr_eq(segment, &self.active_segment());
-                    }
-                }
-                if bytes >= max_bytes {
-                    return Ok(());
+        let is_outdated = self.truncations() != truncations || self.end_offset_of(segment).is_none();
+        match found {
+            Ok(None) => return false,
+            _ if is_outdated => return true,
+            Ok(Some(damage)) => {
+                for range in damage {
+                    stats.damaged += u64::from(self.report_damage(segment, range));
                 }
             }
+            // `read_error` reports the whole segment as damaged. Nobody needs the error it returns.
+            Err(error) if is_inaccessible(&error) => drop(self.read_error(segment, error.into())),
+            Err(error) => warn!("the scrub cannot read {}: {error}", segment.path().display()),
         }
-        Ok(())
+        *segment.scrubbed.lock() = Some((now_ms, size));
+        true
     }
 
     /// The count of truncations and the segments, taken while no truncation runs.
@@ -217,30 +133,4 @@ impl UnifiedLog {
         }
         segment.flush_indexes()
     }
-}
-
-/// Collects the segment's damaged ranges in `damage`, where they stay even if a later read fails.
-fn check_segment(
-    segment: &LogSegment,
-    end_offset: i64,
-    pace: Pace<'_>,
-    stats: &mut ScrubStats,
-    damage: &mut Vec<DamagedRange>,
-) -> io::Result<SegmentCheck> {
-    let mut scanner = segment.check_from(0, end_offset)?;
-    while let Some(scanned) = scanner.scan()? {
-        let length = match scanned {
-            Scanned::Sound(_, bytes) => bytes.len() as u64,
-            Scanned::Damaged(range) => {
-                damage.push(range.clone());
-                range.bytes.end - range.bytes.start
-            }
-        };
-        stats.bytes += length;
-        let may_go_on = pace(length);
-        if !may_go_on {
-            return Ok(SegmentCheck::Stopped);
-        }
-    }
-    Ok(SegmentCheck::Finished)
 }

@@ -3,12 +3,13 @@
 //! A batch may take seconds to inflate, so it is searched without a lock. If the log was truncated meanwhile,
 //! the search begins again.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use parking_lot::RwLockReadGuard;
 
-use crate::segment::LogSegment;
+use crate::segment::batch_scanner::ScanError;
+use crate::segment::{LogSegment, floor_segment};
 use crate::{LogError, TimestampAndOffset, UnifiedLog};
 use kavka_record::effort::{Allowance, EffortMeter};
 use kavka_record::reader::RecordReader;
@@ -19,43 +20,61 @@ type Found = Option<TimestampAndOffset>;
 impl UnifiedLog {
     /// Finds the first record whose timestamp is at least `timestamp`.
     pub fn offset_for_timestamp(&self, timestamp: i64) -> Result<Option<TimestampAndOffset>, LogError> {
-        self.search_by_time(Some(timestamp), &Allowance::unlimited())
+        self.search_by_time(Some(timestamp), &Allowance::unlimited(), &|_| false)
     }
 
     /// Finds the first record with the largest timestamp (ListOffsets with -3).
     pub fn offset_of_max_timestamp(&self) -> Result<Option<TimestampAndOffset>, LogError> {
-        self.search_by_time(None, &Allowance::unlimited())
+        self.search_by_time(None, &Allowance::unlimited(), &|_| false)
     }
 
     /// Finds the first record at or after `timestamp`, or with `None` the first with the largest timestamp.
-    /// `allowance` limits the work of inflating batches.
-    pub fn search_by_time(&self, timestamp: Option<i64>, allowance: &Allowance) -> Result<Found, LogError> {
+    /// `allowance` limits the work of inflating batches. The search fails at damaged offsets that may have held
+    /// the record, unless the caller will search those elsewhere.
+    pub fn search_by_time(
+        &self,
+        timestamp: Option<i64>,
+        allowance: &Allowance,
+        is_searched_elsewhere: &dyn Fn(Range<i64>) -> bool,
+    ) -> Result<Found, LogError> {
+        let mut passed_end = 0;
         loop {
             self.log_dir().check_online()?;
             // This lock keeps truncations out, but is released while a batch is searched. The count of
             // truncations shows whether one came meanwhile.
             let mut reading = self.reading.read();
             let (segments, truncations) = (self.segments(), self.truncations());
+            let segments = &segments[floor_segment(&segments, passed_end).unwrap_or(0)..];
             let (segment, timestamp, min_offset) = match timestamp {
-                Some(timestamp) => match self.first_segment_reaching(&segments, timestamp)? {
-                    Some(segment) => (segment, timestamp, self.log_start_offset()),
+                Some(timestamp) => match self.first_segment_reaching(segments, timestamp)? {
+                    Some(segment) => (segment, timestamp, self.log_start_offset().max(passed_end)),
                     None => return Ok(None),
                 },
                 None => {
-                    let (segment, largest) = self.latest_segment(&segments)?;
+                    let (segment, largest) = self.latest_segment(segments)?;
                     // `largest` is that of a whole segment, so its record may lie below the log start.
-                    let min_offset = 0;
-                    (segment, largest, min_offset)
+                    (segment, largest, passed_end)
                 }
             };
-            let found = segment.visit_batches_by_time(timestamp, min_offset, allowance, |header, batch| {
+            let mut visit = |header: &BatchHeader, batch: &[u8]| {
                 let search = || search_batch(header, batch, timestamp, min_offset, allowance);
                 let found = RwLockReadGuard::unlocked(&mut reading, search)?;
                 if found.is_some() || self.truncations() != truncations {
                     return Ok(ControlFlow::Break(found));
                 }
                 Ok(ControlFlow::Continue(()))
+            };
+            let found = self.read_around_damage(segment, || {
+                let extent = self.extent_of(segment);
+                segment.visit_batches_by_time(extent, timestamp, min_offset, allowance, &mut visit)
             });
+            if let Err(ScanError::Damaged(range)) = &found
+                && range.offsets.end > passed_end
+                && is_searched_elsewhere(range.offsets.clone())
+            {
+                passed_end = range.offsets.end;
+                continue;
+            }
             let found = self.after_read(segment, found)?;
             if self.truncations() == truncations {
                 return Ok(found);
@@ -63,7 +82,7 @@ impl UnifiedLog {
         }
     }
 
-    /// The first segment with a record of at least this time. One whose file is lost is passed over.
+    /// The first segment that may have a record of at least this time.
     fn first_segment_reaching<'a>(
         &self,
         segments: &'a [Arc<LogSegment>],
@@ -71,9 +90,9 @@ impl UnifiedLog {
     ) -> Result<Option<&'a LogSegment>, LogError> {
         for segment in segments {
             let largest = self.unless_lost(segment, segment.largest_timestamp())?;
-            if largest.is_some_and(|largest| largest >= timestamp)
-                && self.unless_lost(segment, segment.file())?.is_some()
-            {
+            if largest.is_none_or(|largest| largest >= timestamp) {
+                // This makes a lost file known as damage.
+                self.unless_lost(segment, segment.file())?;
                 return Ok(Some(segment));
             }
         }

@@ -434,13 +434,8 @@ impl ReplicaManager {
         start_offset: i64,
         max_bytes: usize,
     ) -> Result<Bytes, ReplicaError> {
-        let partition = self.get_partition(topic_partition)?;
-        // The load has to fail if the leadership has moved.
-        partition.leader_offsets()?;
-        let min_one_batch = true;
-        Ok(partition
-            .log()
-            .read_bytes(start_offset, max_bytes, FetchIsolation::LogEnd, min_one_batch)?)
+        self.get_partition(topic_partition)?
+            .read_for_coordinator(start_offset, max_bytes)
     }
 
     /// Returns false if the partition is offline or not hosted here.

@@ -337,6 +337,12 @@ impl PartitionState {
         self.registration.directory_of(replica_id) == Some(directory_id::LOST)
     }
 
+    /// The members of the ISR that could take this replica's place.
+    pub(crate) fn other_isr_members(&self, replica_id: i32) -> usize {
+        let others = self.isr().iter().filter(|id| **id != replica_id);
+        others.filter(|id| !self.is_withdrawn(**id)).count()
+    }
+
     /// A follower may join the ISR unless it is fenced, shutting down or withdrawn, or its last fetch came
     /// from another incarnation than the registered one (KIP-841, KIP-903).
     fn is_eligible(&self, follower: &FollowerProgress, cluster: &ClusterImage) -> bool {

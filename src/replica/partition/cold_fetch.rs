@@ -10,14 +10,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::read::ReadMode;
 use super::{Partition, PartitionRead, ReadLimits};
 use crate::{DiskGate, FetchIsolation, FetchParams, FetchPartition, ReplicaError};
-use kavka_log::UnifiedLog;
 
 /// These stand in place of the offset from which records were last read ahead.
 pub(super) const NOT_READ_AHEAD: i64 = -1;
 const READING_AHEAD: i64 = -2;
-
-/// Records are loaded by reads of this size, whose bytes are thrown away.
-const READ_BYTES: usize = 64 * 1024;
 
 impl Partition {
     /// Like `fetch_records`. With `None`, nothing has happened, and the fetch has to run where it may wait.
@@ -53,25 +49,15 @@ impl Partition {
         if self.read_ahead_from.swap(READING_AHEAD, Relaxed) != READING_AHEAD {
             let (partition, turn) = (self.clone(), gate.turn_to_read_ahead(log.parent_path()));
             let work = move || {
-                load_into_page_cache(&partition.log(), offset, max_bytes);
+                // A read checks cold records, which loads them. The fetch meets its errors too.
+                let _ = partition
+                    .log()
+                    .read(offset, max_bytes, FetchIsolation::LogEnd, true);
                 partition.read_ahead_from.store(offset, Relaxed);
                 partition.waiters.wake_followers();
             };
             tokio::spawn(async move { turn.await.start(work).await });
         }
         fetch(ReadMode::Skipping)
-    }
-}
-
-/// It leaves errors to the fetch, which meets them too.
-fn load_into_page_cache(log: &UnifiedLog, offset: i64, max_bytes: usize) {
-    let found = log.read(offset, max_bytes, FetchIsolation::LogEnd, true);
-    for slice in found.iter().flat_map(|found| &found.slices) {
-        let mut buffer = vec![0; READ_BYTES.min(slice.length)];
-        for position in (slice.position..slice.position + slice.length as u64).step_by(READ_BYTES) {
-            if slice.file.read_at(&mut buffer, position).is_err() {
-                return;
-            }
-        }
     }
 }

@@ -81,17 +81,13 @@ impl Partition {
         let (log, node_id) = (self.log.load(), self.context.node_id);
         let is_damaged = is_damaged(&log);
         let state = self.state();
-        let others = state
-            .isr()
-            .iter()
-            .filter(|id| **id != node_id && !state.is_withdrawn(**id));
         let health = ReplicaHealth {
             has_leader: state.registration().has_leader(),
             is_leader: state.is_leader(),
             is_withdrawn: state.is_withdrawn(node_id),
             is_in_isr: state.isr().contains(&node_id),
             is_relied_on: state.isr().contains(&node_id) || state.registration().elr.contains(&node_id),
-            other_isr_members: others.count(),
+            other_isr_members: state.other_isr_members(node_id),
             min_isr: state.effective_min_isr(log.min_insync_replicas()),
             is_disk_full: log.is_directory_full(),
             is_stalled,

@@ -10,6 +10,7 @@
 //! | `refused_batches` | answers the batches that were in flight behind a refused one |
 //! | `read` | Fetch, for consumers and followers |
 //! | `cold_fetch` | keeps a Fetch from waiting for the disk where others would wait with it |
+//! | `damage` | the errors of requests that meet damaged records |
 //! | `confirmation` | proves by fresh fetches that this broker still leads |
 //! | `offsets` | ListOffsets and OffsetForLeaderEpoch |
 //! | `follower` | applies what the fetcher got from the leader |
@@ -39,6 +40,7 @@
 mod cold_fetch;
 mod confirmation;
 pub(crate) mod copies;
+mod damage;
 mod follower;
 mod future_log;
 mod health;
@@ -348,6 +350,8 @@ impl Partition {
         self.state().follow(registration, self.log().high_watermark());
         self.confirmation_changed.notify_waiters();
         if !is_new_epoch {
+            // A follower that has left the ISR sends its consumers away, also those of idle fetch sessions.
+            self.waiters.on_minor_change();
             return;
         }
         if registration.leader_recovery_state == LeaderRecoveryState::Recovering {

@@ -101,11 +101,15 @@ impl Partition {
         // A search may have to decompress batches, and a change of the role must not wait for that. So it
         // runs without the lock, and fails afterwards if the leader epoch has changed.
         drop(role);
-        let found = log.search_by_time(timestamp, allowance);
+        let tiering = self.context.tiering.get();
+        let is_in_store =
+            |offsets| tiering.is_some_and(|it| it.may_have_whole((self.id.key(), &log), offsets));
+        let found = log.search_by_time(timestamp, allowance, &is_in_store);
         if checked_state()?.leader_epoch() != leader_epoch {
             return Err(self.not_leader());
         }
-        match found?.filter(|found| found.offset < visible_end) {
+        let found = found.map_err(|error| self.on_failed_read(&log, error))?;
+        match found.filter(|found| found.offset < visible_end) {
             Some(found) => Ok(Some(OffsetResult {
                 timestamp: found.timestamp,
                 offset: found.offset,

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Waker;
 
+use parking_lot::MutexGuard;
+
 use super::Partition;
 use crate::isr::replica_state::{PartitionState, UNKNOWN_BROKER_EPOCH};
 use crate::sessions::idle_fetches::{IdleFetchesGuard, LastRequestTime};
 use crate::{DivergingEpoch, FetchIsolation, FetchParams, FetchPartition, FetchPartitionData, ReplicaError};
 use kavka_io::no_wait;
 use kavka_log::{FetchDataInfo, LogError, LogOffsetMetadata, UnifiedLog};
-use kavka_telemetry::debug;
 
 /// How much room the response has left for a partition.
 #[derive(Debug, Clone, Copy)]
@@ -138,7 +139,7 @@ impl Partition {
         limits: ReadLimits,
         mode: ReadMode<'_>,
     ) -> Result<Option<PartitionRead>, ReplicaError> {
-        let state = self.checked_state(request.current_leader_epoch, !params.allow_follower)?;
+        let state = self.state_for_fetch(params, request)?;
         let preferred = self.preferred_read_replica(&state, params, request);
         drop(state);
 
@@ -161,7 +162,8 @@ impl Partition {
         if let Some(read) = self.fetch_damaged(log, params, offset, &found, limits, mode.waker()) {
             return Ok(Some(read));
         }
-        let found = found?;
+        let found = found.map_err(|error| self.on_failed_read(log, error))?;
+        self.check_lacks_nothing_at(log, offset)?;
         // The records may have been committed since the offsets were taken, and the consumer's lag would then
         // be negative. An empty answer keeps the earlier offsets, or it would look like a gap in the log.
         if !found.slices.is_empty() {
@@ -169,6 +171,28 @@ impl Partition {
             data.high_watermark = log.high_watermark();
         }
         Ok(Some(PartitionRead::of(log, data, found, isolation, limits)))
+    }
+
+    /// A consumer that names its rack stays with the follower to which it was sent for five minutes, unless
+    /// it gets an error. So a follower that gets no new records must give it one.
+    fn state_for_fetch(
+        &self,
+        params: &FetchParams,
+        request: &FetchPartition,
+    ) -> Result<MutexGuard<'_, PartitionState>, ReplicaError> {
+        let needs_leader = params.is_from_follower() || !params.allow_follower;
+        let (state, node_id) = (
+            self.checked_state(request.current_leader_epoch, needs_leader)?,
+            self.context.node_id,
+        );
+        let has_dropped_out = || {
+            state.is_withdrawn(node_id)
+                || (self.context.config.has_follower_reads && !state.isr().contains(&node_id))
+        };
+        if !state.is_leader() && params.replica_id == FetchParams::ORDINARY_CONSUMER_ID && has_dropped_out() {
+            return Err(self.not_leader());
+        }
+        Ok(state)
     }
 
     fn preferred_read_replica(
@@ -218,20 +242,17 @@ impl Partition {
         let Some(found) = mode.find(offset, read) else {
             return Ok(None);
         };
-        if let Err(LogError::CorruptRecord { .. }) = found {
-            // One byte is enough to cover the batch at this offset.
-            self.look_for_damage(log, request.fetch_offset, 1);
-        }
         // Such a fetch is not recorded: at a gap, the disk would place the follower behind that gap already.
         if let Some(read) = self.fetch_damaged(log, params, request.fetch_offset, &found, limits, None) {
             return Ok(Some(read));
         }
-        let found = found?;
+        let found = found.map_err(|error| self.on_failed_read(log, error))?;
+        self.check_lacks_nothing_at(log, offset)?;
         if is_first_read {
             let is_stuck = self.record_follower_fetch(params, request, &found, leader_end_offset)?;
             // A follower that keeps asking for the same records may be refusing them as damaged.
             if is_stuck {
-                self.look_for_damage(log, request.fetch_offset, found.size_in_bytes());
+                log.end_trust_from(offset);
             }
         }
         let mut read = PartitionRead::of(log, offsets_of(log), found, params.isolation, limits);
@@ -239,17 +260,6 @@ impl Partition {
         // A follower that is held back gets no records, so older segments are no reason to answer it at once.
         read.is_urgent = has_urgent_news || (read.is_urgent && !is_held_back);
         Ok(Some(read))
-    }
-
-    /// Verifies these records in the log, and has the next periodic check look at the partition. A leader
-    /// sends its bytes unread, and a follower cannot tell it that their checksum is wrong.
-    fn look_for_damage(&self, log: &UnifiedLog, offset: i64, max_bytes: usize) {
-        if log.first_damaged_offset().is_none()
-            && let Err(error) = log.look_for_damage(offset, max_bytes)
-        {
-            debug!(partition = %self.topic_partition(), %error, "could not check the fetched records");
-        }
-        self.list_for_check();
     }
 
     /// Returns whether the follower is in the ISR.
@@ -379,9 +389,8 @@ impl Partition {
         request: &FetchPartition,
         told: &FetchPartitionData,
     ) -> bool {
-        let needs_leader = params.is_from_follower() || !params.allow_follower;
         let is_served_here = self
-            .checked_state(request.current_leader_epoch, needs_leader)
+            .state_for_fetch(params, request)
             .is_ok_and(|state| self.preferred_read_replica(&state, params, request).is_none());
         let log = self.log.load();
         let visible_end = log.visible_end(params.isolation);

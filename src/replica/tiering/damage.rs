@@ -71,6 +71,12 @@ impl Tiering {
         Some(stored_end(&remote, log, offsets.clone()) >= offsets.end && !self.has_loss(key, &offsets))
     }
 
+    /// While the catalog is not known, this is true, and the search of the store then fails.
+    pub(crate) fn may_have_whole(&self, part: (PartitionKey, &UnifiedLog), offsets: Range<i64>) -> bool {
+        let within_log = offsets.start.max(part.1.log_start_offset())..offsets.end;
+        self.serves_damage_of(part.1) && self.has_whole(part, within_log) != Some(false)
+    }
+
     /// Reads at `offset` in place of the disk, which has failed there, or has `damage` there or further on.
     /// Returns `None` if the store cannot help.
     pub(crate) fn fetch_damaged(
