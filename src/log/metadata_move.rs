@@ -16,6 +16,7 @@
 //! unknown folders in a log directory, which is why the two temporary folders lie beside the directories.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -235,10 +236,9 @@ impl<'a> MetadataMove<'a> {
 }
 
 /// Copies the metadata log of `dir` to a stray's folder, which no release and no Apache Kafka loads or
-/// deletes. The name has the committed offset, so a node that fails again and again makes only one copy.
-pub fn save_as_stray(disk: &dyn Disk, dir: &Path, committed: i64) -> MoveResult<PathBuf> {
-    let named = |label: &str| dir.join(format!("{CLUSTER_METADATA_DIR_NAME}.{label}-stray"));
-    let (partial, saved) = (named("partial"), named(&committed.to_string()));
+/// deletes. The label has an offset, so a node that fails again and again makes only one copy.
+pub fn save_as_stray(disk: &dyn Disk, dir: &Path, label: impl Display) -> MoveResult<PathBuf> {
+    let (partial, saved) = (stray_path(dir, "partial"), stray_path(dir, label));
     let mover = MetadataMove::new(disk, &[], dir);
     if !disk.exists(&saved) {
         mover.delete_scrap(dir, &partial)?;
@@ -248,6 +248,11 @@ pub fn save_as_stray(disk: &dyn Disk, dir: &Path, committed: i64) -> MoveResult<
         disk.rename(&partial, &saved).map_err(at(&saved))?;
     }
     mover.sync(dir).map(|()| saved)
+}
+
+#[doc(hidden)]
+pub fn stray_path(dir: &Path, label: impl Display) -> PathBuf {
+    dir.join(format!("{CLUSTER_METADATA_DIR_NAME}.{label}-stray"))
 }
 
 fn log_in(dir: &Path) -> PathBuf {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::RaftEndpoint;
+use super::{RaftEndpoint, ReplicaKey, VoterNode, VoterSet};
 use kavka_config::KafkaConfig;
 use kavka_log::LogConfig;
 
@@ -47,6 +47,8 @@ pub struct RaftConfig {
 pub enum PlantedBug {
     OldEpochIsCommittedByCounting,
     VoteIsNotPersisted,
+    FilesAreNotInspected,
+    NoProbation,
 }
 
 impl RaftConfig {
@@ -76,6 +78,18 @@ impl RaftConfig {
             #[cfg(any(test, feature = "testing"))]
             planted_bug: None,
         }
+    }
+
+    pub(crate) fn static_voter_set(&self) -> VoterSet {
+        VoterSet::new(self.static_voters.iter().map(|(id, endpoint)| VoterNode {
+            key: ReplicaKey {
+                id: *id,
+                directory_id: None,
+            },
+            endpoints: vec![endpoint.clone()],
+            min_kraft_version: 0,
+            max_kraft_version: 0,
+        }))
     }
 
     /// `directory_id` is that of `metadata_log_dir`.

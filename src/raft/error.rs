@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use super::OffsetAndEpoch;
-use kavka_io::disk::is_no_space;
+use kavka_io::disk::{is_inaccessible, is_no_space};
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum RaftError {
@@ -22,7 +22,9 @@ pub enum RaftError {
     InvalidFetchedData(String),
     #[error(
         "the leader's log differs from offset {offset} on, but this node has committed up to {committed}. \
-         A majority of the voters has lost data, and this node keeps its metadata log, which may be the last copy"
+         Either the leader's log is damaged, or voters that have lost their logs have elected it. This node keeps \
+         its metadata log, which may be the last copy. See \"The leader lacks committed records\" in \
+         docs/reference/broker/quorum.md"
     )]
     CommittedRecordsDiverge { offset: i64, committed: i64 },
     #[error("raft is shut down")]
@@ -36,6 +38,9 @@ pub enum RaftError {
     },
     #[error("{} is corrupt: {reason}", path.display())]
     Corrupt { path: PathBuf, reason: String },
+    /// `finding` names the file.
+    #[error("{finding}. {remedy}.")]
+    Damaged { finding: String, remedy: &'static str },
     #[error("the metadata log failed: {0}")]
     Log(String),
     /// Nothing was written, and the write can be repeated when there is room.
@@ -60,10 +65,31 @@ impl RaftError {
         }
     }
 
+    /// True if a file's content is wrong, or cannot be read.
+    pub(crate) fn is_damage(&self) -> bool {
+        match self {
+            Self::Corrupt { .. } => true,
+            Self::Io { source, .. } => is_damage(source),
+            _ => false,
+        }
+    }
+
+    pub(crate) fn damaged(finding: impl ToString, remedy: &'static str) -> Self {
+        let finding = finding.to_string();
+        Self::Damaged { finding, remedy }
+    }
+
     pub(crate) fn corrupt(path: impl Into<PathBuf>, reason: impl Into<String>) -> Self {
         Self::Corrupt {
             path: path.into(),
             reason: reason.into(),
         }
     }
+}
+
+/// False if a read has failed for a reason that says nothing about the file's content.
+pub(crate) fn is_damage(error: &io::Error) -> bool {
+    // These are ENFILE and EMFILE.
+    let lacks_descriptors = matches!(error.raw_os_error(), Some(23 | 24));
+    !is_inaccessible(error) && !lacks_descriptors && error.kind() != io::ErrorKind::OutOfMemory
 }

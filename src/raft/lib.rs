@@ -14,6 +14,7 @@
 //! - A record counts for a commit only where it is synced, on the leader too.
 //! - A listener sees every committed batch once, in order, and nothing else.
 //! - A disk error ends the raft thread, and every listener is told.
+//! - A voter that may have lost records or its vote is on *probation*: it votes only where that does no harm.
 
 mod config;
 mod error;
@@ -37,9 +38,13 @@ pub use types::RaftEndpoint as Endpoint;
 pub use config::PlantedBug;
 pub use config::{RaftConfig, metadata_log_config};
 pub use error::RaftError;
+#[doc(hidden)]
+pub use files::inspection::open_metadata_log;
 pub use files::quorum_state_file::QUORUM_STATE_FILE_NAME;
 pub use listener::{CommittedBatch, RaftListener, SnapshotContents};
 pub use machine::voters::{ReplicaKey, VoterNode, VoterSet};
+#[doc(hidden)]
+pub use network::wire::LAST_COPY_TAG;
 pub use network::wire::metadata_topic_name;
 pub use runtime::client::RaftClient;
 pub use runtime::driver::RaftDriver;

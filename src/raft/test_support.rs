@@ -194,9 +194,7 @@ pub(crate) fn open_by(
         Arc::clone(&clock),
     )
     .map_err(|error| RaftError::Log(error.to_string()))?;
-    let log = manager
-        .open_metadata_log(log_dir, LogConfig::default())
-        .map_err(|error| RaftError::Log(error.to_string()))?;
+    let log = open_metadata_log(&manager, disk, log_dir, LogConfig::default(), &config)?;
     start(config, log, Arc::clone(disk), clock)
 }
 

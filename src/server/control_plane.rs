@@ -41,8 +41,6 @@ impl ControlPlane {
         let connector = &node.security.to_controllers;
         let Storage { identities, logs, .. } = storage;
         let cluster_id = identities.cluster_id.clone();
-        let log =
-            logs.open_metadata_log(&config.metadata_log_dir, kavka_raft::metadata_log_config(config))?;
         let settings = RaftConfig {
             listeners: advertised.iter().map(registration::raft_endpoint).collect(),
             // Tests shorten the delay before old metadata is deleted. So the check runs once per delay, but
@@ -50,6 +48,8 @@ impl ControlPlane {
             retention_check_interval_ms: config.internal_metadata_delete_delay_millis.clamp(1000, 60_000),
             ..RaftConfig::from_config(config, identities.metadata_directory_id, cluster_id.clone())
         };
+        let log_config = kavka_raft::metadata_log_config(config);
+        let log = kavka_raft::open_metadata_log(logs, disk, &config.metadata_log_dir, log_config, &settings)?;
         let raft = RaftClient::start(settings, log, disk.clone(), clock.clone(), connector, control)?;
         let channel = ControllerChannel::new(config.node_id, connector.clone(), raft.active_controller());
         let loader = start_loader(node, &raft)?;

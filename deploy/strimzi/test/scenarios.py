@@ -67,6 +67,7 @@ def _move_metadata(cluster: OperatedCluster, volume: int) -> None:
         assert state["leaderEpoch"] >= epochs[-1], "The last voter has forgotten its epoch."
         if node in VOTERS:
             epochs.append(state["leaderEpoch"] + 1000)
+            state.pop("kavkaChecksum0", None)
             path.write_text(json.dumps(state | {"leaderEpoch": epochs[-1], "leaderId": -1}))
 
     cluster.roll(raise_epoch, metadata_volume=volume)

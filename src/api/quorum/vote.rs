@@ -6,8 +6,8 @@ use super::quorum_messages::{election_response, metadata_partition, voter_key};
 use crate::{ApiError, ErrorResponse, Reply, RequestContext};
 use kavka_protocol::ErrorCode;
 use kavka_protocol::messages::{VoteRequest, VoteResponse, vote_response};
-use kavka_raft::ReplicaKey;
 use kavka_raft::rpc::{Candidacy, RaftRequest, RaftResponse};
+use kavka_raft::{LAST_COPY_TAG, ReplicaKey};
 use kavka_security::acl::AclOperation;
 
 pub async fn handle(context: &RequestContext, request: VoteRequest) -> Result<Reply<VoteResponse>, ApiError> {
@@ -21,6 +21,7 @@ pub async fn handle(context: &RequestContext, request: VoteRequest) -> Result<Re
         last_epoch: partition.last_offset_epoch,
         last_epoch_end_offset: partition.last_offset,
         pre_vote: partition.pre_vote,
+        is_last_copy: request.unknown_tagged_fields.contains_key(&LAST_COPY_TAG),
     });
     let answer = context.broker.raft.handle(vote).await;
     // The macro builds a response with one topic and one partition, or returns from here with an error.

@@ -356,9 +356,13 @@ impl LogManager {
         }
     }
 
-    /// Opens or creates `__cluster_metadata-0`. Its directory need not be in `log.dirs`. As in Kafka, the
-    /// whole log is checked at every start, because it is small and everything depends on it.
-    pub fn open_metadata_log(&self, log_dir: &Path, config: LogConfig) -> Result<Arc<UnifiedLog>, LogError> {
+    /// Keeps other processes out of the metadata log's directory, so that its files can be repaired.
+    #[doc(hidden)]
+    pub fn lock_metadata_dir(&self, log_dir: &Path) -> Result<(), LogError> {
+        self.metadata_dir_at(log_dir).map(drop)
+    }
+
+    fn metadata_dir_at(&self, log_dir: &Path) -> Result<Arc<ManagedDir>, LogError> {
         let dir = match self.all_dirs().into_iter().find(|dir| dir.path() == log_dir) {
             Some(dir) => dir,
             None => {
@@ -366,7 +370,13 @@ impl LogManager {
                 Arc::clone(self.metadata_dir.lock().insert(Arc::new(dir)))
             }
         };
-        dir.dir.check_online()?;
+        dir.dir.check_online().map(|()| dir)
+    }
+
+    /// Opens or creates `__cluster_metadata-0`. Its directory need not be in `log.dirs`. As in Kafka, the
+    /// whole log is checked at every start, because it is small and everything depends on it.
+    pub fn open_metadata_log(&self, log_dir: &Path, config: LogConfig) -> Result<Arc<UnifiedLog>, LogError> {
+        let dir = self.metadata_dir_at(log_dir)?;
         let topic_partition = TopicPartition::new(CLUSTER_METADATA_TOPIC, 0);
         // Kafka's id of the metadata topic: AAAAAAAAAAAAAAAAAAAAAQ.
         let topic_id = Uuid::from_u128(1);

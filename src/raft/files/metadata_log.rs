@@ -11,6 +11,7 @@
 //! formatting writes.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -28,14 +29,15 @@ use crate::{
     SnapshotContents,
 };
 use kavka_io::disk::{Disk, OpenMode, is_no_space};
-use kavka_log::metadata_move::save_as_stray;
+use kavka_log::metadata_move::{save_as_stray, stray_path};
 use kavka_log::{FetchIsolation, LogError, UnifiedLog};
 use kavka_protocol::ErrorCode;
-use kavka_record::{BatchHeader, Batches, RecordError};
+use kavka_record::{BatchHeader, Batches, crc_is_valid};
 use kavka_telemetry::{error, warn};
 
 /// Kafka's `file.delete.delay.ms`.
 const FILE_DELETE_DELAY_MS: i64 = 60_000;
+const START_AGAIN: &str = "Start the node again, so that it checks its metadata and repairs it";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
@@ -109,7 +111,7 @@ impl MetadataLog {
             .disk
             .list(&self.dir)
             .map_err(|error| RaftError::io("listing", &self.dir, error))?;
-        let mut unneeded = Vec::new();
+        let (mut unneeded, mut ids) = (Vec::new(), Vec::new());
         for (name, _) in names {
             let Some(file) = name.to_str().and_then(SnapshotFileName::parse) else {
                 continue;
@@ -117,7 +119,17 @@ impl MetadataLog {
             if file.partial || file.deleted || file.id.offset < start {
                 unneeded.push(self.dir.join(&name));
             } else {
-                self.note_snapshot(file.id)?;
+                ids.push(file.id);
+            }
+        }
+        ids.sort_unstable();
+        for id in ids.into_iter().rev() {
+            match self.note_snapshot(id) {
+                Err(error) if error.is_damage() && self.latest_snapshot_id().is_some() => {
+                    warn!("{error}; a later snapshot takes its place");
+                    unneeded.push(snapshot_path(&self.dir, id));
+                }
+                result => result?,
             }
         }
         let latest = self.latest_snapshot_id();
@@ -127,12 +139,7 @@ impl MetadataLog {
                 format!("the log starts at offset {start}, but no snapshot holds what came before"),
             ));
         }
-        for path in unneeded {
-            self.disk
-                .remove_file(&path)
-                .map_err(|error| RaftError::io("removing", &path, error))?;
-        }
-        Ok(())
+        unneeded.iter().try_for_each(|path| self.remove_file(path))
     }
 
     /// Empties the log unless it continues the latest snapshot.
@@ -172,16 +179,26 @@ impl MetadataLog {
             .map_err(log_error)
     }
 
-    /// Fails if a truncation to `offset` would remove committed records. A leader demands that only if a
-    /// majority of the voters has lost data, and this node's copy may then be the last one.
+    /// Fails if a truncation to `offset` would remove committed records. A leader demands that only if its
+    /// own log is damaged or its voters have lost theirs, and this node's copy may then be the last one.
     pub fn check_uncommitted_from(&self, offset: i64, high_watermark: Option<i64>) -> Result<(), RaftError> {
-        let snapshot_end = self.latest_snapshot_id().map(|id| id.offset);
-        match high_watermark.max(snapshot_end) {
+        match self.committed_end(high_watermark) {
             Some(committed) if offset < committed => {
                 Err(RaftError::CommittedRecordsDiverge { offset, committed })
             }
             _ => Ok(()),
         }
+    }
+
+    fn committed_end(&self, high_watermark: Option<i64>) -> Option<i64> {
+        high_watermark.max(self.latest_snapshot_id().map(|id| id.offset))
+    }
+
+    /// True if this log was saved because a leader lacked its records, and nothing was committed since.
+    pub(crate) fn is_last_copy(&self, high_watermark: Option<i64>) -> bool {
+        let saved = |committed| stray_path(self.log.log_dir().path(), committed);
+        self.committed_end(high_watermark)
+            .is_some_and(|committed| self.disk.exists(&saved(committed)))
     }
 
     /// Logs are compared only by epoch and offset. So a node that is restarted after that failure may take
@@ -222,6 +239,38 @@ impl MetadataLog {
         Ok(())
     }
 
+    /// Reads a whole snapshot. If it is damaged or gone, it is dropped and the result is false. That fails if
+    /// the log does not continue any other snapshot.
+    pub(crate) fn check_snapshot(&self, id: OffsetAndEpoch) -> Result<bool, RaftError> {
+        let path = snapshot_path(&self.dir, id);
+        let error = match SnapshotReader::verify(&*self.disk, &path, id) {
+            Err(error) if error.is_damage() || !self.disk.exists(&path) => error,
+            _ => return Ok(true),
+        };
+        let start = self.log.log_start_offset();
+        let mut snapshots = self.snapshots.lock();
+        if start > 0
+            && !snapshots
+                .keys()
+                .any(|other| *other != id && other.offset >= start)
+        {
+            return Err(RaftError::damaged(error, START_AGAIN));
+        }
+        snapshots.remove(&id);
+        drop(snapshots);
+        warn!("{error}; the metadata log takes the place of this snapshot");
+        self.remove_file(&path).map(|()| false)
+    }
+
+    fn remove_file(&self, path: &Path) -> Result<(), RaftError> {
+        match self.disk.remove_file(path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(RaftError::io("removing", path, error))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Takes the log directory offline if `error` is an I/O error in one of raft's own files, as it would be
     /// after one in a log. A full disk does not count.
     pub fn report_to_log_dir(&self, error: &RaftError) {
@@ -232,7 +281,7 @@ impl MetadataLog {
         } = error
             && !error.is_no_space()
         {
-            let source = std::io::Error::new(source.kind(), source.clone());
+            let source = io::Error::new(source.kind(), source.clone());
             self.log.log_dir().fail(path, operation, source);
         }
     }
@@ -303,8 +352,7 @@ impl MetadataLog {
             next_offset = id.offset;
         }
         while next_offset < self.log.log_end_offset() {
-            let bytes = self.read(next_offset, self.read_bytes_max())?;
-            for (header, batch) in self.whole_batches(&bytes, next_offset)? {
+            for (header, batch) in self.whole_batches(next_offset)? {
                 let control = records::control_records(&batch).map_err(|reason| self.corrupt(reason))?;
                 for (offset, record) in control {
                     history.apply(offset, record);
@@ -315,44 +363,68 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Returns the chunk's batches from `offset` on. The end of the chunk may cut its last batch off, which
-    /// is then left out. Fails if offsets are missing, or if no whole batch remains.
-    fn whole_batches(&self, chunk: &Bytes, offset: i64) -> Result<Vec<(BatchHeader, Bytes)>, RaftError> {
-        let mut whole = Vec::new();
-        let mut next_offset = offset;
-        for batch in Batches::of_bytes(chunk) {
-            match batch {
-                Ok((header, _)) if header.base_offset < offset => {}
-                Ok((header, _)) if header.base_offset != next_offset => {
-                    let last_offset = header.base_offset - 1;
-                    return Err(
-                        self.corrupt(format!("the offsets {next_offset} to {last_offset} are missing"))
-                    );
-                }
-                Ok((header, batch)) => {
-                    next_offset = header.next_offset();
-                    whole.push((header, batch));
-                }
-                Err(RecordError::Torn { .. }) if !whole.is_empty() => break,
-                Err(error) => return Err(self.corrupt(error)),
-            }
+    /// Returns at least one batch, the first of which begins at `offset`.
+    fn whole_batches(&self, offset: i64) -> Result<Vec<(BatchHeader, Bytes)>, RaftError> {
+        let chunk = self.read(offset, self.read_bytes_max())?;
+        let whole: Vec<_> = Batches::of_bytes(&chunk).map_while(Result::ok).collect();
+        match whole.first() {
+            Some((header, _)) if header.base_offset == offset => Ok(whole),
+            _ => Err(self.corrupt(format!("no batch begins at offset {offset}"))),
         }
-        if whole.is_empty() {
-            return Err(self.corrupt(format!("nothing can be read at offset {offset}")));
-        }
-        Ok(whole)
     }
 
     fn corrupt(&self, reason: impl std::fmt::Display) -> RaftError {
-        RaftError::corrupt(&self.dir, reason.to_string())
+        let finding = RaftError::corrupt(&self.dir, reason.to_string());
+        RaftError::damaged(finding, START_AGAIN)
     }
 
-    /// Reads from the batch that holds `offset`. The first batch is whole even if it exceeds `max_bytes`.
+    /// Reads whole batches, from the one that holds `offset`, which may exceed `max_bytes`. They end before
+    /// any damage, and the read fails if the first one is damaged.
     pub fn read(&self, offset: i64, max_bytes: usize) -> Result<Bytes, RaftError> {
+        let end_offset = self.log.log_end_offset();
+        let mut chunk = self.read_unchecked(offset, max_bytes)?;
+        if let Ok(first) = BatchHeader::parse(&chunk) {
+            // An earlier batch with a damaged offset can pass for the wanted one. The next offset reveals it.
+            let size = first.size_in_bytes();
+            let with_next_offset = size + size_of::<i64>();
+            if max_bytes < with_next_offset {
+                chunk = self.read_unchecked(offset, with_next_offset)?;
+            }
+            let next_offset = chunk.get(size..with_next_offset);
+            if next_offset.is_some_and(|next| next != first.next_offset().to_be_bytes()) {
+                chunk.clear();
+            }
+        }
+        let (mut length, mut next_offset) = (0, offset);
+        for (header, batch) in Batches::of_bytes(&chunk).map_while(Result::ok) {
+            let is_in_place =
+                header.base_offset == next_offset || (length == 0 && self.holds_inside(&header, offset));
+            let epoch = self.log.epoch_for_offset(next_offset);
+            let has_its_epoch = epoch.is_none_or(|epoch| epoch == header.partition_leader_epoch);
+            if !is_in_place || !has_its_epoch || !crc_is_valid(&batch) {
+                break;
+            }
+            (length, next_offset) = (length + batch.len(), header.next_offset());
+        }
+        if length == 0 && offset < end_offset {
+            return Err(self.corrupt(format!("the batch at offset {offset} is damaged")));
+        }
+        Ok(chunk.slice(..length))
+    }
+
+    fn read_unchecked(&self, offset: i64, max_bytes: usize) -> Result<Bytes, RaftError> {
         let min_one_message = true;
         self.log
             .read_bytes(offset, max_bytes, FetchIsolation::LogEnd, min_one_message)
             .map_err(log_error)
+    }
+
+    /// Anybody may ask for an offset inside a batch. What follows that batch shows that its offset is right.
+    fn holds_inside(&self, header: &BatchHeader, offset: i64) -> bool {
+        let end = header.next_offset();
+        let next = || BatchHeader::parse(&self.read_unchecked(end, 1).ok()?).ok();
+        (header.base_offset..end).contains(&offset)
+            && (end == self.log.log_end_offset() || next().is_some_and(|next| next.base_offset == end))
     }
 
     /// Decodes one chunk of the batches between `offset` and `end`.
@@ -360,8 +432,7 @@ impl MetadataLog {
         if offset >= end {
             return Ok(Vec::new());
         }
-        let bytes = self.read(offset, self.read_bytes_max())?;
-        self.whole_batches(&bytes, offset)?
+        self.whole_batches(offset)?
             .into_iter()
             .take_while(|(header, _)| header.base_offset < end)
             .map(|(header, batch)| {
@@ -439,8 +510,11 @@ impl MetadataLog {
             if new_start.offset > self.log.high_watermark() {
                 break;
             }
-            self.delete_before_snapshot(new_start, now_ms, monotonic_ms)?;
-            cleaned = true;
+            // From here on, this snapshot may be all that holds the older metadata.
+            if self.check_snapshot(new_start)? {
+                self.delete_before_snapshot(new_start, now_ms, monotonic_ms)?;
+                cleaned = true;
+            }
         }
         Ok(cleaned)
     }
@@ -494,11 +568,8 @@ impl MetadataLog {
                     self.forgotten.lock().push((to, due_ms));
                 }
                 // Even a rename can need room. Removing the file is safe, because its readers have it open.
-                Err(error) if is_no_space(&error) => {
-                    self.disk
-                        .remove_file(&from)
-                        .map_err(|error| RaftError::io("removing", &from, error))?;
-                }
+                Err(error) if is_no_space(&error) => self.remove_file(&from)?,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(RaftError::io("renaming", &from, error)),
             }
         }
@@ -514,12 +585,7 @@ impl MetadataLog {
             .extract_if(.., |(_, due_ms)| *due_ms <= now_ms)
             .map(|(path, _)| path)
             .collect();
-        for path in due {
-            self.disk
-                .remove_file(&path)
-                .map_err(|error| RaftError::io("removing", &path, error))?;
-        }
-        Ok(())
+        due.iter().try_for_each(|path| self.remove_file(path))
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! With kraft.version 0 it has data_version 0 and lists the voters. With kraft.version 1 it has data_version
 //! 1 and names the directory that got the vote. It is replaced atomically, and only if its content changes.
+//!
+//! kavka adds a last field with a checksum. Other software ignores it and writes the file without it, so the
+//! checksum can be missing, but is never out of date.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,6 +21,8 @@ use kavka_concepts::ids::uuid_text;
 use kavka_io::disk::Disk;
 
 pub const QUORUM_STATE_FILE_NAME: &str = "quorum-state";
+/// The digit is the version of the field.
+const CHECKSUM_FIELD: &str = "kavkaChecksum0";
 
 #[derive(Debug)]
 pub struct QuorumStateFile {
@@ -58,7 +63,7 @@ impl QuorumStateFile {
         kraft_version: i16,
         voter_ids: &[i32],
     ) -> Result<(), RaftError> {
-        let content = encode(state, kraft_version, voter_ids);
+        let content = with_checksum(&encode(state, kraft_version, voter_ids));
         if self.content.as_ref() == Some(&content) {
             return Ok(());
         }
@@ -100,8 +105,21 @@ fn encode(state: &ElectionState, kraft_version: i16, voter_ids: &[i32]) -> Vec<u
     line.into_bytes()
 }
 
+/// The checksum covers the fields before it.
+fn with_checksum(line: &[u8]) -> Vec<u8> {
+    let fields = line.strip_suffix(b"}").unwrap_or(line);
+    let last = format!(",\"{CHECKSUM_FIELD}\":\"{:08x}\"}}", crc32c::crc32c(fields));
+    [fields, last.as_bytes()].concat()
+}
+
 fn decode(content: &[u8]) -> Result<ElectionState, String> {
     let json: Value = serde_json::from_slice(content).map_err(|error| error.to_string())?;
+    if json.get(CHECKSUM_FIELD).is_some() {
+        let fields_end = content.iter().rposition(|byte| *byte == b',').unwrap_or(0);
+        if with_checksum(&content[..fields_end]) != content.trim_ascii_end() {
+            return Err("it fails its checksum".to_owned());
+        }
+    }
     let integer = |field: &str| {
         json.get(field)
             .and_then(Value::as_i64)

@@ -60,3 +60,22 @@ fn quorum_state_damaged_is_refused() {
         assert!(decode(line.as_bytes()).is_err(), "{line}");
     }
 }
+
+#[test]
+fn no_flipped_bit_changes_the_state() {
+    let state = ElectionState {
+        epoch: 12,
+        leader_id: Some(2),
+        voted: Some(key(2, "IIIIIIIIIIIIIIIIIIIIIQ")),
+    };
+    let sound = with_checksum(&encode(&state, 1, &[]));
+    assert_eq!(decode(&sound), Ok(state.clone()));
+    for bit in 0..8 * sound.len() {
+        let mut content = sound.clone();
+        content[bit / 8] ^= 1 << (bit % 8);
+        assert!(
+            decode(&content).ok().is_none_or(|read| read == state),
+            "bit {bit}"
+        );
+    }
+}

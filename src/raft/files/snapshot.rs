@@ -7,7 +7,7 @@
 //! ```
 //! A file is a sequence of batches whose offsets start at 0. The first holds SnapshotHeader and, with
 //! kraft.version 1, KRaftVersion and KRaftVoters. Data batches follow, and the last batch holds
-//! SnapshotFooter. As in Kafka, a local file is loaded without a look at its footer.
+//! SnapshotFooter. Without it, a file that was cut between two batches would seem whole.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -116,31 +116,8 @@ impl PartialSnapshot {
         Ok(())
     }
 
-    /// Checks the header, every CRC and the footer of a download. Returns the records of the header batch.
     pub fn verify(&self) -> Result<Vec<ControlRecord>, RaftError> {
-        let mut reader = SnapshotReader::open(&*self.disk, &self.path, self.id)?;
-        let header_records = reader
-            .next_batch()?
-            .map(|batch| batch.control_records)
-            .unwrap_or_default();
-        // Each batch overwrites this, so in the end it says whether the last batch ends with the footer.
-        let mut has_footer = false;
-        while let Some((_, batch)) = reader.next_raw_batch()? {
-            if !crc_is_valid(&batch) {
-                return Err(RaftError::corrupt(&self.path, "a batch fails its CRC"));
-            }
-            has_footer = matches!(
-                records::control_records(&batch).as_deref(),
-                Ok([.., (_, ControlRecord::SnapshotFooter)])
-            );
-        }
-        match header_records.first() {
-            Some(ControlRecord::SnapshotHeader { .. }) if has_footer => Ok(header_records),
-            _ => Err(RaftError::corrupt(
-                &self.path,
-                "it lacks its header or its footer",
-            )),
-        }
+        SnapshotReader::verify(&*self.disk, &self.path, self.id)
     }
 
     /// Syncs the file and gives it its final name. Returns its size.
@@ -244,6 +221,8 @@ pub struct SnapshotReader {
     id: OffsetAndEpoch,
     position: u64,
     size: u64,
+    /// True once the footer is read, or an error was returned.
+    may_end: bool,
 }
 
 impl SnapshotReader {
@@ -258,7 +237,22 @@ impl SnapshotReader {
             id,
             position: 0,
             size,
+            may_end: false,
         })
+    }
+
+    /// Checks the header, every CRC and the footer. Returns the records of the header batch.
+    pub fn verify(disk: &dyn Disk, path: &Path, id: OffsetAndEpoch) -> Result<Vec<ControlRecord>, RaftError> {
+        let mut reader = Self::open(disk, path, id)?;
+        let header = reader.next_batch()?.map(|batch| batch.control_records);
+        while let Some((_, batch)) = reader.next_raw_batch()? {
+            if !crc_is_valid(&batch) {
+                return Err(RaftError::corrupt(path, "a batch fails its CRC"));
+            }
+        }
+        header
+            .filter(|header| matches!(header.first(), Some(ControlRecord::SnapshotHeader { .. })))
+            .ok_or_else(|| RaftError::corrupt(path, "it has no SnapshotHeader"))
     }
 
     pub fn next_batch(&mut self) -> Result<Option<DecodedBatch>, RaftError> {
@@ -272,7 +266,10 @@ impl SnapshotReader {
 
     pub fn next_raw_batch(&mut self) -> Result<Option<(BatchHeader, Bytes)>, RaftError> {
         if self.position == self.size {
-            return Ok(None);
+            return match self.may_end {
+                true => Ok(None),
+                false => Err(RaftError::corrupt(&self.path, "it ends without its footer")),
+            };
         }
         let mut header = [0; RECORD_BATCH_OVERHEAD];
         self.peek_exactly(&mut header)?;
@@ -288,7 +285,12 @@ impl SnapshotReader {
         let mut batch = vec![0; size];
         self.peek_exactly(&mut batch)?;
         self.position += size as u64;
-        Ok(Some((header, Bytes::from(batch))))
+        let batch = Bytes::from(batch);
+        self.may_end = matches!(
+            records::control_records(&batch).as_deref(),
+            Ok([.., (_, ControlRecord::SnapshotFooter)])
+        );
+        Ok(Some((header, batch)))
     }
 
     /// Fills `buffer` from the start of the next batch, and leaves `position` there.
@@ -332,7 +334,7 @@ impl SnapshotReader {
                 Ok(Some(batch)) => return Some(Ok(batch.into_committed())),
                 Ok(None) => return None,
                 Err(error) => {
-                    self.position = self.size;
+                    (self.position, self.may_end) = (self.size, true);
                     return Some(Err(error));
                 }
             }

@@ -152,7 +152,7 @@ fn snapshot_cut_or_damaged_is_an_error() {
             .map(|batches| batches.len())
     };
     assert_eq!(read().unwrap(), 1);
-    for length in [0, 10, 70, size as usize - 1] {
+    for length in 0..size as usize {
         disk.write_atomically(&path, &whole[..length]).unwrap();
         assert!(read().is_err(), "{length} bytes");
     }

@@ -18,7 +18,7 @@ use kavka_protocol::records::metadata::MetadataRecord;
 use kavka_record::reader::DECODED_SIZE_MAX;
 use kavka_record::{BatchHeader, records_of_bounded};
 
-const LEGACY_BOOTSTRAP_FILE_NAME: &str = "bootstrap.checkpoint";
+pub(super) const LEGACY_BOOTSTRAP_FILE_NAME: &str = "bootstrap.checkpoint";
 
 /// `__cluster_metadata-0` in a metadata log dir.
 pub fn metadata_partition_dir(metadata_log_dir: &Path) -> PathBuf {

@@ -15,7 +15,7 @@ use super::rpc::{
     BeginEpoch, Candidacy, CurrentLeader, EndEpoch, RaftRequest, RaftResponse, SendFailure, SendResult,
 };
 use super::voters::ReplicaKey;
-use crate::{OffsetAndEpoch, RaftEndpoint};
+use crate::RaftEndpoint;
 use kavka_io::clock::MonotonicMs;
 use kavka_protocol::ErrorCode;
 
@@ -47,7 +47,7 @@ impl RaftNode {
         self.persist();
         if matches!(self.role, QuorumRole::Candidate(_)) {
             self.count_votes(log);
-        } else if self.is_only_voter() {
+        } else if self.is_only_voter() && self.probation.is_none() {
             self.become_candidate(log);
         }
     }
@@ -64,6 +64,8 @@ impl RaftNode {
                 self.role = QuorumRole::Follower(FollowerState::default());
                 self.role_deadline_ms = self.fetch_deadline_ms();
             }
+            // Its vote for itself was for a log that it may no longer have.
+            None if self.probation.is_some() => {}
             None if self.is_voter() && self.voted.is_some_and(|voted| voted.matches(&self.local)) => {
                 self.role = QuorumRole::Candidate(self.new_ballot());
             }
@@ -206,6 +208,7 @@ impl RaftNode {
             QuorumRole::Candidate(self.new_ballot()),
             log,
         );
+        self.end_probation();
         self.count_votes(log);
     }
 
@@ -225,7 +228,15 @@ impl RaftNode {
 
     fn count_votes(&mut self, log: &dyn LogView) {
         match &self.role {
-            QuorumRole::Prospective(ballot) if ballot.is_won() => self.become_candidate(log),
+            QuorumRole::Prospective(ballot) if ballot.is_won() => {
+                let (end, next_epoch, is_last_copy) = (log.end_offset(), self.epoch + 1, false);
+                if self.may_support(end, Some(next_epoch), is_last_copy) {
+                    self.become_candidate(log)
+                } else if self.may_support(end, None, is_last_copy) {
+                    // On probation, it may have voted in the next epoch already.
+                    self.enter_epoch_without_leader(next_epoch, log)
+                }
+            }
             QuorumRole::Prospective(ballot) if ballot.is_lost() => self.give_up_pre_vote(log),
             QuorumRole::Candidate(ballot) if ballot.is_won() => {
                 self.become_leader(ballot.granting_voters(), log)
@@ -317,7 +328,8 @@ impl RaftNode {
         };
         let mut awaited = self.other_voters();
         awaited.retain(|(voter, _)| ballot.awaits(voter.id));
-        let end = log.end_offset();
+        // A candidate is never on probation, so it names its own log.
+        let end = self.end_in_pre_vote(log);
         for (voter, endpoint) in awaited {
             self.send(RequestPurpose::Vote { voter_id: voter.id }, endpoint, |node| {
                 RaftRequest::Vote(Candidacy {
@@ -328,6 +340,7 @@ impl RaftNode {
                     last_epoch: end.epoch,
                     last_epoch_end_offset: end.offset,
                     pre_vote: matches!(node.role, QuorumRole::Prospective(_)),
+                    is_last_copy: node.has_last_copy && node.high_watermark.is_none(),
                 })
             });
         }
@@ -349,6 +362,9 @@ impl RaftNode {
             Err(SendFailure::PeerGone) => false,
             Ok(_) | Err(SendFailure::NoAnswer) => return,
         };
+        if granted && result.is_ok() {
+            self.note_log_of(voter_id, self.end_in_pre_vote(log));
+        }
         if let QuorumRole::Prospective(ballot) | QuorumRole::Candidate(ballot) = &mut self.role
             && !self.shutting_down
         {
@@ -378,13 +394,18 @@ impl RaftNode {
         self.adopt_leader(CurrentLeader::unknown(request.candidate_epoch), log);
         self.validate_receiver(request.voter)?;
         // The epochs are compared first, and then the offsets.
-        let is_up_to_date =
-            OffsetAndEpoch::new(request.last_epoch_end_offset, request.last_epoch) >= log.end_offset();
-        if request.pre_vote {
-            Ok(self.decide_pre_vote(is_up_to_date))
-        } else {
-            Ok(self.cast_vote(request.candidate, is_up_to_date, log))
+        let is_up_to_date = request.log_end() >= log.end_offset();
+        if self.withholds_vote(request) {
+            return Ok(false);
         }
+        if request.pre_vote {
+            return Ok(self.decide_pre_vote(is_up_to_date));
+        }
+        let is_granted = self.cast_vote(request.candidate, is_up_to_date, log);
+        if is_granted {
+            self.on_vote_granted(request);
+        }
+        Ok(is_granted)
     }
 
     /// Returns whether the candidate has this node's one vote of the epoch. A new vote is stored.

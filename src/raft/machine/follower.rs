@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use super::node::{LogView, Output, RaftNode};
 use super::outbox::RequestPurpose;
+use super::probation::NO_REPLICA_ID;
 use super::roles::{LeaderContact, QuorumRole};
 use super::rpc::{
     FetchContent, MetadataFetch, RaftRequest, RaftResponse, SendFailure, SendResult, SnapshotFetch,
@@ -26,7 +27,6 @@ const FETCH_MAX_WAIT_MS: i64 = 500;
 const RECONNECT_PATIENCE_MS: i64 = 250;
 /// The leader answers a fetch with this wait at once.
 const NO_WAIT_MS: i64 = 0;
-const NO_REPLICA_ID: i32 = -1;
 
 impl RaftNode {
     /// Asks all bootstrap servers and voters at once, so that a silent one delays nothing.
@@ -55,16 +55,17 @@ impl RaftNode {
             return;
         };
         let (contact, download) = (state.contact, state.download);
+        let is_named_now = self.ask_for_epochs(log);
         self.send(RequestPurpose::Replicate, endpoint, |node| match download {
             Some((snapshot_id, position)) => RaftRequest::FetchSnapshot(SnapshotFetch {
                 cluster_id: node.cluster_id(),
-                replica: node.local,
+                replica: node.fetching_replica(),
                 max_bytes: node.config.fetch_snapshot_max_bytes,
                 current_leader_epoch: node.epoch,
                 snapshot_id,
                 position,
             }),
-            None if contact == LeaderContact::Alive => {
+            None if contact == LeaderContact::Alive && !is_named_now => {
                 RaftRequest::Fetch(node.fetch(node.fetch_max_wait_ms(), log))
             }
             // Until a fetch has succeeded, this node may grant pre-votes against its own leader. To keep that
@@ -87,7 +88,7 @@ impl RaftNode {
         let end = log.end_offset();
         MetadataFetch {
             cluster_id: self.cluster_id(),
-            replica: self.local,
+            replica: self.fetching_replica(),
             max_wait_ms: max_wait_ms as i32,
             max_bytes: self.config.fetch_max_bytes,
             current_leader_epoch: self.epoch,
@@ -136,7 +137,10 @@ impl RaftNode {
         self.regular_election_ms = self.role_deadline_ms;
         self.lost_rounds = 0;
         self.outbox.forget(RequestPurpose::Replicate);
-        self.outbox.forget(RequestPurpose::FindLeader);
+        // On probation, the answers of the other voters are still needed.
+        if self.probation.is_none() {
+            self.outbox.forget(RequestPurpose::FindLeader);
+        }
         let QuorumRole::Follower(state) = &mut self.role else {
             return;
         };

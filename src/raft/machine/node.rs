@@ -11,6 +11,7 @@ use kavka_io::clock::MonotonicMs;
 
 use super::leader::ParkedFetch;
 use super::outbox::{Lane, Outbox, RequestPurpose};
+use super::probation::Probation;
 use super::roles::{ElectionState, QuorumRole};
 use super::rpc::{
     CurrentLeader, OutgoingRequest, RaftRequest, RaftResponse, RequestId, SendFailure, SendResult,
@@ -115,6 +116,10 @@ pub enum Output {
         leader: LeaderAndEpoch,
         epoch_start_offset: Option<i64>,
     },
+    /// Remove the mark of the probation.
+    EndProbation,
+    /// Tell the operator that this node's vote waits for these voters.
+    VoteWithheld(Vec<i32>),
     Answer(ResponseToken, RaftResponse),
     Send(OutgoingRequest),
 }
@@ -146,6 +151,9 @@ pub struct RaftNode {
     /// The requests that are in flight, and the pauses before the next ones.
     pub(crate) outbox: Outbox,
     pub(super) shutting_down: bool,
+    pub(crate) probation: Option<Probation>,
+    /// True if, before this start, a leader has lacked what this node had last seen committed.
+    pub(crate) has_last_copy: bool,
     outputs: Vec<Output>,
     /// What the last `Output::LeaderChanged` has said.
     announced: LeaderAndEpoch,
@@ -174,6 +182,8 @@ impl RaftNode {
             voter_change: None,
             outbox: Outbox::default(),
             shutting_down: false,
+            probation: None,
+            has_last_copy: false,
             outputs: Vec::new(),
             announced: LeaderAndEpoch::UNKNOWN,
         }
@@ -189,7 +199,10 @@ impl RaftNode {
             Input::Answered(id, result) => self.on_answer(id, result, log),
             Input::ControlRecordsWritten(records) => self.on_control_records_written(records),
             Input::Appended { end_offset } => self.on_appended(end_offset, log),
-            Input::Flushed { end_offset } => self.on_flushed(end_offset, log),
+            Input::Flushed { end_offset } => {
+                self.on_flushed(end_offset, log);
+                self.review_probation();
+            }
             Input::Replicated {
                 leader_high_watermark,
             } => self.on_replicated(leader_high_watermark, log),
@@ -293,6 +306,7 @@ impl RaftNode {
         if let Ok(response) = &result
             && let Some((error, leader)) = response.error_and_leader()
         {
+            self.note_epoch_of(&lane.1, leader.epoch);
             let has_new_role = self.adopt_leader(leader.clone(), log);
             if has_new_role {
                 // The answer named a new leader or epoch. The rest of it belongs to the old role.

@@ -733,6 +733,7 @@ fn vote(candidate_epoch: i32, last: OffsetAndEpoch, pre_vote: bool) -> Candidacy
         last_epoch: last.epoch,
         last_epoch_end_offset: last.offset,
         pre_vote,
+        is_last_copy: false,
     }
 }
 

@@ -102,6 +102,14 @@ pub struct Candidacy {
     pub last_epoch: i32,
     pub last_epoch_end_offset: i64,
     pub pre_vote: bool,
+    /// The candidate has met a leader that lacked its committed records. Only kavka sends this.
+    pub is_last_copy: bool,
+}
+
+impl Candidacy {
+    pub(crate) fn log_end(&self) -> OffsetAndEpoch {
+        OffsetAndEpoch::new(self.last_epoch_end_offset, self.last_epoch)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

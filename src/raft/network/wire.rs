@@ -15,6 +15,8 @@ use kavka_protocol::messages::{self, BrokerId, TopicName};
 use kavka_protocol::{ErrorCode, StrBytes};
 
 const FIRST_FETCH_VERSION_WITH_REPLICA_STATE: i16 = 15;
+/// In Vote: an empty tagged field that stands for `Candidacy::is_last_copy`.
+pub const LAST_COPY_TAG: i32 = 27_500;
 
 // Each message has its own generated types for the same fields, so the shared code has to be macros.
 
@@ -178,7 +180,9 @@ pub fn vote(vote: &Candidacy) -> messages::VoteRequest {
         .with_last_offset(vote.last_epoch_end_offset)
         .with_pre_vote(vote.pre_vote);
     let topic = TopicData::default().with_topic_name(metadata_topic_name());
+    let tags = vote.is_last_copy.then(|| (LAST_COPY_TAG, bytes::Bytes::new()));
     messages::VoteRequest::default()
+        .with_unknown_tagged_fields(tags.into_iter().collect())
         .with_cluster_id(vote.cluster_id.as_deref().map(text))
         .with_voter_id(voter_id)
         .with_topics(vec![topic.with_partitions(vec![partition])])

@@ -8,6 +8,8 @@
 //! also writes the batches and handles a full disk.
 
 mod outputs;
+mod resumption;
+mod serving;
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::AssertUnwindSafe;
@@ -22,16 +24,16 @@ use tokio::sync::{oneshot, watch};
 use super::client::RaftShared;
 use super::delivery::CommitDelivery;
 use super::status::{QuorumContact, QuorumStatus};
-use crate::files::committed_offset_file::CommittedOffsetFile;
 use crate::files::metadata_log::{MetadataLog, Retention};
+use crate::files::offset_file::OffsetFile;
 use crate::files::quorum_state_file::QuorumStateFile;
 use crate::files::snapshot::PartialSnapshot;
 use crate::founding::{QuorumPast, reveals_a_quorum};
 use crate::machine::node::{Input, LogView, Now, Output, RaftNode, ResponseToken};
 use crate::machine::roles::ElectionState;
 use crate::machine::rpc::{OutgoingRequest, RaftRequest, RaftResponse, RequestId, SendResult};
-use crate::machine::voters::{QuorumHistory, ReplicaKey, VoterNode, VoterSet};
-use crate::{RaftClient, RaftConfig, RaftEndpoint, RaftError, RaftListener};
+use crate::machine::voters::QuorumHistory;
+use crate::{RaftClient, RaftConfig, RaftError, RaftListener};
 use kavka_client::{Address, ControllerNode};
 use kavka_io::clock::{Clock, MonotonicMs};
 use kavka_io::disk::Disk;
@@ -63,7 +65,11 @@ pub struct RaftDriver {
     node: RaftNode,
     quorum_state: QuorumStateFile,
     /// An offset below which this node has seen every record committed. No truncation may go below it.
-    committed: CommittedOffsetFile,
+    committed: OffsetFile,
+    /// Only a controller has it, since a plain broker need not sync.
+    synced: Option<OffsetFile>,
+    /// Until then, a snapshot is served without another check.
+    snapshot_trusted_until_ms: MonotonicMs,
     /// The content of `quorum-state`, until the first turn.
     stored: Option<ElectionState>,
     /// Hands committed batches and changes of the leader to the listeners.
@@ -96,13 +102,13 @@ impl RaftDriver {
         clock: Arc<dyn Clock>,
     ) -> Result<(RaftClient, Self), RaftError> {
         let log = Arc::new(MetadataLog::open(log, Arc::clone(&disk))?);
-        let mut quorum = QuorumHistory::new(static_voters(&config.static_voters));
+        let mut quorum = QuorumHistory::new(config.static_voter_set());
         log.load_quorum_history(&mut quorum)?;
-        let committed = CommittedOffsetFile::open(Arc::clone(&disk), log.dir(), log.end_offset().offset)?;
-        let mut quorum_state = QuorumStateFile::new(disk, log.dir());
-        let stored = quorum_state.read()?.unwrap_or_default();
         let next_retention_ms = clock.monotonic_ms() + config.retention_check_interval_ms;
-        let node = RaftNode::new(config, quorum);
+        let mut node = RaftNode::new(config, quorum);
+        let (committed, synced) = resumption::open_offset_files(&node, &log)?;
+        let mut quorum_state = QuorumStateFile::new(disk, log.dir());
+        let stored = resumption::resume(&mut node, &log, &mut quorum_state, committed.offset())?;
         // Only blank controllers, which have never seen a quorum, may found a new one.
         let is_blank =
             stored.epoch == 0 && log.end_offset().offset == 0 && node.quorum.last_voters().is_empty();
@@ -128,6 +134,8 @@ impl RaftDriver {
             node,
             quorum_state,
             committed,
+            synced,
+            snapshot_trusted_until_ms: MonotonicMs::MIN,
             stored: Some(stored),
             delivery: CommitDelivery::new(),
             unanswered: HashMap::new(),
@@ -203,7 +211,7 @@ impl RaftDriver {
             return Ok(Some(now.monotonic_ms));
         }
         if self.is_shutdown_complete(now.monotonic_ms) {
-            self.committed.sync()?;
+            self.sync_offset_files()?;
             return Ok(None);
         }
         let deadlines = [
@@ -235,7 +243,35 @@ impl RaftDriver {
         self.is_flush_needed = false;
         let end_offset = self.shared.log.end_offset().offset;
         self.shared.log.flush()?;
-        self.step(Input::Flushed { end_offset })
+        if let Some(synced) = &mut self.synced {
+            synced.advance(end_offset)?;
+        }
+        self.step(Input::Flushed { end_offset })?;
+        self.note_committed()
+    }
+
+    /// The file waits for the flush, so that no power loss leaves a controller's log shorter than it says.
+    fn note_committed(&mut self) -> Result<(), RaftError> {
+        match self.node.high_watermark {
+            Some(high_watermark) if !self.is_flush_needed => self.committed.advance(high_watermark),
+            _ => Ok(()),
+        }
+    }
+
+    fn committed_offset(&self) -> Option<i64> {
+        self.committed.offset().max(self.node.high_watermark)
+    }
+
+    /// This comes before the log is cut, so that the next start takes the cut for no loss.
+    fn limit_synced_to(&mut self, end_offset: i64) -> Result<(), RaftError> {
+        self.synced
+            .iter_mut()
+            .try_for_each(|synced| synced.limit_to(end_offset))
+    }
+
+    fn sync_offset_files(&mut self) -> Result<(), RaftError> {
+        self.committed.sync()?;
+        self.synced.iter_mut().try_for_each(OffsetFile::sync)
     }
 
     /// A shutdown waits until a resigned leader has informed the other voters, but not beyond its deadline.
@@ -244,12 +280,12 @@ impl RaftDriver {
             .is_some_and(|deadline_ms| deadline_ms <= now_ms || !self.node.is_handing_over())
     }
 
-    /// At each retention check, this syncs the committed offset too, which is otherwise only written.
+    /// At each retention check, this syncs the offset files too, which are otherwise only written.
     fn apply_retention(&mut self, now: Now) -> Result<(), RaftError> {
         if now.monotonic_ms < self.next_retention_ms {
             return Ok(());
         }
-        self.committed.sync()?;
+        self.sync_offset_files()?;
         let config = &self.node.config;
         self.next_retention_ms = now.monotonic_ms + config.retention_check_interval_ms;
         let retention = Retention {
@@ -370,16 +406,4 @@ impl<Transport: FnMut(OutgoingRequest) + Send + 'static> Worker for RaftWorker<T
         self.arrived = driver.and_then(|driver| driver.commands.recv_timeout(timeout).ok());
         self.arrived.is_some()
     }
-}
-
-fn static_voters(voters: &[(i32, RaftEndpoint)]) -> VoterSet {
-    VoterSet::new(voters.iter().map(|(id, endpoint)| VoterNode {
-        key: ReplicaKey {
-            id: *id,
-            directory_id: None,
-        },
-        endpoints: vec![endpoint.clone()],
-        min_kraft_version: 0,
-        max_kraft_version: 0,
-    }))
 }

@@ -21,14 +21,8 @@ struct StrikePercents {
 }
 
 /// The limits on bytes are tiny, so that a snapshot takes several fetches and the log is soon deleted below
-/// it. A `planted_bug` is a mistake that raft makes on purpose, to prove that the run finds it.
-pub fn run(seed: u64, planted_bug: Option<PlantedBug>) -> SimQuorum {
-    let mut random = Rng::with_seed(seed);
-    let shape = QuorumShape {
-        voters: [3, 3, 3, 5][random.usize(..4)],
-        spare_controllers: random.i32(0..=1),
-        is_static: random.u32(..3) == 0,
-    };
+/// it.
+pub fn start_quorum(random: &mut Rng, shape: QuorumShape, planted_bug: Option<PlantedBug>) -> SimQuorum {
     let fetch_max_bytes = [1, 300, 100_000][random.usize(..3)];
     let auto_join = random.u32(..4) == 0;
     let mut quorum = SimQuorum::start(random.u64(..), shape, |config| {
@@ -43,8 +37,20 @@ pub fn run(seed: u64, planted_bug: Option<PlantedBug>) -> SimQuorum {
         config.auto_join = auto_join;
         config.planted_bug = planted_bug;
     });
-    quorum.network.faults = LinkFaults::random(&mut random);
+    quorum.network.faults = LinkFaults::random(random);
     quorum.trace(format_args!("{shape:?} {:?}", quorum.network.faults));
+    quorum
+}
+
+/// A `planted_bug` is a mistake that raft makes on purpose, to prove that the run finds it.
+pub fn run(seed: u64, planted_bug: Option<PlantedBug>) -> SimQuorum {
+    let mut random = Rng::with_seed(seed);
+    let shape = QuorumShape {
+        voters: [3, 3, 3, 5][random.usize(..4)],
+        spare_controllers: random.i32(0..=1),
+        is_static: random.u32(..3) == 0,
+    };
+    let mut quorum = start_quorum(&mut random, shape, planted_bug);
     // Each run has its own mix, because frequent faults of one kind hide what the other kinds can cause.
     let fault_percent = [5, 15, 35][random.usize(..3)];
     let mut in_half_of_runs = |percent: u32| if random.bool() { percent } else { 0 };
@@ -71,11 +77,11 @@ pub fn run(seed: u64, planted_bug: Option<PlantedBug>) -> SimQuorum {
     quorum
 }
 
-fn any_node(quorum: &mut SimQuorum) -> i32 {
+pub fn any_node(quorum: &mut SimQuorum) -> i32 {
     quorum.random.i32(1..=quorum.replicas.len() as i32)
 }
 
-fn restart_within(quorum: &mut SimQuorum, id: i32, max_ms: i64) {
+pub fn restart_within(quorum: &mut SimQuorum, id: i32, max_ms: i64) {
     quorum
         .scheduler
         .after(quorum.random.i64(1..=max_ms), QuorumEvent::Start(id));
@@ -108,7 +114,7 @@ fn do_work(quorum: &mut SimQuorum) {
     }
 }
 
-fn inject_fault(quorum: &mut SimQuorum) {
+pub fn inject_fault(quorum: &mut SimQuorum) {
     let other = any_node(quorum);
     // Half of the faults aim at the leader.
     let id = match quorum.leader() {

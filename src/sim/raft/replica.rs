@@ -3,7 +3,7 @@
 //! The replicated state is one number, a digest of all committed batches. Snapshots hold that number.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -17,10 +17,10 @@ use kavka_io::sim_disk::SimDisk;
 use kavka_log::{LogConfig, LogManager, LogManagerConfig, UnifiedLog};
 use kavka_protocol::records::metadata::ProducerIdsRecord;
 use kavka_raft::rpc::RaftResponse;
-use kavka_raft::storage::{BootstrapCheckpoint, write_bootstrap_checkpoint};
+use kavka_raft::storage::{BootstrapCheckpoint, metadata_partition_dir, write_bootstrap_checkpoint};
 use kavka_raft::{
     CommittedBatch, LeaderAndEpoch, MetadataRecord, OffsetAndEpoch, RaftClient, RaftConfig, RaftDriver,
-    RaftEndpoint, RaftError, RaftListener, ReplicaKey, SnapshotContents, VersionedRecord,
+    RaftEndpoint, RaftError, RaftListener, ReplicaKey, SnapshotContents, VersionedRecord, open_metadata_log,
 };
 
 const LOG_DIR: &str = "/data";
@@ -131,6 +131,8 @@ pub struct SimReplica {
     pub has_power: bool,
     /// True if the disk is set to fail. Only then may raft report an error.
     pub is_disk_doomed: bool,
+    /// True if its disk has ever been damaged or emptied.
+    pub was_damaged: bool,
 }
 
 impl SimReplica {
@@ -150,7 +152,16 @@ impl SimReplica {
             incarnation: 0,
             has_power: true,
             is_disk_doomed: false,
+            was_damaged: false,
         }
+    }
+
+    pub fn metadata_dir() -> PathBuf {
+        metadata_partition_dir(Path::new(LOG_DIR))
+    }
+
+    pub fn is_on_probation(&self) -> bool {
+        self.disk.exists(&Self::metadata_dir().join("kavka-probation"))
     }
 
     pub fn key(&self) -> ReplicaKey {
@@ -169,7 +180,7 @@ impl SimReplica {
             retention_ms: -1,
             ..LogConfig::default()
         };
-        let log = manager.open_metadata_log(Path::new(LOG_DIR), log_config).unwrap();
+        let log = open_metadata_log(&manager, &disk, Path::new(LOG_DIR), log_config, &self.config).unwrap();
         let config = RaftConfig {
             seed,
             ..self.config.clone()

@@ -22,13 +22,12 @@ use kavka_io::clock::MonotonicMs;
 use super::RaftDriver;
 use crate::RaftError;
 use crate::files::control::ControlRecord;
-use crate::files::metadata_log::response_limit;
+use crate::files::probation_mark;
 use crate::files::records::{self, MAX_BATCH_SIZE_BYTES};
 use crate::files::snapshot::PartialSnapshot;
-use crate::machine::node::{Input, LogView, Now, Output, ResponseToken};
-use crate::machine::rpc::{FetchContent, RaftRequest, RaftResponse, SnapshotSlice};
-use kavka_protocol::ErrorCode;
-use kavka_telemetry::{error, info};
+use crate::machine::node::{Input, LogView, Now, Output};
+use crate::machine::rpc::SnapshotSlice;
+use kavka_telemetry::{error, info, warn};
 
 const NO_SPACE_RETRY_MS: i64 = 200;
 /// If a full disk keeps a sole voter from electing itself for this long after its start, raft ends with an
@@ -61,6 +60,7 @@ impl RaftDriver {
                     | Output::OpenEpoch { .. }
                     | Output::Truncate { .. }
                     | Output::RestartAtSnapshot(_)
+                    | Output::EndProbation
             );
             if !self.blocked.is_empty() {
                 self.blocked.push_back(output);
@@ -168,14 +168,24 @@ impl RaftDriver {
                 self.retry_or_fail_replication(result)?;
             }
             Output::Truncate { end_offset } => {
-                log.check_uncommitted_from(end_offset, self.committed.offset())?;
-                log.truncate_to(end_offset)?;
+                log.check_uncommitted_from(end_offset, self.committed_offset())?;
+                self.limit_synced_to(end_offset)?;
+                self.shared.log.truncate_to(end_offset)?;
             }
-            Output::RestartAtSnapshot(id) => log.restart_at_snapshot(id)?,
+            Output::RestartAtSnapshot(id) => {
+                self.limit_synced_to(id.offset)?;
+                self.shared.log.restart_at_snapshot(id)?;
+            }
+            Output::EndProbation => probation_mark::remove(&**log.disk(), log.dir())?,
+            Output::VoteWithheld(awaited) => warn!(
+                "this controller has a new or a repaired disk, so it elects no leader until it has heard from \
+                 all voters. Start the voters {awaited:?}. If they are lost for good, stop this node and delete {}",
+                log.dir().join(probation_mark::FILE_NAME).display()
+            ),
             Output::Flush => self.is_flush_needed = true,
             Output::HighWatermark(high_watermark) => {
                 log.update_high_watermark(high_watermark);
-                self.committed.advance(high_watermark)?;
+                self.note_committed()?;
             }
             Output::LeaderChanged {
                 leader,
@@ -188,7 +198,7 @@ impl RaftDriver {
                 self.download = None;
                 self.delivery.set_leader(leader, epoch_start_offset);
             }
-            Output::Answer(token, response) => self.answer(token, response),
+            Output::Answer(token, response) => self.answer(token, response)?,
             Output::Send(request) => self.outgoing.push(request),
         }
         Ok(())
@@ -207,41 +217,6 @@ impl RaftDriver {
         let end_offset = base_offset + control.len() as i64;
         self.shared.appends.lock().reset(epoch, Some(end_offset));
         self.step(Input::Appended { end_offset })
-    }
-
-    /// Sends a response. The state machine reads no files, so the records or the snapshot's bytes are added
-    /// here. That must happen in the step in which it has checked the fetch. After a truncation in between,
-    /// the follower would get a tail that does not continue its log, and no later check would notice.
-    fn answer(&mut self, token: ResponseToken, mut response: RaftResponse) {
-        let Some((request, sender)) = self.unanswered.remove(&token) else {
-            return;
-        };
-        match (&request, &mut response) {
-            (RaftRequest::Fetch(fetch), RaftResponse::Fetch(answer)) => {
-                if let FetchContent::RecordsFrom(offset) = answer.content {
-                    answer.content = match self.shared.log.read(offset, response_limit(fetch.max_bytes)) {
-                        Ok(batches) => FetchContent::Records(batches),
-                        Err(error) => {
-                            error!(%error, offset, "the metadata log cannot be read for a fetch");
-                            answer.error = ErrorCode::UnknownServerError;
-                            answer.high_watermark = -1;
-                            FetchContent::Nothing
-                        }
-                    };
-                }
-            }
-            (RaftRequest::FetchSnapshot(fetch), RaftResponse::FetchSnapshot { error, slice, .. })
-                if !error.is_error() =>
-            {
-                match self.shared.log.read_snapshot(fetch) {
-                    Ok(read) => *slice = Some(read),
-                    Err(code) => *error = code,
-                }
-            }
-            _ => {}
-        }
-        // The other node may have closed its connection meanwhile.
-        let _ = sender.send(response);
     }
 
     fn append_fetched(&mut self, fetched: &Bytes, leader_high_watermark: i64) -> Result<(), RaftError> {
@@ -265,6 +240,8 @@ impl RaftDriver {
             .timings
             .lock()
             .note_write(&self.node, base_offset, end_offset);
+        // Even a plain broker syncs the first batch of an epoch, so that the epoch file vouches for it.
+        self.is_flush_needed |= !control.is_empty() || base_offset == self.shared.log.log_start_offset();
         if !control.is_empty() {
             self.step(Input::ControlRecordsWritten(control))?;
         }
@@ -273,7 +250,7 @@ impl RaftDriver {
 
     fn write_snapshot_slice(&mut self, slice: &SnapshotSlice) -> Result<(), RaftError> {
         let (log, id) = (&self.shared.log, slice.id);
-        log.check_uncommitted_from(id.offset, self.committed.offset())?;
+        log.check_uncommitted_from(id.offset, self.committed_offset())?;
         // A slice at position 0 begins a new download, and the file of an earlier one is removed.
         if slice.position <= 0 {
             self.download = None;

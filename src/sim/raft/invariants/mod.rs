@@ -50,6 +50,9 @@ impl RaftInvariants {
         }
         if has_survived {
             self.logs.check(id, &process.log);
+        }
+        // A voter that has lost records votes by other rules. If they fail, another record gets committed.
+        if has_survived && !(replica.was_damaged && replica.is_on_probation()) {
             self.completeness.observe(replica.key(), process);
         } else {
             self.completeness.forget(id);
