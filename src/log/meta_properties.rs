@@ -2,6 +2,8 @@
 //!
 //! All directories of a node must agree with each other and with its configuration. The file is always
 //! replaced atomically. `cli/first_start.rs` decides whether an empty directory may be formatted.
+//!
+//! kavka writes a comment with a checksum as the first line. Other software drops it when it writes the file.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,6 +21,11 @@ pub use kavka_concepts::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
 /// The folder of the metadata log.
 pub const CLUSTER_METADATA_DIR_NAME: &str = "__cluster_metadata-0";
 
+/// The digit is the version of the line. The length and the checksum of all later lines follow.
+const CHECKSUM_LINE: &str = "#kavka-checksum-0 ";
+const REMEDY: &str = "Restore meta.properties from a copy. Without one, empty the directory and format it as a new \
+    disk if other nodes have its data, or see \"Damaged files\" in docs/reference/broker/quorum.md.";
+
 /// Why the log directories cannot be used. Each is one line that names the file.
 #[derive(Debug, thiserror::Error)]
 pub enum MetaPropertiesError {
@@ -28,7 +35,7 @@ pub enum MetaPropertiesError {
         path: PathBuf,
         source: io::Error,
     },
-    #[error("{}: {reason}", path.display())]
+    #[error("{}: {reason} {REMEDY}", path.display())]
     Malformed { path: PathBuf, reason: String },
     #[error("No readable meta.properties files found.")]
     NothingFormatted,
@@ -64,7 +71,7 @@ pub enum MetaPropertiesError {
         first: PathBuf,
         second: PathBuf,
     },
-    #[error("Encountered I/O error in metadata log directory {}: {reason}. Cannot continue.", path.display())]
+    #[error("Encountered I/O error in metadata log directory {}: {reason} Cannot continue. {REMEDY}", path.display())]
     MetadataLogDir { path: PathBuf, reason: String },
     #[error("The metadata log directory {} is not formatted, but {} is.", path.display(), formatted.display())]
     MetadataLogDirEmpty { path: PathBuf, formatted: PathBuf },
@@ -73,6 +80,27 @@ pub enum MetaPropertiesError {
         found.display(), configured.display()
     )]
     UnexpectedMetadataLocation { found: PathBuf, configured: PathBuf },
+}
+
+fn with_checksum(text: &str) -> String {
+    let checksum = crc32c::crc32c(text.as_bytes());
+    format!("{CHECKSUM_LINE}{} {checksum:08x}\n{text}", text.len())
+}
+
+/// Operators edit this file too. So a wrong checksum counts only if the length is the same, which damage
+/// leaves as it is, or if the last line is cut off.
+fn parse_checked(content: &str) -> Result<MetaProperties, String> {
+    if content.trim_matches('\0').is_empty() {
+        return Err("The file is empty.".to_owned());
+    }
+    if let Some((line, text)) = content.split_once('\n')
+        && let Some(stored) = line.strip_prefix(CHECKSUM_LINE)
+        && with_checksum(text) != content
+        && (stored.starts_with(&format!("{} ", text.chars().count())) || !text.ends_with('\n'))
+    {
+        return Err("The file fails its checksum. If you have edited it, remove its first line.".to_owned());
+    }
+    MetaProperties::parse(content)
 }
 
 /// The directories of `log.dirs`, and then the metadata log's if it is not among them.
@@ -106,12 +134,12 @@ impl MetaPropertiesEnsemble {
                 continue;
             }
             match disk.read(&dir.join(META_PROPERTIES_NAME)) {
-                Ok(bytes) => match MetaProperties::parse(&String::from_utf8_lossy(&bytes)) {
+                Ok(bytes) => match parse_checked(&String::from_utf8_lossy(&bytes)) {
                     Ok(properties) => drop(ensemble.formatted.insert(dir, properties)),
                     Err(reason) => drop(ensemble.failed.insert(dir, reason)),
                 },
                 Err(error) if error.kind() == io::ErrorKind::NotFound => ensemble.unformatted.push(dir),
-                Err(error) => drop(ensemble.failed.insert(dir, error.to_string())),
+                Err(error) => drop(ensemble.failed.insert(dir, format!("{error}."))),
             }
         }
         ensemble
@@ -199,7 +227,7 @@ pub fn write(disk: &dyn Disk, dir: &Path, properties: &MetaProperties) -> Result
     disk.create_dir_all(dir)
         .map_err(fail("create log directory", dir.to_owned()))?;
     let path = dir.join(META_PROPERTIES_NAME);
-    disk.write_atomically(&path, properties.to_text().as_bytes())
+    disk.write_atomically(&path, with_checksum(&properties.to_text()).as_bytes())
         .map_err(fail("write", path.clone()))
 }
 

@@ -243,3 +243,32 @@ fn directory_of_a_broker_that_was_never_migrated_is_refused() {
             .contains("Expected version 1, but found 0.")
     );
 }
+
+#[test]
+fn no_flipped_bit_or_cut_changes_an_id() {
+    let (disk, dir) = (SimDisk::new(), PathBuf::from("/a"));
+    let sound = MetaProperties {
+        cluster_id: "4L6g3nShT-eMCtK--X86sw".to_owned(),
+        node_id: 1,
+        directory_id: Some(Uuid::from_u128(1 << 80)),
+    };
+    write(&disk, &dir, &sound).unwrap();
+    let path = dir.join(META_PROPERTIES_NAME);
+    let whole = disk.read(&path).unwrap();
+    let read = |content: &[u8]| {
+        disk.write_atomically(&path, content).unwrap();
+        MetaPropertiesEnsemble::load(&disk, &[], &dir)
+            .formatted
+            .remove(&dir)
+    };
+    for bit in 0..8 * whole.len() {
+        let mut flipped = whole.clone();
+        flipped[bit / 8] ^= 1 << (bit % 8);
+        assert!(read(&flipped).is_none_or(|read| read == sound), "bit {bit}");
+        assert_eq!(read(&whole[..bit / 8]), None);
+    }
+    let edited = String::from_utf8(whole)
+        .unwrap()
+        .replace("node.id=1", "node.id=12");
+    assert_eq!(read(edited.as_bytes()).unwrap().node_id, 12);
+}
